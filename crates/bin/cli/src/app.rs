@@ -1,4 +1,4 @@
-//! The command line as a whole: global flags, parsing, the runtime, and the output of errors.
+//! Top-level command line: global flags, parsing, runtime setup and error reporting.
 
 use crate::client::Client;
 use crate::command::{Command, playground, status};
@@ -17,12 +17,12 @@ use std::sync::Arc;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The other tasks of the same executable. Their flags do not belong to the command line.
+/// Help text for the server subcommands, which share this executable but parse their own flags.
 const SERVERS_HELP: &str = "Servers:
-  daemon    Run this node's daemon; see 'gantry daemon --help'
+  daemon    Run the Gantry daemon; see 'gantry daemon --help'
   registry  Run an OCI registry; see 'gantry registry --help'";
 
-/// The whole command line.
+/// The `gantry` command line.
 #[derive(Debug, Parser)]
 #[command(
     name = "gantry",
@@ -42,13 +42,14 @@ pub struct App {
     command: Command,
 }
 
-/// Flags that stand before the command.
+/// Flags that precede the subcommand.
 #[derive(Debug, Args)]
 pub struct GlobalFlags {
     /// Location of client config files
     #[arg(long, value_name = "DIR")]
     config: Option<PathBuf>,
-    /// Name of the context to use; it goes before the variables and `context use`
+    /// Name of the context to use to connect to the daemon (overrides environment variables and the default
+    /// set with `context use`)
     #[arg(short, long, conflicts_with = "host")]
     context: Option<String>,
     /// Enable debug mode
@@ -61,7 +62,7 @@ pub struct GlobalFlags {
     /// Set the logging level ("debug", "info", "warn", "error", "fatal")
     #[arg(short = 'l', long, default_value = "info", hide = true)]
     log_level: String,
-    /// Run the command on this node of the swarm. The daemon that is connected to is a manager
+    /// Run the command on another swarm node (requires a connection to a manager)
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
     /// Use TLS; implied by --tlsverify
@@ -88,7 +89,7 @@ pub struct GlobalFlags {
 }
 
 impl GlobalFlags {
-    /// What flags and variables say about the daemon.
+    /// Collects the daemon connection options from flags and environment variables.
     fn choice(&self) -> EndpointOptions {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let home = || PathBuf::from(variable("HOME").unwrap_or_else(|| "/root".to_owned())).join(".docker");
@@ -126,7 +127,7 @@ impl GlobalFlags {
         Ok(Context { client: Arc::new(client), config_dir: choice.config_dir, name })
     }
 
-    /// The flags that stand before the command, whatever it is.
+    /// Parses only the global flags, so that the subcommand does not have to be a built-in one.
     fn before_command(args: &[OsString]) -> Option<GlobalFlags> {
         let flags = args.iter().take(command_index(args)).filter(|arg| *arg != "--help");
         let matches =
@@ -139,7 +140,7 @@ fn bare_command() -> clap::Command {
     clap::Command::new("gantry").version(VERSION).disable_help_flag(true).disable_version_flag(true)
 }
 
-/// Parses and runs; the result is the exit status.
+/// Parses `args`, runs the command and returns its exit status.
 pub fn main(mut args: Vec<OsString>) -> u8 {
     name::set(args.first().map_or(Name::Gantry, |program| Name::from_argv0(program)));
     // `help run` means `run --help`.
@@ -164,7 +165,7 @@ pub fn main(mut args: Vec<OsString>) -> u8 {
     match run(app) {
         Ok(()) => 0,
         Err(error) => {
-            // The usual 1 would tell monitoring that there are only warnings.
+            // Monitoring systems would interpret the usual exit status 1 as a mere warning.
             let error = if name == "status" { error.with_status(status::EXIT_UNKNOWN) } else { error };
             report_error(&error, &name);
             error.exit_status()
@@ -172,18 +173,19 @@ pub fn main(mut args: Vec<OsString>) -> u8 {
     }
 }
 
-/// Replaces this process by a plug-in or by Docker's own client, if the command is theirs. Returns only if it is not, or with the
-/// reason why it can't run.
+/// Execs the CLI plugin or Docker CLI that provides the command. Returns `None` if the command is not
+/// delegated, or the error if the exec fails.
 fn become_plugin(args: &[OsString]) -> Option<Error> {
     let word = args.get(command_index(args))?.to_str()?;
-    // Users of `docker compose` have containers that the plug-in has made, and Gantry's own command makes services.
+    // `docker compose` users have containers created by the plugin, whereas the built-in command creates
+    // services.
     let prefers_plugin = word == "compose" && name::get() == Name::Docker;
     if Command::has_subcommand(word) && !prefers_plugin {
         return None;
     }
     let global = GlobalFlags::before_command(args)?;
     let choice = global.choice();
-    // The plug-in reads flags and contexts itself, but it would look for Docker's socket.
+    // The plugin resolves flags and contexts itself, but would default to Docker's socket.
     let address =
         (global.host.is_none() && choice.current() == endpoint::DEFAULT).then(|| choice.default_address());
     match plugin::find(&choice.config_dir, word) {
@@ -192,7 +194,7 @@ fn become_plugin(args: &[OsString]) -> Option<Error> {
     }
 }
 
-/// The words of the command that clap has found, such as `container run`.
+/// Returns the full name of the matched subcommand, such as `container run`.
 fn full_name(matches: &ArgMatches) -> String {
     let words = std::iter::successors(matches.subcommand(), |(_, below)| below.subcommand());
     words.map(|(name, _)| name).collect::<Vec<_>>().join(" ")
@@ -200,7 +202,7 @@ fn full_name(matches: &ArgMatches) -> String {
 
 fn run(app: App) -> Result<()> {
     match app.command {
-        // The playground makes namespaces, which needs a process without other threads.
+        // The playground creates namespaces, which requires a single-threaded process.
         Command::Playground(arguments) => playground::run(arguments),
         Command::Completion(arguments) => crate::command::completion::run(&arguments, App::command()),
         Command::Manual(arguments) => crate::command::manual::run(&arguments, App::command()),
@@ -212,19 +214,19 @@ fn run(app: App) -> Result<()> {
                 .build()
                 .map_err(Error::io("start the event loop"))?;
             let result = runtime.block_on(command.run(&context));
-            // A thread may be waiting for input that never comes. It must not keep the command alive.
+            // A thread blocked on stdin must not prevent the process from exiting.
             runtime.shutdown_background();
             result
         }
     }
 }
 
-/// Prints clap's answer. Help and version are successes. A usage error exits with 125 for `run` and `create`,
-/// as with Docker, because smaller numbers belong to the container.
+/// Prints help, the version or a usage error, and returns the exit status. As in Docker, usage errors in
+/// `run` and `create` exit with 125 because lower codes are reserved for the container.
 fn refuse(error: &clap::Error, args: &[OsString]) -> u8 {
     use clap::error::ErrorKind;
     match error.kind() {
-        // Scripts read the third word.
+        // Scripts parse the third word as the version.
         ErrorKind::DisplayVersion if name::get() == Name::Docker => {
             crate::table::line(&format!("Docker version {}, build gantry-{VERSION}", name::DOCKER_VERSION));
             0
@@ -232,7 +234,7 @@ fn refuse(error: &clap::Error, args: &[OsString]) -> u8 {
         ErrorKind::DisplayHelp
         | ErrorKind::DisplayVersion
         | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            // The plain definition prints better than the one whose switches accept values.
+            // Render help from the original definition, where boolean flags do not show an optional value.
             let plain = App::command().try_get_matches_from(args).err();
             crate::table::out(&name::get().substitute(&plain.as_ref().unwrap_or(error).render().to_string()));
             if error.kind() != ErrorKind::DisplayVersion && command_words(args).is_empty() {
@@ -254,8 +256,8 @@ fn refuse(error: &clap::Error, args: &[OsString]) -> u8 {
     }
 }
 
-/// Prints the problem, the usage of the command, and where to read more. clap's own text shows the switches
-/// as they are parsed, and advises `--` for every unknown flag.
+/// Formats a usage error, followed by the command's usage and a pointer to `--help`. clap's own message would
+/// show boolean flags with a value and suggest `--` for every unknown flag.
 fn usage_error(error: &clap::Error, words: &[&str]) -> String {
     let rendered = error.render().to_string();
     let kept = |paragraph: &&str| {
@@ -275,7 +277,7 @@ fn usage_error(error: &clap::Error, words: &[&str]) -> String {
     let tip = words
         .first()
         .filter(is_of_compose)
-        .map(|word| format!("\n  tip: for an application, it is '{} compose {word}'", name::get().word()));
+        .map(|word| format!("\n  tip: did you mean '{} compose {word}'?", name::get().word()));
     let mut at = &mut command;
     for word in words {
         if at.find_subcommand(word).is_none() {
@@ -293,7 +295,7 @@ fn usage_error(error: &clap::Error, words: &[&str]) -> String {
     format!("{name}: {told}\n\n{usage}\n\nRun '{name} --help' for more information\n")
 }
 
-/// The place of the first argument after the global flags and their values.
+/// Returns the index of the first argument after the global flags and their values.
 fn command_index(args: &[OsString]) -> usize {
     const FLAGS_WITH_VALUE: [&str; 11] = [
         "-H",
@@ -315,14 +317,13 @@ fn command_index(args: &[OsString]) -> usize {
     place
 }
 
-/// The words of a command line that are neither global flags nor their values, up to the command's first
-/// flag.
+/// Returns the positional arguments between the global flags and the subcommand's first flag.
 fn command_words(args: &[OsString]) -> Vec<&str> {
     let rest = args.iter().skip(command_index(args)).filter_map(|arg| arg.to_str());
     rest.take_while(|word| !word.starts_with('-')).collect()
 }
 
-/// Accepts `--flag=false` for every switch, as Go's flag packages do.
+/// Makes every boolean flag accept `--flag=false`, as Go's flag packages do.
 fn with_switches(command: clap::Command) -> clap::Command {
     command
         .mut_args(|arg| {
@@ -352,7 +353,7 @@ fn report_error(error: &Error, command: &str) {
     if let Some(hint) = error.hint() {
         text.push_str(&format!("hint: {hint}\n"));
     } else if matches!(error.innermost(), Error::Invalid(_)) {
-        text.push_str(&format!("hint: `{program} {command} --help` shows what it takes\n"));
+        text.push_str(&format!("hint: run `{program} {command} --help` for usage\n"));
     }
     let _ = std::io::stderr().write_all(text.as_bytes());
 }

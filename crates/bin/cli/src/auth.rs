@@ -1,4 +1,4 @@
-//! Registry credentials: docker's config.json and its credential helpers.
+//! Registry credentials, stored in Docker's `config.json` or by credential helpers.
 
 use crate::error::{Error, Result};
 use base64::Engine as _;
@@ -10,47 +10,47 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// What Docker Hub is called in config.json.
+/// The key for Docker Hub in `config.json`.
 pub const DOCKER_HUB: &str = "https://index.docker.io/v1/";
 
-/// The folder of config.json, and the file's content.
+/// Docker's client configuration file, `config.json`.
 #[derive(Debug, Clone)]
 pub struct ConfigFile {
     path: PathBuf,
     content: Map<String, Value>,
 }
 
-/// Credentials of one registry.
+/// Credentials for one registry.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
-    /// User.
+    /// Registry username.
     pub user: String,
-    /// Password; empty with an identity token.
+    /// Password, or empty if an identity token is used.
     pub password: String,
-    /// Identity token.
+    /// Identity token issued by the registry, or empty if a password is used.
     pub token: String,
 }
 
 impl ConfigFile {
-    /// Reads `DIR/config.json`; a missing file is an empty one.
+    /// Reads `config.json` from `dir`. A missing file is treated as empty.
     pub fn read(dir: &Path) -> Result<ConfigFile> {
         let path = dir.join("config.json");
         let content = match std::fs::read(&path) {
             Ok(bytes) if bytes.trim_ascii().is_empty() => Map::new(),
             Ok(bytes) => serde_json::from_slice(&bytes)
-                .map_err(|e| Error::invalid(format!("{} is no JSON object: {e}", path.display())))?,
+                .map_err(|e| Error::invalid(format!("{} is not a valid JSON object: {e}", path.display())))?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Map::new(),
             Err(source) => return Err(Error::Io { operation: format!("read {}", path.display()), source }),
         };
         Ok(ConfigFile { path, content })
     }
 
-    /// A text setting, such as `detachKeys` or `psFormat`.
+    /// Returns a non-empty string setting, such as `detachKeys` or `psFormat`.
     pub fn setting(&self, name: &str) -> Option<&str> {
         self.content.get(name).and_then(Value::as_str).filter(|text| !text.is_empty())
     }
 
-    /// Changes a text setting in the file, or removes it.
+    /// Sets a string setting, or removes it if `value` is `None`, and saves the file.
     pub fn set(&mut self, name: &str, value: Option<&str>) -> Result<()> {
         if self.setting(name) == value {
             return Ok(());
@@ -62,7 +62,7 @@ impl ConfigFile {
         self.write()
     }
 
-    /// A setting that is a list of texts.
+    /// Returns the values of a string array setting.
     pub fn list(&self, name: &str) -> Vec<&str> {
         self.content
             .get(name)
@@ -73,17 +73,17 @@ impl ConfigFile {
             .collect()
     }
 
-    /// The registries for which there may be credentials, under their keys in the file or in the general helper.
+    /// Returns the registries that may have credentials in the file or in the default credential store.
     pub fn servers(&self) -> BTreeSet<String> {
         let keys = |name: &str| self.content.get(name).and_then(Value::as_object).map(|object| object.keys());
-        // A helper need not be able to list what it has.
+        // Not every helper supports `list`.
         let listed = self.setting("credsStore").and_then(|helper| run_helper(helper, "list", "").ok());
         let listed: Option<Map<String, Value>> = listed.and_then(|text| serde_json::from_slice(&text).ok());
         let lists = [keys("auths"), keys("credHelpers"), listed.as_ref().map(Map::keys)];
         lists.into_iter().flatten().flatten().cloned().collect()
     }
 
-    /// The proxies for containers of a daemon, as variables in capital and in small letters.
+    /// Returns the proxy environment variables, in upper and lower case, for containers on `daemon`.
     pub fn proxies(&self, daemon: &str) -> BTreeMap<String, String> {
         const PROXY_VARIABLES: [(&str, &str); 5] = [
             ("httpProxy", "HTTP_PROXY"),
@@ -101,20 +101,20 @@ impl ConfigFile {
             .collect()
     }
 
-    /// The program that keeps the credentials for a registry, if there is one.
+    /// Returns the name of the credential helper configured for a registry.
     pub fn helper(&self, server: &str) -> Option<String> {
         let own = self.content.get("credHelpers").and_then(|h| h.get(server)).and_then(Value::as_str);
-        // An empty name keeps one registry's credentials in the file.
+        // An empty helper name overrides `credsStore` and selects file storage for this registry.
         own.or_else(|| self.setting("credsStore")).filter(|name| !name.is_empty()).map(str::to_owned)
     }
 
-    /// The credentials kept for a registry.
+    /// Returns the stored credentials for a registry.
     pub fn credentials(&self, server: &str) -> Result<Option<Credentials>> {
         if let Some(helper) = self.helper(server) {
             return ask_helper(&helper, server);
         }
         let entry = self.content.get("auths").and_then(Value::as_object).and_then(|auths| {
-            // In old files, the keys are URLs: https://host/v1/.
+            // Older files use URLs such as https://host/v1/ as keys.
             auths
                 .iter()
                 .find(|(key, _)| key.as_str() == server)
@@ -123,14 +123,14 @@ impl ConfigFile {
         Ok(entry.and_then(|(_, entry)| decode_entry(entry)))
     }
 
-    /// The value of `X-Registry-Auth` for an image's registry.
+    /// Returns the `X-Registry-Auth` header value for an image's registry.
     pub fn header_for(&self, image: &str) -> Result<Option<String>> {
         let Ok(reference) = Reference::parse(image) else { return Ok(None) };
         let server = server_key(reference.domain());
         Ok(self.credentials(&server)?.map(|credentials| header(&credentials, &server)))
     }
 
-    /// A file with all credentials in it, for a place that has no helpers.
+    /// Returns a `config.json` document with all credentials inlined, for use where no helpers are installed.
     pub fn whole(&self) -> Result<Value> {
         let mut auths = Map::new();
         for server in self.servers() {
@@ -141,8 +141,7 @@ impl ConfigFile {
         Ok(json!({"auths": auths}))
     }
 
-    /// Stores credentials: with the helper if one is configured, otherwise in the file, which only its owner
-    /// can read.
+    /// Stores credentials in the configured helper, or else in `config.json` with mode 0600.
     pub fn store(&mut self, server: &str, credentials: &Credentials) -> Result<CredentialLocation> {
         let (entry, kept) = if let Some(helper) = self.helper(server) {
             let secret =
@@ -150,7 +149,8 @@ impl ConfigFile {
             let user = if credentials.token.is_empty() { credentials.user.as_str() } else { "<token>" };
             let input = json!({"ServerURL": server, "Username": user, "Secret": secret}).to_string();
             run_helper(&helper, "store", &input)?;
-            // As with Docker, the file names the registry. A password that it had before is gone.
+            // As in Docker, an empty entry records the registry and overwrites any previously stored
+            // password.
             (json!({}), CredentialLocation::Helper)
         } else {
             (entry(credentials), CredentialLocation::File(self.path.clone()))
@@ -163,7 +163,7 @@ impl ConfigFile {
         Ok(kept)
     }
 
-    /// Forgets credentials; true if there were some.
+    /// Removes a registry's credentials and returns whether any were stored.
     pub fn forget(&mut self, server: &str) -> Result<bool> {
         let erased = match self.helper(server).map(|helper| run_helper(&helper, "erase", server)) {
             Some(Err(error)) if !is_unknown_to_helper(&error) => return Err(error),
@@ -186,8 +186,7 @@ impl ConfigFile {
     }
 }
 
-/// Replaces a file of the user's configuration in one step, with mode 0600. So it is never half written or readable by
-/// others. If it is a link, it stays one.
+/// Atomically replaces a configuration file, with mode 0600. If `path` is a symlink, its target is replaced.
 pub fn replace(path: &Path, content: &[u8]) -> Result<()> {
     let real = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let dir = real.parent().unwrap_or(Path::new("."));
@@ -201,7 +200,7 @@ pub fn replace(path: &Path, content: &[u8]) -> Result<()> {
     write().map_err(Error::io(format!("write {}", path.display())))
 }
 
-/// Credentials as the file holds them.
+/// Encodes credentials as an `auths` entry of `config.json`.
 fn entry(credentials: &Credentials) -> Value {
     let pair = format!("{}:{}", credentials.user, credentials.password);
     let mut entry = Map::from_iter([("auth".to_owned(), Value::String(STANDARD.encode(pair)))]);
@@ -211,16 +210,16 @@ fn entry(credentials: &Credentials) -> Value {
     Value::Object(entry)
 }
 
-/// Where credentials were kept.
+/// The location in which credentials were stored.
 #[derive(Debug, PartialEq, Eq)]
 pub enum CredentialLocation {
-    /// With a credential helper.
+    /// An external credential helper.
     Helper,
-    /// In this file, not encrypted.
+    /// The given file, unencrypted.
     File(PathBuf),
 }
 
-/// The key of a registry in config.json.
+/// Returns the `config.json` key for a registry domain.
 pub fn server_key(domain: &str) -> String {
     match domain {
         "docker.io" | "index.docker.io" | "" => DOCKER_HUB.to_owned(),
@@ -228,12 +227,12 @@ pub fn server_key(domain: &str) -> String {
     }
 }
 
-/// The value of `X-Registry-Auth`.
+/// Encodes credentials as an `X-Registry-Auth` header value.
 pub fn header(credentials: &Credentials, server: &str) -> String {
     URL_SAFE.encode(auth_config(credentials, server).to_string())
 }
 
-/// Credentials in the shape of the API's `AuthConfig`.
+/// Converts credentials to the API's `AuthConfig` object.
 pub fn auth_config(credentials: &Credentials, server: &str) -> Value {
     let mut config = Map::new();
     let mut put = |key: &str, value: &str| {
@@ -267,7 +266,8 @@ fn decode_entry(entry: &Value) -> Option<Credentials> {
     (credentials != Credentials::default()).then_some(credentials)
 }
 
-/// Credential helpers have no error codes. Their protocol defines this text for a server that they do not know.
+/// Returns whether a helper reported an unknown server. The helper protocol uses a fixed message instead of
+/// error codes.
 fn is_unknown_to_helper(error: &Error) -> bool {
     matches!(error, Error::Stream(text) if text.contains("credentials not found"))
 }
@@ -279,7 +279,7 @@ fn ask_helper(helper: &str, server: &str) -> Result<Option<Credentials>> {
         Err(error) => return Err(error),
     };
     let answer: Value = serde_json::from_slice(&output)
-        .map_err(|source| Error::Answer { operation: format!("ask docker-credential-{helper}"), source })?;
+        .map_err(|source| Error::Answer { operation: format!("query docker-credential-{helper}"), source })?;
     let text = |name: &str| answer.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
     let (user, secret) = (text("Username"), text("Secret"));
     Ok(Some(if user == "<token>" {
@@ -292,7 +292,7 @@ fn ask_helper(helper: &str, server: &str) -> Result<Option<Credentials>> {
 fn run_helper(helper: &str, verb: &str, input: &str) -> Result<Vec<u8>> {
     if helper.contains('/') {
         return Err(Error::invalid(format!(
-            "credential helper {helper:?}: a name without slashes is expected"
+            "invalid credential helper {helper:?}: the name must not contain slashes"
         )));
     }
     let program = format!("docker-credential-{helper}");

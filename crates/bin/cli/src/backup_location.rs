@@ -1,4 +1,4 @@
-//! A backup place is where a backup is written to or read from: a file, `-` for the standard streams, or an object in S3.
+//! Backup sources and destinations: a file, `-` for stdin or stdout, or an S3 object.
 
 use crate::error::{Error, Result};
 use crate::output_file::{write_out, write_with_mode};
@@ -11,25 +11,26 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::io::StreamReader;
 
-/// How much is read at a time.
+/// Read buffer size in bytes.
 const CHUNK_SIZE: usize = 256 << 10;
 
-/// The bytes of a backup.
+/// A byte stream containing a backup.
 pub type Reader = Pin<Box<dyn AsyncRead + Send + Sync>>;
 
-/// A place for a backup.
+/// The source or destination of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupLocation {
-    /// Standard output, or standard input.
+    /// Stdout when writing, stdin when reading.
     Standard,
-    /// A file. Only its owner may read a new one.
+    /// A local file, created with mode 0600.
     File(PathBuf),
-    /// An object.
+    /// An object in an S3 bucket.
     S3(Box<Address>),
 }
 
 impl BackupLocation {
-    /// Reads `-`, `s3://BUCKET/KEY[?…]` or a path. This is not left to clap, whose message would repeat a misplaced secret.
+    /// Parses `-`, `s3://BUCKET/KEY[?…]` or a path. This is not a clap value parser because clap's error
+    /// would echo the value, which may contain a secret.
     pub fn parse(text: &str) -> Result<BackupLocation> {
         match text.split_once("://") {
             None if text == "-" => Ok(BackupLocation::Standard),
@@ -37,23 +38,23 @@ impl BackupLocation {
             Some(("s3", _)) => {
                 match Address::parse(text).map_err(|error| Error::invalid(error.to_string()))? {
                     dir if dir.key().is_empty() || dir.key().ends_with('/') => {
-                        Err(Error::invalid(format!("{dir} names no object: s3://BUCKET/KEY is expected")))
+                        Err(Error::invalid(format!("{dir} has no object key: expected s3://BUCKET/KEY")))
                     }
                     address => Ok(BackupLocation::S3(Box::new(address))),
                 }
             }
             Some((scheme, _)) => Err(Error::invalid(format!(
-                "a backup is in a file, `-` or s3://BUCKET/KEY, not at {scheme}://"
+                "unsupported backup location {scheme}://: expected a file, `-` or s3://BUCKET/KEY"
             ))),
         }
     }
 
-    /// Stores a stream. A file or an object is replaced only if the stream ends without an error.
+    /// Writes a backup. An existing file or object is replaced only if the stream ends without an error.
     pub async fn write(&self, backup: impl AsyncRead + Unpin) -> Result<()> {
         match self {
-            BackupLocation::Standard if io::stdout().is_terminal() => {
-                Err(Error::invalid("a backup is not written to a terminal: name a file, or redirect"))
-            }
+            BackupLocation::Standard if io::stdout().is_terminal() => Err(Error::invalid(
+                "cannot write a backup to a terminal: specify a file or redirect the output",
+            )),
             BackupLocation::Standard => write_out(backup, None).await,
             BackupLocation::File(path) => unless_stopped(write_file(backup, path)).await,
             BackupLocation::S3(address) => {
@@ -66,12 +67,12 @@ impl BackupLocation {
         }
     }
 
-    /// Opens the backup. The stream has all its bytes, or ends with an error.
+    /// Opens the backup for reading. An incomplete transfer surfaces as a read error.
     pub async fn read(&self) -> Result<Reader> {
         match self {
-            BackupLocation::Standard if io::stdin().is_terminal() => {
-                Err(Error::invalid("a backup is not read from a terminal: name a file, or redirect"))
-            }
+            BackupLocation::Standard if io::stdin().is_terminal() => Err(Error::invalid(
+                "cannot read a backup from a terminal: specify a file or redirect the input",
+            )),
             BackupLocation::Standard => Ok(Box::pin(tokio::io::stdin())),
             BackupLocation::File(path) => {
                 let file = tokio::fs::File::open(path).await;
@@ -80,9 +81,9 @@ impl BackupLocation {
             BackupLocation::S3(address) => {
                 let bucket = Bucket::open(address)?;
                 let object = bucket.head(address.key()).await?;
-                let object = object.ok_or_else(|| Error::invalid(format!("there is no backup {self}")))?;
+                let object = object.ok_or_else(|| Error::invalid(format!("backup {self} not found")))?;
                 let pieces = bucket.read(address.key(), 0..object.size).map_err(io::Error::other).boxed();
-                // Bodies of requests must be `Sync`.
+                // Request bodies must be `Sync`.
                 let mut pieces = parking_lot::Mutex::new(pieces);
                 Ok(Box::pin(StreamReader::new(futures_util::stream::poll_fn(move |context| {
                     pieces.get_mut().poll_next_unpin(context)
@@ -102,7 +103,7 @@ impl std::fmt::Display for BackupLocation {
     }
 }
 
-/// Ends the work at a signal, so that its caller can remove what is half done.
+/// Cancels `work` on SIGINT or SIGTERM so that the caller can clean up partial output.
 async fn unless_stopped(work: impl Future<Output = Result<()>>) -> Result<()> {
     let listen = |kind| signal(kind).map_err(Error::io("listen for signals"));
     let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
@@ -115,10 +116,12 @@ async fn unless_stopped(work: impl Future<Output = Result<()>>) -> Result<()> {
 
 async fn write_file(backup: impl AsyncRead + Unpin, path: &Path) -> Result<()> {
     write_with_mode(tokio::io::BufReader::with_capacity(CHUNK_SIZE, backup), path, 0o600).await?;
-    // A backup must still have its name after a power loss.
+    // Sync the directory so that the rename survives a power loss.
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match std::fs::File::open(dir).and_then(|dir| dir.sync_all()) {
-        Err(error) if path.is_file() => Err(Error::io(format!("sync the folder {}", dir.display()))(error)),
+        Err(error) if path.is_file() => {
+            Err(Error::io(format!("sync the directory {}", dir.display()))(error))
+        }
         _ => Ok(()),
     }
 }

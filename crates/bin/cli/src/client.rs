@@ -1,7 +1,7 @@
-//! The client of the daemon's API: one connection for each request, version negotiated once.
+//! Client for the daemon API. It opens one connection per request and negotiates the API version once.
 //!
-//! Gantry's own endpoints are the types of `gantry_endpoints`: see [`Client::call`] and [`Call::from`]. Requests to
-//! Docker's API are built with [`Call`].
+//! Gantry-specific endpoints are defined by the types in `gantry_endpoints`: see [`Client::call`] and
+//! [`Call::from`]. Docker API requests are built with [`Call`].
 
 pub mod connect;
 pub mod frames;
@@ -33,7 +33,7 @@ use std::io;
 use tokio::io::AsyncRead;
 use tokio::sync::OnceCell;
 
-/// The newest API version this client speaks.
+/// The newest API version that this client supports.
 pub const API_VERSION: &str = "1.51";
 
 /// An endpoint whose response is one JSON value, or empty.
@@ -46,40 +46,40 @@ pub type Body = BoxBody<Bytes, io::Error>;
 
 const IMAGE: &AsciiSet = &SEGMENT.remove(b'/').remove(b':').remove(b'@');
 
-/// Encodes an id or a name for one segment of a path.
+/// Percent-encodes an ID or name as one path segment.
 pub fn segment(text: &str) -> String {
     utf8_percent_encode(text, SEGMENT).to_string()
 }
 
-/// Encodes an image reference for a path: its slashes are part of the path.
+/// Percent-encodes an image reference for use in a path, preserving its slashes.
 pub fn image_path(text: &str) -> String {
     utf8_percent_encode(text, IMAGE).to_string()
 }
 
-/// The query of a request.
+/// The query parameters of a request.
 #[derive(Debug, Clone, Default)]
 pub struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// An empty query.
+    /// Creates an empty query.
     pub fn new() -> Query {
         Query::default()
     }
 
-    /// Adds a value.
+    /// Appends `key=value`.
     #[must_use]
     pub fn set(mut self, key: &str, value: impl ToString) -> Query {
         self.0.push((key.to_owned(), value.to_string()));
         self
     }
 
-    /// Adds `key=1` when the switch is on.
+    /// Appends `key=1` if `on` is true.
     #[must_use]
     pub fn flag(self, key: &str, on: bool) -> Query {
         if on { self.set(key, 1) } else { self }
     }
 
-    /// Adds a value when it is there.
+    /// Appends `key=value` if `value` is `Some`.
     #[must_use]
     pub fn option(self, key: &str, value: Option<impl ToString>) -> Query {
         match value {
@@ -125,7 +125,7 @@ pub struct Call {
     headers: Vec<(&'static str, String)>,
     body: Body,
     content_type: Option<&'static str>,
-    /// Whether the path gets the API version as a prefix. Gantry's own endpoints have none.
+    /// Whether the path is prefixed with the API version. Gantry-specific endpoints are unversioned.
     is_versioned: bool,
 }
 
@@ -143,7 +143,7 @@ impl<E: Endpoint<Body: Serialize>> From<E> for Call {
 }
 
 impl Call {
-    /// A request without a body.
+    /// Creates a request with an empty body.
     pub fn new(method: Method, path: impl Into<String>) -> Call {
         let body = Empty::new().map_err(|never| match never {}).boxed();
         Call {
@@ -157,17 +157,17 @@ impl Call {
         }
     }
 
-    /// `GET`.
+    /// Creates a `GET` request.
     pub fn get(path: impl Into<String>) -> Call {
         Call::new(Method::GET, path)
     }
 
-    /// `POST`.
+    /// Creates a `POST` request.
     pub fn post(path: impl Into<String>) -> Call {
         Call::new(Method::POST, path)
     }
 
-    /// `DELETE`.
+    /// Creates a `DELETE` request.
     pub fn delete(path: impl Into<String>) -> Call {
         Call::new(Method::DELETE, path)
     }
@@ -179,14 +179,14 @@ impl Call {
         self
     }
 
-    /// Adds a header; a value with control characters is refused when the request is sent.
+    /// Adds a header. A value with control characters is rejected when the request is sent.
     #[must_use]
     pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Call {
         self.headers.push((name, value.into()));
         self
     }
 
-    /// Adds a header when there is a value.
+    /// Adds a header if `value` is `Some`.
     #[must_use]
     pub fn header_option(self, name: &'static str, value: Option<String>) -> Call {
         match value {
@@ -195,7 +195,7 @@ impl Call {
         }
     }
 
-    /// Sets a JSON body. The types that are sent can always be written.
+    /// Sets a JSON body. Serialization cannot fail for the API's request types.
     #[must_use]
     pub fn json(mut self, body: &impl Serialize) -> Call {
         let text = serde_json::to_vec(body).unwrap_or_default();
@@ -204,7 +204,7 @@ impl Call {
         self
     }
 
-    /// Sets a body that is read while it is sent.
+    /// Sets a body that is streamed from `reader`.
     #[must_use]
     pub fn stream(
         mut self,
@@ -218,60 +218,62 @@ impl Call {
     }
 }
 
-/// The raw connection that is left after an upgrade.
+/// The raw connection after an HTTP upgrade.
 pub struct Hijacked {
-    /// Both directions. Shutting down the writing half tells the daemon that there is no more input.
+    /// The bidirectional stream. Shutting down the write half signals end of input to the daemon.
     pub io: TokioIo<Upgraded>,
-    /// Whether output comes in frames that distinguish stdout from stderr.
+    /// Whether stdout and stderr are multiplexed into frames, or `None` if the response does not indicate it.
     pub multiplexed: Option<bool>,
 }
 
-/// A daemon at an address.
+/// An API client for one daemon.
 pub struct Client {
     host: Host,
-    /// The node of the host's swarm that answers; `None`: the host itself.
+    /// The swarm node to forward requests to, or `None` for the connected daemon.
     node: Option<String>,
-    /// Says who this client is.
+    /// Bearer token that authenticates requests.
     token: Option<String>,
     version: OnceCell<String>,
 }
 
 impl Client {
-    /// A client of the daemon at `host`; nothing is sent yet.
+    /// Creates a client for the daemon at `host` without connecting.
     pub fn new(host: Host) -> Client {
         Client { host, node: None, token: None, version: OnceCell::new() }
     }
 
-    /// A client of the same daemon that comes with this token.
+    /// Returns a client for the same daemon that authenticates with `token`.
     #[must_use]
     pub fn with_token(&self, token: Option<String>) -> Client {
         Client { token, ..Client::new(self.host.clone()) }
     }
 
-    /// Its token.
+    /// Returns the bearer token, if any.
     pub fn token(&self) -> Option<&str> {
         self.token.as_deref()
     }
 
-    /// A client of another node of the same swarm. The daemon at `host` is a manager, and passes everything on.
+    /// Returns a client for another swarm node. The connected daemon forwards the requests and must be a
+    /// manager.
     #[must_use]
     pub fn on_node(&self, node: impl Into<String>) -> Client {
         Client { node: Some(node.into()), ..self.with_token(self.token.clone()) }
     }
 
-    /// Whether the daemon sees the same files as this process. `GANTRY_REMOTE` says that a socket leads elsewhere.
+    /// Returns whether the daemon shares this process's filesystem. `GANTRY_REMOTE` marks a Unix socket as
+    /// forwarded to a remote daemon.
     pub fn is_local(&self) -> bool {
         matches!(self.host, Host::Unix(_))
             && self.node.is_none()
             && std::env::var_os("GANTRY_REMOTE").is_none()
     }
 
-    /// The address.
+    /// Returns the daemon address.
     pub fn host(&self) -> &Host {
         &self.host
     }
 
-    /// The API version that both sides speak, asked for once.
+    /// Returns the API version, negotiating it on first use.
     pub async fn version(&self) -> Result<&str> {
         let negotiate = async || {
             let wanted = std::env::var("DOCKER_API_VERSION").ok().filter(|v| !v.is_empty());
@@ -291,12 +293,12 @@ impl Client {
         Ok(format!("{prefix}{}{}", call.path, call.query.text()))
     }
 
-    /// Sends a request to one of Gantry's own endpoints, and returns the response.
+    /// Calls a Gantry-specific endpoint and returns the decoded response.
     pub async fn call<E: TypedEndpoint>(&self, endpoint: E) -> Result<Output<E>> {
         self.parse(endpoint.into()).await
     }
 
-    /// Like [`Client::call`], with the header `X-Registry-Auth`.
+    /// Calls an endpoint like [`Client::call`], adding the `X-Registry-Auth` header.
     pub async fn call_with_auth<E: TypedEndpoint>(
         &self,
         endpoint: E,
@@ -305,7 +307,7 @@ impl Client {
         self.parse(Call::from(endpoint).header_option("X-Registry-Auth", auth)).await
     }
 
-    /// Sends a request, and returns the answer if its status is a success.
+    /// Sends a request and returns the response. Any status other than 2xx or 304 is an error.
     pub async fn send(&self, call: Call) -> Result<Response<Incoming>> {
         let (operation, target) = (format!("{} {}", call.method, call.path), self.target(&call).await?);
         let response = self.exchange(call, target, false).await?;
@@ -315,12 +317,12 @@ impl Client {
         Err(response_error(response, operation).await)
     }
 
-    /// Sends a request and reads the whole answer as JSON. An empty answer, or `null`, is the type's empty value.
+    /// Sends a request and decodes the JSON response. An empty or `null` body yields `T::default()`.
     pub async fn json<T: DeserializeOwned + Default>(&self, call: Call) -> Result<T> {
         Ok(self.parse::<Option<T>>(call).await?.unwrap_or_default())
     }
 
-    /// Sends a request and parses the whole answer. An empty one counts as `null`.
+    /// Sends a request and decodes the JSON response, treating an empty body as `null`.
     async fn parse<T: DeserializeOwned>(&self, call: Call) -> Result<T> {
         let operation = format!("{} {}", call.method, call.path);
         let body = self.send(call).await?.into_body().collect().await;
@@ -329,22 +331,22 @@ impl Client {
         serde_json::from_slice(text).map_err(|source| Error::Answer { operation, source })
     }
 
-    /// `GET` of a JSON document.
+    /// Sends a `GET` request and decodes the JSON response.
     pub async fn get<T: DeserializeOwned + Default>(&self, path: impl Into<String>) -> Result<T> {
         self.json(Call::get(path)).await
     }
 
-    /// Sends a request whose answer says no more than that it succeeded.
+    /// Sends a request and discards the response body.
     pub async fn execute(&self, call: Call) -> Result<()> {
         self.json::<Value>(call).await.map(drop)
     }
 
-    /// `POST` without a body, of which only the success matters.
+    /// Sends an empty `POST` request and discards the response body.
     pub async fn post(&self, path: impl Into<String>, query: Query) -> Result<()> {
         self.execute(Call::post(path).query(query)).await
     }
 
-    /// Sends a request that turns the connection into a raw stream.
+    /// Sends a request that upgrades the connection to a raw stream.
     pub async fn hijack(&self, call: Call) -> Result<Hijacked> {
         let target = self.target(&call).await?;
         let operation = format!("{} {}", call.method, call.path);
@@ -364,7 +366,7 @@ impl Client {
     ) -> BoxFuture<'_, Result<Response<Incoming>>> {
         Box::pin(async move {
             let host = connect::connect(&self.host).await?;
-            // The manager tells another node who asks, so that node never sees the token.
+            // The manager forwards the caller's identity, so the target node never sees the token.
             let signed = |call: Call| {
                 call.header_option("authorization", self.token().map(|token| format!("Bearer {token}")))
             };
@@ -404,15 +406,15 @@ async fn exchange_on(
     }
     let request = request
         .body(call.body)
-        .map_err(|e| Error::invalid(format!("{operation}: this is no HTTP request: {e}")))?;
+        .map_err(|e| Error::invalid(format!("{operation}: invalid HTTP request: {e}")))?;
     gantry_http_client::send_over(stream, request).await.map_err(|source| Error::Http { operation, source })
 }
 
-/// The raw connection that an answer leaves.
+/// Completes an HTTP upgrade and returns the raw connection.
 async fn upgraded(mut response: Response<Incoming>, operation: String) -> Result<TokioIo<Upgraded>> {
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         if response.status().is_success() {
-            return Err(Error::Stream(format!("{operation}: the daemon did not hand over the connection")));
+            return Err(Error::Stream(format!("{operation}: the daemon did not upgrade the connection")));
         }
         return Err(response_error(response, operation).await);
     }
@@ -421,7 +423,7 @@ async fn upgraded(mut response: Response<Incoming>, operation: String) -> Result
     Ok(TokioIo::new(upgraded))
 }
 
-/// The older of two versions.
+/// Returns the older of two API versions.
 fn older<'a>(a: &'a str, b: &'a str) -> &'a str {
     let number = |text: &str| -> (u32, u32) {
         let (major, minor) = text.split_once('.').unwrap_or((text, "0"));
@@ -444,8 +446,8 @@ async fn response_error(response: Response<Incoming>, operation: String) -> Erro
     Error::Daemon { status: status.as_u16(), kind, message: without_status(message), object }
 }
 
-/// Refusals of managers begin with `rpc error: code = … desc = `, as Docker's clients expect. That prefix
-/// tells people nothing.
+/// Strips the `rpc error: code = … desc = ` prefix, which managers add for Docker clients but which is noise
+/// to users.
 fn without_status(message: String) -> String {
     let rest = message.strip_prefix("rpc error: code = ").and_then(|rest| rest.split_once(" desc = "));
     rest.map(|(_, rest)| rest.to_owned()).unwrap_or(message)

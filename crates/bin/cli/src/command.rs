@@ -1,4 +1,4 @@
-//! The commands, and their shared parts.
+//! Subcommands and their shared helpers.
 
 pub mod alert;
 pub mod build;
@@ -41,7 +41,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Subcommand;
 
-/// A command.
+/// A top-level subcommand.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Create and run a new container from an image
@@ -54,17 +54,17 @@ pub enum Command {
     /// Build an image from a Dockerfile
     #[command(override_usage = "gantry build [OPTIONS] PATH | URL | -")]
     Build(Box<build::Arguments>),
-    /// Run an application that Compose files describe, or bring it up to date
+    /// Create or update an application from Compose files
     Up(Box<compose::Up>),
     /// Remove an application
     Down(compose::Down),
-    /// Build a folder or a git repository, and run it
+    /// Build and run an application from a directory or Git repository
     Deploy(deploy::Arguments),
     /// List the releases of an application
     Releases(compose::Releases),
-    /// Return an application to an earlier release
+    /// Roll back an application to an earlier release
     Rollback(compose::Rollback),
-    /// Applications that Compose files describe
+    /// Manage applications defined in Compose files
     Compose(Box<compose::Arguments>),
     /// Download an image from a registry
     Pull(image::pull::Arguments),
@@ -72,31 +72,31 @@ pub enum Command {
     Push(image::push::Arguments),
     /// List images
     Images(image::list::Arguments),
-    /// Authenticate to a registry, or with --cluster to the daemon
+    /// Authenticate to a registry, or to the daemon with --cluster
     Login(system::login::Arguments),
-    /// Log out from a registry, or with --cluster from the daemon
+    /// Log out from a registry, or from the daemon with --cluster
     Logout(system::logout::Arguments),
-    /// Show who the daemon takes you for, and your grants
+    /// Show the current user and their grants
     Whoami(rbac::whoami::Arguments),
-    /// Ask whether you may do something
+    /// Check whether an action is allowed
     CanI(rbac::can_i::Arguments),
-    /// Show who did what from where, and what was refused
+    /// Show the audit log, including denied requests
     Audit(rbac::audit::Arguments),
     /// Show the version information
     Version(system::version::Arguments),
     /// Display system-wide information
     Info(system::info::Arguments),
-    /// Show what is wrong, since when, why, and what to run next
+    /// Show current problems, their causes and suggested next steps
     Status(status::Arguments),
-    /// Check what this host and this cluster need, and say what is missing
+    /// Check the host and cluster for missing requirements
     Doctor(doctor::Arguments),
-    /// Take over what Docker runs on this machine, or give it back
+    /// Migrate this host's workloads from Docker, or back to Docker
     Migrate(migrate::Arguments),
-    /// Move a running task to another node, with its memory
+    /// Migrate a running task to another node, preserving its memory
     LiveMigrate(live_migrate::Arguments),
     /// Open the dashboard in a browser
     Dashboard(dashboard::Arguments),
-    /// A cluster of real nodes on this machine, to try things out
+    /// Run a multi-node test cluster on this machine
     Playground(playground::Arguments),
     /// List and silence alerts
     #[command(subcommand)]
@@ -104,7 +104,7 @@ pub enum Command {
     /// Manage containers
     #[command(subcommand)]
     Container(container::Container),
-    /// Manage contexts: daemons by name
+    /// Manage contexts
     #[command(subcommand)]
     Context(context::Contexts),
     /// Manage images
@@ -116,7 +116,7 @@ pub enum Command {
     /// Manage networks
     #[command(subcommand)]
     Network(network::Network),
-    /// Manage plugins of the daemon
+    /// Manage plugins
     #[command(subcommand)]
     Plugin(plugin::Plugin),
     /// Manage volumes
@@ -128,52 +128,52 @@ pub enum Command {
     /// Manage the cluster
     #[command(subcommand)]
     Swarm(swarm::Swarm),
-    /// Manage nodes of the cluster
+    /// Manage cluster nodes
     #[command(subcommand)]
     Node(node::Node),
-    /// Manage services of the cluster
+    /// Manage cluster services
     #[command(subcommand)]
     Service(service::Service),
     /// Manage QoS classes: guarantees and limits for network, disk, CPU and memory
     #[command(subcommand)]
     QosClass(qos_class::QosClass),
-    /// Manage users of the cluster
+    /// Manage cluster users
     #[command(subcommand)]
     User(rbac::user::Users),
-    /// Manage groups of users
+    /// Manage user groups
     #[command(subcommand)]
     Group(rbac::group::Groups),
-    /// Manage roles: grants under a name
+    /// Manage roles (named sets of grants)
     #[command(subcommand)]
     Role(rbac::role::Roles),
-    /// Manage providers of OpenID Connect, at which users log in
+    /// Manage OpenID Connect identity providers
     #[command(subcommand)]
     Provider(rbac::provider::Providers),
     /// Manage tokens and sessions
     #[command(subcommand)]
     Token(rbac::token::Tokens),
-    /// Manage scoped sockets: the API with few rights, for containers
+    /// Manage scoped sockets, which give containers restricted API access
     #[command(subcommand)]
     Socket(rbac::socket::Sockets),
-    /// Manage quotas: what the services of each owner may take, and their shares of a full cluster
+    /// Manage per-owner resource quotas and fair shares
     #[command(subcommand)]
     Quota(quota::Quota),
-    /// List, inspect and remove Gantry's own cluster objects, of any kind
+    /// List, inspect and remove Gantry-specific cluster objects
     #[command(subcommand)]
     Resource(resource::Resource),
-    /// Manage maintenance windows: times in which nodes are drained
+    /// Manage maintenance windows (scheduled node drains)
     #[command(subcommand)]
     Maintenance(maintenance::Maintenance),
-    /// Cause faults on purpose, and see what they do
+    /// Inject faults and observe their effects
     #[command(subcommand)]
     Fault(fault::Fault),
-    /// Manage jobs: work by the clock, after other jobs, or on request
+    /// Manage jobs that run on a schedule, after other jobs or on demand
     #[command(subcommand)]
     Job(job::Job),
-    /// Manage secrets of the cluster
+    /// Manage cluster secrets
     #[command(subcommand)]
     Secret(cluster_data::Secret),
-    /// Manage configs of the cluster
+    /// Manage cluster configs
     #[command(subcommand)]
     Config(cluster_data::Config),
     /// Attach local standard input, output, and error streams to a running container
@@ -233,9 +233,9 @@ pub enum Command {
     Update(container::update::Arguments),
     /// Block until one or more containers stop, then print their exit codes
     Wait(container::wait::Arguments),
-    /// Print a shell's completion script
+    /// Generate a shell completion script
     Completion(completion::Arguments),
-    /// Write the man pages into a folder
+    /// Write the man pages to a directory
     #[command(hide = true)]
     Manual(manual::Arguments),
 }
@@ -271,10 +271,10 @@ impl Command {
             Command::Dashboard(arguments) => dashboard::run(arguments, context).await,
             Command::Playground(arguments) => playground::run(arguments),
             Command::Completion(_) | Command::Manual(_) => {
-                unreachable!("`app::run` runs them, because they need the definition of the command line")
+                unreachable!("handled by `app::run`, which has the command-line definition")
             }
             Command::Context(_) => {
-                unreachable!("`app::run` runs it, because it must work when no daemon can be chosen")
+                unreachable!("handled by `app::run`, because it must work without a valid daemon endpoint")
             }
             Command::Alert(command) => command.run(context).await,
             Command::Container(command) => command.run(context).await,
@@ -333,7 +333,7 @@ impl Command {
     }
 }
 
-/// Reads the arguments of another command from words.
+/// Parses `words` as the arguments of another command.
 pub fn parse<A: clap::Args>(words: Vec<String>) -> Result<A> {
     let command = A::augment_args(clap::Command::new("gantry").no_binary_name(true).disable_help_flag(true));
     let matches = command.try_get_matches_from(words);
@@ -343,12 +343,12 @@ pub fn parse<A: clap::Args>(words: Vec<String>) -> Result<A> {
     })
 }
 
-/// A command's line, as tests parse it.
+/// Wrapper for parsing one command's arguments in tests.
 #[cfg(test)]
 #[derive(clap::Parser)]
 #[command(disable_help_flag = true)]
 pub struct Line<A: clap::Args> {
-    /// What it says.
+    /// The parsed arguments.
     #[command(flatten)]
     pub arguments: A,
 }

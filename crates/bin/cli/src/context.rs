@@ -1,4 +1,4 @@
-//! Shared input of all commands: the daemon, and the user's configuration.
+//! State shared by all commands: the API client and the user's configuration.
 
 use crate::auth::ConfigFile;
 use crate::client::Client;
@@ -6,29 +6,29 @@ use crate::error::Result;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Handed to each command.
+/// The API client and configuration passed to each command.
 #[derive(Clone)]
 pub struct Context {
-    /// The daemon.
+    /// API client for the selected daemon.
     pub client: Arc<Client>,
-    /// Folder of config.json.
+    /// Directory that contains `config.json`.
     pub config_dir: PathBuf,
-    /// Name of the context of Docker's client by which the daemon was chosen.
+    /// Name of the Docker context that selected the daemon.
     pub name: String,
 }
 
 impl Context {
-    /// The same user's input for a command on another node of the swarm.
+    /// Returns a context whose requests are forwarded to another swarm node.
     pub fn on_node(&self, node: &str) -> Context {
         Context { client: Arc::new(self.client.on_node(node)), ..self.clone() }
     }
 
-    /// The user's config.json, read now.
+    /// Reads the user's `config.json`.
     pub fn config(&self) -> Result<ConfigFile> {
         ConfigFile::read(&self.config_dir)
     }
 
-    /// The given `--format`, or the one that is configured under `setting`.
+    /// Returns the `--format` value, falling back to the `config.json` key `setting`.
     pub fn format(&self, given: Option<&str>, setting: &str) -> Result<Option<String>> {
         match given {
             Some(format) => Ok(Some(format.to_owned())),
@@ -36,7 +36,7 @@ impl Context {
         }
     }
 
-    /// The detach keys: given, configured, or Docker's default.
+    /// Returns the detach key sequence from the flag, `config.json` or Docker's default, in that order.
     pub fn detach_keys(&self, given: Option<&str>) -> Result<Vec<u8>> {
         let config = self.config()?;
         crate::terminal::detach_keys(given.or(config.setting("detachKeys")).unwrap_or("ctrl-p,ctrl-q"))

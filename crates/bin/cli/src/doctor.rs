@@ -1,8 +1,8 @@
-//! `gantry doctor`: what is missing on this host, and between the nodes of a cluster; what that costs; what
-//! to do.
+//! `gantry doctor`: diagnoses problems on this host and between cluster nodes, with their impact and fix.
 //!
-//! Checks try things where possible: they mount an overlay, make a VXLAN device and write a rule, each where
-//! nobody else sees it. Otherwise they only read. Nothing is changed.
+//! Where possible, a check exercises the feature in isolation, for example by mounting an overlay, creating a
+//! VXLAN device or adding a firewall rule. All other checks are read-only, so the host's configuration is
+//! never changed.
 
 mod host;
 mod kernel;
@@ -18,36 +18,36 @@ use serde::Serialize;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// As it should be.
+    /// The check passed.
     Ok,
-    /// One feature is missing or slower.
+    /// A feature is unavailable or degraded.
     Warn,
     /// Containers or the cluster will not work.
     Fail,
 }
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Finding {
-    /// Group and name: `kernel overlayfs`.
+    /// Category and name of the check, such as `kernel overlayfs`.
     pub name: String,
-    /// How bad it is.
+    /// Severity of the result.
     pub verdict: Severity,
-    /// What was found.
+    /// Description of the observed state.
     pub what: String,
-    /// What it costs; empty when all is well.
+    /// Impact of the problem, or empty if the check passed.
     pub cost: String,
-    /// What to do; empty when all is well.
+    /// Suggested fix, or empty if the check passed.
     pub remedy: String,
 }
 
 impl Finding {
-    /// All is well.
+    /// Creates a passing finding.
     pub fn ok(name: &str, what: impl Into<String>) -> Self {
         Self {
             name: name.to_owned(),
@@ -58,7 +58,7 @@ impl Finding {
         }
     }
 
-    /// One feature suffers.
+    /// Creates a finding with severity [`Severity::Warn`].
     pub fn warn(name: &str, what: impl Into<String>, cost: &str, remedy: &str) -> Self {
         Self {
             verdict: Severity::Warn,
@@ -68,7 +68,7 @@ impl Finding {
         }
     }
 
-    /// Something will not work.
+    /// Creates a finding with severity [`Severity::Fail`].
     pub fn fail(name: &str, what: impl Into<String>, cost: &str, remedy: &str) -> Self {
         Self { verdict: Severity::Fail, ..Self::warn(name, what, cost, remedy) }
     }
@@ -77,18 +77,18 @@ impl Finding {
 /// Arguments of `gantry doctor`.
 #[derive(Debug, Clone, ClapArgs)]
 pub struct Args {
-    /// `table` or `json` (one finding a line)
+    /// Format output: 'table' or 'json' (one finding per line)
     #[arg(long, value_name = "FORMAT", default_value = "table")]
     pub format: String,
-    /// Where the daemon keeps its data [default: what it says itself, else /var/lib/gantry]
+    /// Data root to check [default: as reported by the daemon, or /var/lib/gantry]
     #[arg(long, value_name = "DIR")]
     pub data_root: Option<PathBuf>,
-    /// Only what is wrong
+    /// Only show warnings and failures
     #[arg(short, long)]
     pub quiet: bool,
 }
 
-/// Checks everything and prints the findings. The exit status is 1 if a check fails.
+/// Runs all checks and prints the findings. The exit status is 1 if any check fails.
 pub async fn run(context: &Context, args: &Args) -> Result<ExitCode> {
     let daemon = paths::Daemon::ask(&context.client).await;
     let told = args.data_root.clone().or_else(|| daemon.data_root());
@@ -108,7 +108,7 @@ pub async fn run(context: &Context, args: &Args) -> Result<ExitCode> {
     findings.retain(|f| !args.quiet || f.verdict != Severity::Ok);
     if args.format == "json" {
         for finding in &findings {
-            // A finding consists of strings, so it can always be written.
+            // Serialization cannot fail because a finding contains only strings.
             table::line(&serde_json::to_string(finding).unwrap_or_default());
         }
     } else {
@@ -128,7 +128,7 @@ fn text(findings: &[Finding]) -> String {
             Severity::Fail => "FAIL",
         };
         out.push_str(&format!("{mark}  {:width$}  {}\n", finding.name, finding.what));
-        for (label, line) in [("costs", &finding.cost), ("do", &finding.remedy)] {
+        for (label, line) in [("impact", &finding.cost), ("fix", &finding.remedy)] {
             if !line.is_empty() {
                 out.push_str(&format!("      {:width$}  {label}: {line}\n", ""));
             }
@@ -136,7 +136,7 @@ fn text(findings: &[Finding]) -> String {
     }
     let count = |verdict| findings.iter().filter(|f| f.verdict == verdict).count();
     out.push_str(&format!(
-        "\n{} ok, {} warnings, {} failures\n",
+        "\n{} ok, {} warning(s), {} failure(s)\n",
         count(Severity::Ok),
         count(Severity::Warn),
         count(Severity::Fail)
@@ -153,7 +153,7 @@ mod tests {
         let findings = [Finding::ok("a", "fine"), Finding::fail("bb", "broken", "everything", "mend it")];
         let text = text(&findings);
         assert!(text.contains("ok    a   fine"), "{text}");
-        assert!(text.contains("costs: everything") && text.contains("do: mend it"), "{text}");
-        assert!(text.ends_with("1 ok, 0 warnings, 1 failures\n"), "{text}");
+        assert!(text.contains("impact: everything") && text.contains("fix: mend it"), "{text}");
+        assert!(text.ends_with("1 ok, 0 warning(s), 1 failure(s)\n"), "{text}");
     }
 }

@@ -1,5 +1,5 @@
-//! The choice of the daemon. The first of these decides, as with Docker's client: `--context`, `-H`, GANTRY_HOST, DOCKER_HOST,
-//! DOCKER_CONTEXT, `context use`, the usual socket.
+//! Daemon selection. As in the Docker CLI, the order of precedence is `--context`, `-H`, `GANTRY_HOST`,
+//! `DOCKER_HOST`, `DOCKER_CONTEXT`, `context use` and the default socket.
 
 pub mod archive;
 pub mod store;
@@ -11,35 +11,36 @@ use crate::name::{self, Name};
 use std::path::{Path, PathBuf};
 use store::{Entry, Store, TlsFiles};
 
-/// The context that no file holds: flags and variables describe it.
+/// Name of the default context, which is defined by flags and environment variables rather than stored on
+/// disk.
 pub const DEFAULT: &str = "default";
-/// The setting in config.json that names the context in use.
+/// The `config.json` key that holds the current context's name.
 pub const CURRENT_CONTEXT_KEY: &str = "currentContext";
-/// Where Docker's daemon listens.
+/// Default address of the Docker daemon.
 const DOCKER_SOCKET: &str = "unix:///var/run/docker.sock";
 
-/// What flags and variables say.
+/// Connection options from flags and environment variables.
 #[derive(Debug, Clone, Default)]
 pub struct EndpointOptions {
-    /// Folder of config.json and of the contexts.
+    /// Directory that contains `config.json` and the context store.
     pub config_dir: PathBuf,
-    /// `--context`.
+    /// Value of `--context`.
     pub context_flag: Option<String>,
-    /// DOCKER_CONTEXT.
+    /// Value of `DOCKER_CONTEXT`.
     pub context_variable: Option<String>,
-    /// `-H`, or a variable for it.
+    /// Daemon address from `-H`, `GANTRY_HOST` or `DOCKER_HOST`.
     pub address: Option<String>,
-    /// TLS for that address.
+    /// TLS options of the default context.
     pub tls: TlsFlags,
 }
 
 impl EndpointOptions {
-    /// The user's contexts.
+    /// Returns the user's context store.
     pub fn store(&self) -> Store {
         Store::new(&self.config_dir)
     }
 
-    /// The name of the context in use.
+    /// Returns the name of the current context.
     pub fn current(&self) -> String {
         let configured = || match ConfigFile::read(&self.config_dir) {
             Ok(config) => config.setting(CURRENT_CONTEXT_KEY).map(str::to_owned),
@@ -56,7 +57,8 @@ impl EndpointOptions {
         named.unwrap_or_else(|| DEFAULT.to_owned())
     }
 
-    /// The address of the default context. A daemon of the user's own goes first. As `docker`, the client serves Docker's daemon on a machine without Gantry's.
+    /// Returns the default context's address, preferring the user's rootless socket to the system one. When
+    /// invoked as `docker`, falls back to Docker's socket if Gantry's does not exist.
     pub fn default_address(&self) -> String {
         let exists = |address: &str| Path::new(address.trim_start_matches("unix://")).exists();
         let is_dockers = || name::get() == Name::Docker && !exists(host::DEFAULT);
@@ -67,7 +69,7 @@ impl EndpointOptions {
             .unwrap_or_else(|| if is_dockers() { DOCKER_SOCKET } else { host::DEFAULT }.to_owned())
     }
 
-    /// The daemon of a context.
+    /// Returns the daemon address of the context `name`.
     pub fn host(&self, name: &str) -> Result<Host> {
         if name == DEFAULT {
             return Host::parse(&self.default_address(), &self.tls);
@@ -82,12 +84,12 @@ impl EndpointOptions {
             ..TlsFlags::default()
         };
         match entry.address() {
-            "" => Err(Error::invalid(format!("context {name:?} names no daemon"))),
+            "" => Err(Error::invalid(format!("context {name:?} has no daemon address"))),
             address => Host::parse(address, &tls),
         }
     }
 
-    /// A context with all its files, also the default one.
+    /// Loads a context, which may be the default one, including its TLS files.
     pub fn entry(&self, name: &str) -> Result<Entry> {
         if name != DEFAULT {
             return self.store().read(name);

@@ -1,71 +1,71 @@
-//! The errors of a command, the sentences that the user reads, and the exit status.
+//! Command errors, with their hints and exit statuses.
 
 use crate::name::{self, Name};
 use gantry_api::error::{ErrorKind, RefusedObject};
 use gantry_model::error::chain;
 use std::io;
 
-/// Why a command failed.
+/// An error from a CLI command.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The daemon refused.
+    /// The daemon returned an error response.
     #[error("Error response from daemon: {message}")]
     Daemon {
         /// HTTP status.
         status: u16,
-        /// The daemon's word for the kind of refusal; Docker's daemons have none.
+        /// Machine-readable error kind, or `None` if the daemon (such as dockerd) sent none.
         kind: Option<ErrorKind>,
-        /// The daemon's sentence.
+        /// The daemon's error message.
         message: String,
-        /// The object that was refused, if the request had several.
+        /// The rejected object, if the request contained several.
         object: Option<Box<RefusedObject>>,
     },
-    /// Nobody listens at the address.
+    /// The connection to the daemon could not be established.
     #[error("{}", unreachable(host))]
     Connect {
-        /// Address.
+        /// The daemon address.
         host: String,
-        /// Cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// A file, a terminal or a socket failed.
-    #[error("{operation}")]
+    /// An I/O operation on a file, terminal or socket failed.
+    #[error("failed to {operation}")]
     Io {
-        /// What was tried, on what.
+        /// The failed operation, such as `read /etc/hosts`.
         operation: String,
-        /// Cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// The HTTP exchange broke.
+    /// An HTTP request failed at the transport or protocol level.
     #[error("{operation}")]
     Http {
-        /// What was tried.
+        /// The failed request or operation.
         operation: String,
-        /// Cause.
+        /// The underlying HTTP error.
         #[source]
         source: hyper::Error,
     },
-    /// The daemon's answer is not the JSON that the API describes.
-    #[error("{operation}: the daemon's answer is not what the API says")]
+    /// The daemon's response does not match the API schema.
+    #[error("{operation}: unexpected response from the daemon")]
     Answer {
-        /// What was asked.
+        /// The request or operation that produced the response.
         operation: String,
-        /// Cause.
+        /// The underlying JSON error.
         #[source]
         source: serde_json::Error,
     },
-    /// A stream of the daemon ended with an error message in it.
+    /// The daemon reported an error in a streaming response.
     #[error("{0}")]
     Stream(String),
-    /// An image could not be built. Scripts know the words before the reason from Docker.
+    /// An image build failed. The prefix matches Docker's because scripts depend on it.
     #[error("ERROR: failed to solve: {0}")]
     Build(String),
-    /// The user's input is invalid. The text says what is wrong, and why.
+    /// The user's input is invalid, for the given reason.
     #[error("{0}")]
     Invalid(String),
-    /// A size on the command line is none.
+    /// A size argument is invalid.
     #[error(transparent)]
     Size(#[from] gantry_model::size::InvalidSize),
     /// The container publishes no such port.
@@ -73,28 +73,28 @@ pub enum Error {
     NoPort {
         /// Port with its protocol.
         port: String,
-        /// Container as the user named it.
+        /// Container name or ID, as given by the user.
         container: String,
     },
-    /// Managers of this cluster start without a key.
+    /// There is no unlock key because autolock is disabled.
     #[error("no unlock key is set")]
     NoUnlockKey,
-    /// Compose files make no application.
+    /// The Compose files could not be loaded as an application.
     #[error(transparent)]
     Compose(#[from] gantry_compose::Error),
-    /// An application wants what can't work here.
+    /// The Compose files use unsupported keys.
     #[error(transparent)]
     Impossible(#[from] gantry_compose::application::UnsupportedKeys),
-    /// The format of `--format` is wrong.
+    /// The `--format` template is invalid.
     #[error(transparent)]
     Template(#[from] crate::template::Error),
-    /// TLS material is missing or wrong.
-    #[error("configure TLS for the connection to the daemon")]
+    /// A TLS certificate or key is missing or invalid.
+    #[error("failed to configure TLS for the connection to the daemon")]
     Tls(#[from] gantry_http_client::tls::TrustError),
-    /// S3 has failed.
+    /// An S3 request failed.
     #[error(transparent)]
     S3(#[from] gantry_s3::Error),
-    /// It is not known how to reach S3.
+    /// The S3 connection settings are missing or invalid.
     #[error(transparent)]
     S3Settings(#[from] gantry_s3::SettingsError),
     /// A playground step failed.
@@ -103,20 +103,21 @@ pub enum Error {
     /// Several operands failed. Each failure was already reported.
     #[error("{0} of the operands failed")]
     Several(usize),
-    /// An error with the exit status that Docker gives it.
+    /// An error with a specific exit status, usually chosen to match Docker's.
     #[error("{error}")]
     WithStatus {
-        /// Exit status.
+        /// The process exit status.
         status: u8,
-        /// The error.
+        /// The wrapped error.
         error: Box<Error>,
     },
-    /// The command itself succeeded, and its process ended with this status.
+    /// The CLI should exit with this status, such as a container's, without printing an error.
     #[error("exit status {0}")]
     Exit(u8),
 }
 
-/// Scripts that wait for Docker's daemon know its client's sentence.
+/// Returns the connection error message. When invoked as `docker`, uses Docker's wording, which scripts
+/// match.
 fn unreachable(host: &str) -> String {
     match name::get() {
         Name::Gantry => format!("cannot connect to the Gantry daemon at {host}"),
@@ -124,17 +125,18 @@ fn unreachable(host: &str) -> String {
     }
 }
 
-/// Shorthand of the crate.
+/// A result whose error type defaults to the CLI's error.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
-    /// Returns a closure that adds what was tried to an error on files and sockets.
+    /// Returns a closure that wraps an I/O error with the failed operation.
     pub fn io(operation: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
         let operation = operation.into();
         move |source| Error::Io { operation, source }
     }
 
-    /// The same for output that is being printed. If its reader is gone, the program ends in silence, as by SIGPIPE.
+    /// Wraps an output error like `io`, but turns a broken pipe into a silent exit with status 141, as
+    /// SIGPIPE would.
     pub fn printing(operation: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         move |error| match error.kind() {
             io::ErrorKind::BrokenPipe => Self::Exit(141),
@@ -142,12 +144,12 @@ impl Error {
         }
     }
 
-    /// What the user typed is wrong.
+    /// Creates an invalid input error.
     pub fn invalid(text: impl Into<String>) -> Error {
         Error::Invalid(text.into())
     }
 
-    /// The end of a command whose process ended with this code.
+    /// Converts a process exit code to a command result, where 0 is `Ok`.
     pub fn exit(code: i64) -> Result<()> {
         match code.clamp(0, 255) as u8 {
             0 => Ok(()),
@@ -155,7 +157,7 @@ impl Error {
         }
     }
 
-    /// Says what a refusal of the daemon is about, if the command asked for many things.
+    /// Prefixes the message of a daemon, stream or input error with `what`.
     pub fn about(self, what: &str) -> Error {
         match self {
             Error::Daemon { status, kind, message, object } => {
@@ -167,7 +169,7 @@ impl Error {
         }
     }
 
-    /// Gives the error an exit status.
+    /// Attaches an exit status, unless the error already has one.
     pub fn with_status(self, status: u8) -> Error {
         match self {
             Error::Exit(code) => Error::Exit(code),
@@ -176,12 +178,13 @@ impl Error {
         }
     }
 
-    /// Whether the daemon said that the object does not exist.
+    /// Returns whether the daemon responded with 404 Not Found.
     pub fn is_not_found(&self) -> bool {
         matches!(self.innermost(), Error::Daemon { status: 404, .. })
     }
 
-    /// Whether an image is missing, so that it may be pulled. Without a kind the status decides, as for Docker's client.
+    /// Returns whether the error indicates a missing image that could be pulled. Without an error kind, any
+    /// 404 counts, as in the Docker CLI.
     pub fn is_missing_image(&self) -> bool {
         match self.innermost() {
             Error::Daemon { status, kind: None, .. } => *status == 404,
@@ -190,7 +193,7 @@ impl Error {
         }
     }
 
-    /// The error below the exit status.
+    /// Returns the error without any exit status wrapper.
     pub fn innermost(&self) -> &Error {
         match self {
             Error::WithStatus { error, .. } => error.innermost(),
@@ -198,7 +201,7 @@ impl Error {
         }
     }
 
-    /// The exit status of the command.
+    /// Returns the exit status for this error.
     pub fn exit_status(&self) -> u8 {
         match self {
             Error::Exit(code) => *code,
@@ -207,12 +210,12 @@ impl Error {
         }
     }
 
-    /// The error with its causes, in one line.
+    /// Formats the error and its causes on one line.
     pub fn sentence(&self) -> String {
         chain(self.innermost())
     }
 
-    /// What to do next, if there is anything to say.
+    /// Returns a suggested next step, if there is one.
     pub fn hint(&self) -> Option<String> {
         self.advice().map(|text| name::get().substitute(&text))
     }
@@ -223,21 +226,21 @@ impl Error {
                 Some("run the command as root, or as a member of the group that owns the socket".to_owned())
             }
             Error::Connect { source, .. } if source.kind() == io::ErrorKind::InvalidData => {
-                Some("check --tlscacert, --tlscert and --tlskey, and that the daemon's certificate has this address".to_owned())
+                Some("check --tlscacert, --tlscert and --tlskey, and that the daemon's certificate is valid for this address".to_owned())
             }
             Error::Connect { .. } => Some(
-                "is the daemon running? Start it with `systemctl start gantry` or `gantry daemon`, or name another address with -H or GANTRY_HOST".to_owned(),
+                "is the daemon running? Start it with `systemctl start gantry` or `gantry daemon`, or specify another address with -H or GANTRY_HOST".to_owned(),
             ),
-            Error::Http { source, .. } if source.is_parse() => Some("does the daemon speak TLS there? Then use --tlsverify".to_owned()),
+            Error::Http { source, .. } if source.is_parse() => Some("if the daemon uses TLS on this address, add --tlsverify".to_owned()),
             Error::Daemon { kind: Some(kind), .. } => hint(*kind).map(str::to_owned),
-            Error::NoUnlockKey => Some("`gantry swarm update --autolock` makes one".to_owned()),
+            Error::NoUnlockKey => Some("run `gantry swarm update --autolock` to generate one".to_owned()),
             Error::NoPort { container, .. } => Some(format!("`gantry port {container}` lists its ports")),
             _ => None,
         }
     }
 }
 
-/// What to do after a refusal of this kind.
+/// Returns the hint for a daemon error kind.
 fn hint(kind: ErrorKind) -> Option<&'static str> {
     Some(match kind {
         ErrorKind::NoSuchContainer => "`gantry ps -a` lists all containers",
@@ -245,11 +248,13 @@ fn hint(kind: ErrorKind) -> Option<&'static str> {
             "`gantry ps` shows which container publishes the port; choose another host port with -p"
         }
         ErrorKind::NotManager => {
-            "start a cluster with `gantry swarm init`, join one with `gantry swarm join`, or ask a manager with -H"
+            "start a cluster with `gantry swarm init`, join one with `gantry swarm join`, or connect to a \
+             manager with -H"
         }
         ErrorKind::NoLeader => "`gantry node ls` on any manager shows which managers are unreachable",
         ErrorKind::InvalidToken => {
-            "`gantry login --cluster` begins a new session, and `gantry logout --cluster` forgets this one"
+            "run `gantry login --cluster` to start a new session, or `gantry logout --cluster` to discard \
+             this one"
         }
         ErrorKind::NoSuchImage
         | ErrorKind::NotFound
@@ -261,8 +266,8 @@ fn hint(kind: ErrorKind) -> Option<&'static str> {
     })
 }
 
-/// The exit status of `run`, `create` and `start` for a container that could not be started, as Docker gives it: 127 for a
-/// missing executable, 126 for one that can't be run, 125 for everything else.
+/// Attaches Docker's exit status for a container that failed to start: 127 if the executable is missing, 126
+/// if it cannot be executed, and 125 otherwise.
 pub fn start_status(error: Error) -> Error {
     let status = match error.innermost() {
         Error::Daemon { kind: Some(ErrorKind::ProgramNotFound), .. } => 127,
@@ -304,7 +309,7 @@ mod tests {
     #[test]
     fn an_exit_status_does_not_change_the_sentence() {
         let error = Error::Io { operation: "open /x".into(), source: io::Error::other("gone") };
-        assert_eq!(error.sentence(), "open /x: gone");
-        assert_eq!(error.with_status(4).sentence(), "open /x: gone");
+        assert_eq!(error.sentence(), "failed to open /x: gone");
+        assert_eq!(error.with_status(4).sentence(), "failed to open /x: gone");
     }
 }

@@ -1,4 +1,4 @@
-//! The address of a daemon: a unix socket, TCP with or without TLS, or another machine by ssh.
+//! Daemon addresses: a Unix socket, TCP with optional TLS, or SSH.
 
 mod ssh;
 
@@ -7,57 +7,57 @@ pub use ssh::Ssh;
 use crate::error::{Error, Result};
 use std::path::PathBuf;
 
-/// Where `gantry daemon` listens by default.
+/// Default address of `gantry daemon`.
 pub const DEFAULT: &str = "unix:///run/gantry.sock";
 
-/// A parsed address.
+/// A parsed daemon address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Host {
-    /// A unix socket.
+    /// The path of a Unix socket.
     Unix(PathBuf),
     /// A TCP address.
     Tcp {
-        /// Name or address.
+        /// Hostname or IP address.
         name: String,
-        /// Port.
+        /// TCP port, by default 2376 with TLS and 2375 without.
         port: u16,
         /// TLS material; `None` for plain TCP.
         tls: Option<Tls>,
     },
-    /// The client on another machine, which passes everything on to its daemon.
+    /// A remote daemon, reached by running `system dial-stdio` over SSH.
     Ssh(Ssh),
 }
 
-/// The TLS material of a client.
+/// Client TLS configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Tls {
     /// Whether the daemon's certificate is verified.
     pub verify: bool,
-    /// Trust root in PEM; `None`: the host's.
+    /// Path of the PEM CA certificate, or `None` to use the system roots.
     pub ca: Option<PathBuf>,
-    /// Client certificate and key in PEM.
+    /// Paths of the PEM client certificate and key.
     pub identity: Option<(PathBuf, PathBuf)>,
 }
 
-/// The TLS flags of the command line, after the environment was applied.
+/// TLS options, merged from flags and environment variables.
 #[derive(Debug, Clone, Default)]
 pub struct TlsFlags {
-    /// `--tls`.
+    /// Whether to use TLS (`--tls`).
     pub tls: bool,
-    /// `--tlsverify`.
+    /// Whether to use TLS and verify the daemon (`--tlsverify`).
     pub verify: bool,
-    /// `--tlscacert`.
+    /// CA certificate path (`--tlscacert`).
     pub ca: Option<PathBuf>,
-    /// `--tlscert`.
+    /// Client certificate path (`--tlscert`).
     pub cert: Option<PathBuf>,
-    /// `--tlskey`.
+    /// Client key path (`--tlskey`).
     pub key: Option<PathBuf>,
-    /// Folder with `ca.pem`, `cert.pem` and `key.pem`.
+    /// Directory in which to look for `ca.pem`, `cert.pem` and `key.pem` by default.
     pub dir: Option<PathBuf>,
 }
 
 impl TlsFlags {
-    /// The material that the flags name; `None`: no TLS.
+    /// Returns the TLS configuration, or `None` if TLS is disabled.
     pub fn material(&self) -> Option<Tls> {
         if !self.tls && !self.verify {
             return None;
@@ -71,7 +71,7 @@ impl TlsFlags {
 }
 
 impl Host {
-    /// Another address that is reached with the same TLS material.
+    /// Parses another address, reusing this host's TLS configuration.
     pub fn another(&self, text: &str) -> Result<Host> {
         let mut host = Host::parse(text, &TlsFlags::default())?;
         if let (Host::Tcp { tls: own, .. }, Host::Tcp { tls, .. }) = (self, &mut host) {
@@ -96,7 +96,7 @@ impl Host {
         let tls = match scheme {
             "https" => Some(flags.material().unwrap_or(Tls { verify: true, ..Tls::default() })),
             "tcp" | "http" => flags.material(),
-            // The text may hold a password, so it is not repeated.
+            // Do not echo the address, which may contain a password.
             "ssh" => {
                 return Ssh::parse(rest)
                     .map(Host::Ssh)
@@ -107,13 +107,13 @@ impl Host {
         let rest = rest.trim_end_matches('/');
         let (name, port) = match rest.rsplit_once(':') {
             Some((name, port)) if !name.ends_with(':') && (!name.contains('[') || name.contains(']')) => {
-                (name, port.parse().map_err(|_| bad("the port is no number from 0 to 65535"))?)
+                (name, port.parse().map_err(|_| bad("the port must be a number from 0 to 65535"))?)
             }
             _ => (rest, if tls.is_some() { 2376 } else { 2375 }),
         };
         let name = name.trim_start_matches('[').trim_end_matches(']');
         if name.is_empty() || name.contains('/') {
-            return Err(bad("there is no host name"));
+            return Err(bad("missing or invalid hostname"));
         }
         Ok(Host::Tcp { name: name.to_owned(), port, tls })
     }

@@ -1,22 +1,22 @@
-//! Reading answers of the API that are only printed: the value at a path, or the type's empty value.
+//! Lenient accessors for untyped API responses. Missing values yield the type's default.
 
 use serde_json::Value;
 
-/// Access by dotted paths.
+/// Access to JSON values by dotted path, such as `Spec.Name`.
 pub trait JsonPath {
-    /// The value at a dotted path, or null.
+    /// Returns the value at `path`, or null.
     fn at(&self, path: &str) -> &Value;
-    /// The text at a path, or the empty text.
+    /// Returns the string at `path`, or an empty string.
     fn text(&self, path: &str) -> &str;
-    /// The number at a path, or 0.
+    /// Returns the integer at `path`, or 0.
     fn int(&self, path: &str) -> i64;
-    /// The switch at a path, or false.
+    /// Returns the boolean at `path`, or `false`.
     fn flag(&self, path: &str) -> bool;
-    /// The list at a path, or the empty list.
+    /// Returns the array at `path`, or an empty slice.
     fn list(&self, path: &str) -> &[Value];
-    /// Names and values of the object at a path.
+    /// Returns the entries of the object at `path`.
     fn pairs(&self, path: &str) -> Vec<(&str, &Value)>;
-    /// The map of texts at a path as `a=b,c=d`.
+    /// Formats the string map at `path` as `a=b,c=d`.
     fn labels(&self, path: &str) -> String;
 }
 

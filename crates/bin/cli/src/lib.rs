@@ -1,19 +1,23 @@
-//! The commands of `gantry`.
+//! The `gantry` command-line client.
 //!
-//! [`main`] parses the arguments ([`app`]), makes a [`context::Context`] (the daemon's address, docker's
-//! config.json), and runs one command. Each command is one file below `command`, with its arguments, its
-//! `run` and its test. Shared parts are named after what they are: [`client`] talks HTTP, [`session`] joins
-//! the terminal to a container, [`table`] and [`template`] print, [`syntax`] reads the small languages of
-//! flags, [`progress`] shows pulls, [`auth`] keeps credentials, [`mod@pipe`] sends what blocking code packs,
-//! [`output_file`] writes archives, [`backup_location`] keeps backups. Only gantry has [`doctor`], which checks the
-//! host, and [`playground`], a cluster on one machine. The playground is also a library, which tests and the
-//! demo use.
+//! [`main`] parses the arguments ([`app`]), builds a `Context` (the API client and the location of Docker's
+//! `config.json`) and runs one command. Each command is a module under `command` that contains its arguments,
+//! its `run` function and its tests.
 //!
-//! [`endpoint`] chooses the daemon, also among Docker's contexts. [`name`] knows whether the program is called `docker`, and
-//! [`plugin`] runs Docker's command-line plug-ins.
+//! The client does not depend on daemon internals: all communication uses the daemon's HTTP API.
 //!
-//! Deliberately absent: any knowledge of the daemon's inner workings. Everything goes over the Docker Engine
-//! API.
+//! # Modules
+//!
+//! - `client`: HTTP client for the daemon API.
+//! - `endpoint`, `host`: daemon selection, including Docker contexts.
+//! - `auth`, `sessions`: registry credentials and cluster login tokens.
+//! - `session`, `terminal`: attaching the terminal to a container.
+//! - `table`, `template`, `progress`: output formatting and progress display.
+//! - `syntax`: parsers for flag values.
+//! - `pipe`, `output_file`, `backup_location`: streaming and storing archives and backups.
+//! - `name`, `plugin`: running under the name `docker`, and Docker CLI plugins.
+//! - `doctor`: host diagnostics.
+//! - [`playground`]: a multi-node cluster on one machine, also used as a library by tests and the demo.
 
 pub mod app;
 pub mod auth;
@@ -44,7 +48,7 @@ pub use gantry_model::template;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-/// Runs the command line `args` (the program's name first) and returns its exit status.
+/// Runs the command line `args`, which starts with the executable name, and returns the exit status.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     ExitCode::from(app::main(args.into_iter().collect()))
 }

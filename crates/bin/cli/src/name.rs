@@ -1,36 +1,37 @@
-//! The name by which the program was called. Through a link named `docker` it stands in for Docker's client.
+//! The name under which the executable was invoked. Through a symlink named `docker`, it acts as the Docker
+//! CLI.
 
 use std::ffi::OsStr;
 use std::path::Path;
 use std::sync::OnceLock;
 
-/// The release of Docker whose API version the client speaks.
+/// The Docker release that corresponds to the client's API version.
 pub const DOCKER_VERSION: &str = "28.5.2";
 
-/// A process has one name for its whole life, and any message may need it.
+/// The invocation name. It is global because it never changes and any message may need it.
 static NAME: OnceLock<Name> = OnceLock::new();
 
-/// A name of the program.
+/// A name under which the executable can be invoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Name {
-    /// Its own, or any that means nothing.
+    /// `gantry`, or any unrecognized name.
     Gantry,
-    /// `docker`.
+    /// `docker`, which enables Docker CLI compatibility.
     Docker,
 }
 
-/// Notes the name of this process. Only the first call counts.
+/// Records the invocation name. Only the first call has an effect.
 pub fn set(name: Name) {
     NAME.get_or_init(|| name);
 }
 
-/// The name of this process.
+/// Returns the invocation name.
 pub fn get() -> Name {
     NAME.get().copied().unwrap_or(Name::Gantry)
 }
 
 impl Name {
-    /// The name in the first word of a command line.
+    /// Determines the name from `argv[0]`.
     pub fn from_argv0(program: &OsStr) -> Name {
         if Path::new(program).file_name().is_some_and(|name| name == "docker") {
             Name::Docker
@@ -39,7 +40,7 @@ impl Name {
         }
     }
 
-    /// The word that users type.
+    /// Returns the command name as users type it.
     pub fn word(self) -> &'static str {
         match self {
             Name::Gantry => "gantry",
@@ -47,7 +48,7 @@ impl Name {
         }
     }
 
-    /// Puts this name into the command lines of a help text or a hint. The servers keep their own.
+    /// Replaces `gantry` with this name in the commands of a help text or hint, except in `gantry daemon`.
     pub fn substitute(self, text: &str) -> String {
         let word = self.word();
         let text = text

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use tokio::io::{AsyncRead, AsyncWriteExt};
 
-/// Writes an archive to a file or to stdout. The file appears whole or not at all.
+/// Writes an archive atomically to `output`, or to stdout if it is `None`.
 pub async fn write_out(mut reader: impl AsyncRead + Unpin, output: Option<&Path>) -> Result<()> {
     let Some(path) = output else {
         let mut stdout = tokio::io::stdout();
@@ -15,16 +15,16 @@ pub async fn write_out(mut reader: impl AsyncRead + Unpin, output: Option<&Path>
     write_with_mode(reader, path, 0o666).await
 }
 
-/// Writes an archive to a file that appears whole or not at all, with this mode less the umask.
+/// Atomically writes an archive to a file created with `mode`, subject to the umask.
 pub async fn write_with_mode(mut reader: impl AsyncRead + Unpin, path: &Path, mode: u32) -> Result<()> {
     let operation = format!("write the archive to {}", path.display());
-    // A device or a pipe is written directly. A file is replaced.
+    // Devices and pipes are written directly; regular files are replaced by a rename.
     let special = std::fs::metadata(path).is_ok_and(|m| !m.is_file());
     let target = if special { path.to_owned() } else { partial_name(path) };
     if !special {
         forget_partial(path);
     }
-    // What is left of it goes when this function ends, also if the caller stops waiting.
+    // The guard removes the partial file on error or cancellation.
     let partial = if special { None } else { Some(tempfile::TempPath::try_from_path(&target)) };
     let _partial = partial.transpose().map_err(Error::io(operation.clone()))?;
     let copied: io::Result<()> = async {
@@ -47,7 +47,7 @@ pub async fn write_with_mode(mut reader: impl AsyncRead + Unpin, path: &Path, mo
     copied.map_err(Error::io(operation))
 }
 
-/// Removes what killed processes have left of this file.
+/// Removes partial copies of `path` left behind by killed processes.
 fn forget_partial(path: &Path) {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -56,7 +56,7 @@ fn forget_partial(path: &Path) {
         let process =
             other.to_str().and_then(|other| other.strip_prefix(&format!(".{name}."))?.parse::<u32>().ok());
         if process.is_some_and(|process| !Path::new(&format!("/proc/{process}")).exists()) {
-            // Another user's file may have to stay.
+            // Best effort: the file may belong to another user.
             let _removed = std::fs::remove_file(entry.path());
         }
     }

@@ -1,6 +1,7 @@
-//! A pipe leads from blocking code, which packs or unpacks an archive, to asynchronous code, which sends it.
+//! A pipe from blocking archive code to an async reader.
 //!
-//! If the writer fails, its reader gets an error in place of an end. So half an archive never looks whole.
+//! If the writer fails, the reader gets an error instead of EOF, so a truncated archive is never mistaken for
+//! a complete one.
 
 use crate::error::{Error, Result};
 use bytes::Bytes;
@@ -10,22 +11,22 @@ use tokio::io::AsyncRead;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio_util::io::StreamReader;
 
-/// Size of a piece.
+/// Write buffer size in bytes.
 const CHUNK_SIZE: usize = 128 << 10;
-/// Pieces that wait for the reader.
+/// Maximum number of chunks buffered before the writer blocks.
 const MAX_QUEUED_CHUNKS: usize = 8;
 
-/// The writer's end, seen from the reader.
+/// A handle to the writer thread.
 pub struct Writer(gantry_task::Blocking<Result<()>>);
 
 impl Writer {
-    /// Waits for the writer, and tells why it failed. A reader that has gone is no failure of the writer.
+    /// Waits for the writer and returns its result. A dropped reader is not an error.
     pub async fn end(self) -> Result<()> {
-        self.0.await.unwrap_or_else(|e| Err(Error::Stream(format!("write an archive: {e}"))))
+        self.0.await.unwrap_or_else(|e| Err(Error::Stream(format!("failed to write an archive: {e}"))))
     }
 }
 
-/// Runs `write` on a thread, and returns what it writes as a stream.
+/// Runs `write` on a blocking thread and returns a stream of its output, plus a handle to the thread.
 pub fn pipe<F>(write: F) -> (impl AsyncRead + Send + Sync + Unpin + 'static, Writer)
 where
     F: FnOnce(&mut dyn Write) -> Result<()> + Send + 'static,

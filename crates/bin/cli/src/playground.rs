@@ -1,13 +1,13 @@
-//! A playground: a whole cluster on this machine. Each node is a real daemon in its own namespaces.
+//! Playgrounds: multi-node clusters on one machine. Each node is a real daemon in its own namespaces.
 //!
 //! ```text
-//!   host ──veth── switch (namespace with a bridge) ──veth── node 1: network, mount and UTS namespace, gantry daemon
-//!                                                  ──veth── node 2 …
+//! host ──veth── switch (namespace with a bridge) ──veth── node 1 (network, mount, UTS namespaces)
+//!                                                ──veth── node 2 …
 //! ```
 //!
-//! A small process holds each namespace, so nothing is bound to paths of the host. When these processes end,
-//! their namespaces, links, mounts and nf_tables tables disappear too. Only cgroups and folders remain, which
-//! `down` removes.
+//! A pause process keeps each namespace alive, so no namespace is bind-mounted on the host. When these
+//! processes exit, the kernel releases their namespaces, links, mounts and nf_tables tables. Only cgroups and
+//! directories remain, and [`down`] removes them.
 
 mod cluster;
 mod faults;
@@ -25,105 +25,105 @@ use std::time::{Duration, Instant};
 
 pub use processes::hold;
 
-/// Where playgrounds keep sockets, logs and their own state.
+/// Directory for playground sockets, logs and state files.
 const RUN_DIR: &str = "/run/gantry-playground";
-/// Where the nodes keep their data.
+/// Directory for the nodes' data roots.
 const DATA_DIR: &str = "/var/lib/gantry-playground";
-/// How long a playground's name may be, because it is part of a link's name.
+/// Maximum length of a playground name, which must fit in a network interface name.
 pub const MAX_NAME_LEN: usize = 8;
 /// Port of the registry on the first node.
 const REGISTRY_PORT: u16 = 5000;
 
-/// Why a playground could not be started, removed or damaged.
+/// An error from managing a playground or injecting a fault.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A file, a process or a namespace failed.
-    #[error("{operation}")]
+    /// A file, process or namespace operation failed.
+    #[error("failed to {operation}")]
     Io {
-        /// What was tried, on what.
+        /// The failed operation and its target.
         operation: String,
-        /// Cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// A namespace failed.
+    /// A network namespace could not be opened or entered.
     #[error(transparent)]
     NetNs(#[from] gantry_linux::netns::Error),
-    /// A link failed.
-    #[error("{operation}")]
+    /// A netlink request failed.
+    #[error("failed to {operation}")]
     Link {
-        /// What was tried, on what.
+        /// The failed operation and its target.
         operation: String,
-        /// Cause.
+        /// The underlying netlink error.
         #[source]
         source: gantry_linux::netlink::Error,
     },
-    /// A cgroup failed.
-    #[error("remove the cgroups of playground {name}")]
+    /// The playground's cgroups could not be removed.
+    #[error("failed to remove the cgroups of playground {name}")]
     Cgroup {
-        /// Playground.
+        /// The playground name.
         name: String,
-        /// Cause.
+        /// The underlying cgroup error.
         #[source]
         source: gantry_linux::cgroup::CgroupError,
     },
-    /// The state file is no JSON of ours.
-    #[error("read {path}")]
+    /// The state file is malformed.
+    #[error("failed to read {path}")]
     State {
-        /// File.
+        /// Path of the state file.
         path: PathBuf,
-        /// Cause.
+        /// The underlying JSON error.
         #[source]
         source: serde_json::Error,
     },
     /// The user is not root.
     #[error("a playground needs root to create namespaces, mounts and cgroups; run the command with sudo")]
     NotRoot,
-    /// The name is taken.
-    #[error("playground {0:?} is up already; `gantry playground down --name {0}` takes it down")]
+    /// A playground with this name already exists.
+    #[error("playground {0:?} is already running; remove it with `gantry playground down --name {0}`")]
     Exists(String),
-    /// There is none of this name.
-    #[error("no playground {0:?} is up; `gantry playground up` brings one up")]
+    /// No playground with this name exists.
+    #[error("playground {0:?} is not running; start it with `gantry playground up`")]
     NotUp(String),
-    /// The name does not fit into link names and paths.
-    #[error("invalid playground name {0:?}: 1 to 8 lower-case letters and digits")]
+    /// The name cannot be used in interface names and paths.
+    #[error("invalid playground name {0:?}: expected 1 to 8 lowercase letters and digits")]
     BadName(String),
-    /// Too few or too many nodes.
-    #[error("invalid number of nodes {0}: 1 to 200")]
+    /// The node count is outside the range 1 to 200.
+    #[error("invalid number of nodes {0}: expected 1 to 200")]
     BadCount(usize),
-    /// There is no such node.
-    #[error("playground {name:?} has no node {number}; it has {count}")]
+    /// The node number is out of range.
+    #[error("playground {name:?} has no node {number}: expected 1 to {count}")]
     NoNode {
-        /// Playground.
+        /// The playground name.
         name: String,
-        /// Asked for.
+        /// The requested node number.
         number: usize,
-        /// Has.
+        /// The number of nodes in the playground.
         count: usize,
     },
-    /// Every subnet that a playground may take is in use.
+    /// All subnets available to playgrounds are in use.
     #[error("no free subnet for the playground among 10.223.0.0/24 to 10.223.255.0/24")]
     NoSubnet,
-    /// The daemon did not answer in time, or ended.
-    #[error("{node}: {reason}; the end of its log {}:\n{tail}", log.display())]
+    /// A daemon exited or did not become ready in time.
+    #[error("{node}: {reason}; last lines of {}:\n{tail}", log.display())]
     Daemon {
-        /// Host name.
+        /// The node's hostname.
         node: String,
-        /// What happened.
+        /// Description of the failure.
         reason: String,
-        /// Its log file.
+        /// Path of the daemon's log file.
         log: PathBuf,
-        /// Last lines of it.
+        /// The last lines of the log.
         tail: String,
     },
-    /// A request to a node was refused.
-    #[error("{operation} on {node}: {reason}")]
+    /// An API request to a node failed.
+    #[error("failed to {operation} on {node}: {reason}")]
     Request {
-        /// What was asked.
+        /// The failed operation.
         operation: &'static str,
-        /// Host name.
+        /// The node's hostname.
         node: String,
-        /// The whole answer.
+        /// The error message, including its causes.
         reason: String,
     },
 }
@@ -134,76 +134,86 @@ impl From<Error> for crate::error::Error {
     }
 }
 
-/// What a playground is asked to be.
+/// Options for creating a playground.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Name: part of link, cgroup and folder names.
+    /// Playground name, used in interface, cgroup and directory names.
     pub name: String,
-    /// How many nodes. The first three are managers. A single node forms no cluster.
+    /// Number of nodes. The first three are managers. A single node does not initialize a cluster.
     pub nodes: usize,
     /// The `gantry` executable.
     pub gantry: PathBuf,
-    /// Further flags for every daemon.
+    /// Additional flags for every daemon.
     pub daemon_flags: Vec<String>,
 }
 
 impl Options {
-    /// Three nodes run by this very executable.
+    /// Returns options for three nodes that run the current executable.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the path of the current executable cannot be determined.
     pub fn new(name: &str) -> Result<Self, Error> {
         let gantry = std::env::current_exe().map_err(failed("find this executable"))?;
         Ok(Self { name: name.to_owned(), nodes: 3, gantry, daemon_flags: Vec::new() })
     }
 }
 
-/// One node.
+/// A playground node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Node {
-    /// Counted from 1.
+    /// Node number, starting at 1.
     pub number: usize,
-    /// Host name.
+    /// Hostname, such as `node1`.
     pub hostname: String,
     /// Address in the playground's subnet.
     pub address: Ipv4Addr,
-    /// API socket.
+    /// Path of the API socket.
     pub socket: PathBuf,
-    /// Log of the daemon.
+    /// Path of the daemon's log file.
     pub log: PathBuf,
-    /// Durable state.
+    /// Directory for persistent state (`--data-root`).
     pub data: PathBuf,
-    /// State that ends with the node.
+    /// Directory for runtime state (`--run-root`).
     pub run: PathBuf,
-    /// Parent cgroup of its containers, without a leading slash.
+    /// Parent cgroup of the node's containers, without a leading slash.
     pub cgroup: String,
     holder: processes::ProcessId,
     daemon: Option<processes::ProcessId>,
 }
 
 impl Node {
-    /// The id of the process that holds its namespaces.
+    /// Returns the PID of the pause process that holds the node's namespaces.
     pub fn holder(&self) -> u32 {
         self.holder.pid.unsigned_abs()
     }
 }
 
-/// A playground that is up.
+/// A running playground.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Playground {
-    /// Name.
+    /// Playground name, unique on this host.
     pub name: String,
-    /// Address of this host in the playground's subnet. The cluster sees outside clients under it.
+    /// The host's address in the playground subnet. Nodes see it as the source address of external clients.
     pub outside: Ipv4Addr,
-    /// Nodes.
+    /// The nodes, ordered by number.
     pub nodes: Vec<Node>,
     subnet: Subnet,
     gantry: PathBuf,
     daemon_flags: Vec<String>,
     switch: processes::ProcessId,
-    /// `gantry dashboard`, if it was started for this playground.
+    /// The `gantry dashboard` process, if one was started.
     #[serde(default, rename = "panel")]
     dashboard: Option<processes::ProcessId>,
 }
 
-/// Starts a playground. `say` gets a line for each step. If a step fails, everything is removed again.
+/// Starts a playground, calling `say` with a progress line for each step. A partially created playground is
+/// removed on failure.
+///
+/// # Errors
+///
+/// Fails if the name or node count is invalid, the caller is not root, the playground already exists, no
+/// subnet is free, a namespace or link cannot be created, or a daemon cannot start or join the cluster.
 pub fn up(options: &Options, say: &dyn Fn(&str)) -> Result<Playground, Error> {
     check(options)?;
     if !rustix::process::geteuid().is_root() {
@@ -214,7 +224,7 @@ pub fn up(options: &Options, say: &dyn Fn(&str)) -> Result<Playground, Error> {
     }
     let outcome = build(options, say);
     if outcome.is_err() {
-        // The first error is the one to report. If the clean-up fails too, `down` reports that.
+        // Report the original error. A later `down` will report any cleanup failure.
         let _ = down(&options.name);
     }
     outcome
@@ -234,7 +244,7 @@ fn check(options: &Options) -> Result<(), Error> {
 fn build(options: &Options, say: &dyn Fn(&str)) -> Result<Playground, Error> {
     let run = run_dir(&options.name);
     make_dir(&run)?;
-    // A subnet counts as taken once the switch has its route. Until then nobody else may look for one.
+    // A subnet is only seen as taken once its route exists, so hold a lock until then.
     let choosing = fs::File::open(RUN_DIR).map_err(failed(format!("open {RUN_DIR}")))?;
     gantry_linux::file_lock::take(&choosing).map_err(failed(format!("lock {RUN_DIR}")))?;
     let subnet = Subnet::find_free()?;
@@ -269,10 +279,14 @@ fn build(options: &Options, say: &dyn Fn(&str)) -> Result<Playground, Error> {
     Ok(playground)
 }
 
-/// Removes a playground, or whatever is left of it. A missing one is no error. Continues after a failure, and
-/// returns the first.
+/// Removes a playground or its leftovers. Succeeds if the playground does not exist.
+///
+/// # Errors
+///
+/// Fails if the name is invalid, or if a process, link, cgroup or directory cannot be removed. Cleanup
+/// continues after a failure and returns the first error.
 pub fn down(name: &str) -> Result<(), Error> {
-    // The name becomes part of the paths that are removed.
+    // Validate the name because it becomes part of the paths to remove.
     check_name(name)?;
     let mut first = None;
     let mut note = |outcome: Result<(), Error>| {
@@ -295,25 +309,29 @@ pub fn down(name: &str) -> Result<(), Error> {
         });
     }
     for dir in [RUN_DIR, DATA_DIR] {
-        // Other playgrounds may still be in it.
+        // This fails harmlessly while other playgrounds exist.
         let _ = fs::remove_dir(dir);
     }
     first.map_or(Ok(()), Err)
 }
 
-/// What `status` tells of a node.
+/// A node's status, as returned by [`status`].
 #[derive(Debug, Clone, Serialize)]
 pub struct NodeReport {
-    /// The node.
+    /// The node's address and paths.
     #[serde(flatten)]
     pub node: Node,
-    /// Process id of the daemon, if it runs.
+    /// PID of the daemon, or `None` if it is not running.
     pub pid: Option<i32>,
-    /// Whether the daemon answers.
+    /// Whether the daemon responds to API requests.
     pub answers: bool,
 }
 
-/// How the nodes of a playground are.
+/// Returns the status of each node in a playground.
+///
+/// # Errors
+///
+/// Fails if the name is invalid, the playground is not running or its state file is malformed.
 pub fn status(name: &str) -> Result<Vec<NodeReport>, Error> {
     let playground = Playground::open(name)?;
     let report = |node: &Node| NodeReport {
@@ -324,7 +342,7 @@ pub fn status(name: &str) -> Result<Vec<NodeReport>, Error> {
     Ok(playground.nodes.iter().map(report).collect())
 }
 
-/// The names of the playgrounds that are up.
+/// Returns the sorted names of all running playgrounds.
 pub fn names() -> Vec<String> {
     let entries = fs::read_dir(RUN_DIR).into_iter().flatten().flatten();
     let mut names: Vec<String> = entries.filter_map(|e| e.file_name().into_string().ok()).collect();
@@ -334,7 +352,11 @@ pub fn names() -> Vec<String> {
 }
 
 impl Playground {
-    /// The playground of this name.
+    /// Loads a running playground from its state file.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name is invalid, the playground is not running or its state file is malformed.
     pub fn open(name: &str) -> Result<Self, Error> {
         check_name(name)?;
         let path = state_file(name);
@@ -342,18 +364,26 @@ impl Playground {
         serde_json::from_slice(&text).map_err(|source| Error::State { path, source })
     }
 
-    /// Node `number`, counted from 1.
+    /// Returns node `number`, counting from 1.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NoNode`] if `number` is out of range.
     pub fn node(&self, number: usize) -> Result<&Node, Error> {
         let wrong = || Error::NoNode { name: self.name.clone(), number, count: self.nodes.len() };
         number.checked_sub(1).and_then(|i| self.nodes.get(i)).ok_or_else(wrong)
     }
 
-    /// `host:port` of the registry, as images of the playground name it.
+    /// Returns the `host:port` of the playground's registry, for use in image references.
     pub fn registry(&self) -> String {
         format!("{}:{REGISTRY_PORT}", self.subnet.host(11))
     }
 
-    /// The network namespace of node `number`.
+    /// Opens the network namespace of node `number`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node does not exist or its namespace cannot be opened.
     pub fn netns(&self, number: usize) -> Result<gantry_linux::netns::NetNs, Error> {
         self.node(number)?.holder.netns()
     }
@@ -377,12 +407,17 @@ impl Playground {
         })
     }
 
-    /// Starts the daemon of a node and waits until it answers.
+    /// Starts a node's daemon and waits until it responds.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node does not exist, its files cannot be written, or the daemon cannot be spawned, exits
+    /// or does not respond within 30 seconds.
     pub fn start_daemon(&mut self, number: usize) -> Result<(), Error> {
         let node = self.node(number)?.clone();
         let mut args: Vec<String> = vec!["daemon".to_owned()];
         let mut flag = |name: &str, value: String| args.extend([name.to_owned(), value]);
-        // The settings of the host's own daemon are not for this one.
+        // Use an empty configuration file so that the host's daemon settings do not apply.
         let settings = node.log.with_extension("settings");
         fs::write(&settings, "{}")
             .map_err(|source| Error::Io { operation: format!("write {}", settings.display()), source })?;
@@ -408,15 +443,21 @@ impl Playground {
         cluster::wait_for_answer(&self.nodes[index], Duration::from_secs(30))
     }
 
-    /// Starts `gantry dashboard` for a node. It runs on this host until the playground goes. Returns the file with its output.
+    /// Starts `gantry dashboard` for a node and returns the path of its log. The process runs on the host
+    /// until the playground is removed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node does not exist, the log or state file cannot be written, a previous dashboard cannot
+    /// be stopped, or the process cannot be spawned.
     pub fn start_dashboard(&mut self, number: usize) -> Result<PathBuf, Error> {
         let host = format!("unix://{}", self.node(number)?.socket.display());
         let args = ["--host", &host, "dashboard", "--no-browser"].map(str::to_owned);
         let log = run_dir(&self.name).join("panel.log");
-        // The output has a link that logs in.
+        // Keep the log private because it contains a login URL.
         let mut private = fs::File::options();
         let made = private.create(true).write(true).truncate(true).mode(0o600).open(&log);
-        made.map_err(failed(format!("make {}", log.display())))?;
+        made.map_err(failed(format!("create {}", log.display())))?;
         self.dashboard.iter().try_for_each(processes::ProcessId::end)?;
         self.dashboard = Some(processes::spawn(&self.gantry, &args, &log)?);
         self.save().map(|()| log)
@@ -451,8 +492,8 @@ fn data_dir(name: &str) -> PathBuf {
     Path::new(DATA_DIR).join(name)
 }
 
-/// Makes a folder of a playground and the folder above it. `down` of another playground removes the one above
-/// when it is empty, which may be in the middle of this. So a failure is final only when it lasts.
+/// Creates a playground directory and its parent. Retries briefly, because a concurrent `down` of another
+/// playground removes the parent when it is empty.
 fn make_dir(dir: &Path) -> Result<(), Error> {
     const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
     let begun = Instant::now();
@@ -461,7 +502,7 @@ fn make_dir(dir: &Path) -> Result<(), Error> {
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::AlreadyExists)
                     && begun.elapsed() < RETRY_TIMEOUT => {}
-            made => return made.map_err(failed(format!("make {}", dir.display()))),
+            made => return made.map_err(failed(format!("create {}", dir.display()))),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Docker's command-line plug-ins: programs `docker-NAME` in known folders, which describe themselves in JSON, and get the
-//! whole command line.
+//! Docker CLI plugins: `docker-NAME` executables in well-known directories that report JSON metadata and
+//! receive the full command line.
 
 use crate::auth::ConfigFile;
 use crate::error::{Error, Result};
@@ -12,22 +12,23 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Where packages put them. The user's own folders go first.
+/// System plugin directories, searched after the user's.
 const DIRS: [&str; 4] = [
     "/usr/local/lib/docker/cli-plugins",
     "/usr/local/libexec/docker/cli-plugins",
     "/usr/lib/docker/cli-plugins",
     "/usr/libexec/docker/cli-plugins",
 ];
-/// How long a plug-in may take to describe itself.
+/// Timeout for a plugin's metadata query.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the package gantry-docker calls Docker's own client.
+/// The name to which the `gantry-docker` package renames the Docker CLI.
 const DOCKER_CLI: &str = "docker.distrib";
-/// The commands that only that client has.
+/// Commands that only the Docker CLI implements.
 const DOCKER_CLI_COMMANDS: [&str; 5] = ["stack", "search", "manifest", "trust", "checkpoint"];
 
-/// Replaces this process by Docker's own client, if only that has the command. Returns an error if that fails.
+/// Execs the Docker CLI if `word` is a command that only it implements. Returns `None` for other commands, or
+/// the error if the exec fails.
 pub fn exec_docker_cli(word: &str, args: &[OsString], address: Option<String>) -> Option<Error> {
     if !DOCKER_CLI_COMMANDS.contains(&word) {
         return None;
@@ -39,22 +40,23 @@ pub fn exec_docker_cli(word: &str, args: &[OsString], address: Option<String>) -
         return Some(Error::io(format!("run {DOCKER_CLI}"))(error));
     }
     let other =
-        if word == "stack" { ". `gantry up` runs a Compose file on the cluster without it" } else { "" };
+        if word == "stack" { ", or use `gantry up` to deploy a Compose file to the cluster" } else { "" };
     Some(Error::Stream(format!(
-        "only Docker's own client has the command {word}, and no {DOCKER_CLI} is in the PATH: install the package docker-cli{other}"
+        "the {word} command requires the Docker CLI, but {DOCKER_CLI} is not in PATH: install the package \
+         docker-cli{other}"
     )))
 }
 
-/// A program with the name of a plug-in.
+/// The path of a plugin executable.
 #[derive(Debug)]
 pub struct Plugin(PathBuf);
 
-/// The plug-in for a command.
+/// Finds the plugin that provides the command `name`.
 pub fn find(config_dir: &Path, name: &str) -> Option<Plugin> {
     candidates(config_dir).remove(name)
 }
 
-/// What all plug-ins say about themselves, with `Name` and `Path`. A broken one has `Err`.
+/// Returns each plugin's metadata, with `Name` and `Path` added. A broken plugin has an `Err` field.
 pub fn all(config_dir: &Path) -> Vec<Value> {
     let describe = |(name, plugin): (String, Plugin)| {
         let mut about = plugin.metadata().unwrap_or_else(|error| json!({"Err": error.sentence()}));
@@ -64,16 +66,16 @@ pub fn all(config_dir: &Path) -> Vec<Value> {
     candidates(config_dir).into_iter().map(describe).collect()
 }
 
-/// The paragraph of the help that lists them. It is empty if there are none.
+/// Returns the help section that lists plugins, or an empty string if there are none.
 pub fn help(config_dir: &Path) -> String {
     let line = |about: &Value| {
         format!("  {:<9} {}{}\n", about.text("Name"), about.text("ShortDescription"), about.text("Err"))
     };
     let lines: String = all(config_dir).iter().map(line).collect();
-    if lines.is_empty() { lines } else { format!("\nPlug-ins:\n{lines}") }
+    if lines.is_empty() { lines } else { format!("\nPlugins:\n{lines}") }
 }
 
-/// The first program of each name.
+/// Returns the plugin executables by name. The first match in search order wins.
 fn candidates(config_dir: &Path) -> BTreeMap<String, Plugin> {
     let config = ConfigFile::read(config_dir).ok();
     let extra = config.iter().flat_map(|config| config.list("cliPluginsExtraDirs")).map(PathBuf::from);
@@ -95,28 +97,28 @@ fn candidates(config_dir: &Path) -> BTreeMap<String, Plugin> {
 
 impl Plugin {
     fn metadata(&self) -> Result<Value> {
-        let operation = || format!("ask the plug-in {} what it is", self.0.display());
+        let operation = || format!("query the metadata of plugin {}", self.0.display());
         let mut command = Command::new(&self.0);
         command.arg("docker-cli-plugin-metadata").stdin(Stdio::null());
         let output = gantry_linux::process::output_within(&mut command, METADATA_TIMEOUT)
             .map_err(Error::io(operation()))?;
         let about: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         if about.text("SchemaVersion").is_empty() || about.text("Vendor").is_empty() {
-            return Err(Error::Stream(format!("{}: it names no SchemaVersion and Vendor", operation())));
+            return Err(Error::Stream(format!("failed to {}: missing SchemaVersion or Vendor", operation())));
         }
         Ok(about)
     }
 
-    /// Replaces this process by the plug-in, which so gets the terminal and all signals. `args` is the whole command line.
-    /// Returns only if that fails.
+    /// Replaces this process with the plugin, which inherits the terminal and signals. `args` is the full
+    /// command line. Returns only on failure.
     pub fn exec(&self, args: &[OsString], address: Option<String>) -> Error {
         if let Err(error) = self.metadata() {
             return error;
         }
         let mut command = Command::new(&self.0);
         command.args(args.iter().skip(1)).envs(address.map(|address| ("DOCKER_HOST", address)));
-        // By this the plug-in calls the client back.
+        // The plugin uses this variable to invoke the CLI.
         command.envs(args.first().map(|program| ("DOCKER_CLI_PLUGIN_ORIGINAL_CLI_COMMAND", program)));
-        Error::io(format!("run the plug-in {}", self.0.display()))(command.exec())
+        Error::io(format!("run plugin {}", self.0.display()))(command.exec())
     }
 }

@@ -8,19 +8,19 @@ use serde_json::Value;
 use std::collections::HashMap;
 use std::io::{IsTerminal, Write};
 
-/// Where the progress goes.
+/// The destination of progress output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProgressOutput {
-    /// To stdout, because the command is about the progress.
+    /// Stdout, for commands whose main output is the progress.
     Stdout,
-    /// To stderr: stdout belongs to a container.
+    /// Stderr, when stdout is reserved for a container's output.
     Stderr,
-    /// Nowhere; only errors count.
+    /// No output. Errors are still reported.
     Nothing,
 }
 
-/// Reads a stream of progress messages to its end. An error message in the stream becomes this function's
-/// error. The caller gets `aux` documents.
+/// Displays a progress stream until it ends, passing `aux` messages to the callback. An error message in the
+/// stream is returned as an error.
 pub async fn follow(
     mut documents: Documents,
     show: ProgressOutput,
@@ -41,14 +41,14 @@ pub async fn follow(
     Ok(())
 }
 
-/// The error in a message of a stream, if it is one.
+/// Returns the error text of a stream message, if it has one.
 pub fn error_of(message: &Value) -> Option<String> {
     let text =
         [message.text("errorDetail.message"), message.text("error")].into_iter().find(|t| !t.is_empty());
     text.map(str::to_owned)
 }
 
-/// Shows the progress of some objects, each on its own line.
+/// A progress display with one line per object.
 pub struct View {
     show: ProgressOutput,
     bars: Option<MultiProgress>,
@@ -57,7 +57,7 @@ pub struct View {
 }
 
 impl View {
-    /// Creates a view that shows nothing yet.
+    /// Creates an empty view.
     pub fn new(show: ProgressOutput) -> Self {
         let terminal = match show {
             ProgressOutput::Stdout => std::io::stdout().is_terminal(),
@@ -85,7 +85,7 @@ impl View {
         if self.bars.is_some() && !id.is_empty() && !is_pull_heading(status) {
             return self.bar(id, status, current, total);
         }
-        // Without a terminal, each state of a layer is printed once, not each step of its bar.
+        // Without a terminal, print only status changes rather than every progress update.
         let text = if id.is_empty() { status.to_owned() } else { format!("{id}: {status}") };
         if self.told.insert(id.to_owned(), text.clone()).as_deref() != Some(&text) || id.is_empty() {
             self.line(&text);
@@ -102,7 +102,7 @@ impl View {
         let style = ProgressStyle::with_template(style).unwrap_or_else(|_| ProgressStyle::default_bar());
         let style = style.progress_chars("=> ");
         let bar = self.by_id.entry(id.to_owned()).or_insert_with(|| {
-            // The style is set before the bar is added, which draws it.
+            // Adding the bar draws it, so set the style first.
             bars.add(ProgressBar::hidden().with_style(style.clone()).with_prefix(printable(id)))
         });
         bar.set_style(style);
@@ -133,12 +133,13 @@ impl View {
     }
 }
 
-/// Texts of registries must not control the terminal.
+/// Strips control characters so that registry messages cannot inject escape sequences.
 fn printable(text: &str) -> String {
     text.chars().filter(|c| !c.is_control() || *c == '\t').collect()
 }
 
-/// Whether the id of a message is a tag and not a layer. Docker's progress stream has no field for that.
+/// Returns whether a message's ID is a tag rather than a layer. Docker's progress stream indicates this only
+/// through the status text.
 fn is_pull_heading(status: &str) -> bool {
     status.starts_with("Pulling from")
 }

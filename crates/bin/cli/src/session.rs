@@ -1,4 +1,4 @@
-//! Joins the user's terminal to a container: input goes in and output is shown, until either side ends.
+//! Attaches the user's terminal to a container's standard streams.
 
 use crate::client::{Call, Client, Hijacked, Query, frames};
 use crate::error::{Error, Result};
@@ -8,18 +8,18 @@ use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;
 
-/// Which streams are joined, and how.
+/// Options that select the streams to attach.
 #[derive(Debug, Clone)]
 pub struct Streams {
-    /// The process has a terminal.
+    /// Whether the process has a TTY.
     pub tty: bool,
-    /// Input is sent.
+    /// Whether to forward stdin.
     pub stdin: bool,
-    /// Output is shown.
+    /// Whether to print the process's stdout.
     pub stdout: bool,
-    /// Errors are shown.
+    /// Whether to print the process's stderr.
     pub stderr: bool,
-    /// Key sequence that detaches.
+    /// Key sequence for detaching from the container.
     pub detach_keys: Vec<u8>,
 }
 
@@ -32,7 +32,7 @@ pub enum SessionEnd {
     Detached,
 }
 
-/// Joins the terminal to the stream until the output ends or the user detaches.
+/// Attaches the terminal to the stream until the output ends or the user detaches.
 pub async fn run(hijacked: Hijacked, streams: &Streams) -> Result<SessionEnd> {
     let raw = if streams.tty && streams.stdin { RawMode::enter()? } else { None };
     let framed = hijacked.multiplexed.unwrap_or(!streams.tty);
@@ -55,7 +55,7 @@ pub async fn run(hijacked: Hijacked, streams: &Streams) -> Result<SessionEnd> {
         match &mut input {
             Some(task) => match task.await {
                 Ok(Ok(SessionEnd::Detached)) => SessionEnd::Detached,
-                // The session continues after the end of the input, and if the process accepts no more of it.
+                // Keep streaming output after stdin reaches EOF or the process stops reading it.
                 _ => std::future::pending().await,
             },
             None => std::future::pending().await,
@@ -69,7 +69,7 @@ pub async fn run(hijacked: Hijacked, streams: &Streams) -> Result<SessionEnd> {
         task.abort();
     }
     drop(raw);
-    // If the reader of our output is gone, the command ends like any filter, and the container continues.
+    // On a broken pipe, exit like any Unix filter and leave the container running.
     ended.map_err(Error::printing("stream the container's output"))
 }
 
@@ -80,7 +80,7 @@ async fn send_input(mut to: impl AsyncWrite + Unpin, keys: Vec<u8>) -> io::Resul
     loop {
         let count = stdin.read(&mut buffer).await?;
         if count == 0 {
-            // Half-close: the process sees the end of its input, and may still answer.
+            // Half-close: the process sees EOF on stdin but can still write output.
             to.shutdown().await?;
             return Ok(SessionEnd::Output);
         }
@@ -95,11 +95,12 @@ async fn send_input(mut to: impl AsyncWrite + Unpin, keys: Vec<u8>) -> io::Resul
     }
 }
 
-/// Tells the daemon the terminal's size, now and after each change, until the task is aborted.
+/// Spawns a task that sends the terminal size to the daemon, initially and after each resize.
 pub fn follow_size(client: std::sync::Arc<Client>, path: String) -> JoinHandle<()> {
     gantry_task::spawn(async move {
         let Ok(mut changes) = signal(SignalKind::window_change()) else { return };
-        // The first call may come before the process has its terminal. Then the size at creation applies.
+        // The first request may fail if the TTY does not exist yet, in which case the size given at creation
+        // applies.
         loop {
             if let Some((rows, columns)) = terminal::size() {
                 let query = Query::new().set("h", rows).set("w", columns);
@@ -112,8 +113,8 @@ pub fn follow_size(client: std::sync::Arc<Client>, path: String) -> JoinHandle<(
     })
 }
 
-/// Signals that are forwarded to the container. SIGCHLD and SIGWINCH (the command's own), SIGPIPE, SIGURG and
-/// job control are not.
+/// Signals forwarded to the container. SIGCHLD and SIGWINCH concern the CLI itself and are excluded, as are
+/// SIGPIPE, SIGURG and the job control stop signals.
 const PROXIED_SIGNALS: [(i32, &str); 8] = [
     (1, "HUP"),
     (2, "INT"),
@@ -125,14 +126,15 @@ const PROXIED_SIGNALS: [(i32, &str); 8] = [
     (18, "CONT"),
 ];
 
-/// After this many requests to end, the command ends whatever the container does.
+/// Number of SIGINT or SIGTERM signals after which the CLI exits even if the container is still running.
 const FORCE_EXIT_SIGNAL_COUNT: usize = 3;
 
-/// Forwards signals to a container until the task is aborted. The container may ignore them, but the user
-/// must be able to leave. So the third SIGINT or SIGTERM ends the command. (Without a terminal there is no
-/// raw mode to undo.)
+/// Spawns a task that forwards signals to a container.
+///
+/// Because the container may ignore them, the third SIGINT or SIGTERM exits the CLI. Signals are only proxied
+/// without a TTY, so there is no raw mode to restore.
 pub fn proxy_signals(client: std::sync::Arc<Client>, container: String) -> JoinHandle<()> {
-    // The handlers are set before this returns, so that no signal is lost while the container starts.
+    // Install the handlers before returning so that no signal is lost while the container starts.
     let watched: Vec<_> = PROXIED_SIGNALS
         .iter()
         .filter_map(|(n, name)| signal(SignalKind::from_raw(*n)).ok().map(|s| (s, *name)))

@@ -1,19 +1,20 @@
-//! The tokens with which this client says who it is: one from a variable, or the session that it has at a daemon.
+//! Daemon authentication tokens, taken from the environment or from a saved login session.
 
 use crate::error::Result;
 use crate::host::Host;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// The variable with a token, for programs.
+/// The environment variable that supplies a token, intended for automation.
 pub const TOKEN_VARIABLE: &str = "GANTRY_TOKEN";
 
-/// config.json is no place for them: Docker's client would rewrite it, and Compose hands it to containers.
+/// Returns the session file's path. It is separate from `config.json`, which the Docker CLI rewrites and
+/// Compose passes to containers.
 fn file(config_dir: &Path) -> PathBuf {
     config_dir.join("gantry-sessions.json")
 }
 
-/// A file that can't be read has no sessions. The next log-in replaces it.
+/// Reads all saved sessions. An unreadable file is treated as empty and replaced by the next login.
 fn all(config_dir: &Path) -> BTreeMap<String, String> {
     std::fs::read(file(config_dir))
         .ok()
@@ -21,17 +22,17 @@ fn all(config_dir: &Path) -> BTreeMap<String, String> {
         .unwrap_or_default()
 }
 
-/// The token of the variable.
+/// Returns the token from [`TOKEN_VARIABLE`], if set.
 pub fn of_variable() -> Option<String> {
     std::env::var(TOKEN_VARIABLE).ok().map(|token| token.trim().to_owned()).filter(|token| !token.is_empty())
 }
 
-/// The session at a daemon.
+/// Returns the saved session token for `host`.
 pub fn get(config_dir: &Path, host: &Host) -> Option<String> {
     all(config_dir).remove(&host.to_string())
 }
 
-/// Keeps the session at a daemon, or forgets it.
+/// Saves the session token for `host`, or removes it if `token` is `None`.
 pub fn set(config_dir: &Path, host: &Host, token: Option<&str>) -> Result<()> {
     let mut all = all(config_dir);
     match token {
@@ -41,14 +42,15 @@ pub fn set(config_dir: &Path, host: &Host, token: Option<&str>) -> Result<()> {
     crate::auth::replace(&file(config_dir), &serde_json::to_vec_pretty(&all).unwrap_or_default())
 }
 
-/// The token for the requests to a daemon.
+/// Returns the token to send to `host`. The environment takes precedence, and saved sessions are never sent
+/// over unverified TCP.
 pub fn token(config_dir: &Path, host: &Host) -> Result<Option<String>> {
     let is_unchecked = matches!(host, Host::Tcp { tls, .. } if !tls.as_ref().is_some_and(|tls| tls.verify));
     match of_variable() {
-        // The daemon would ignore it, and this client would be root without knowing.
+        // The daemon would ignore a malformed token, and the client could unknowingly act as root.
         Some(token) if !token.starts_with(gantry_rbac::api::TOKEN_PREFIX) => {
             Err(crate::error::Error::invalid(format!(
-                "{TOKEN_VARIABLE} holds no token: `gantry token create` prints one"
+                "{TOKEN_VARIABLE} is not a valid token: create one with `gantry token create`"
             )))
         }
         Some(token) => Ok(Some(token)),

@@ -1,4 +1,4 @@
-//! The small languages of flags: ports, mounts, networks, environments, lists of `key=value`.
+//! Parsers for flag values: ports, mounts, networks, environment variables and `key=value` lists.
 
 pub mod device;
 pub mod environment;
@@ -28,12 +28,12 @@ pub fn fields(text: &str) -> Result<Vec<String>> {
         }
     }
     if quoted {
-        return Err(Error::invalid(format!("a quote is not closed in {text:?}")));
+        return Err(Error::invalid(format!("unterminated quote in {text:?}")));
     }
     Ok(fields)
 }
 
-/// Splits words as a shell does for quotes and backslashes, without expanding anything.
+/// Splits `text` into words using shell quoting and backslash rules, without expansion.
 pub fn words(text: &str) -> Result<Vec<String>> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
@@ -52,13 +52,13 @@ pub fn words(text: &str) -> Result<Vec<String>> {
         }
     }
     if quote.is_some() {
-        return Err(Error::invalid(format!("a quote is not closed in {text:?}")));
+        return Err(Error::invalid(format!("unterminated quote in {text:?}")));
     }
     words.extend(word);
     Ok(words)
 }
 
-/// `key=value` arguments as a map; a key without `=` has an empty value, as labels do.
+/// Parses `key=value` arguments into a map. As with labels, a bare key has an empty value.
 pub fn map(arguments: &[String]) -> BTreeMap<String, String> {
     let pair = |text: &String| match text.split_once('=') {
         Some((key, value)) => (key.to_owned(), value.to_owned()),
@@ -67,7 +67,7 @@ pub fn map(arguments: &[String]) -> BTreeMap<String, String> {
     arguments.iter().map(pair).collect()
 }
 
-/// `key=value` arguments as a map. The `=` is required.
+/// Parses `key=value` arguments into a map, rejecting bare keys.
 pub fn strict_map(what: &str, arguments: &[String]) -> Result<BTreeMap<String, String>> {
     let pair = |text: &String| {
         let pair = text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
@@ -78,7 +78,7 @@ pub fn strict_map(what: &str, arguments: &[String]) -> Result<BTreeMap<String, S
     arguments.iter().map(pair).collect()
 }
 
-/// A Go boolean of a flag's field.
+/// Parses a boolean like Go's `strconv.ParseBool`, except that an empty string is true.
 pub fn boolean(what: &str, text: &str) -> Result<bool> {
     match text {
         "" | "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),

@@ -1,4 +1,4 @@
-//! Lists as Docker prints them: aligned columns, one JSON object on each line, or a template.
+//! Docker-style list output: aligned columns, JSON lines or a Go template.
 
 use crate::error::Result;
 use crate::template::{HEADERS_KEY, Template};
@@ -6,10 +6,10 @@ use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::io::Write;
 
-/// One column: its head and the field that it shows.
+/// A column's header and the name of the field that it shows.
 pub type Column = (&'static str, &'static str);
 
-/// A list of rows, each a map from field to text.
+/// A printable list whose rows map field names to values.
 pub struct List {
     columns: Vec<Column>,
     extra: Vec<Column>,
@@ -17,27 +17,27 @@ pub struct List {
     quiet_field: &'static str,
 }
 
-/// What the user wants to see of a list.
+/// Output options for a list.
 #[derive(Debug, Clone, Default)]
 pub struct ListOptions<'a> {
-    /// `--format`.
+    /// Value of `--format`, or `None` for the default table.
     pub format: Option<&'a str>,
-    /// `--quiet`.
+    /// Whether to print only IDs or names (`--quiet`).
     pub quiet: bool,
 }
 
-/// Labels as one field of a list: `a=b,c=d`.
+/// Formats labels as `a=b,c=d`.
 pub fn labels(labels: &BTreeMap<String, String>) -> String {
     labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
 }
 
 impl List {
-    /// A list with the columns of its default table. `quiet_field` is what `--quiet` prints.
+    /// Creates a list with the given default columns. `quiet_field` names the field printed by `--quiet`.
     pub fn new(columns: &[Column], quiet_field: &'static str) -> List {
         List { columns: columns.to_vec(), extra: Vec::new(), rows: Vec::new(), quiet_field }
     }
 
-    /// Heads of fields that only templates use.
+    /// Adds headers for fields that are only available in templates.
     #[must_use]
     pub fn with_fields(mut self, fields: &[Column]) -> List {
         self.extra.extend_from_slice(fields);
@@ -49,22 +49,22 @@ impl List {
         self.rows.push(fields.into_iter().map(|(k, v)| (k.to_owned(), Value::String(v))).collect());
     }
 
-    /// Adds a row whose fields are not all text.
+    /// Adds a row that may contain non-string values.
     pub fn push_object(&mut self, row: Map<String, Value>) {
         self.rows.push(row);
     }
 
-    /// How many rows there are.
+    /// Returns the number of rows.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Whether there is no row.
+    /// Returns whether the list has no rows.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// The list as text.
+    /// Renders the list in the requested format.
     pub fn render(&self, shape: &ListOptions<'_>) -> Result<String> {
         let format = shape.format.unwrap_or("table");
         if shape.quiet && matches!(format, "table") {
@@ -118,7 +118,7 @@ impl List {
     }
 }
 
-/// The fields that users see. Those that begin with `_` only serve a column of the default table.
+/// Returns a row without its `_`-prefixed fields, which are internal to the default table.
 fn public(row: &Map<String, Value>) -> Value {
     Value::Object(
         row.iter().filter(|(key, _)| !key.starts_with('_')).map(|(k, v)| (k.clone(), v.clone())).collect(),
@@ -129,13 +129,13 @@ fn plain(value: Option<&Value>) -> String {
     value.and_then(Value::as_str).unwrap_or_default().to_owned()
 }
 
-/// Columns are at least this wide, with the space after them (Docker's tabwriter has minwidth 10, padding 3).
+/// Minimum column width, including padding. Docker's tabwriter uses minwidth 10 and padding 3.
 const MIN_COLUMN: usize = 10;
-/// Space between columns.
+/// Number of spaces between columns.
 const PADDING: usize = 3;
 
-/// Aligns columns as Go's tabwriter does for Docker. Control characters in foreign names are not sent to the
-/// terminal.
+/// Aligns columns like Docker's tabwriter. Control characters are replaced with spaces because cells may be
+/// untrusted.
 pub fn align(lines: &[Vec<String>]) -> String {
     let columns = lines.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
@@ -157,7 +157,7 @@ pub fn align(lines: &[Vec<String>]) -> String {
     text
 }
 
-/// Writes to stdout. If the reader is gone, the command ends quietly, as every filter does.
+/// Writes to stdout. If the write fails, exits silently with status 141, as on SIGPIPE.
 pub fn out(text: &str) {
     let mut stdout = std::io::stdout().lock();
     if stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()).is_err() {

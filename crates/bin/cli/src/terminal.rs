@@ -1,4 +1,4 @@
-//! The user's terminal: raw mode that is always undone, its size, and the key sequence for detaching.
+//! Terminal handling: raw mode, window size and detach keys.
 
 use crate::error::{Error, Result};
 use rustix::termios::{OptionalActions, Termios};
@@ -6,7 +6,7 @@ use std::io::{IsTerminal, stdin, stdout};
 use std::os::fd::AsFd;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Raw mode of the terminal on stdin. Dropping it restores the terminal.
+/// A guard that keeps stdin in raw mode and restores the previous mode when dropped.
 pub struct RawMode {
     saved: Termios,
 }
@@ -30,38 +30,38 @@ impl RawMode {
 
 impl Drop for RawMode {
     fn drop(&mut self) {
-        // Nobody can be told from here, and the shell repairs the terminal as well.
+        // Errors cannot be reported from `drop`, and the shell resets the terminal anyway.
         let _ = rustix::termios::tcsetattr(stdin(), OptionalActions::Drain, &self.saved);
     }
 }
 
-/// Whether stdin is a terminal.
+/// Returns whether stdin is a terminal.
 pub fn stdin_is_terminal() -> bool {
     stdin().is_terminal()
 }
 
-/// Whether stdout is a terminal.
+/// Returns whether stdout is a terminal.
 pub fn stdout_is_terminal() -> bool {
     stdout().is_terminal()
 }
 
-/// Rows and columns of the terminal on stdout (or stdin).
+/// Returns the rows and columns of the terminal on stdout, falling back to stdin.
 pub fn size() -> Option<(u16, u16)> {
     size_of(&stdout()).or_else(|| size_of(&stdin()))
 }
 
-/// Rows and columns of a terminal; `None` if it is none, or does not know them.
+/// Returns a terminal's rows and columns, or `None` if the file is not a terminal or reports no size.
 pub fn size_of(terminal: &impl AsFd) -> Option<(u16, u16)> {
     let size = rustix::termios::tcgetwinsize(terminal).ok()?;
     (size.ws_row > 0 && size.ws_col > 0).then_some((size.ws_row, size.ws_col))
 }
 
-/// Waits until the user or the system wants the command to end. The result has the exit status that shells give for the signal.
+/// Waits for SIGINT or SIGTERM and returns an error with the shell's exit status for that signal.
 pub async fn interrupted() -> Error {
     let watch = |kind: SignalKind| async move {
         match signal(kind) {
             Ok(mut signals) => drop(signals.recv().await),
-            // Without a handler, the signal ends the process by itself.
+            // Without a handler, the signal's default action terminates the process.
             Err(_) => std::future::pending().await,
         }
         Error::Exit(128 + u8::try_from(kind.as_raw_value()).unwrap_or_default())
@@ -95,30 +95,29 @@ pub fn detach_keys(text: &str) -> Result<Vec<u8>> {
     text.split(',').map(key).collect()
 }
 
-/// Finds the detaching sequence in the user's input. Bytes that could begin it are held back until that is
-/// decided.
+/// Detects the detach key sequence in input, buffering partial matches.
 #[derive(Debug)]
 pub struct DetachFilter {
     keys: Vec<u8>,
     matched: usize,
 }
 
-/// What is to be sent of the typed bytes.
+/// The result of passing input through a [`DetachFilter`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum FilteredInput {
-    /// Go on.
+    /// Forward these bytes and continue.
     Send(Vec<u8>),
-    /// Send these, then detach.
+    /// Forward these bytes, then detach.
     Detach(Vec<u8>),
 }
 
 impl DetachFilter {
-    /// Watches for `keys`; none disables it.
+    /// Creates a filter for `keys`. An empty sequence disables detaching.
     pub fn new(keys: Vec<u8>) -> DetachFilter {
         DetachFilter { keys, matched: 0 }
     }
 
-    /// Takes typed bytes.
+    /// Processes a chunk of input and returns the bytes to forward.
     pub fn feed(&mut self, typed: &[u8]) -> FilteredInput {
         if self.keys.is_empty() {
             return FilteredInput::Send(typed.to_vec());

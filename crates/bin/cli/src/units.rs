@@ -1,4 +1,4 @@
-//! Sizes, amounts and times as Docker's command line writes and reads them.
+//! Formats and parses sizes, quantities and times in the same way as the Docker CLI.
 
 use crate::error::{Error, Result};
 use jiff::Timestamp;
@@ -7,17 +7,17 @@ use std::time::Duration;
 const DECIMAL: [&str; 9] = ["B", "kB", "MB", "GB", "TB", "PB", "EB", "ZB", "YB"];
 const BINARY: [&str; 9] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB", "ZiB", "YiB"];
 
-/// `4.26MB`: three digits, powers of 1000, as `images` shows.
+/// Formats a size in decimal units with three significant digits (`4.26MB`), as in `images`.
 pub fn size(bytes: i64) -> String {
     scaled(bytes as f64, 1000.0, &DECIMAL, 3)
 }
 
-/// `4.262MB`: four digits, as prunes show.
+/// Formats a size in decimal units with four significant digits (`4.262MB`), as in `prune`.
 pub fn size4(bytes: i64) -> String {
     scaled(bytes as f64, 1000.0, &DECIMAL, 4)
 }
 
-/// `1.5MiB`: powers of 1024, as `stats` and `info` show.
+/// Formats a size in binary units (`1.5MiB`), as in `stats` and `info`.
 pub fn bytes(bytes: i64) -> String {
     scaled(bytes as f64, 1024.0, &BINARY, 4)
 }
@@ -31,7 +31,7 @@ fn scaled(mut value: f64, base: f64, units: &[&str], digits: usize) -> String {
     format!("{}{}", significant(value, digits), units[unit])
 }
 
-/// C's `%.<digits>g` for values that need no exponent.
+/// Formats like C's `%.<digits>g`, for values that need no exponent.
 fn significant(value: f64, digits: usize) -> String {
     if value == 0.0 {
         return "0".to_owned();
@@ -42,17 +42,17 @@ fn significant(value: f64, digits: usize) -> String {
     if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text }
 }
 
-/// Reads a size, as a number of the API.
+/// Parses a size into bytes, as the signed integer that the API uses.
 pub fn parse_bytes(text: &str) -> Result<i64> {
     Ok(gantry_model::size::parse(text)?.cast_signed())
 }
 
-/// Reads `--memory-swap`: a size, or `-1`.
+/// Parses a size into bytes, accepting `-1` for unlimited as in `--memory-swap`.
 pub fn parse_bytes_or_unlimited(text: &str) -> Result<i64> {
     Ok(gantry_model::size::parse_limit(text)?)
 }
 
-/// Reads a number of CPUs as billionths.
+/// Parses a decimal CPU count into nano-CPUs.
 pub fn parse_cpus(text: &str) -> Result<i64> {
     let bad = |reason: &str| Error::invalid(format!("invalid number of CPUs {text:?}: {reason}"));
     let value: f64 = text.parse().map_err(|_| bad("not a decimal number"))?;
@@ -61,18 +61,18 @@ pub fn parse_cpus(text: &str) -> Result<i64> {
     }
     let (_, fraction) = text.split_once('.').unwrap_or((text, ""));
     if fraction.len() > 9 {
-        return Err(bad("more than nine decimals"));
+        return Err(bad("more than nine decimal places"));
     }
     Ok((value * 1e9).round() as i64)
 }
 
-/// Reads a Go duration into nanoseconds.
+/// Parses a Go duration into nanoseconds.
 pub fn parse_duration(text: &str) -> Result<i64> {
     let duration = gantry_model::duration::parse(text).map_err(|e| Error::invalid(e.to_string()))?;
     i64::try_from(duration.as_nanos()).map_err(|_| Error::invalid(format!("duration {text:?} is too long")))
 }
 
-/// The age of a moment given in RFC 3339 or seconds: `3 hours ago`.
+/// Formats a timestamp as a relative time such as `3 hours ago`, or `N/A` for `None`.
 pub fn ago(now: Timestamp, moment: Option<Timestamp>) -> String {
     match moment {
         None => "N/A".to_owned(),
@@ -80,25 +80,25 @@ pub fn ago(now: Timestamp, moment: Option<Timestamp>) -> String {
     }
 }
 
-/// The age of a moment: `3 hours`.
+/// Formats the time elapsed since `moment`, such as `3 hours`.
 pub fn age(now: Timestamp, moment: Timestamp) -> String {
     let seconds = now.as_second().saturating_sub(moment.as_second()).max(0).unsigned_abs();
     gantry_model::duration::human(Duration::from_secs(seconds))
 }
 
-/// Parses RFC 3339. Go's zero time and invalid texts are `None`.
+/// Parses an RFC 3339 timestamp. Returns `None` for invalid input and for Go's zero time.
 pub fn moment(text: &str) -> Option<Timestamp> {
     text.parse::<Timestamp>().ok().filter(|t| t.as_second() > -62_000_000_000)
 }
 
-/// `2024-05-01 12:00:00 +0000 UTC`, as `--format {{.CreatedAt}}` gives.
+/// Formats a timestamp as `2024-05-01 12:00:00 +0000 UTC`, like Docker's `{{.CreatedAt}}`.
 pub fn stamp(moment: Timestamp) -> String {
     let text = moment.strftime("%Y-%m-%d %H:%M:%S").to_string();
     format!("{text} +0000 UTC")
 }
 
-/// The same with fractions of a second, without trailing zeros, as Go prints a time. Other texts stay as they
-/// are.
+/// Reformats an RFC 3339 timestamp as Go prints it, with fractional seconds and no trailing zeros. Other
+/// input is returned unchanged.
 pub fn precise_stamp(text: &str) -> String {
     moment(text).map_or_else(
         || text.to_owned(),
@@ -110,8 +110,8 @@ pub fn precise_stamp(text: &str) -> String {
     )
 }
 
-/// Reads `--since` and `--until`: RFC 3339 with or without zone and time, unix seconds, or a Go duration back
-/// from now. The result is `seconds.nanoseconds`.
+/// Converts a `--since` or `--until` value to `seconds.nanoseconds`. Accepts RFC 3339 (time and zone
+/// optional), Unix seconds, or a Go duration before `now`.
 pub fn parse_since(text: &str, now: Timestamp) -> Result<String> {
     if text.is_empty() {
         return Ok(String::new());
@@ -138,7 +138,7 @@ pub fn parse_since(text: &str, now: Timestamp) -> Result<String> {
     Ok(format!("{}.{:09}", moment.as_second(), moment.subsec_nanosecond()))
 }
 
-/// The first `width` characters, with `…` if something was cut.
+/// Truncates `text` to `width` characters, ending with `…` if it was shortened.
 pub fn ellipsis(text: &str, width: usize) -> String {
     if text.chars().count() <= width {
         return text.to_owned();
@@ -148,17 +148,17 @@ pub fn ellipsis(text: &str, width: usize) -> String {
     cut
 }
 
-/// The first twelve characters of an id, without its algorithm.
+/// Returns the first 12 characters of an ID, without any algorithm prefix.
 pub fn short_id(id: &str) -> String {
     id.rsplit(':').next().unwrap_or(id).chars().take(12).collect()
 }
 
-/// The order of names in lists: numbers in them count as numbers, so `x5` comes before `x10`.
+/// Compares names in natural order, so that `x5` sorts before `x10`.
 pub fn natural(a: &str, b: &str) -> std::cmp::Ordering {
     fn parts(name: &str) -> impl Iterator<Item = (bool, usize, &str, &str)> {
         let is_digit = |byte: &u8| byte.is_ascii_digit();
         name.as_bytes().chunk_by(move |a, b| is_digit(a) == is_digit(b)).map(|part| {
-            // The pieces end where a digit meets another byte, which is never inside a character.
+            // Chunks are split next to ASCII digits, so they are always valid UTF-8.
             let text = std::str::from_utf8(part).unwrap_or_default();
             match part.first().is_some_and(u8::is_ascii_digit) {
                 true => {

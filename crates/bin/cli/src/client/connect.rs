@@ -1,4 +1,4 @@
-//! Opening the connection to a daemon: unix socket, TCP, TLS or ssh.
+//! Daemon transports: Unix socket, TCP, TLS and SSH.
 
 use crate::error::{Error, Result};
 use crate::host::{Host, Ssh, Tls};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
-/// Any connected stream.
+/// A bidirectional byte stream over any transport.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
@@ -28,16 +28,17 @@ pub async fn connect(host: &Host) -> Result<Box<dyn Stream>> {
                 return Ok(Box::new(stream));
             };
             let server = ServerName::try_from(name.clone())
-                .map_err(|_| Error::invalid(format!("{name:?} is no name that a certificate can have")))?;
+                .map_err(|_| Error::invalid(format!("{name:?} is not a valid TLS server name")))?;
             let connector = tokio_rustls::TlsConnector::from(config(tls)?);
             Ok(Box::new(connector.connect(server, stream).await.map_err(fail)?))
         }
     }
 }
 
-/// Starts ssh, whose input and output become the connection. It ends with the connection, and tells its own troubles.
+/// Spawns `ssh` and uses its stdin and stdout as the connection. The process exits when the connection closes
+/// and prints its own errors.
 fn through_ssh(ssh: &Ssh) -> io::Result<Box<dyn Stream>> {
-    // Sockets in place of pipes, because their writing half can be shut down.
+    // Use sockets rather than pipes because they support half-close.
     let pair = || {
         let (near, far) = std::os::unix::net::UnixStream::pair()?;
         near.set_nonblocking(true)?;
@@ -45,7 +46,8 @@ fn through_ssh(ssh: &Ssh) -> io::Result<Box<dyn Stream>> {
     };
     let ((writer, input), (reader, output)) = (pair()?, pair()?);
     let mut command = tokio::process::Command::new("/bin/sh");
-    // Ctrl-C is for the container, so it must not end ssh. In another process group ssh could not ask for a password.
+    // Ctrl-C is meant for the container, so ssh ignores SIGINT. A separate process group would prevent it
+    // from prompting for a password.
     command
         .args(["-c", "trap '' INT; exec ssh \"$@\"", "ssh"])
         .args(ssh.arguments(crate::name::get().word()));

@@ -1,5 +1,5 @@
-//! The two kinds of streams in the API: frames that distinguish stdout from stderr, and JSON documents one
-//! after the other.
+//! Decoders for the API's two stream formats: multiplexed stdout/stderr frames and concatenated JSON
+//! documents.
 
 use crate::error::{Error, Result};
 use bytes::{Buf, BytesMut};
@@ -14,17 +14,18 @@ use std::marker::PhantomData;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_util::io::StreamReader;
 
-/// Longest accepted frame. dockerd writes at most 32 KiB, and a hostile peer could ask for 4 GiB of memory.
+/// Maximum frame size in bytes. dockerd writes at most 32 KiB, but a malicious peer could force a 4 GiB
+/// allocation.
 const MAX_FRAME: usize = 16 << 20;
-/// Longest single JSON document of a stream.
+/// Maximum size in bytes of one JSON document in a stream.
 const MAX_DOCUMENT: usize = 64 << 20;
 
-/// The bytes of an answer, as they come.
+/// Returns a streaming reader for a response body.
 pub fn reader(answer: Response<Incoming>) -> impl AsyncBufRead + Unpin {
     StreamReader::new(answer.into_body().into_data_stream().map_err(io::Error::other))
 }
 
-/// Copies framed output until it ends, each stream to its writer.
+/// Demultiplexes framed output into `stdout` and `stderr` until EOF.
 pub async fn copy_framed(
     mut from: impl AsyncRead + Unpin,
     mut stdout: impl AsyncWrite + Unpin,
@@ -39,7 +40,7 @@ pub async fn copy_framed(
         }
         let length = u32::from_be_bytes([header[4], header[5], header[6], header[7]]) as usize;
         if length > MAX_FRAME {
-            return Err(io::Error::other(format!("the daemon sent a frame of {length} bytes")));
+            return Err(io::Error::other(format!("the daemon sent an oversized frame of {length} bytes")));
         }
         let mut payload = vec![0; length];
         from.read_exact(&mut payload).await?;
@@ -52,13 +53,13 @@ pub async fn copy_framed(
                 stdout.write_all(&payload).await?;
                 stdout.flush().await?;
             }
-            // 3: an error of the daemon itself, inside the stream.
+            // Stream 3 carries errors from the daemon itself.
             _ => return Err(io::Error::other(String::from_utf8_lossy(&payload).into_owned())),
         }
     }
 }
 
-/// Copies raw output until it ends.
+/// Copies unframed output until EOF.
 pub async fn copy_raw(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
     let mut buffer = vec![0; 32 * 1024];
     loop {
@@ -71,7 +72,7 @@ pub async fn copy_raw(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite 
     }
 }
 
-/// Reads JSON documents from a response as they come.
+/// A streaming decoder for the JSON documents in a response.
 pub struct Documents<T = Value> {
     body: Incoming,
     buffer: BytesMut,
@@ -80,19 +81,19 @@ pub struct Documents<T = Value> {
 }
 
 impl Documents {
-    /// Reads from a response's body.
+    /// Creates a decoder that yields untyped JSON values.
     pub fn new(body: Incoming) -> Documents {
         Documents::from_body(body)
     }
 }
 
 impl<T: DeserializeOwned> Documents<T> {
-    /// Reads documents of one type from a response's body.
+    /// Creates a decoder that yields values of type `T`.
     pub fn from_body(body: Incoming) -> Documents<T> {
         Documents { body, buffer: BytesMut::new(), ended: false, kind: PhantomData }
     }
 
-    /// The next document; `None` at the end. Nothing is lost if the caller stops waiting.
+    /// Returns the next document, or `None` at the end of the stream. This method is cancel safe.
     pub async fn next(&mut self) -> Result<Option<T>> {
         loop {
             if let Some(document) = take_document(&mut self.buffer)? {
@@ -104,7 +105,8 @@ impl<T: DeserializeOwned> Documents<T> {
             match self.body.frame().await {
                 None => {
                     self.ended = true;
-                    // A number at the very end has no terminator. Everything else is complete or cut off.
+                    // A trailing number needs a terminator to parse. Other values are either complete or
+                    // truncated.
                     self.buffer.extend_from_slice(b"\n");
                 }
                 Some(Ok(frame)) => {
@@ -113,7 +115,10 @@ impl<T: DeserializeOwned> Documents<T> {
                     }
                 }
                 Some(Err(source)) => {
-                    return Err(Error::Http { operation: "read the daemon's stream".into(), source });
+                    return Err(Error::Http {
+                        operation: "failed to read the daemon's stream".into(),
+                        source,
+                    });
                 }
             }
             if self.buffer.len() > MAX_DOCUMENT {

@@ -1,4 +1,4 @@
-//! `gantry alert …`
+//! `gantry alert`: lists and silences alerts.
 
 mod silence;
 
@@ -10,10 +10,10 @@ use clap::Subcommand;
 use gantry_endpoints::monitoring::GetStatus;
 use jiff::Timestamp;
 
-/// The subcommands.
+/// Subcommands of `gantry alert`.
 #[derive(Debug, Subcommand)]
 pub enum Alert {
-    /// List the active alerts; on a manager, those of all nodes
+    /// List active alerts (cluster-wide when run on a manager)
     #[command(visible_alias = "list")]
     Ls {
         /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
@@ -23,7 +23,7 @@ pub enum Alert {
         #[arg(short, long)]
         quiet: bool,
     },
-    /// Mute alerts for some time, or list and remove silences
+    /// Silence alerts temporarily, or manage silences
     Silence(silence::Arguments),
 }
 
@@ -48,7 +48,7 @@ impl Alert {
         let mut list = List::new(&columns, "ID").with_fields(&fields);
         for alert in report.alerts {
             list.push([
-                // The same as the fingerprint that webhooks receive.
+                // Matches the fingerprint sent to webhooks.
                 ("ID", format!("{}/{}", alert.rule, alert.about)),
                 ("Severity", alert.severity.as_str().to_owned()),
                 ("State", if alert.is_silenced() { "silenced" } else { "firing" }.to_owned()),

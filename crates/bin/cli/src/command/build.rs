@@ -1,12 +1,12 @@
-//! `gantry build`
+//! `gantry build`: builds an image from a Dockerfile.
 //!
 //! ```text
-//! flags ──► options, secret, agent, output ──► BuildOrder ──► direct: POST /gantry/build ──► progress ──► deliver
-//!     └───► source: folder, archive, URL ─────────┘       └─► classic, for Docker: POST /build ─┘
+//! flags ──► options, secret, agent, output ──► BuildBody ──► direct: POST /gantry/build ──► progress
+//!     └───► source: directory, archive, URL ──────┘      └─► classic (Docker): POST /build
 //! ```
 //!
-//! On the daemon's own machine the daemon reads the folder where it is. So the command does nothing before its request that
-//! is not necessary: no look at the files, no question about versions.
+//! A local daemon reads the context directory in place. To keep startup fast, the command neither scans the
+//! context nor negotiates an API version before sending the request.
 
 mod agent;
 mod cache;
@@ -41,131 +41,131 @@ use source::Source;
 use std::path::PathBuf;
 use subrequest::Subrequest;
 
-/// Arguments.
+/// Arguments of `gantry build`.
 #[derive(Debug, Args)]
-// Wrappers add defaults in front of what their user says, and the last word counts.
+// Wrapper scripts prepend defaults to the user's flags, so the last occurrence wins.
 #[command(args_override_self = true)]
 pub struct Arguments {
-    /// Give a name an address in /etc/hosts of each step
+    /// Add a custom host-to-IP mapping
     #[arg(long, value_name = "HOST:IP")]
     add_host: Vec<String>,
-    /// Let steps have a privilege: network.host, security.insecure or device[=NAME]
+    /// Allow extra privileged entitlement: network.host, security.insecure or device[=NAME]
     #[arg(long)]
     allow: Vec<String>,
-    /// State something about the image: type=provenance[,mode=max] or type=sbom
+    /// Attestation parameters: type=provenance[,mode=max] or type=sbom
     #[arg(long, value_name = "STATEMENT")]
     attest: Vec<String>,
-    /// Set an ARG of the Dockerfile. Without a value it comes from the environment
+    /// Set build-time variables (read from the environment if VALUE is omitted)
     #[arg(long, value_name = "NAME[=VALUE]")]
     build_arg: Vec<String>,
-    /// Another folder, docker-image://IMAGE or URL, for FROM and COPY --from
+    /// Additional build contexts for FROM and COPY --from: a directory, docker-image://IMAGE or URL
     #[arg(long, value_name = "NAME=PATH")]
     build_context: Vec<String>,
-    /// Build, or ask about the Dockerfile: check, outline or targets
+    /// Set method for evaluating build: build, check, outline or targets
     #[arg(long, value_name = "METHOD", default_value = "build")]
     call: String,
-    /// Take results of steps from an image or cache elsewhere: IMAGE, type=registry,ref=NAME or type=local,src=DIR
+    /// External cache sources: IMAGE, type=registry,ref=NAME or type=local,src=DIR
     #[arg(long, value_name = "CACHE")]
     cache_from: Vec<String>,
-    /// Leave results of steps for other builds: type=registry,ref=NAME, type=local,dest=DIR or type=inline
+    /// Cache export destinations: type=registry,ref=NAME, type=local,dest=DIR or type=inline
     #[arg(long, value_name = "CACHE")]
     cache_to: Vec<String>,
-    /// Control group above those of the steps
+    /// Set the parent cgroup for the RUN instructions during build
     #[arg(long, value_name = "PATH")]
     cgroup_parent: Option<String>,
-    /// Look for weak points in the Dockerfile and build nothing, as --call=check
+    /// Check the Dockerfile without building (shorthand for --call=check)
     #[arg(long)]
     check: bool,
-    /// The Dockerfile, or - for STDIN [default: PATH/Dockerfile]
+    /// Name of the Dockerfile, or - for STDIN [default: PATH/Dockerfile]
     #[arg(short, long)]
     file: Option<String>,
-    /// Write the image's ID to a file
+    /// Write the image ID to a file
     #[arg(long, value_name = "FILE")]
     iidfile: Option<PathBuf>,
-    /// Give the image a label
+    /// Set metadata for an image
     #[arg(long, value_name = "NAME=VALUE")]
     label: Vec<String>,
-    /// Keep the image at the daemon also if --output names files
+    /// Load the image into the daemon even if --output exports to files
     #[arg(long)]
     load: bool,
-    /// Write the image's digests and names to a file, as JSON
+    /// Write build result metadata (digests and names) to a JSON file
     #[arg(long, value_name = "FILE")]
     metadata_file: Option<PathBuf>,
-    /// Network of the steps: default, host or none
+    /// Set the networking mode for the RUN instructions during build: default, host or none
     #[arg(long, default_value = "default")]
     network: String,
-    /// Run all steps again
+    /// Do not use cache when building the image
     #[arg(long)]
     no_cache: bool,
-    /// Run the steps of a stage again
+    /// Do not cache specified stages
     #[arg(long, value_name = "STAGE")]
     no_cache_filter: Vec<String>,
-    /// What becomes of the image: a folder for its files, or type=image|registry|docker|oci|tar|local with dest=
+    /// Output destination: a directory, or type=image|registry|docker|oci|tar|local with dest=
     #[arg(short, long)]
     output: Vec<String>,
-    /// Build for a platform such as linux/arm64
+    /// Set target platform for build (e.g., linux/arm64)
     #[arg(long)]
     platform: Vec<String>,
-    /// How to show the steps: auto, plain, tty, quiet or rawjson [default: $BUILDKIT_PROGRESS, auto]
+    /// Set type of progress output: auto, plain, tty, quiet or rawjson [default: $BUILDKIT_PROGRESS, auto]
     #[arg(long, value_name = "TYPE")]
     progress: Option<String>,
-    /// State how the image was made: true, false, or mode=max with the arguments and the Dockerfile
+    /// Add a provenance attestation: true, false, or mode=max to include build arguments and the Dockerfile
     #[arg(long, value_name = "DETAIL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     provenance: Option<String>,
-    /// Ask registries for newer base images
+    /// Always attempt to pull all referenced images
     #[arg(long)]
     pull: bool,
-    /// Push the image to the registries of its names
+    /// Push the image after building
     #[arg(long)]
     push: bool,
-    /// Show nothing but the image's ID, or why there is none
+    /// Suppress the build output and print image ID on success
     #[arg(short, long)]
     quiet: bool,
-    /// State which packages are in the image
+    /// Add a software bill of materials (SBOM) attestation
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     sbom: Option<String>,
-    /// A file or variable for RUN --mount=type=secret: id=ID[,src=FILE][,env=NAME]
+    /// Secret to expose to RUN --mount=type=secret: id=ID[,src=FILE][,env=NAME]
     #[arg(long)]
     secret: Vec<String>,
-    /// Size of /dev/shm in steps
+    /// Shared memory size for build containers
     #[arg(long, value_name = "BYTES")]
     shm_size: Option<String>,
-    /// An SSH agent or keys for RUN --mount=type=ssh: default, ID=SOCKET or ID=KEY[,KEY]
+    /// SSH agent socket or keys to expose to RUN --mount=type=ssh: default, ID=SOCKET or ID=KEY[,KEY]
     #[arg(long)]
     ssh: Vec<String>,
-    /// Name the image
+    /// Image name and optionally a tag
     #[arg(short, long, value_name = "NAME[:TAG]")]
     tag: Vec<String>,
-    /// Build this stage, not the last one
+    /// Set the target build stage to build
     #[arg(long, value_name = "STAGE")]
     target: Option<String>,
-    /// Limit of each process in steps: name=soft[:hard]
+    /// Ulimit options: name=soft[:hard]
     #[arg(long)]
     ulimit: Vec<String>,
     #[command(flatten)]
     ignored: ignored_flags::IgnoredFlags,
-    /// Folder or URL with the files, or - for an archive or a Dockerfile on STDIN
+    /// Build context: a directory, a URL, or - to read an archive or Dockerfile from STDIN
     #[arg(value_name = "PATH | URL | -")]
     context: String,
 }
 
 /// The result of a build.
 pub enum BuildOutcome {
-    /// An image.
+    /// The image that was built.
     Image(BuiltImage),
-    /// The answer to a question.
+    /// The result of a subrequest such as `--call=check`.
     Report(Report),
 }
 
-/// What becomes of the result.
+/// Output destinations and progress mode of a build.
 struct OutputOptions {
     outputs: Outputs,
-    /// A question in place of a build.
+    /// The subrequest to run instead of a build, if any.
     question: Option<Subrequest>,
     mode: Mode,
 }
 
-/// A variable of the environment.
+/// Returns the value of an environment variable.
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
@@ -177,7 +177,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         eprintln!("WARNING: {warning}");
     }
     if let Some(path) = &arguments.iidfile {
-        // The file must not name an older image if this build fails.
+        // Do not leave a stale image ID behind if this build fails.
         let _ = std::fs::remove_file(path);
     }
     let source = Source::find(&arguments.context, arguments.file.as_deref(), &mut std::io::stdin())?;
@@ -187,7 +187,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         ..arguments.build_request(&source, &wanted, context).await?
     };
     let known = if wanted.outputs.is_kept { Vec::new() } else { export::known(context).await? };
-    // The end of the connection stops the build.
+    // Closing the connection cancels the build.
     let built = tokio::select! {
         built = build(order, source, &arguments, wanted.mode, context) => built?,
         error = interrupted() => return Err(error),
@@ -199,12 +199,12 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         }
         (BuildOutcome::Report(report), Some(question)) => question.answer(&report),
         (BuildOutcome::Report(report), None) => {
-            Err(Error::Stream(format!("nobody has asked for this: {}", report.text)))
+            Err(Error::Stream(format!("unexpected report from the daemon: {}", report.text)))
         }
     }
 }
 
-/// Sends the order and waits for the result.
+/// Sends the build request and waits for the result.
 async fn build(
     mut order: BuildBody,
     source: Source,
@@ -230,26 +230,28 @@ impl OutputOptions {
     fn from_arguments(arguments: &Arguments) -> Result<OutputOptions> {
         let outputs = Outputs::parse(&arguments.output, &arguments.tag, arguments.push, arguments.load)?;
         if outputs.has_stdout() && stdout_is_terminal() {
-            let advice = "name a file with dest=, or redirect the output";
-            return Err(Error::invalid(format!("an archive does not go to a terminal: {advice}")));
+            let advice = "specify a file with dest= or redirect the output";
+            return Err(Error::invalid(format!("refusing to write an archive to a terminal: {advice}")));
         }
         let is_split = outputs.files.iter().any(|output| !output.form.is_image());
         if is_split && options::platforms(&arguments.platform, &variable)?.len() > 1 {
             return Err(Error::invalid(
-                "the outputs local and tar take one platform here: build each by itself, or use docker buildx build",
+                "local and tar outputs support only one platform: build each platform separately or use \
+                 docker buildx build",
             ));
         }
         let is_asked =
             !arguments.attest.is_empty() || arguments.provenance.is_some() || arguments.sbom.is_some();
         let has_image = outputs.is_kept || outputs.files.iter().any(|output| output.form.is_image());
         if is_asked && !has_image {
-            eprintln!("WARNING: --provenance and --sbom have no effect on a build that gives no image");
+            eprintln!("WARNING: --provenance and --sbom have no effect on a build that produces no image");
         }
         let question = Subrequest::parse(if arguments.check { "check" } else { &arguments.call })?;
         Ok(OutputOptions { outputs, question, mode: arguments.mode()? })
     }
 
-    /// Writes the files that are made of the image. `known` are the images from before the build.
+    /// Exports the image to the file outputs. `known` holds the IDs of the images that existed before the
+    /// build.
     async fn deliver(&self, image: &BuiltImage, known: &[String], context: &Context) -> Result<()> {
         let all = async {
             for output in &self.outputs.files {
@@ -283,7 +285,7 @@ impl Arguments {
         Ok(if self.quiet { Mode::Quiet } else { mode })
     }
 
-    /// What the daemon has to know beside the files.
+    /// Assembles the build request, except for the context and the Dockerfile.
     async fn build_request(
         &self,
         source: &Source,
@@ -326,7 +328,7 @@ impl Arguments {
         })
     }
 
-    /// Tells the image's id, in all the ways that were asked for.
+    /// Reports the image ID as requested by `--iidfile`, `--metadata-file` and `--quiet`.
     fn report_image(&self, image: &BuiltImage, wanted: &OutputOptions) -> Result<()> {
         let id = image.id.as_str();
         if let Some(path) = &self.iidfile {
@@ -349,13 +351,13 @@ impl Arguments {
     }
 }
 
-/// The host's address in the default network, which containers know as `host-gateway`.
+/// Returns the gateway address of the default bridge network, which `host-gateway` resolves to.
 async fn gateway(context: &Context) -> Result<String> {
     let network: Value = context.client.get("/networks/bridge").await?;
     let configured = network.list("IPAM.Config").iter().map(|config| config.text("Gateway"));
     let found = configured.map(str::to_owned).find(|gateway| !gateway.is_empty());
     found.ok_or_else(|| {
-        Error::invalid("--add-host: the default network has no gateway, so host-gateway has no address")
+        Error::invalid("--add-host: cannot resolve host-gateway: the default network has no gateway")
     })
 }
 
@@ -366,7 +368,7 @@ mod tests {
 
     type Line = crate::command::Line<Arguments>;
 
-    /// The arguments that these words give, with the context `.`.
+    /// Parses `words` as build flags, with `.` as the context.
     pub fn arguments(words: &[&str]) -> Arguments {
         let line = ["build"].iter().chain(words).chain(&["."]);
         Line::try_parse_from(line).unwrap_or_else(|error| panic!("{error}")).arguments

@@ -1,4 +1,4 @@
-//! `gantry builder …`
+//! `gantry builder`: manages the build cache.
 
 pub mod du;
 
@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Subcommand;
 
-/// Management of the build cache.
+/// Subcommands of `gantry builder`.
 #[derive(Debug, Subcommand)]
 pub enum Builder {
     /// Show the disk usage of the build cache

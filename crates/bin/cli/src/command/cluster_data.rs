@@ -1,4 +1,4 @@
-//! `gantry secret …` and `gantry config …`, which differ only in their names.
+//! Shared implementation of `gantry secret` and `gantry config`.
 
 pub mod create;
 pub mod inspect;
@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Subcommand;
 
-/// Management of secrets.
+/// Subcommands of `gantry secret`.
 #[derive(Debug, Subcommand)]
 pub enum Secret {
     /// Create a secret from a file or STDIN as content
@@ -25,7 +25,7 @@ pub enum Secret {
     Rm(rm::Arguments),
 }
 
-/// Management of configs.
+/// Subcommands of `gantry config`.
 #[derive(Debug, Subcommand)]
 pub enum Config {
     /// Create a config from a file or STDIN
@@ -40,17 +40,17 @@ pub enum Config {
     Rm(rm::Arguments),
 }
 
-/// Secret or config.
+/// The kind of object that a command operates on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Data {
-    /// Secret.
+    /// A swarm secret.
     Secret,
-    /// Config.
+    /// A swarm config.
     Config,
 }
 
 impl Data {
-    /// The path in the API.
+    /// Returns the API path for this kind of object.
     pub fn path(self) -> &'static str {
         match self {
             Data::Secret => "/secrets",

@@ -1,13 +1,13 @@
-//! `gantry completion`: a shell's completion script.
+//! `gantry completion`: generates shell completion scripts.
 
 use crate::error::Result;
 use clap::Args;
 use clap_complete::Shell;
 
-/// Arguments.
+/// Arguments of `gantry completion`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Shell
+    /// Shell to generate completions for
     shell: Shell,
 }
 

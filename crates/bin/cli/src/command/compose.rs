@@ -1,6 +1,6 @@
-//! `gantry up`, `gantry down` and `gantry compose …`: applications that Compose files describe.
+//! `gantry up`, `gantry down` and `gantry compose`: manage applications defined in Compose files.
 //!
-//! The services of an application are services of the cluster. A node that is in none is a cluster of its own.
+//! Compose services run as cluster services. A standalone node acts as a single-node cluster.
 
 mod build_args;
 pub mod config;
@@ -59,100 +59,100 @@ use unsupported::refuse;
 pub struct Arguments {
     #[command(flatten)]
     project: Files,
-    /// Say what would change, and change nothing
+    /// Show what would change without applying it
     #[arg(long, global = true)]
     dry_run: bool,
     #[command(subcommand)]
     action: Action,
 }
 
-/// What to do with an application.
+/// Subcommands of `gantry compose`.
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// Run an application, or bring it up to date
+    /// Deploy or update an application
     Up(Box<up::Arguments>),
-    /// Make what an application needs, but run no container
+    /// Create an application without starting containers
     Create(Box<up::Arguments>),
-    /// Remove an application
+    /// Stop and remove an application
     Down(down::Arguments),
-    /// List the containers of an application
+    /// List containers
     Ps(ps::Arguments),
-    /// Show what the containers of an application write
+    /// View output from containers
     Logs(logs::Arguments),
-    /// Run a command in a container of a service
+    /// Execute a command in a running service container
     Exec(exec::Arguments),
-    /// Join the terminal to a container of a service
+    /// Attach local standard input, output, and error streams to a service's running container
     Attach(single_container::Attach),
-    /// Make an image of a container of a service
+    /// Create a new image from a service container's changes
     Commit(single_container::Commit),
-    /// Show what happens to containers
+    /// Receive real time events from containers
     Events(events::Arguments),
-    /// Show what containers use of the machine
+    /// Display a live stream of container resource usage statistics
     Stats(per_container::Stats),
-    /// Copy files between this machine and containers of a service
+    /// Copy files between service containers and the local filesystem
     Cp(per_container::Copy),
-    /// Show the processes of containers
+    /// Display the running processes
     Top(per_container::Services),
-    /// Show where a port of a service is published
+    /// Print the public port for a port binding
     Port(per_container::Port),
-    /// List the images of services
+    /// List images used by services
     Images(per_container::Images),
-    /// List the volumes of an application
+    /// List volumes
     Volumes(volumes::Arguments),
-    /// Send a signal to containers
+    /// Force stop service containers, or send them a signal
     Kill(per_container::Kill),
-    /// Freeze containers
+    /// Pause services
     Pause(per_container::Services),
-    /// Let frozen containers go on
+    /// Unpause services
     Unpause(per_container::Services),
-    /// Show the version
+    /// Show version information
     Version(Version),
-    /// Run a command in a new container that is like those of a service
+    /// Run a one-off command on a service
     Run(Box<run::Arguments>),
-    /// Replace the containers of services, one after the other
+    /// Restart services by replacing their containers one at a time
     Restart(restart::Arguments),
-    /// End the containers of services
+    /// Stop services
     Stop(stop::Stop),
-    /// Run the containers of stopped services again
+    /// Start stopped services
     Start(stop::ServiceSelection),
-    /// Wait until containers of services end
+    /// Block until service containers stop
     Wait(wait::Arguments),
-    /// Remove services that are stopped
+    /// Remove stopped services
     Rm(rm::Arguments),
-    /// List the applications
+    /// List applications
     Ls(list::Arguments),
-    /// Change how many containers services have
+    /// Scale services
     Scale(scale::Arguments),
-    /// Carry changes of source files into the running containers
+    /// Watch source files and update running containers when they change
     Watch(watch::Arguments),
     /// List the releases of an application
     Releases(releases::ListArgs),
-    /// Return to an earlier release
+    /// Roll back to an earlier release
     Rollback(releases::RollbackArgs),
-    /// Write an application with its images, or the files of a container, into one file
+    /// Export an application with its images, or a container's filesystem, as an archive
     Export(package::Export),
-    /// Run an application from such a file, also without a network
+    /// Install an application from an exported archive (works offline)
     Install(package::Install),
-    /// Pull the images of an application
+    /// Pull service images
     Pull(pull::Pull),
-    /// Push the images that are built
+    /// Push built service images
     Push(pull::Push),
-    /// Store the Compose file in a registry, from which `-f oci://NAME` uses it
+    /// Publish the Compose file to a registry for use with `-f oci://NAME`
     Publish(publish::Arguments),
-    /// Build the images of an application
+    /// Build or rebuild services
     Build(pull::Build),
-    /// Check the Compose files, and print what they mean together
+    /// Parse, resolve and render Compose files in canonical format
     #[command(visible_alias = "convert")]
     Config(Box<config::Arguments>),
-    /// Docker's translation into the files of other systems
+    /// Convert Compose files into another model (not supported)
     #[command(hide = true)]
     Bridge(UnsupportedArgs),
-    /// Docker's experiments
+    /// Experimental Docker Compose commands (not supported)
     #[command(hide = true)]
     Alpha(UnsupportedArgs),
 }
 
-/// Arguments of a command that only docker compose has.
+/// Arguments of an unsupported Docker Compose command.
 #[derive(Debug, Args)]
 pub struct UnsupportedArgs {
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
@@ -167,7 +167,7 @@ impl UnsupportedArgs {
 }
 
 impl Action {
-    /// Whether the action can say what it would do, or does nothing anyway.
+    /// Returns whether the action supports `--dry-run` or is read-only.
     fn can_be_dry(&self) -> bool {
         use Action::{
             Config, Create, Down, Events, Images, Logs, Ls, Port, Ps, Releases, Rollback, Stats, Top, Up,
@@ -183,16 +183,16 @@ impl Action {
 /// Arguments of `version`.
 #[derive(Debug, Args)]
 pub struct Version {
-    /// Only the number
+    /// Show only the version number
     #[arg(long)]
     short: bool,
-    /// The same with --format json
+    /// Format the output (json)
     #[arg(short, long, hide = true)]
     format: Option<String>,
 }
 
 impl Version {
-    /// Scripts look whether this command works before they use others.
+    /// Prints the version. Scripts use this command to detect Compose support.
     fn print(&self) -> Result<()> {
         let version = env!("CARGO_PKG_VERSION");
         match self.format.as_deref() {
@@ -241,7 +241,7 @@ pub struct Down {
 }
 
 impl Up {
-    /// Runs the application.
+    /// Deploys the application.
     pub async fn run(self, context: &Context) -> Result<()> {
         self.project.check()?;
         up::run(self.arguments, self.project, context).await
@@ -257,7 +257,7 @@ impl Releases {
 }
 
 impl Rollback {
-    /// Returns to a release.
+    /// Rolls back to an earlier release.
     pub async fn run(self, context: &Context) -> Result<()> {
         self.project.check()?;
         releases::back(self.arguments, self.project, context).await
@@ -272,34 +272,34 @@ impl Down {
     }
 }
 
-/// Which files make the application.
+/// Options that select the Compose files and the project.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Files {
-    /// Where the files are searched, if not in the current folder.
+    /// Directory to search for Compose files, or `None` for the current directory.
     #[arg(skip)]
     dir: Option<PathBuf>,
-    /// Compose file; later ones change what earlier ones say [default: compose.yaml here or above]
+    /// Compose file; later files override earlier ones [default: compose.yaml in this or a parent directory]
     #[arg(short, long)]
     file: Vec<String>,
-    /// Activate a profile; '*' activates all
+    /// Specify a profile to enable ('*' enables all)
     #[arg(long, value_name = "NAME")]
     profile: Vec<String>,
-    /// File with variables [default: .env]
+    /// Specify an alternate environment file [default: .env]
     #[arg(long, value_name = "FILE")]
     env_file: Vec<String>,
-    /// Folder from which paths in the files count [default: that of the first file]
+    /// Base directory for relative paths [default: the directory of the first Compose file]
     #[arg(long, value_name = "DIR")]
     project_directory: Option<String>,
-    /// Name of the application
+    /// Application (project) name
     #[arg(short, long, value_name = "NAME")]
     project_name: Option<String>,
-    /// Keep networks, volumes, secrets and configs that no service uses
+    /// Include all resources, even those not used by services
     #[arg(long)]
     all_resources: bool,
-    /// How to show progress. On a terminal the lines move; `quiet` shows errors only
+    /// Set type of progress output (`quiet` shows only errors)
     #[arg(long, value_name = "TYPE", value_parser = ["auto", "tty", "plain", "json", "quiet"])]
     progress: Option<String>,
-    /// There are no colours. Scripts that were written for docker compose speak of them
+    /// Accepted for Docker Compose compatibility; output is never colored
     #[arg(long, value_name = "WHEN", hide = true)]
     ansi: Option<String>,
     #[arg(long, value_name = "NUMBER", hide = true, allow_hyphen_values = true)]
@@ -309,27 +309,27 @@ pub struct Files {
 }
 
 impl Files {
-    /// The Compose files of a folder, for an application with this name.
+    /// Selects the Compose files in `dir` for the application `name`.
     pub fn of_dir(dir: &Path, name: String) -> Files {
         Files { dir: Some(dir.to_owned()), ..Files::named(name) }
     }
 
-    /// One Compose file, for an application with this name.
+    /// Selects a single Compose file for the application `name`.
     pub fn of_file(file: &Path, name: String) -> Files {
         Files { file: vec![file.display().to_string()], ..Files::named(name) }
     }
 
-    /// Whether only errors are shown.
+    /// Returns whether progress output is suppressed.
     pub fn is_quiet(&self) -> bool {
         self.progress.as_deref() == Some("quiet")
     }
 
-    /// Refuses flags that can't mean anything here.
+    /// Rejects unsupported Docker Compose flags.
     fn check(&self) -> Result<()> {
-        let ansi = "there are no colours, so leave it out";
-        let json = "`gantry compose ps --format json` tells programs how far everything is";
+        let ansi = "colored output is not supported; omit this flag";
+        let json = "use `gantry compose ps --format json` for machine-readable status";
         let names =
-            "containers are called shop-web-1 and not shop_web_1. `container_name` gives another name";
+            "containers are named shop-web-1, not shop_web_1; set `container_name` to override the name";
         if self.parallel.is_some_and(|number| number > 0) {
             eprintln!(
                 "WARNING: --parallel has no effect: each node starts as many containers at once as it can"
@@ -346,12 +346,12 @@ impl Files {
         Files { project_name: Some(name), ..Files::default() }
     }
 
-    /// The request for these services, or for all.
+    /// Builds the project load request for `services`, or for all services if empty.
     fn request(self, services: Vec<String>) -> Result<Request> {
-        let here = || std::env::current_dir().map_err(Error::io("find the current folder"));
+        let here = || std::env::current_dir().map_err(Error::io("get the current directory"));
         let dir = self.dir.map_or_else(here, Ok)?;
         let dir = dir.into_os_string().into_string().map_err(|dir| {
-            Error::invalid(format!("the path of the current folder is not UTF-8: {}", dir.display()))
+            Error::invalid(format!("the current directory path is not valid UTF-8: {}", dir.display()))
         })?;
         Ok(Request {
             dir,
@@ -367,13 +367,14 @@ impl Files {
     }
 }
 
-/// Runs an action.
+/// Runs a `gantry compose` subcommand.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let files = arguments.project;
     files.check()?;
     if arguments.dry_run && !arguments.action.can_be_dry() {
         return Err(Error::invalid(
-            "--dry-run: only `up`, `create`, `rollback` and `down` can say what they would do. `gantry compose ps` shows what there is",
+            "--dry-run is supported only by `up`, `create`, `rollback` and `down`; run `gantry compose ps` \
+             to see the current state",
         ));
     }
     match arguments.action {
@@ -419,18 +420,24 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         Action::Config(config) => config::run(*config, files, context).await,
         Action::Bridge(words) => words.refuse(
             "bridge",
-            "Gantry runs Compose files on a cluster as they are. For Kubernetes, `docker compose bridge` reads the same files",
+            "not supported: Gantry runs Compose files on a cluster directly; use `docker compose bridge` \
+             to convert them for Kubernetes",
         ),
         Action::Alpha(words) => words.refuse(
             "alpha",
-            "Docker's experiments are not here. `gantry compose config` shows what the files mean together",
+            "experimental Docker commands are not supported; run `gantry compose config` to see the \
+             resolved configuration",
         ),
     }
 }
 
-/// A password with a dollar sign, for one, loses what follows that.
+/// Warns about unset variables, which would otherwise silently truncate values such as a password containing
+/// `$`.
 fn warn(unset: &[String]) {
     for name in unset {
-        eprintln!("WARNING: the variable {name} is not set and counts as empty; write $$ for a dollar sign");
+        eprintln!(
+            "WARNING: the variable {name} is not set, defaulting to an empty string; use $$ for a literal \
+             dollar sign"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! `gantry container …`
+//! `gantry container`: manages containers.
 
 pub mod attach;
 pub mod commit;
@@ -31,7 +31,7 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Subcommand;
 
-/// Management of containers.
+/// Subcommands of `gantry container`.
 #[derive(Debug, Subcommand)]
 pub enum Container {
     /// Attach local standard input, output, and error streams to a running container
@@ -127,7 +127,7 @@ impl Container {
     }
 }
 
-/// The path of a container, or of a resource below it.
+/// Returns a container's API path with the suffix `below` appended.
 pub fn path(container: &str, below: &str) -> String {
     format!("/containers/{}{below}", segment(container))
 }

@@ -1,4 +1,4 @@
-//! `gantry context …`: daemons by name. No daemon is asked.
+//! `gantry context`: manages named daemon endpoints. These commands never contact a daemon.
 
 mod change;
 mod list;
@@ -11,23 +11,23 @@ use clap::Subcommand;
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
-/// Management of contexts.
+/// Subcommands of `gantry context`.
 #[derive(Debug, Subcommand)]
 pub enum Contexts {
     /// Create a context
     Create(change::Create),
-    /// Export a context to a tar archive, with its keys
+    /// Export a context, including its TLS keys, to a tar archive
     Export {
-        /// Context
+        /// Context to export
         context: String,
-        /// Where to write it; - for STDOUT [default: CONTEXT.dockercontext]
+        /// Output file, or - for STDOUT [default: CONTEXT.dockercontext]
         file: Option<PathBuf>,
     },
     /// Import a context from a tar archive
     Import {
-        /// Name that it gets
+        /// Name of the new context
         context: String,
-        /// Archive; - for STDIN
+        /// Archive to read, or - for STDIN
         file: PathBuf,
     },
     /// Display detailed information on one or more contexts
@@ -38,10 +38,10 @@ pub enum Contexts {
     /// Remove one or more contexts
     #[command(alias = "remove")]
     Rm {
-        /// Remove a context that is in use, and pass over one that is missing
+        /// Force the removal of a context in use, and ignore missing contexts
         #[arg(short, long)]
         force: bool,
-        /// Contexts
+        /// Contexts to remove
         #[arg(required = true, value_name = "CONTEXT")]
         contexts: Vec<String>,
     },
@@ -51,7 +51,7 @@ pub enum Contexts {
     Update(change::Update),
     /// Set the current context
     Use {
-        /// Context
+        /// Context to use
         context: String,
     },
 }
@@ -86,7 +86,7 @@ impl Contexts {
     }
 }
 
-/// Prints the name for scripts, and a sentence for people.
+/// Prints the context name to stdout and a confirmation to stderr.
 fn done(operation: &str, name: &str) {
     table::line(name);
     eprintln!("Successfully {operation} context {name:?}");
@@ -98,7 +98,7 @@ fn export(name: &str, file: Option<PathBuf>, choice: &EndpointOptions) -> Result
     if file == Path::new("-") {
         let mut out = std::io::stdout();
         if out.is_terminal() {
-            return Err(Error::invalid("an archive is not written to a terminal: name a file"));
+            return Err(Error::invalid("refusing to write an archive to a terminal: specify a file"));
         }
         return out
             .write_all(&packed)
@@ -106,7 +106,10 @@ fn export(name: &str, file: Option<PathBuf>, choice: &EndpointOptions) -> Result
             .map_err(Error::printing("write the archive"));
     }
     if file.exists() {
-        return Err(Error::invalid(format!("export context {name:?}: {} exists already", file.display())));
+        return Err(Error::invalid(format!(
+            "cannot export context {name:?}: {} already exists",
+            file.display()
+        )));
     }
     auth::replace(&Path::new(".").join(&file), &packed)?;
     eprintln!("Written file {file:?}");
@@ -154,7 +157,8 @@ fn switch(name: &str, choice: &EndpointOptions) -> Result<()> {
     eprintln!("Current context is now {name:?}");
     if choice.current() != name {
         eprintln!(
-            "Warning: DOCKER_HOST, GANTRY_HOST or DOCKER_CONTEXT is set, and goes first. Unset it, or give --context."
+            "Warning: DOCKER_HOST, GANTRY_HOST or DOCKER_CONTEXT is set and overrides the current context. \
+             Unset it or use --context."
         );
     }
     Ok(())

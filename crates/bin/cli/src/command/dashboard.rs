@@ -1,6 +1,7 @@
-//! `gantry dashboard`: the panel in a browser on this machine, wherever the managers are.
+//! `gantry dashboard`: opens the cluster dashboard in a local browser.
 //!
-//! The browser talks to this process, which passes every connection on through the API. So no node has to listen for it.
+//! This process listens on localhost and tunnels each browser connection through the API, so no node needs to
+//! expose a dashboard port.
 
 mod managers;
 
@@ -15,24 +16,24 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
-/// The usual port.
+/// Default local port.
 const PORT: u16 = 9321;
 
-/// Arguments.
+/// Arguments of `gantry dashboard`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Port on this machine [default: 9321, or another one if that is taken]
+    /// Local port to listen on [default: 9321, or a free port if that is in use]
     #[arg(long)]
     port: Option<u16>,
-    /// Only print the address
+    /// Print the URL without opening a browser
     #[arg(long)]
     no_browser: bool,
-    /// Another manager that takes over if the first one does not answer; its address is like that of --host
+    /// Manager to fail over to if the primary is unreachable (same format as --host)
     #[arg(long, value_name = "HOST")]
     fallback_host: Vec<String>,
 }
 
-/// Serves the panel until it is interrupted.
+/// Serves the dashboard until interrupted.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let own = Arc::clone(&context.client);
     let fallbacks = arguments.fallback_host.iter().map(|address| {
@@ -42,13 +43,13 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let link = own.call(CreateDashboardLink {}).await?;
     managers.refresh_loop().await;
     let listener = listen(arguments.port).await?;
-    let port = listener.local_addr().map_err(|source| io_error("look at the own port", source))?.port();
+    let port = listener.local_addr().map_err(|source| io_error("get the listening port", source))?.port();
     let address = format!("http://localhost:{port}/#token={}", link.token);
-    println!("The link is good for one browser. Ctrl-C ends the panel.\nThe panel is at {address}");
+    println!("The link is valid for one browser. Press Ctrl-C to stop.\nThe dashboard is at {address}");
     let _page = if arguments.no_browser { None } else { open(&address) };
     loop {
         let (browser, _) =
-            listener.accept().await.map_err(|source| io_error("wait for the browser", source))?;
+            listener.accept().await.map_err(|source| io_error("accept a browser connection", source))?;
         let managers = Arc::clone(&managers);
         gantry_task::spawn(async move { managers.proxy(browser).await });
     }
@@ -59,7 +60,7 @@ fn io_error(operation: &str, source: std::io::Error) -> Error {
 }
 
 async fn listen(port: Option<u16>) -> Result<TcpListener> {
-    let operation = |port: u16| format!("listen on port {port} of this machine");
+    let operation = |port: u16| format!("listen on local port {port}");
     match TcpListener::bind(("127.0.0.1", port.unwrap_or(PORT))).await {
         Err(error) if port.is_none() && error.kind() == ErrorKind::AddrInUse => {
             TcpListener::bind(("127.0.0.1", 0)).await.map_err(|source| io_error(&operation(0), source))
@@ -68,8 +69,10 @@ async fn listen(port: Option<u16>) -> Result<TcpListener> {
     }
 }
 
-/// Opens the address if there is a desktop. Other users can read command lines, so the address stands in a file, which is
-/// there as long as the result.
+/// Opens `address` in a browser if a desktop session is available.
+///
+/// Command lines are visible to other users, so the URL is passed through a temporary redirect page, which is
+/// deleted when the returned value is dropped.
 pub fn open(address: &str) -> Option<tempfile::NamedTempFile> {
     let has_desktop = ["DISPLAY", "WAYLAND_DISPLAY"].iter().any(|name| std::env::var_os(name).is_some());
     let mut page = has_desktop.then(|| tempfile::Builder::new().suffix(".html").tempfile().ok())??;
@@ -77,7 +80,7 @@ pub fn open(address: &str) -> Option<tempfile::NamedTempFile> {
     write!(page, "<!doctype html><meta http-equiv=refresh content=\"0;url={address}\">").ok()?;
     let nothing = Stdio::null;
     let mut command = Command::new("xdg-open");
-    // The address is on the screen in any case.
+    // Best effort: the URL has already been printed.
     drop(command.arg(page.path()).stdin(nothing()).stdout(nothing()).stderr(nothing()).spawn());
     Some(page)
 }

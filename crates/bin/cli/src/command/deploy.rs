@@ -1,8 +1,8 @@
-//! `gantry deploy`: from a folder or a git repository to a running application.
+//! `gantry deploy`: builds and runs an application from a directory or Git repository.
 //!
 //! ```text
-//! folder or URL ─► Compose file ──────────────────────────► gantry up --build
-//!            └───► Dockerfile, or one that fits the source ─┘ (a project of one service)
+//! directory or URL ─► Compose file ─────────────────────────► gantry up --build
+//!               └───► existing or generated Dockerfile ─┘ (single-service project)
 //! ```
 
 mod receive;
@@ -22,43 +22,43 @@ use serde_json::{Value, json};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-/// The service of an application without a Compose file.
+/// Service name used when the source has no Compose file.
 const SERVICE: &str = "web";
-/// Names under which `gantry up` finds a Compose file.
+/// Compose file names that `gantry up` recognizes.
 const COMPOSE_FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 pub use source::{Source, sources};
 
-/// The Compose file of a folder.
+/// Returns the Compose file in `dir`, if any.
 pub fn compose_file(dir: &Path) -> Option<PathBuf> {
     COMPOSE_FILES.iter().map(|name| dir.join(name)).find(|file| file.is_file())
 }
 
-/// Arguments.
+/// Arguments of `gantry deploy`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Name of the application [default: that of the folder or repository]
+    /// Application name [default: the directory or repository name]
     #[arg(short, long, visible_alias = "project-name", value_name = "NAME")]
     name: Option<String>,
-    /// Port of the nodes, and that of the program if the source does not tell it [default: any free port]
+    /// Published port, optionally followed by the container port [default: any free port]
     #[arg(short, long, value_name = "PORT[:PORT]")]
     publish: Option<String>,
-    /// Set a variable of the program
+    /// Set environment variables
     #[arg(short, long, value_name = "NAME=VALUE")]
     env: Vec<String>,
-    /// Run so many containers
+    /// Number of replicas
     #[arg(long, default_value_t = 1)]
     replicas: u32,
-    /// Print the Dockerfile, and deploy nothing
+    /// Print the Dockerfile without deploying
     #[arg(long)]
     show_dockerfile: bool,
-    /// Make a git repository in this folder that deploys what is pushed to it
+    /// Create a Git repository in DIR that deploys on push
     #[arg(long, value_name = "DIR", conflicts_with = "source")]
     receive: Option<String>,
-    /// Show nothing but errors and the address
+    /// Only print errors and the application URL
     #[arg(short, long)]
     quiet: bool,
-    /// Folder, or git URL[#BRANCH[:DIR]]
+    /// Source directory, or Git URL[#BRANCH[:DIR]]
     #[arg(value_name = "DIR|URL", default_value = ".")]
     source: String,
 }
@@ -78,7 +78,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             ("--replicas", arguments.replicas != 1),
         ];
         if let Some((flag, _)) = alone.iter().find(|(_, is_given)| *is_given) {
-            return Err(Error::invalid(format!("{flag}: this source has a Compose file, which says that")));
+            return Err(Error::invalid(format!(
+                "{flag} cannot be used when the source has a Compose file: set it in that file instead"
+            )));
         }
         let files = Files::of_dir(&source.dir, source.name);
         return up::deploy_source(files, arguments.quiet, origin, context).await;
@@ -93,7 +95,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
     for name in recipe.copied_secrets(&source.dir) {
         eprintln!(
-            "WARNING: the Dockerfile copies {name} with the whole folder. Name it in .dockerignore to keep it out of the image"
+            "WARNING: the Dockerfile copies {name} with the whole build context; add it to .dockerignore \
+             to keep it out of the image"
         );
     }
     let mut arguments = arguments;
@@ -106,16 +109,16 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     report_address(&source.name, context).await
 }
 
-/// The port at which the application answers already. It keeps it.
+/// Returns the application's current published port, so that a redeployment can reuse it.
 async fn present_port(name: &str, context: &Context) -> Option<String> {
     let service: Value = context.client.get(format!("/services/{name}_{SERVICE}")).await.ok()?;
     let port = service.list("Endpoint.Ports").first()?.int("PublishedPort");
     (port > 0).then(|| port.to_string())
 }
 
-/// A Compose file with the one service. JSON is YAML.
+/// Writes a temporary single-service Compose file as JSON, which is valid YAML.
 fn project(arguments: &Arguments, source: &Source, recipe: &Recipe) -> Result<tempfile::NamedTempFile> {
-    // The published port must lead to where the program is told to listen.
+    // If the user sets `PORT`, the published port must forward to it.
     let told = arguments.env.iter().rev().find_map(|variable| variable.strip_prefix("PORT=")?.parse().ok());
     let own = told.unwrap_or(recipe.port);
     let (published, target) =
@@ -158,12 +161,12 @@ fn project(arguments: &Arguments, source: &Source, recipe: &Recipe) -> Result<te
     let text = json!({"services": {SERVICE: service}}).to_string();
     let failed = |operation| Error::io(operation);
     let mut file =
-        tempfile::Builder::new().suffix(".yaml").tempfile().map_err(failed("make a Compose file"))?;
+        tempfile::Builder::new().suffix(".yaml").tempfile().map_err(failed("create a Compose file"))?;
     file.write_all(text.as_bytes()).map_err(failed("write a Compose file"))?;
     Ok(file)
 }
 
-/// Tells where the application answers.
+/// Prints the application's URLs.
 async fn report_address(name: &str, context: &Context) -> Result<()> {
     let service: Value = context.client.json(Call::get(format!("/services/{name}_{SERVICE}"))).await?;
     let node = ports::host(context).await?;
@@ -173,14 +176,15 @@ async fn report_address(name: &str, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// The name of the application that `gantry deploy` makes of the current folder, if no Compose file describes it.
+/// Returns the application name that `gantry deploy` would use for the current directory, if it is deployable
+/// and `files` is empty.
 pub fn name_here(files: &[String]) -> Option<String> {
     let dir = std::env::current_dir().ok().filter(|_| files.is_empty())?;
     Recipe::find(&dir).ok()?;
     Some(name_of(&dir)).filter(|name| !name.is_empty())
 }
 
-/// The name of an application from that of a folder or repository.
+/// Derives an application name from a directory or repository path.
 fn name_of(path: &Path) -> String {
     let name = path.file_name().map(|name| name.to_string_lossy().to_lowercase()).unwrap_or_default();
     let is_part =

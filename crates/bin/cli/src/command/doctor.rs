@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use std::process::ExitCode;
 
-/// Arguments.
+/// Arguments of `gantry doctor`.
 pub type Arguments = crate::doctor::Args;
 
 /// Checks the host and the cluster. The command fails if a check fails.

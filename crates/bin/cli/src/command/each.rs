@@ -1,12 +1,12 @@
-//! Commands with several operands: each operand is tried, each failure is reported, and one failure makes the
-//! command fail.
+//! Helpers for commands with multiple operands. Every operand is attempted and every error reported, and the
+//! command fails if any operand failed.
 
 use crate::client::TypedEndpoint;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::table;
 
-/// Runs `act` for each operand and prints what it returns.
+/// Runs `operation` for each operand and prints its result or error.
 pub async fn each(
     operands: &[String],
     operation: impl AsyncFn(&str) -> Result<Option<String>>,

@@ -1,4 +1,4 @@
-//! `gantry fault …`
+//! `gantry fault`: manages fault injection.
 
 mod control;
 mod create;
@@ -14,26 +14,26 @@ use clap::Subcommand;
 use gantry_endpoints::faults::{CreateFault, ListFaults, RemoveFault};
 use gantry_model::fault::{APPLICATION_LABEL, FaultSpec};
 
-/// Management of faults on purpose.
+/// Subcommands of `gantry fault`.
 #[derive(Debug, Subcommand)]
 pub enum Fault {
-    /// Create a fault, which begins at once and ends by itself
+    /// Inject a fault that starts immediately and expires automatically
     Create(create::Arguments),
     /// Display detailed information on one or more faults
     Inspect(KindArgs),
     /// List faults
     #[command(visible_alias = "list")]
     Ls(list::Arguments),
-    /// List the containers and nodes that have a fault now
+    /// List the containers and nodes currently affected by faults
     Ps(list::Injections),
-    /// Show what a fault has done, and what happened to requests and health
+    /// Show a fault's events and its impact on requests and health
     Report(report::Arguments),
-    /// Remove one or more faults with their records
+    /// Remove one or more faults and their records
     #[command(visible_alias = "remove")]
     Rm(control::Remove),
-    /// Play the faults of a file, and give a report
+    /// Run the faults defined in a file and print a report
     Run(game_day::Arguments),
-    /// End faults now; this works on any node, also without managers
+    /// Stop faults immediately (works on any node, even without managers)
     Stop(control::Stop),
 }
 
@@ -57,7 +57,7 @@ fn warn(warnings: &[String]) {
     warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
 }
 
-/// Makes an application's faults those of its file. One that has not changed does not begin again.
+/// Reconciles an application's faults with its Compose file. Unchanged faults are not restarted.
 pub async fn follow_file(
     application: &str,
     wanted: &[FaultSpec],
@@ -72,7 +72,8 @@ pub async fn follow_file(
     };
     let new: Vec<&FaultSpec> =
         wanted.iter().filter(|new| known.iter().all(|old| old.spec != **new)).collect();
-    // A mistake in a changed fault must not end the old one. Names are looked at last.
+    // Validate first so that an invalid change does not remove the old fault. The daemon checks name
+    // conflicts last, so a 409 means that the spec is otherwise valid.
     for new in &new {
         match context
             .client
@@ -89,7 +90,7 @@ pub async fn follow_file(
     for new in new {
         context.client.call(CreateFault { check: false, replace: false, body: new.clone() }).await?;
         if !is_quiet {
-            eprintln!("The fault {0} begins. `gantry fault report {0}` tells what it does.", new.name);
+            eprintln!("Started fault {0}. Run `gantry fault report {0}` to see its effects.", new.name);
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! `gantry image …`
+//! `gantry image`: manages images.
 
 pub mod history;
 pub mod import;
@@ -17,12 +17,13 @@ use crate::error::Result;
 use clap::Subcommand;
 use gantry_model::reference::Reference;
 
-/// An image's name with `latest` if it has neither tag nor digest. What is no name stays as it is.
+/// Appends `:latest` if the reference has neither a tag nor a digest. Invalid references are returned
+/// unchanged.
 pub fn with_tag(image: &str) -> String {
     Reference::parse(image).map_or_else(|_| image.to_owned(), |name| name.with_default_tag().familiar())
 }
 
-/// Management of images.
+/// Subcommands of `gantry image`.
 #[derive(Debug, Subcommand)]
 pub enum Image {
     /// Build an image from a Dockerfile
@@ -52,7 +53,7 @@ pub enum Image {
     Save(save::Arguments),
     /// Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE
     Tag(tag::Arguments),
-    /// Check the signatures of an image in its registry by the daemon's rules
+    /// Verify an image's registry signatures against the daemon's policy
     Verify(verify::Arguments),
 }
 

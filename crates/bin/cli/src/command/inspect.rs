@@ -1,4 +1,4 @@
-//! `gantry inspect`, and `inspect` of every kind of object.
+//! `gantry inspect` and the `inspect` subcommand of each object type.
 
 use crate::client::{Call, Query, image_path, segment};
 use crate::command::container::path;
@@ -25,7 +25,7 @@ pub struct Arguments {
     /// Only inspect objects of the given type
     #[arg(long)]
     r#type: Option<String>,
-    /// Names or ids
+    /// Object names or IDs
     #[arg(required = true, value_name = "NAME|ID")]
     names: Vec<String>,
 }
@@ -39,50 +39,50 @@ pub struct KindArgs {
     /// Print the information in a human friendly format
     #[arg(long)]
     pub pretty: bool,
-    /// Display total file sizes (containers), more details (networks)
+    /// Display total file sizes (containers) or verbose output (networks)
     #[arg(short, long, visible_alias = "verbose", visible_short_alias = 'v')]
     pub size: bool,
-    /// Names or ids
+    /// Object names or IDs
     #[arg(required = true, value_name = "NAME|ID")]
     pub names: Vec<String>,
 }
 
-/// A kind of object.
+/// A type of object that can be inspected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Container.
+    /// A container.
     Container,
-    /// Image.
+    /// A local image.
     Image,
-    /// Network.
+    /// A network.
     Network,
-    /// Volume.
+    /// A volume.
     Volume,
-    /// Managed plug-in.
+    /// A managed plugin.
     Plugin,
-    /// Node of the cluster.
+    /// A cluster node.
     Node,
-    /// Service of the cluster.
+    /// A swarm service.
     Service,
-    /// Service that is a job.
+    /// A service configured as a job.
     Job,
-    /// Quality class.
+    /// A QoS class.
     Class,
-    /// Owner with its quota.
+    /// An owner's resource quota.
     Quota,
-    /// Maintenance window.
+    /// A maintenance window.
     Maintenance,
-    /// Fault on purpose.
+    /// An injected fault.
     Fault,
-    /// Task of the cluster.
+    /// A swarm task.
     Task,
-    /// Secret of the cluster.
+    /// A swarm secret.
     Secret,
-    /// Config of the cluster.
+    /// A swarm config.
     Config,
 }
 
-/// In the order in which Docker looks a name up.
+/// Object types in Docker's name lookup order.
 const KINDS: [(Kind, &str); 11] = [
     (Kind::Container, "container"),
     (Kind::Image, "image"),
@@ -97,7 +97,7 @@ const KINDS: [(Kind, &str); 11] = [
     (Kind::Job, "job"),
 ];
 
-/// One object.
+/// Fetches one object. `details` requests container sizes or verbose network information.
 pub async fn object(kind: Kind, name: &str, details: bool, context: &Context) -> Result<Value> {
     let call = match kind {
         Kind::Container => Call::get(path(name, "/json")).query(Query::new().flag("size", details)),
@@ -126,7 +126,7 @@ pub async fn object(kind: Kind, name: &str, details: bool, context: &Context) ->
     context.client.json(call).await
 }
 
-/// `gantry inspect`.
+/// Inspects objects of any type.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let kinds: Vec<Kind> = match &arguments.r#type {
         None => KINDS.iter().map(|(kind, _)| *kind).collect(),
@@ -154,8 +154,8 @@ async fn first_of(kinds: &[Kind], name: &str, size: bool, context: &Context) -> 
     for kind in kinds {
         match object(*kind, name, size, context).await {
             Ok(value) => return Ok(Some(value)),
-            // A node outside a cluster answers 503 for all cluster objects, and some ids are malformed for
-            // other kinds.
+            // A node outside a cluster returns 503 for cluster objects, and an ID valid for one type may be
+            // malformed for another.
             Err(error) => match error.innermost() {
                 Error::Daemon { status: 400 | 404 | 406 | 503, .. } => {}
                 _ => return Err(error),
@@ -165,7 +165,7 @@ async fn first_of(kinds: &[Kind], name: &str, size: bool, context: &Context) -> 
     Ok(None)
 }
 
-/// `gantry KIND inspect`.
+/// Inspects objects of one type.
 pub async fn typed(arguments: KindArgs, kind: Kind, context: &Context) -> Result<()> {
     let mut found = Vec::new();
     let mut missing = Vec::new();
@@ -181,7 +181,7 @@ pub async fn typed(arguments: KindArgs, kind: Kind, context: &Context) -> Result
 
 /// Prints objects, and reports missing ones. A missing object makes the command fail.
 pub fn print(found: &[Value], missing: &[String], format: Option<&str>) -> Result<()> {
-    // One array, as Docker prints it. Other commands print one object on each line.
+    // Docker's inspect prints a single array, whereas other commands print one object per line.
     let text =
         if format == Some("json") { format!("{}\n", Value::from(found)) } else { render(found, format)? };
     table::out(&text);
@@ -191,7 +191,7 @@ pub fn print(found: &[Value], missing: &[String], format: Option<&str>) -> Resul
     if missing.is_empty() { Ok(()) } else { Err(Error::Several(missing.len())) }
 }
 
-/// An array indented by four spaces, one JSON object on each line, or a template for each object.
+/// Renders objects as an indented array (the default), as JSON lines, or with a Go template.
 pub fn render(found: &[Value], format: Option<&str>) -> Result<String> {
     match format {
         None | Some("") => Ok(indented(&found) + "\n"),
@@ -204,7 +204,7 @@ pub fn render(found: &[Value], format: Option<&str>) -> Result<String> {
     }
 }
 
-/// JSON as Docker indents it.
+/// Serializes JSON with Docker's four-space indentation.
 pub fn indented(value: &impl Serialize) -> String {
     let mut text = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");

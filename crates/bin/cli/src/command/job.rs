@@ -1,4 +1,4 @@
-//! `gantry job …`
+//! `gantry job`: manages scheduled and on-demand jobs.
 
 mod control;
 mod create;
@@ -23,7 +23,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use std::time::Duration;
 
-/// Management of jobs.
+/// Subcommands of `gantry job`.
 #[derive(Debug, Subcommand)]
 pub enum Job {
     /// Create a job
@@ -33,25 +33,25 @@ pub enum Job {
     History(history::Arguments),
     /// Display detailed information on one or more jobs
     Inspect(KindArgs),
-    /// Fetch the log of a run
+    /// Fetch the logs of a run
     Logs(logs::Arguments),
     /// List jobs
     #[command(visible_alias = "list")]
     Ls(list::Arguments),
-    /// List the next times of a job, or try a schedule
+    /// List a job's upcoming run times, or preview a schedule
     Next(next::Arguments),
-    /// Start no more runs of one or more jobs, except on request
+    /// Pause automatic runs of one or more jobs
     Pause(control::Names),
-    /// Let one or more paused jobs run again
+    /// Resume one or more paused jobs
     Resume(control::Names),
-    /// Remove one or more jobs with their history
+    /// Remove one or more jobs and their history
     #[command(visible_alias = "remove")]
     Rm(control::Remove),
-    /// Run a job now, and the jobs that follow it
+    /// Run a job and its downstream jobs now
     Run(run::Arguments),
-    /// Stop the open runs of a job
+    /// Stop a job's active runs
     Stop(control::Stop),
-    /// Change a job; an empty value takes a setting back
+    /// Update a job (an empty value resets a setting)
     #[command(mut_args = settings::for_jobs)]
     Update(Box<update::Arguments>),
 }
@@ -76,24 +76,24 @@ impl Job {
     }
 }
 
-/// A run and those that it is connected with by dependencies.
+/// Returns a run and the runs connected to it by dependencies.
 async fn graph(run: &Run, context: &Context) -> Result<Vec<Run>> {
     context.client.call(JobRunGraph { id: run.job.clone(), run: run.number.to_string() }).await
 }
 
-/// A run by its number, or `last`.
+/// Fetches a run by number, or the latest run for `last`.
 async fn find_run(job: &str, run: &str, context: &Context) -> Result<Run> {
     context.client.call(InspectJobRun { id: job.into(), run: run.into() }).await
 }
 
-/// A time on the clocks of a job's zone.
+/// Formats a timestamp in a job's time zone. Returns an empty string for `None`.
 pub(super) fn local(time: Option<Timestamp>, zone: &str) -> String {
     let zone = TimeZone::get(zone).unwrap_or(TimeZone::UTC);
     time.map(|time| time.to_zoned_datetime(zone).strftime("%Y-%m-%d %H:%M:%S %Z").to_string())
         .unwrap_or_default()
 }
 
-/// How long something took, or has taken so far.
+/// Formats the time elapsed from `started` to `ended`, or to now if still running.
 fn took(started: Option<Timestamp>, ended: Option<Timestamp>) -> String {
     let Some(started) = started else { return String::new() };
     let millis = ended.unwrap_or_else(Timestamp::now).as_millisecond() - started.as_millisecond();

@@ -6,22 +6,22 @@ use crate::table;
 use clap::Args;
 use gantry_endpoints::applications::MoveTask;
 
-/// Arguments.
+/// Arguments of `gantry live-migrate`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Give up if the task is frozen for longer. Then it goes on where it is
+    /// Maximum time the task may stay frozen before it is resumed on its original node
     #[arg(long, default_value = "1m", value_name = "DURATION")]
     timeout: String,
-    /// Print only the id of the new task
+    /// Only display the new task ID
     #[arg(short, long)]
     quiet: bool,
-    /// Task: its id, SERVICE.NUMBER, or a service with one task
+    /// Task ID, SERVICE.NUMBER, or the name of a service with a single task
     task: String,
-    /// Node to which it goes
+    /// Destination node
     node: String,
 }
 
-/// Moves the task, and waits until it runs on the other node.
+/// Migrates the task and waits until it is running on the destination node.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let request = MoveTask { id: arguments.task, node: arguments.node.clone(), timeout: arguments.timeout };
     let moved = context.client.call(request).await?;
@@ -29,7 +29,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         table::line(moved.task_id.as_str());
     } else {
         let (name, pause) = (moved.name, moved.paused_ms);
-        table::line(&format!("{name} runs on {}, after a pause of {pause} ms", arguments.node));
+        table::line(&format!("{name} is now running on {} (paused for {pause} ms)", arguments.node));
     }
     Ok(())
 }

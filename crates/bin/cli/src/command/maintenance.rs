@@ -17,52 +17,52 @@ use gantry_resources::Settings;
 use serde::Serialize;
 use serde_json::Value;
 
-/// Management of maintenance windows.
+/// Subcommands of `gantry maintenance`.
 #[derive(Debug, Subcommand)]
 pub enum Maintenance {
-    /// Plan a window: its nodes are drained in time, and come back by themselves
+    /// Schedule a window: its nodes are drained beforehand and reactivated afterward
     Create(Arguments),
     /// Display detailed information on one or more windows
     Inspect(KindArgs),
     /// List windows
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Remove one or more windows; their nodes come back at once
+    /// Remove one or more windows and reactivate their nodes immediately
     #[command(visible_alias = "remove")]
     Rm {
-        /// Names
+        /// Window names
         #[arg(value_name = "WINDOW", required = true)]
         names: Vec<String>,
     },
-    /// Change a window; an empty value takes a setting back
+    /// Update a window (an empty value resets a setting)
     Update(Arguments),
 }
 
-/// A name and settings. The names of the fields are those of the settings.
+/// Arguments of `create` and `update`. Field names double as setting keys.
 #[derive(Debug, Args, Serialize)]
 pub struct Arguments {
-    /// Its name
+    /// Window name
     #[serde(skip)]
     name: String,
-    /// When it starts, as for jobs: '2027-03-01 22:00', 'Sun 03:00' or '0 3 * * 0'
+    /// Start time, in job schedule syntax (e.g. '2027-03-01 22:00', 'Sun 03:00', '0 3 * * 0')
     #[arg(long, value_name = "TIMES")]
     schedule: Vec<String>,
-    /// The time zone of the schedule (default UTC)
+    /// Time zone of the schedule (default UTC)
     #[arg(long, value_name = "ZONE")]
     zone: Option<String>,
-    /// How long it lasts, such as 2h
+    /// Length of the window (e.g. 2h)
     #[arg(long, value_name = "TIME")]
     duration: Option<String>,
-    /// A node, by its host name or id
+    /// Select a node by hostname or ID
     #[arg(long = "node", value_name = "NODE")]
     nodes: Vec<String>,
-    /// The nodes that meet this, such as node.labels.rack==7
+    /// Select nodes by constraint (e.g. node.labels.rack==7)
     #[arg(long, value_name = "CONSTRAINT")]
     constraint: Vec<String>,
-    /// Drain the nodes so long before the start (default 10m)
+    /// How long before the window to start draining (default 10m)
     #[arg(long, value_name = "TIME")]
     drain: Option<String>,
-    /// Give them no new tasks for so long before the drain (default 10m)
+    /// How long before the drain to stop scheduling new tasks on the nodes (default 10m)
     #[arg(long, value_name = "TIME")]
     pause: Option<String>,
 }
@@ -99,15 +99,16 @@ impl Maintenance {
         let window = client.call(InspectWindow { name }).await?;
         let info: Value = context.client.get("/info").await?;
         match i64::try_from(window.nodes.len()) {
-            Ok(0) => eprintln!("WARNING: no node meets its constraints"),
+            Ok(0) => eprintln!("WARNING: no node matches the window's constraints"),
             Ok(count) if count == info.int("Swarm.Nodes") => {
-                eprintln!("WARNING: it drains all nodes, so nothing runs meanwhile");
+                eprintln!("WARNING: this window drains all nodes, so no tasks can run during it");
             }
             // The user may not be allowed to read volumes.
             _ => {
                 for service in bound_services(&window.nodes, context).await.unwrap_or_default() {
                     eprintln!(
-                        "WARNING: {service} is down during the window, unless you move its data to another node"
+                        "WARNING: {service} will be down during the window unless you move its data to \
+                         another node"
                     );
                 }
             }

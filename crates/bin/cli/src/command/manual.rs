@@ -1,23 +1,23 @@
-//! `gantry manual`: a man page for each command, from the definitions that `--help` prints. The packages hold them.
+//! `gantry manual`: generates the packaged man pages from the same definitions as `--help`.
 
 use crate::error::{Error, Result};
 use clap::Args;
 use std::path::PathBuf;
 
-/// Arguments.
+/// Arguments of `gantry manual`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// The day that the pages name, such as 2026-12-25
+    /// Date to print in the man pages (e.g. 2026-12-25)
     #[arg(long)]
     date: String,
-    /// Folder, which must exist
+    /// Output directory (must exist)
     dir: PathBuf,
 }
 
 /// Writes `gantry.1`, `gantry-run.1`, `gantry-container-ls.1` and so on.
 pub fn run(arguments: &Arguments, mut command: clap::Command) -> Result<()> {
     command.build();
-    write(&command, arguments).map_err(Error::io(format!("write man pages into {}", arguments.dir.display())))
+    write(&command, arguments).map_err(Error::io(format!("write man pages to {}", arguments.dir.display())))
 }
 
 fn write(command: &clap::Command, arguments: &Arguments) -> std::io::Result<()> {

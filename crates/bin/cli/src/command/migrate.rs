@@ -14,49 +14,48 @@ use gantry_endpoints::node::{
 use gantry_model::secret::DataSpec;
 use std::path::{Path, PathBuf};
 
-const NEXT_STEPS_HINT: &str = "`gantry migrate --back` gives everything back to Docker.\n\
-    `gantry migrate --finish` frees Docker's room on the disk, when you are sure. Don't purge Docker's package before that.";
+const NEXT_STEPS_HINT: &str = "To revert to Docker, run `gantry migrate --back`.\nTo make the migration permanent and free Docker's disk space, run `gantry migrate --finish`. Do not purge the Docker package before that.";
 
-/// Arguments.
+/// Arguments of `gantry migrate`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// The engine to take over from. Without it, the state of the migration is shown
+    /// Engine to migrate from (omit to show the migration status)
     #[arg(conflicts_with_all = ["back", "finish"])]
     engine: Option<Engine>,
-    /// Give everything back to Docker, with the volumes as they are now
+    /// Revert to Docker, keeping the current contents of volumes
     #[arg(long, conflicts_with = "finish")]
     back: bool,
-    /// The folder of Docker's containerd [default: Docker's own, or the system's]
+    /// Root directory of Docker's containerd [default: that of the Docker-managed or system containerd]
     #[arg(long, value_name = "DIR", requires = "engine")]
     containerd_root: Option<PathBuf>,
-    /// The folder of a stopped Docker [default: that of /etc/docker/daemon.json, or /var/lib/docker]
+    /// Data root of a stopped Docker daemon [default: from /etc/docker/daemon.json, or /var/lib/docker]
     #[arg(long, value_name = "DIR", requires = "engine")]
     data_root: Option<PathBuf>,
-    /// Show the plan, and change nothing
+    /// Show the migration plan without making changes
     #[arg(long, requires = "engine")]
     dry_run: bool,
-    /// Move the volumes, and remove Docker's images and containers. There is no way back then
+    /// Move the volumes to Gantry and remove Docker's images and containers (irreversible)
     #[arg(long)]
     finish: bool,
-    /// With --back: remove newer containers and services that use what goes back
+    /// With --back, remove containers and services created since the migration that use migrated objects
     #[arg(short, long, requires = "back")]
     force: bool,
-    /// Show the plan or the state as "json"
+    /// Format the plan or status as "json"
     #[arg(long, value_parser = ["json"], conflicts_with_all = ["back", "finish"])]
     format: Option<String>,
-    /// Docker's socket [default: /var/run/docker.sock]
+    /// Path to the Docker socket [default: /var/run/docker.sock]
     #[arg(long, value_name = "SOCKET", requires = "engine")]
     from: Option<String>,
-    /// Leave the services of a swarm with Docker
+    /// Do not migrate swarm services
     #[arg(long, requires = "engine", conflicts_with = "services")]
     no_services: bool,
-    /// The content of a swarm's secret. Others are asked for
+    /// Read a swarm secret from a file instead of prompting for it
     #[arg(long, value_name = "NAME=FILE", requires = "engine")]
     secret: Vec<String>,
-    /// Take over the services of a swarm that has other nodes, too
+    /// Migrate swarm services even if the swarm has other nodes
     #[arg(long, requires = "engine")]
     services: bool,
-    /// Leave a container, image, volume, network, service, config or secret with Docker
+    /// Exclude a container, image, volume, network, service, config or secret from the migration
     #[arg(long, value_name = "NAME", requires = "engine")]
     skip: Vec<String>,
     /// Do not prompt for confirmation
@@ -66,16 +65,16 @@ pub struct Arguments {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Engine {
-    /// The Docker on the daemon's machine, running or stopped
+    /// Docker Engine on the daemon's host, running or stopped
     Docker,
 }
 
-/// Shows, begins or ends a migration.
+/// Starts, reverts or finishes a migration, or prints its status.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let status = match context.client.call(InspectMigration {}).await {
         Err(error) if error.is_not_found() => {
             return Err(Error::invalid(format!(
-                "the daemon at {} is no Gantry that can migrate: name Gantry's with -H",
+                "the daemon at {} does not support migration: use -H to select a Gantry daemon",
                 context.client.host()
             )));
         }
@@ -86,7 +85,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
     let is_open = status.as_ref().is_some_and(|status| status.phase == Phase::Switched);
     if arguments.back {
-        let question = "Docker gets its containers back. Volumes keep their new data; what containers wrote elsewhere is lost.";
+        let question = "The containers will be returned to Docker. New data in volumes is kept; data written elsewhere will be lost.";
         if is_open && !arguments.agrees(question)? {
             return Err(Error::Exit(1));
         }
@@ -94,7 +93,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
     if arguments.finish {
         if is_open
-            && !arguments.agrees("Docker's images and containers are removed. There is no way back then.")?
+            && !arguments.agrees("Docker's images and containers will be removed. This cannot be undone.")?
         {
             return Err(Error::Exit(1));
         }
@@ -107,18 +106,17 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 impl Arguments {
     fn request(&self) -> Result<Request> {
         let absolute =
-            |path: &Path| std::path::absolute(path).map_err(Error::io(format!("find {}", path.display())));
+            |path: &Path| std::path::absolute(path).map_err(Error::io(format!("resolve {}", path.display())));
         let socket = self.from.as_deref().map(|text| match text.split_once("://") {
             None => absolute(Path::new(text)),
             Some(("unix", path)) => absolute(Path::new(path)),
             Some(_) => Err(Error::invalid(format!(
-                "invalid --from {text:?}: Docker must be on this machine, at a unix socket"
+                "invalid --from {text:?}: expected the Unix socket of a Docker daemon on this host"
             ))),
         });
         let secret = |text: &String| {
-            let (name, file) = text
-                .split_once('=')
-                .ok_or_else(|| Error::invalid("invalid --secret: the form is NAME=FILE"))?;
+            let (name, file) =
+                text.split_once('=').ok_or_else(|| Error::invalid("invalid --secret: expected NAME=FILE"))?;
             Ok((name.to_owned(), read_secret(name, file)?))
         };
         Ok(Request {
@@ -135,19 +133,19 @@ impl Arguments {
         if self.yes {
             return Ok(true);
         }
-        let agrees = prompt::confirmed(&format!("{what} Go on?"))?;
+        let agrees = prompt::confirmed(&format!("{what} Continue?"))?;
         if !agrees {
             table::line(if terminal::stdin_is_terminal() {
                 "Nothing was changed."
             } else {
-                "\nNothing was changed. --yes goes on without asking."
+                "\nNothing was changed. Use --yes to skip the confirmation prompt."
             });
         }
         Ok(agrees)
     }
 }
 
-/// The error does not show the file's name, because somebody may have given the secret itself.
+/// Reads and encodes a secret. Errors omit the file name in case the user passed the secret value by mistake.
 fn read_secret(name: &str, file: &str) -> Result<String> {
     let content = std::fs::read(file).map_err(Error::io(format!("read the file for secret {name}")))?;
     Ok(DataSpec::encoded(&content))
@@ -160,7 +158,7 @@ async fn switch(arguments: &Arguments, context: &Context) -> Result<()> {
     if let Some(name) =
         request.secrets.keys().find(|name| !plan.secrets.contains(name)).filter(|_| plan.obstacles.is_empty())
     {
-        return Err(Error::invalid(format!("--secret {name}: no secret of this name is taken over")));
+        return Err(Error::invalid(format!("--secret {name}: no such secret in the migration plan")));
     }
     if !plan.obstacles.is_empty() {
         return Err(Error::Exit(1));
@@ -168,10 +166,10 @@ async fn switch(arguments: &Arguments, context: &Context) -> Result<()> {
     if arguments.dry_run {
         return Ok(());
     }
-    // Without a terminal, the daemon names those that are missing.
+    // Without a terminal, let the daemon report the missing secrets.
     for name in plan.secrets.iter().filter(|_| terminal::stdin_is_terminal()) {
         while !request.secrets.contains_key(name) {
-            let answer = prompt::secret(&format!("Secret {name} (its text, or @FILE): "))?;
+            let answer = prompt::secret(&format!("Secret {name} (value or @FILE): "))?;
             let content = match answer.strip_prefix('@').filter(|file| Path::new(file).is_file()) {
                 Some(file) => read_secret(name, file)?,
                 None if answer.is_empty() => return Err(Error::invalid(format!("secret {name} is missing"))),
@@ -180,7 +178,7 @@ async fn switch(arguments: &Arguments, context: &Context) -> Result<()> {
             request.secrets.insert(name.clone(), content);
         }
     }
-    if !arguments.agrees("\nDocker is stopped, and Gantry takes its place.")? {
+    if !arguments.agrees("\nDocker will be stopped and replaced by Gantry.")? {
         return Err(Error::Exit(1));
     }
     follow(StartMigration { body: request }.into(), context).await?;
@@ -201,9 +199,9 @@ fn size(bytes: u64) -> String {
     units::size(bytes.try_into().unwrap_or(i64::MAX))
 }
 
-/// A plan for people.
+/// Formats a migration plan for display.
 fn show(plan: &Plan) -> String {
-    let mut lines = vec![["KIND", "NAME", "SIZE", "AWAY", "PLAN"].map(str::to_owned).to_vec()];
+    let mut lines = vec![["KIND", "NAME", "SIZE", "DOWNTIME", "PLAN"].map(str::to_owned).to_vec()];
     lines.extend(plan.items.iter().map(|item| {
         let away = item.away.map(|seconds| format!("{seconds} s"));
         let name = if gantry_model::id::ContainerId::parse(&item.name).is_ok() {
@@ -219,9 +217,9 @@ fn show(plan: &Plan) -> String {
             item.action.clone(),
         ]
     }));
-    let mut text = format!("Taking over {}:\n\n{}\n", plan.source, table::align(&lines));
-    text += &format!("The copies need {} of the {} that are free.", size(plan.needed), size(plan.room));
-    for (title, all) in [("Good to know", &plan.notes), ("In the way", &plan.obstacles)] {
+    let mut text = format!("Migrating from {}:\n\n{}\n", plan.source, table::align(&lines));
+    text += &format!("Disk space required: {} ({} available).", size(plan.needed), size(plan.room));
+    for (title, all) in [("Notes", &plan.notes), ("Blockers", &plan.obstacles)] {
         if !all.is_empty() {
             text += &format!("\n\n{title}:\n  - {}", all.join("\n  - "));
         }
@@ -231,22 +229,23 @@ fn show(plan: &Plan) -> String {
 
 fn describe(status: Option<&Status>) -> String {
     let Some(status) = status else {
-        return "Nothing was taken over. `gantry migrate docker --dry-run` shows what would be.".to_owned();
+        return "Nothing has been migrated. Run `gantry migrate docker --dry-run` to preview a migration."
+            .to_owned();
     };
     let (since, root) = (status.since.strftime("%Y-%m-%d %H:%M:%S UTC"), status.data_root.display());
     let things = format!(
-        "{} containers, {} volumes and {} services",
+        "{} container(s), {} volume(s) and {} service(s)",
         status.containers, status.volumes, status.services
     );
     match status.phase {
         Phase::Switching => {
-            format!("Gantry is taking over {things} from the Docker in {root}, since {since}.")
+            format!("Migrating {things} from Docker ({root}); started at {since}.")
         }
         Phase::Switched => {
-            format!("Gantry took over {things} from the Docker in {root} at {since}.\n{NEXT_STEPS_HINT}")
+            format!("Migrated {things} from Docker ({root}) at {since}.\n{NEXT_STEPS_HINT}")
         }
-        Phase::Returning => format!("Gantry is giving {things} back to the Docker in {root}, since {since}."),
-        Phase::Finishing => format!("Gantry is removing what Docker has left in {root}, since {since}."),
-        Phase::Finished => format!("The migration from the Docker in {root} was finished at {since}."),
+        Phase::Returning => format!("Returning {things} to Docker ({root}); started at {since}."),
+        Phase::Finishing => format!("Removing Docker's remaining data from {root}; started at {since}."),
+        Phase::Finished => format!("The migration from Docker ({root}) was finished at {since}."),
     }
 }

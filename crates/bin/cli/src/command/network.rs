@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Subcommand;
 
-/// Management of networks.
+/// Subcommands of `gantry network`.
 #[derive(Debug, Subcommand)]
 pub enum Network {
     /// Connect a container to a network

@@ -12,7 +12,7 @@ use crate::error::Result;
 use clap::Subcommand;
 use gantry_model::node::NodeRole;
 
-/// Management of nodes.
+/// Subcommands of `gantry node`.
 #[derive(Debug, Subcommand)]
 pub enum Node {
     /// Demote one or more nodes from manager in the swarm

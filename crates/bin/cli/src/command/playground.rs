@@ -5,31 +5,31 @@ use crate::playground::{self, Options, Playground};
 use crate::table::{self, List, ListOptions};
 use clap::{Args, Subcommand};
 
-/// Arguments.
+/// Arguments of `gantry playground`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(subcommand)]
     action: Action,
 }
 
-/// What to do with a playground.
+/// Subcommands of `gantry playground`.
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// Start a cluster of real nodes on this machine
+    /// Start a multi-node cluster on this machine
     Up(Up),
-    /// Remove a playground with everything that belongs to it
+    /// Remove a playground and all its resources
     Down(Name),
     /// Show the nodes of a playground
     Status(Status),
-    /// Hold namespaces until killed (started by `up`)
+    /// Keep a node's namespaces alive until killed (started by `up`)
     #[command(hide = true)]
     Hold,
 }
 
-/// Which playground.
+/// The flag that selects a playground.
 #[derive(Debug, Args)]
 pub struct Name {
-    /// Name of the playground: up to 8 lower-case letters and digits
+    /// Playground name (up to 8 lowercase letters and digits)
     #[arg(long, default_value = "play", value_name = "NAME", visible_alias = "name")]
     prefix: String,
 }
@@ -57,7 +57,7 @@ pub struct Status {
     format: Option<String>,
 }
 
-/// Runs the action. Call this before the process has other threads.
+/// Runs the subcommand. Must be called while the process is still single-threaded.
 pub fn run(arguments: Arguments) -> Result<()> {
     match arguments.action {
         Action::Up(arguments) => up(arguments),
@@ -74,21 +74,21 @@ fn up(arguments: Up) -> Result<()> {
     let play = playground::up(&options, &|text| table::line(text))?;
     if let Some(first) = play.nodes.first() {
         table::line(&format!(
-            "\nThe nodes also work with the Docker CLI, and there is a dashboard:\n\n    docker -H unix://{0} node ls\n    gantry -H unix://{0} dashboard\n",
+            "\nYou can also use the Docker CLI or open the dashboard:\n\n    docker -H unix://{0} node ls\n    gantry -H unix://{0} dashboard\n",
             first.socket.display()
         ));
-        table::line(&format!("Take it all away again with: gantry playground down --name {}", play.name));
+        table::line(&format!("To remove the playground, run: gantry playground down --name {}", play.name));
     }
     Ok(())
 }
 
 fn down(name: &str) -> Result<()> {
     let was_up = !matches!(Playground::open(name), Err(playground::Error::NotUp(_)));
-    // A playground whose `up` was killed has no state file, but may have left other things.
+    // An interrupted `up` leaves no state file but may leave other resources, so always clean up.
     playground::down(name)?;
     match was_up {
         true => table::line(&format!("Removed the playground {name}.")),
-        false => eprintln!("WARNING: no playground {name:?} is up; --name selects another one"),
+        false => eprintln!("WARNING: playground {name:?} is not running; use --name to select another one"),
     }
     Ok(())
 }
@@ -105,7 +105,7 @@ fn status(arguments: &Status) -> Result<()> {
             ("Node", report.node.hostname.clone()),
             ("Address", report.node.address.to_string()),
             ("Pid", report.pid.map(|pid| pid.to_string()).unwrap_or_else(|| "-".to_owned())),
-            ("Health", if report.answers { "answers".to_owned() } else { "silent".to_owned() }),
+            ("Health", if report.answers { "up".to_owned() } else { "down".to_owned() }),
             ("Socket", format!("unix://{}", report.node.socket.display())),
             ("Log", report.node.log.display().to_string()),
             ("Data", report.node.data.display().to_string()),

@@ -1,4 +1,4 @@
-//! `gantry plugin …`: the daemon's managed plug-ins. Those of the command line itself are in `crate::plugin`.
+//! `gantry plugin …`: managed daemon plugins. For CLI plugins, see `crate::plugin`.
 
 mod create;
 mod install;
@@ -13,25 +13,25 @@ use crate::progress::{self, ProgressOutput};
 use crate::table;
 use clap::Subcommand;
 
-/// Management of plug-ins.
+/// Subcommands of `gantry plugin`.
 #[derive(Debug, Subcommand)]
 pub enum Plugin {
-    /// Create a plugin from a folder with config.json and rootfs
+    /// Create a plugin from a directory containing config.json and rootfs
     Create(create::Arguments),
     /// Disable a plugin
     Disable {
-        /// Also if it is in use
+        /// Force the disable of an active plugin
         #[arg(short, long)]
         force: bool,
-        /// Plugin
+        /// Plugin name or ID
         plugin: String,
     },
     /// Enable a plugin
     Enable {
-        /// Seconds that it may take to listen
+        /// Seconds to wait for the plugin to start listening
         #[arg(long, default_value_t = 30)]
         timeout: u32,
-        /// Plugin
+        /// Plugin name or ID
         plugin: String,
     },
     /// Display detailed information on one or more plugins
@@ -43,25 +43,25 @@ pub enum Plugin {
     Ls(list::Arguments),
     /// Push a plugin to a registry
     Push {
-        /// Plugin
+        /// Plugin to push
         #[arg(value_name = "PLUGIN[:TAG]")]
         plugin: String,
     },
     /// Remove one or more plugins
     #[command(visible_alias = "remove")]
     Rm {
-        /// Also if it is enabled or in use
+        /// Force the removal of an active plugin
         #[arg(short, long)]
         force: bool,
-        /// Plugins
+        /// Plugin names or IDs
         #[arg(required = true, value_name = "PLUGIN")]
         plugins: Vec<String>,
     },
     /// Change the settings of a disabled plugin
     Set {
-        /// Plugin
+        /// Plugin name or ID
         plugin: String,
-        /// Settings
+        /// Settings to change
         #[arg(required = true, value_name = "KEY=VALUE")]
         settings: Vec<String>,
     },
@@ -81,7 +81,7 @@ async fn set(name: &str, settings: &[String], context: &Context) -> Result<()> {
     context.client.execute(Call::post(path(name, "/set")).json(&settings)).await
 }
 
-/// Adds the credentials for the registry of a name.
+/// Adds the registry credentials for the plugin reference `name` to a request.
 fn signed_in(call: Call, name: &str, context: &Context) -> Result<Call> {
     Ok(call.header_option("X-Registry-Auth", context.config()?.header_for(name)?))
 }

@@ -1,4 +1,4 @@
-//! Questions to the user.
+//! Interactive prompts.
 
 use crate::error::{Error, Result};
 use rustix::termios::{LocalModes, OptionalActions};
@@ -9,25 +9,25 @@ pub fn confirmed(question: &str) -> Result<bool> {
     print!("{question} [y/N] ");
     std::io::stdout().flush().map_err(Error::io("write to the terminal"))?;
     let mut answer = String::new();
-    stdin().lock().read_line(&mut answer).map_err(Error::io("read the answer"))?;
+    stdin().lock().read_line(&mut answer).map_err(Error::io("read from stdin"))?;
     Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 
-/// Asks for a line.
+/// Prompts for one line of input.
 pub fn line(question: &str) -> Result<String> {
     print!("{question}");
     std::io::stdout().flush().map_err(Error::io("write to the terminal"))?;
     let mut answer = String::new();
-    stdin().lock().read_line(&mut answer).map_err(Error::io("read the answer"))?;
+    stdin().lock().read_line(&mut answer).map_err(Error::io("read from stdin"))?;
     Ok(answer.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// Asks for a line that is not shown while the user types it.
+/// Prompts for one line of input with terminal echo disabled.
 pub fn secret(question: &str) -> Result<String> {
     if !stdin().is_terminal() {
         return line(question);
     }
-    let fail = |e: rustix::io::Errno| Error::io("hide what is typed")(e.into());
+    let fail = |e: rustix::io::Errno| Error::io("set the terminal echo mode")(e.into());
     let saved = rustix::termios::tcgetattr(stdin()).map_err(fail)?;
     let mut hidden = saved.clone();
     hidden.local_modes.remove(LocalModes::ECHO);

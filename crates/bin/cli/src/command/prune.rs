@@ -1,4 +1,4 @@
-//! `prune` of containers, images, networks, volumes, the build cache, and of all of them.
+//! The `prune` commands for containers, images, networks, volumes, the build cache and the whole system.
 
 use crate::client::{Call, Query};
 use crate::command::prompt;
@@ -10,7 +10,7 @@ use crate::units;
 use clap::Args;
 use serde_json::Value;
 
-/// What every prune takes.
+/// Flags shared by all `prune` commands.
 #[derive(Debug, Args)]
 pub struct Common {
     /// Provide filter values (e.g. "until=<timestamp>")
@@ -21,7 +21,7 @@ pub struct Common {
     force: bool,
 }
 
-/// Arguments for images and volumes.
+/// Arguments of `gantry image prune` and `gantry volume prune`.
 #[derive(Debug, Args)]
 pub struct WithAll {
     /// Remove all unused images (not just dangling ones), or all unused volumes (not just anonymous ones)
@@ -56,7 +56,7 @@ pub struct WithStorage {
     common: Common,
 }
 
-/// How much of the build cache stays.
+/// Limits on how much build cache to keep.
 #[derive(Debug, Default, Args)]
 struct CacheLimits {
     /// Amount of disk space always allowed to keep for cache
@@ -70,7 +70,7 @@ struct CacheLimits {
     min_free_space: Option<String>,
 }
 
-/// What the user asks for, of whatever kind.
+/// The combined options of all `prune` commands.
 #[derive(Debug)]
 pub struct Request {
     all: bool,
@@ -103,7 +103,7 @@ impl From<WithStorage> for Request {
     }
 }
 
-/// What is removed.
+/// The kind of object to prune.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PruneTarget {
     /// Stopped containers.
@@ -114,9 +114,9 @@ pub enum PruneTarget {
     Networks,
     /// Unused volumes.
     Volumes,
-    /// Results of build steps.
+    /// Cached build step results.
     BuildCache,
-    /// All of these.
+    /// All of the above, with volumes included only on request.
     System,
 }
 
@@ -158,7 +158,7 @@ fn warning(what: PruneTarget, request: &Request) -> String {
     format!("{text}\nAre you sure you want to continue?")
 }
 
-/// Asks and removes.
+/// Prompts for confirmation, prunes, and prints a report.
 pub async fn run(request: impl Into<Request>, what: PruneTarget, context: &Context) -> Result<()> {
     let request = request.into();
     if !request.common.force && !prompt::confirmed(&warning(what, &request))? {
@@ -166,7 +166,7 @@ pub async fn run(request: impl Into<Request>, what: PruneTarget, context: &Conte
         return Ok(());
     }
     let mut reclaimed = 0;
-    // The build cache has no labels, so a filter by label keeps all of it.
+    // The build cache has no labels, so `system prune` skips it when filtering by label.
     let is_by_label = request.common.filter.iter().any(|filter| filter.starts_with("label"));
     let is_meant =
         |step: &&Step| what != PruneTarget::System || step.what != PruneTarget::BuildCache || !is_by_label;
@@ -221,7 +221,7 @@ const BUILD_CACHE: Step = Step {
     head: "Deleted build cache objects:",
 };
 
-/// Containers go first, because they use all the others.
+/// Returns the prune steps for a target. Containers come first because they keep the other objects in use.
 fn steps(what: PruneTarget, volumes: bool) -> &'static [Step] {
     match what {
         PruneTarget::Containers => &[CONTAINERS],
@@ -240,7 +240,7 @@ fn query(step: Step, request: &Request) -> Result<Query> {
     match step.what {
         PruneTarget::Images => filters.push(format!("dangling={}", !request.all)),
         PruneTarget::Volumes => {
-            // Volumes have no age: Docker refuses `until` for them.
+            // Docker rejects the `until` filter for volumes.
             filters.retain(|filter| !filter.starts_with("until="));
             if request.all {
                 filters.push("all=true".to_owned());
@@ -249,7 +249,7 @@ fn query(step: Step, request: &Request) -> Result<Query> {
         PruneTarget::BuildCache => {
             let CacheLimits { reserved_space, max_used_space, min_free_space } = &request.room;
             query = query.flag("all", request.all);
-            // Older daemons know the first only by this name.
+            // Older daemons accept `reserved-space` only under the name `keep-storage`.
             for (name, size) in [
                 ("keep-storage", reserved_space),
                 ("max-used-space", max_used_space),

@@ -15,14 +15,14 @@ use gantry_model::qos_class::QosClassSpec;
 use gantry_resources::Settings;
 use serde::Serialize;
 
-/// Management of quality classes.
+/// Subcommands of `gantry qos-class`.
 #[derive(Debug, Subcommand)]
 pub enum QosClass {
-    /// Define a class; a service gets it by the label gantry.class=NAME
+    /// Create a QoS class, which services select with the label gantry.class=NAME
     Create(Arguments),
-    /// Display detailed information on one or more classes
+    /// Display detailed information on one or more QoS classes
     Inspect(KindArgs),
-    /// List classes
+    /// List QoS classes
     #[command(visible_alias = "list")]
     Ls {
         /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
@@ -32,58 +32,58 @@ pub enum QosClass {
         #[arg(short, long)]
         quiet: bool,
     },
-    /// Remove one or more classes that no service has
+    /// Remove one or more unused QoS classes
     #[command(visible_alias = "remove")]
     Rm {
-        /// Names
+        /// QoS class names
         #[arg(value_name = "CLASS", required = true)]
         names: Vec<String>,
     },
-    /// Change a class, and update its services; an empty value takes a setting back
+    /// Update a QoS class and its services (an empty value resets a setting)
     Update(Arguments),
 }
 
-/// A name and settings. The names of the fields are those of the settings.
+/// Arguments of `create` and `update`. Field names double as setting keys.
 #[derive(Debug, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Arguments {
-    /// Its name
+    /// QoS class name
     #[serde(skip)]
     name: String,
-    /// Promise each task this rate of its node's link, for what arrives, such as 100mbit
+    /// Guaranteed inbound bandwidth per task (e.g. 100mbit)
     #[arg(long, value_name = "RATE")]
     network_in: Option<String>,
-    /// The same for what it sends
+    /// Guaranteed outbound bandwidth per task
     #[arg(long, value_name = "RATE")]
     network_out: Option<String>,
-    /// Limit what arrives at each task
+    /// Maximum inbound bandwidth per task
     #[arg(long, value_name = "RATE")]
     network_in_limit: Option<String>,
-    /// Limit what each task sends
+    /// Maximum outbound bandwidth per task
     #[arg(long, value_name = "RATE")]
     network_out_limit: Option<String>,
-    /// Its claim to the rest of the link: high, normal or low
+    /// Priority for spare bandwidth ("high", "normal", "low")
     #[arg(long, value_name = "PRIORITY")]
     network_priority: Option<String>,
-    /// Limit the bytes that a task reads from a disk, and those that it writes, in a second
+    /// Maximum disk bytes per second per task, for reads and writes separately
     #[arg(long, value_name = "SIZE")]
     disk_rate: Option<String>,
-    /// The same for the number of operations
+    /// Maximum disk operations per second per task, for reads and writes separately
     #[arg(long, value_name = "COUNT")]
     disk_iops: Option<String>,
-    /// Slow the others down while its operations take longer than this (cgroup v2)
+    /// Disk latency target; other workloads are throttled while it is exceeded (cgroup v2)
     #[arg(long, value_name = "TIME")]
     disk_latency: Option<String>,
-    /// Its weight at busy processors; others have 1024
+    /// CPU shares (relative weight; other tasks have 1024)
     #[arg(long, value_name = "WEIGHT")]
     cpu_shares: Option<String>,
-    /// Reserve so much memory for each task, and reclaim it last (cgroup v2)
+    /// Memory reserved per task and reclaimed last (cgroup v2)
     #[arg(long, value_name = "SIZE")]
     memory_protection: Option<String>,
 }
 
 impl Arguments {
-    /// Applies the flags to these settings, and validates the result.
+    /// Merges the flags into `settings` and validates the result.
     fn on(&self, settings: Settings) -> Result<NamedSettings> {
         let body = merged(&self.name, settings, self);
         let settings = body.settings.clone().unwrap_or_default();

@@ -14,46 +14,46 @@ use gantry_model::team::QuotaStatus;
 use gantry_resources::Settings;
 use serde::Serialize;
 
-/// Management of quotas.
+/// Subcommands of `gantry quota`.
 #[derive(Debug, Subcommand)]
 pub enum Quota {
-    /// Limit the services and jobs with the label gantry.owner=OWNER
+    /// Create a quota for services and jobs labeled gantry.owner=OWNER
     Create(Arguments),
     /// Display detailed information on one or more owners
     Inspect(KindArgs),
-    /// List owners: what they use, and their limits
+    /// List owners with their usage and limits
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Remove one or more quotas; the services stay
+    /// Remove one or more quotas without removing their services
     #[command(visible_alias = "remove")]
     Rm {
-        /// Owners
+        /// Owner names
         #[arg(value_name = "OWNER", required = true)]
         owners: Vec<String>,
     },
-    /// Change a quota; nothing is stopped for it, and an empty value takes a setting back
+    /// Update a quota without stopping running tasks (an empty value resets a setting)
     Update(Arguments),
 }
 
-/// An owner and settings. The names of the fields are those of the settings.
+/// Arguments of `create` and `update`. Field names double as setting keys.
 #[derive(Debug, Args, Serialize)]
 pub struct Arguments {
-    /// The owner
+    /// Owner name
     #[serde(skip)]
     owner: String,
-    /// The most processors of all its tasks; each then needs --limit-cpu
+    /// Maximum total CPUs of the owner's tasks (each service must then set --limit-cpu)
     #[arg(long, value_name = "NUMBER", visible_alias = "cpus")]
     cpu: Option<String>,
-    /// The most memory of all its tasks; each then needs --limit-memory
+    /// Maximum total memory of the owner's tasks (each service must then set --limit-memory)
     #[arg(long, value_name = "SIZE")]
     memory: Option<String>,
-    /// The most storage of all its tasks; each volume then needs the option size
+    /// Maximum total storage of the owner's tasks (each volume must then set the "size" option)
     #[arg(long, value_name = "SIZE")]
     storage: Option<String>,
-    /// The most services and jobs
+    /// Maximum number of services and jobs
     #[arg(long, value_name = "COUNT")]
     services: Option<String>,
-    /// Its claim to a full cluster, from 1 to 1000; others have 1
+    /// Fair-share weight when the cluster is full, from 1 to 1000 (default 1)
     #[arg(long, value_name = "NUMBER")]
     weight: Option<String>,
 }
@@ -105,21 +105,20 @@ fn metrics(QuotaStatus { used, limits, .. }: &QuotaStatus) -> [Metric; 4] {
     ]
 }
 
-/// Describes what exceeds the quota, or is not counted by it.
+/// Returns warnings for exceeded limits and for services that the quota cannot account for.
 fn warnings(status: &QuotaStatus) -> impl Iterator<Item = String> {
     let owner = &status.name;
     let above = metrics(status).into_iter().filter_map(move |Metric { column, used, limit, format }| {
         let limit = limit.filter(|limit| used > *limit)?;
         let (field, text) = (column.to_lowercase(), format!("{} of {}", format(used), format(limit)));
         Some(format!(
-            "{owner} is above its quota for {field}, with {text}: nothing is stopped, but no more starts"
+            "{owner} is over its {field} quota ({text}): running tasks continue, but no new ones will start"
         ))
     });
     let unbounded = status.unbounded.iter();
-    above.chain(
-        unbounded
-            .map(|name| format!("service {name} lacks a limit, so it can take more than the quota counts")),
-    )
+    above.chain(unbounded.map(|name| {
+        format!("service {name} lacks a resource limit, so it can use more than the quota accounts for")
+    }))
 }
 
 fn list(statuses: Vec<QuotaStatus>) -> List {

@@ -1,4 +1,4 @@
-//! People and rights (docs/rights.md), and what their commands share.
+//! Access control (RBAC) commands and their shared helpers. See docs/rights.md.
 
 pub mod audit;
 pub mod browser;
@@ -25,13 +25,13 @@ use gantry_rbac::api::RecordView;
 use jiff::Timestamp;
 use std::fmt::Display;
 
-/// The end of the help of commands that take grants.
-const GRANTS_HELP: &str = "A GRANT is words between commas:
-  a role             viewer, operator, deployer, administrator, or one of your own
-  or verbs           read, logs, operate, exec, use, create, update, delete, all
-  kind=KIND          container, service, volume, host-mount, … (default: all that teams have)
-  label=KEY=VALUE    only things with this label; new ones get it
-  name=NAME          only things with this name; NAME* for a beginning
+/// Help footer for commands that accept grants.
+const GRANTS_HELP: &str = "A GRANT is a comma-separated list of a role or verbs, and optional selectors:
+  ROLE               viewer, operator, deployer, administrator, or a custom role
+  VERB               read, logs, operate, exec, use, create, update, delete, all
+  kind=KIND          container, service, volume, host-mount, … (default: all workload kinds)
+  label=KEY=VALUE    only objects with this label, which is added to new objects
+  name=NAME          only objects with this name; NAME* matches a prefix
 
 Examples: viewer   deployer,label=team=a   use,kind=host-mount,name=/srv/shop";
 
@@ -41,7 +41,7 @@ pub struct Inspect {
     /// Format output: 'json' or a Go template
     #[arg(short, long)]
     format: Option<String>,
-    /// Names
+    /// Names of the objects to inspect
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
 }
@@ -49,18 +49,18 @@ pub struct Inspect {
 /// The arguments of `rm`.
 #[derive(Debug, Args)]
 pub struct Names {
-    /// Names
+    /// Names of the objects to remove
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
 }
 
-/// Changes of grants.
+/// Flags that add and revoke grants.
 #[derive(Debug, Args)]
 pub struct GrantChanges {
-    /// Give a grant
+    /// Add a grant
     #[arg(long, value_name = "GRANT")]
     grant_add: Vec<Grant>,
-    /// Take a grant back
+    /// Revoke a grant
     #[arg(long, value_name = "GRANT")]
     grant_rm: Vec<Grant>,
 }
@@ -72,7 +72,8 @@ impl GrantChanges {
     }
 }
 
-/// A list after additions and removals. To take back what is not there is an error: a right would stay unnoticed.
+/// Applies additions and removals to a list. Removing an absent item is an error, so that a typo cannot
+/// silently leave a permission in place.
 fn changed<T: PartialEq + Clone + Display, C: FromIterator<T>>(
     noun: &str,
     old: impl IntoIterator<Item = T>,
@@ -82,7 +83,9 @@ fn changed<T: PartialEq + Clone + Display, C: FromIterator<T>>(
     let mut all: Vec<T> = old.into_iter().collect();
     if let Some(missing) = remove.iter().find(|one| !all.contains(one)) {
         let there = if all.is_empty() { "none".to_owned() } else { joined(&all) };
-        return Err(Error::invalid(format!("there is no {noun} {missing} to take back; it has {there}")));
+        return Err(Error::invalid(format!(
+            "cannot remove {noun} {missing}: not assigned (current: {there})"
+        )));
     }
     all.retain(|one| !remove.contains(one));
     for one in add {
@@ -93,7 +96,7 @@ fn changed<T: PartialEq + Clone + Display, C: FromIterator<T>>(
     Ok(all.into_iter().collect())
 }
 
-/// Grants have commas of their own.
+/// Joins items with spaces, because grants contain commas.
 fn joined(all: impl IntoIterator<Item: Display>) -> String {
     all.into_iter().map(|one| one.to_string()).collect::<Vec<_>>().join(" ")
 }
@@ -102,7 +105,7 @@ fn created<S>(shown: &RecordView<S>) -> String {
     shown.created_at.map_or_else(|| "built in".to_owned(), |time| units::ago(Timestamp::now(), Some(time)))
 }
 
-/// Creates a record. The first one makes a node outside clusters a cluster of its own.
+/// Creates a record, first initializing a single-node cluster if the node is standalone.
 async fn create(name: &str, request: impl TypedEndpoint, context: &Context) -> Result<()> {
     ensure_cluster(context).await?;
     context.client.call(request).await?;
@@ -110,7 +113,8 @@ async fn create(name: &str, request: impl TypedEndpoint, context: &Context) -> R
     Ok(())
 }
 
-/// Changes a record, unless somebody else does at the same time. `write` gets the name, the version and the record.
+/// Updates a record, failing if it was modified concurrently. `write` builds the request from the name,
+/// version and new record.
 async fn update<S, R, W>(
     name: &str,
     read: fn(String) -> R,

@@ -11,7 +11,7 @@ use gantry_endpoints::resources::{InspectResource, ListKinds, ListResources, Rem
 use gantry_resources::{KindInfo, RawResource};
 use jiff::Timestamp;
 
-/// The subcommands.
+/// Subcommands of `gantry resource`.
 #[derive(Debug, Subcommand)]
 pub enum Resource {
     /// Display detailed information on one or more resources
@@ -19,13 +19,13 @@ pub enum Resource {
         /// Format output: 'json' or a Go template
         #[arg(short, long)]
         format: Option<String>,
-        /// The kind, such as quota
+        /// Resource kind (e.g. quota)
         kind: String,
-        /// The names
+        /// Resource names
         #[arg(value_name = "NAME", required = true)]
         names: Vec<String>,
     },
-    /// List the resources of a kind, or the kinds
+    /// List resources of a kind, or list the available kinds
     #[command(visible_alias = "list")]
     Ls {
         /// Filter output: label=KEY[=VALUE] or name=NAME
@@ -37,15 +37,15 @@ pub enum Resource {
         /// Only display names
         #[arg(short, long)]
         quiet: bool,
-        /// The kind, such as quota
+        /// Resource kind (e.g. quota)
         kind: Option<String>,
     },
     /// Remove one or more resources
     #[command(visible_alias = "remove")]
     Rm {
-        /// The kind, such as quota
+        /// Resource kind (e.g. quota)
         kind: String,
-        /// The names
+        /// Resource names
         #[arg(value_name = "NAME", required = true)]
         names: Vec<String>,
     },

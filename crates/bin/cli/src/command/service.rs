@@ -21,14 +21,14 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Subcommand;
 
-/// Management of services.
+/// Subcommands of `gantry service`.
 #[derive(Debug, Subcommand)]
 pub enum Service {
     /// Create a new service
     Create(Box<create::Arguments>),
-    /// Run a command in a container of a service, on whatever node it is
+    /// Execute a command in a service's container on any node
     Exec(exec::Arguments),
-    /// List the host names for which services answer
+    /// List the hostnames routed to services
     Hosts(hosts::Arguments),
     /// Display detailed information on one or more services
     Inspect(crate::command::inspect::KindArgs),

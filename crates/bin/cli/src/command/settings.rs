@@ -1,4 +1,4 @@
-//! What the commands for quotas, QoS classes and maintenance windows share: all are settings under a name.
+//! Helpers for quotas, QoS classes and maintenance windows, each of which is a named map of settings.
 
 use crate::json::JsonPath;
 use crate::table::ListOptions;
@@ -8,7 +8,7 @@ use gantry_resources::Settings;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// The arguments of a list.
+/// Flags shared by `ls` commands.
 #[derive(Debug, Args)]
 pub struct Listing {
     /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
@@ -20,18 +20,18 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// How the list is printed.
+    /// Returns the output options selected by the flags.
     pub fn shape(&self) -> ListOptions<'_> {
         ListOptions { format: self.format.as_deref(), quiet: self.quiet }
     }
 }
 
-/// Applies flags to settings. A repeated flag makes a list, and an empty value removes a setting.
+/// Merges flags into `settings`. A repeated flag becomes a list, and an empty value removes the setting.
 pub fn merged(name: &str, mut settings: Settings, flags: &impl Serialize) -> NamedSettings {
     for (key, value) in json!(flags).pairs("") {
         let text = match value {
             Value::String(text) => text.clone(),
-            // Cron expressions have commas of their own.
+            // Join schedules with semicolons because cron expressions can contain commas.
             Value::Array(all) if !all.is_empty() => all
                 .iter()
                 .filter_map(Value::as_str)

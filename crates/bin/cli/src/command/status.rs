@@ -13,12 +13,12 @@ const EXIT_CRITICAL: u8 = 2;
 /// The exit code when the status cannot be determined, for whatever reason.
 pub const EXIT_UNKNOWN: u8 = 3;
 
-/// How many alerts fit on a screen.
+/// Maximum number of alerts shown in detail, chosen to fit on one screen.
 const MAX_SHOWN_ALERTS: usize = 10;
-/// How many more are listed by their IDs.
+/// Maximum number of additional alerts listed by ID only.
 const MAX_NAMED_ALERTS: usize = 20;
 
-/// Arguments.
+/// Arguments of `gantry status`.
 #[derive(Debug, Args)]
 #[command(after_help = "Exit codes:
   0  No alerts, or only silenced ones
@@ -27,7 +27,7 @@ const MAX_NAMED_ALERTS: usize = 20;
   3  The status could not be determined")]
 pub struct Arguments {}
 
-/// Prints the status, and exits with the code for it.
+/// Prints the status and exits with the corresponding code.
 pub async fn run(_: Arguments, context: &Context) -> Result<()> {
     let report = context.client.call(GetStatus {}).await?;
     table::out(&render(&report, Timestamp::now()));
@@ -65,7 +65,7 @@ fn headline(report: &StatusReport, firing: &[&Alert]) -> String {
             )
         }
         None if report.is_worker => {
-            format!("{alerts} This node is a worker; ask a manager about the cluster.")
+            format!("{alerts} This node is a worker; run this command on a manager for the cluster status.")
         }
         None => alerts,
     }
@@ -98,7 +98,7 @@ fn render(report: &StatusReport, now: Timestamp) -> String {
         let more = format!("{} more ({}). To list all: `gantry alert ls`", hidden.len(), ids.join(", "));
         lines.extend([String::new(), more]);
     }
-    // Summaries can quote the output of containers, which must not control the terminal.
+    // Summaries can quote container output, so strip control characters to prevent escape sequence injection.
     lines.iter().map(|line| line.replace(char::is_control, " ") + "\n").collect()
 }
 

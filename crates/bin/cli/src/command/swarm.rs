@@ -19,14 +19,14 @@ use crate::error::Result;
 use clap::Subcommand;
 use gantry_endpoints::cluster::FinalizeUpgrade;
 
-/// Management of the cluster.
+/// Subcommands of `gantry swarm`.
 #[derive(Debug, Subcommand)]
 pub enum Swarm {
-    /// Raise the feature version after all nodes are upgraded; they can no longer return to the previous release
+    /// Raise the feature version after upgrading all nodes (prevents downgrading)
     FinalizeUpgrade,
-    /// Save the swarm's state, sealed with its store key
+    /// Back up the swarm state, encrypted with the store key
     Backup(backup::Arguments),
-    /// Display the root certificate of the cluster
+    /// Display the root CA certificate
     Ca(ca::Arguments),
     /// Initialize a swarm
     Init(init::Arguments),
@@ -36,11 +36,11 @@ pub enum Swarm {
     JoinToken(join_token::Arguments),
     /// Leave the swarm
     Leave(leave::Arguments),
-    /// Let a swarm that has lost its majority or its etcd go on, and say what may be lost
+    /// Recover a swarm that has lost quorum or its etcd store, reporting possible data loss
     Repair(repair::Arguments),
-    /// Go on with the state of a backup
+    /// Restore the swarm state from a backup
     Restore(restore::Arguments),
-    /// Manage the store of the swarm's state
+    /// Manage the swarm's state store
     #[command(subcommand)]
     Store(store::Store),
     /// Unlock swarm
@@ -64,7 +64,7 @@ impl Swarm {
             Swarm::FinalizeUpgrade => {
                 context.client.call(FinalizeUpgrade {}).await?;
                 let version = gantry_model::swarm::FEATURE_VERSION;
-                crate::table::line(&format!("The cluster has feature version {version}."));
+                crate::table::line(&format!("The cluster is now at feature version {version}."));
                 Ok(())
             }
             Swarm::Repair(arguments) => repair::run(arguments, context).await,

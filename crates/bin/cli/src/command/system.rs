@@ -1,4 +1,4 @@
-//! `gantry system …`, and commands about the whole daemon or a registry.
+//! `gantry system …`, plus the daemon-wide and registry login commands.
 
 pub mod df;
 pub mod dial_stdio;
@@ -14,17 +14,17 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Subcommand;
 
-/// Management of the daemon.
+/// Subcommands of `gantry system`.
 #[derive(Debug, Subcommand)]
 pub enum System {
     /// Show disk usage
     Df(df::Arguments),
-    /// Join standard input and output to the daemon's API
+    /// Proxy the stdio stream to the daemon connection
     #[command(hide = true)]
     DialStdio,
     /// Get real time events from the server
     Events(events::Arguments),
-    /// Remove what nothing uses, as the daemon does by itself
+    /// Run garbage collection now
     Gc(gc::Arguments),
     /// Display system-wide information
     Info(info::Arguments),

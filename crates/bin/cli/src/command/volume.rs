@@ -13,12 +13,12 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Subcommand;
 
-/// Management of volumes.
+/// Subcommands of `gantry volume`.
 #[derive(Debug, Subcommand)]
 pub enum Volume {
-    /// Write the files of a volume to a file, STDOUT or S3
+    /// Back up a volume to a file, STDOUT or S3
     Backup(backup::Arguments),
-    /// Run the services of a volume on another node, without copying its data
+    /// Reassign a volume and its services to another node without copying data
     Bind(bind::Arguments),
     /// Create a volume
     Create(create::Arguments),
@@ -31,7 +31,7 @@ pub enum Volume {
     Move(mv::Arguments),
     /// Remove unused local volumes
     Prune(prune::WithAll),
-    /// Give a volume the files of a backup
+    /// Restore a volume from a backup
     Restore(restore::Arguments),
     /// Remove one or more volumes
     #[command(visible_alias = "remove")]

@@ -1,19 +1,19 @@
-//! The host: its clock, its disk, and the user who runs this.
+//! Host checks: clock, disk and current user.
 
 use super::Finding;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// 1 January 2025: certificates made before it would be wrong for every peer.
+/// January 1, 2025. With an earlier clock, every peer would reject the certificates that this node issues.
 const MIN_VALID_TIME: Duration = Duration::from_secs(1_735_689_600);
 const GIB: u64 = 1 << 30;
 
-/// All findings of this group.
+/// Runs the clock and disk checks.
 pub fn findings(data_root: &Path) -> Vec<Finding> {
     std::iter::once(clock()).chain(disk(data_root)).collect()
 }
 
-/// An ordinary user looks at the daemon of root.
+/// Returns the warning shown when an unprivileged user checks a rootful daemon.
 pub fn not_root() -> Finding {
     Finding::warn(
         "host user",
@@ -28,24 +28,25 @@ fn clock() -> Finding {
     if since < MIN_VALID_TIME {
         return Finding::fail(
             "host clock",
-            "it stands before 2025",
-            "certificates are refused: the node can neither join nor stay in a cluster",
+            "set to a date before 2025",
+            "certificates are rejected, so the node cannot join or stay in a cluster",
             "set the clock and run an NTP client (systemd-timesyncd, chrony)",
         );
     }
     match gantry_linux::clock::is_synchronised() {
-        Ok(true) => Finding::ok("host clock", "sane and synchronised"),
+        Ok(true) => Finding::ok("host clock", "synchronized"),
         Ok(false) => Finding::warn(
             "host clock",
-            "sane, but nobody keeps it right",
-            "times in logs of different nodes do not compare; after a long drift certificates are refused",
+            "not synchronized",
+            "log timestamps are not comparable across nodes, and large drift causes certificates to be \
+             rejected",
             "run an NTP client (systemd-timesyncd, chrony)",
         ),
         Err(reason) => Finding::warn(
             "host clock",
-            format!("ask the kernel: {reason}"),
-            "its state is not known",
-            "look at it by hand",
+            format!("failed to query the kernel: {reason}"),
+            "the synchronization status is unknown",
+            "check the clock manually",
         ),
     }
 }
@@ -55,12 +56,12 @@ fn disk(data_root: &Path) -> Vec<Finding> {
     let stat = match rustix::fs::statvfs(place) {
         Ok(stat) => stat,
         Err(reason) => {
-            let what = format!("look at the disk under {}: {reason}", place.display());
+            let what = format!("failed to stat the file system at {}: {reason}", place.display());
             return vec![Finding::fail(
                 "host disk",
                 what,
-                "images and containers have no place",
-                "give a data root that exists",
+                "images and containers cannot be stored",
+                "specify an existing data root",
             )];
         }
     };
@@ -70,20 +71,20 @@ fn disk(data_root: &Path) -> Vec<Finding> {
         Finding::warn(
             "host disk",
             what,
-            "pulls and writes of containers will soon fail",
-            "free space, or `gantry system prune`",
+            "image pulls and container writes will soon fail",
+            "free up disk space, for example with `gantry system prune`",
         )
     } else {
         Finding::ok("host disk", what)
     };
     let what = format!("{} of {} inodes free", stat.f_favail, stat.f_files);
-    // btrfs and some others count no inodes.
+    // Some file systems, such as btrfs, do not report inode counts.
     let inodes = if stat.f_files > 0 && stat.f_favail < stat.f_files / 50 {
         Finding::warn(
             "host inodes",
             what,
-            "files cannot be made though there is space",
-            "remove images, or make the file system anew with more inodes",
+            "creating files will fail even if there is free space",
+            "remove images, or recreate the file system with more inodes",
         )
     } else {
         Finding::ok("host inodes", what)
@@ -109,14 +110,14 @@ fn file_system(place: &Path) -> Finding {
         "nfs" | "overlay" => Finding::warn(
             "host file system",
             what,
-            "overlayfs cannot keep its upper folder there: containers do not start",
-            "put the data root (--data-root) on a local ext4, xfs or btrfs",
+            "containers cannot start: overlayfs does not support an upper directory on this file system",
+            "put the data root (--data-root) on a local ext4, xfs or btrfs file system",
         ),
         "tmpfs" => Finding::warn(
             "host file system",
             what,
-            "images and volumes are gone after a reboot",
-            "put the data root on a disk",
+            "images and volumes are lost on reboot",
+            "put the data root on persistent storage",
         ),
         _ => Finding::ok("host file system", what),
     }

@@ -6,15 +6,15 @@ use gantry_linux::mount::{DetachedMount, MountError};
 use gantry_model::error::chain;
 use std::path::{Path, PathBuf};
 
-/// Controllers, and what does not work without each.
+/// Cgroup controllers and the features that depend on each.
 const CONTROLLERS: &[(&str, &str)] = &[
     ("cpu", "--cpus and --cpu-shares"),
     ("cpuset", "--cpuset-cpus and --cpuset-mems"),
     ("memory", "--memory, and the memory column of stats"),
-    ("pids", "--pids-limit: a fork bomb in a container takes the host down"),
+    ("pids", "--pids-limit, so a fork bomb in a container can take down the host"),
 ];
 
-/// The findings of this group that need no root.
+/// Runs the kernel checks that do not require root.
 pub fn findings() -> Vec<Finding> {
     let mut found = vec![version()];
     found.extend(namespaces());
@@ -29,14 +29,14 @@ fn version() -> Finding {
     let release = name.release().to_string_lossy().into_owned();
     let mut numbers = release.split(['.', '-']).map(|part| part.parse::<u32>().unwrap_or(0));
     let (major, minor) = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-    // lowerdir+ of overlayfs, on which every container's root is mounted, came with 6.5.
+    // Container root file systems use the overlayfs `lowerdir+` option, added in Linux 6.5.
     if (major, minor) >= (6, 5) {
         return Finding::ok("kernel version", release);
     }
     Finding::fail(
         "kernel version",
         format!("{release} is older than 6.5"),
-        "containers do not start: overlayfs lacks the mount parameters that Gantry uses",
+        "containers cannot start: overlayfs lacks the mount options that Gantry uses",
         "install a newer kernel (Debian 12: linux-image-amd64 from bookworm-backports)",
     )
 }
@@ -52,36 +52,34 @@ fn namespaces() -> Vec<Finding> {
         Finding::fail(
             "kernel namespaces",
             format!("missing: {}", missing.join(", ")),
-            "containers do not start",
-            "use a kernel with CONFIG_NAMESPACES and these kinds",
+            "containers cannot start",
+            "use a kernel with CONFIG_NAMESPACES and these namespace types",
         )
     }];
     if !Path::new("/proc/self/ns/user").exists() {
         found.push(Finding::warn(
             "kernel user namespaces",
             "missing",
-            "containers with mapped users do not start; others do",
+            "containers that use user namespace remapping cannot start",
             "use a kernel with CONFIG_USER_NS",
         ));
     }
     found
 }
 
-/// Really mounts an overlay, without attaching it to any path.
+/// Tests overlayfs by creating a detached mount.
 pub fn overlay(data_root: &Path) -> Finding {
     let place = data_root.ancestors().find(|p| p.is_dir()).unwrap_or(Path::new("/"));
     let dir = place.join(format!(".gantry-doctor-{}", std::process::id()));
     let outcome = try_overlay(&dir);
-    // If it is left behind, it is only an empty hidden folder. The finding matters more.
+    // Ignore cleanup errors: at worst, an empty hidden directory is left behind.
     let _ = std::fs::remove_dir_all(&dir);
     match outcome {
-        Ok(()) => {
-            Finding::ok("kernel overlayfs", format!("mounts with upper and work on {}", place.display()))
-        }
+        Ok(()) => Finding::ok("kernel overlayfs", format!("test mount succeeded on {}", place.display())),
         Err(reason) => Finding::fail(
             "kernel overlayfs",
             reason.to_string(),
-            "containers do not start: their root is an overlay",
+            "containers cannot start: their root file system requires overlayfs",
             "put the data root on ext4, xfs or btrfs, and use a kernel with CONFIG_OVERLAY_FS",
         ),
     }
@@ -89,7 +87,7 @@ pub fn overlay(data_root: &Path) -> Finding {
 
 #[derive(Debug, thiserror::Error)]
 enum OverlayError {
-    #[error("make {}: {cause}", .path.display())]
+    #[error("failed to create {}: {cause}", .path.display())]
     CreateDir { path: PathBuf, cause: std::io::Error },
     #[error("{}", chain(.0))]
     Mount(MountError),
@@ -111,7 +109,7 @@ fn seccomp() -> Finding {
         Ok(actions) if actions.contains("errno") => Finding::ok("kernel seccomp", actions.trim()),
         _ => Finding::fail(
             "kernel seccomp",
-            "no filters",
+            "seccomp filters are not supported",
             "containers start only with --security-opt seccomp=unconfined",
             "use a kernel with CONFIG_SECCOMP_FILTER",
         ),
@@ -125,21 +123,21 @@ fn pidfd() -> Finding {
         Err(reason) => Finding::fail(
             "kernel pidfd",
             reason.to_string(),
-            "containers do not start",
-            "use a kernel of 5.4 or newer, and no sandbox that hides pidfd_open(2)",
+            "containers cannot start",
+            "use Linux 5.4 or newer, outside any sandbox that blocks pidfd_open(2)",
         ),
     }
 }
 
 fn cgroups() -> Vec<Finding> {
-    let remedy = "mount the cgroup file systems (systemd does; without it: Debian's package cgroupfs-mount)";
+    let remedy = "mount the cgroup file systems (without systemd, install the Debian package cgroupfs-mount)";
     let hierarchies = match Hierarchies::detect() {
         Ok(hierarchies) if hierarchies.layout() != Layout::None => hierarchies,
         Ok(_) => {
             return vec![Finding::fail(
                 "cgroups",
-                "none is mounted",
-                "no limits, no stats, containers do not start",
+                "not mounted",
+                "containers cannot start; resource limits and stats are unavailable",
                 remedy,
             )];
         }
@@ -147,14 +145,14 @@ fn cgroups() -> Vec<Finding> {
             return vec![Finding::fail(
                 "cgroups",
                 chain(&reason),
-                "no limits, no stats, containers do not start",
+                "containers cannot start; resource limits and stats are unavailable",
                 remedy,
             )];
         }
     };
     let layout = match hierarchies.layout() {
         Layout::Unified => "v2",
-        Layout::Hybrid => "v1 with controllers, v2 beside (hybrid)",
+        Layout::Hybrid => "hybrid (v1 controllers with a v2 hierarchy)",
         Layout::Legacy | Layout::None => "v1",
     };
     let there = hierarchies.controllers();
@@ -163,8 +161,9 @@ fn cgroups() -> Vec<Finding> {
         found.push(Finding::warn(
             &format!("cgroups {controller}"),
             "the controller is missing",
-            &format!("without effect: {lost}"),
-            "enable it at boot (kernel parameter cgroup_enable=NAME) or in the parent's cgroup.subtree_control",
+            &format!("not available: {lost}"),
+            "enable it at boot (kernel parameter cgroup_enable=NAME) or in the parent's \
+             cgroup.subtree_control",
         ));
     }
     found

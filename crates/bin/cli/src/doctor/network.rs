@@ -1,4 +1,4 @@
-//! Networking: objects that are made in an invisible namespace, and the host's settings, which are only read.
+//! Network checks: creates test devices in an anonymous namespace and reads the host's settings.
 
 use super::Finding;
 use gantry_linux::netlink::link::{Kind, NewLink, OuterFragments, Peer};
@@ -11,10 +11,11 @@ use gantry_model::error::chain;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
 
-/// VXLAN adds an IPv4, a UDP, a VXLAN and an Ethernet header.
+/// Bytes of VXLAN encapsulation: the IPv4, UDP, VXLAN and Ethernet headers.
 const VXLAN_OVERHEAD: u32 = 50;
 
-/// All findings of this group. If our own daemon runs, its ports are in use, and prove nothing.
+/// Runs the network checks. Port checks are skipped while the daemon is running, since it may hold the ports
+/// itself.
 pub fn findings(daemon_runs: bool) -> Vec<Finding> {
     let mut found = tries();
     found.push(forwarding());
@@ -27,13 +28,13 @@ pub fn findings(daemon_runs: bool) -> Vec<Finding> {
     found
 }
 
-/// Name, what it is for, and the try.
+/// A check's name, the features that depend on it, and its test function.
 type Probe = (&'static str, &'static str, fn() -> Result<(), Error>);
 
 fn tries() -> Vec<Finding> {
     let all: [Probe; 4] = [
-        ("network bridge", "networks between containers", || request(NewLink::new("doctor0", Kind::Bridge))),
-        ("network veth", "every network but host and none", || {
+        ("network bridge", "container networks", || request(NewLink::new("doctor0", Kind::Bridge))),
+        ("network veth", "all networks except host and none", || {
             request(NewLink::new(
                 "doctor1",
                 Kind::Veth(Peer { name: "doctor2", netns: None, mac: None, mtu: None }),
@@ -49,7 +50,11 @@ fn tries() -> Vec<Finding> {
             };
             request(NewLink::new("doctor3", kind))
         }),
-        ("network nf_tables", "published ports, virtual IPs, the routing mesh, ways out", nat_rule),
+        (
+            "network nf_tables",
+            "published ports, virtual IPs, the routing mesh and outbound traffic",
+            nat_rule,
+        ),
     ];
     let netns = match NetNs::anonymous() {
         Ok(netns) => netns,
@@ -57,14 +62,14 @@ fn tries() -> Vec<Finding> {
             return vec![Finding::fail(
                 "network namespace",
                 chain(&reason),
-                "containers get no network of their own",
+                "containers cannot have isolated networks",
                 "run this as root; use a kernel with CONFIG_NET_NS",
             )];
         }
     };
     all.iter()
         .map(|(name, purpose, attempt)| match netns.run(attempt) {
-            Ok(Ok(())) => Finding::ok(name, format!("works; for {purpose}")),
+            Ok(Ok(())) => Finding::ok(name, format!("works (used for {purpose})")),
             Ok(Err(reason)) => lacks(name, purpose, &chain(&reason)),
             Err(reason) => lacks(name, purpose, &chain(&reason)),
         })
@@ -95,7 +100,8 @@ fn forwarding() -> Finding {
         _ => Finding::warn(
             "network forwarding",
             "net.ipv4.ip_forward is off",
-            "until the daemon turns it on, containers reach nothing outside; if something turns it off again, they lose it again",
+            "containers have no outbound connectivity while forwarding is off; the daemon enables it, but \
+             other software may disable it again",
             "set net.ipv4.ip_forward=1 in /etc/sysctl.d",
         ),
     }
@@ -109,12 +115,13 @@ fn reverse_path() -> Finding {
     Finding::warn(
         "network rp_filter",
         format!("strict on {}", strict.join(", ")),
-        "the routing mesh keeps clients' addresses: their packets come on another link than replies would take, and are dropped",
-        "the daemon sets it to loose (2) on its own links; set net.ipv4.conf.all.rp_filter to 0 or 2",
+        "routing mesh packets are dropped: they keep the client's source address and arrive on a different \
+         interface than replies would use",
+        "set net.ipv4.conf.all.rp_filter to 0 or 2; the daemon sets loose mode (2) on its own interfaces",
     )
 }
 
-/// The kernel uses the larger of the link's value and that of `all`.
+/// Returns an interface's effective `rp_filter` mode: the maximum of its own value and that of `all`.
 fn rp_filter(name: &str) -> u8 {
     let value = |name: &str| {
         sysctl::read(&format!("net/ipv4/conf/{name}/rp_filter"))
@@ -134,11 +141,12 @@ fn bridge_filter() -> Finding {
     match sysctl::read("net.bridge.bridge-nf-call-iptables").as_deref() {
         Ok("1") => Finding::warn(
             "network br_netfilter",
-            "bridged packets pass the host's IP firewall",
-            "a host firewall that drops forwarded packets also drops packets between containers of one network",
+            "bridged packets are filtered by the host's IP firewall",
+            "a host firewall that drops forwarded packets also drops traffic between containers on the \
+             same network",
             "set net.bridge.bridge-nf-call-iptables=0 unless something else needs it (Kubernetes does)",
         ),
-        _ => Finding::ok("network br_netfilter", "bridged packets do not pass the host's IP firewall"),
+        _ => Finding::ok("network br_netfilter", "bridged packets bypass the host's IP firewall"),
     }
 }
 
@@ -153,22 +161,22 @@ fn uplink() -> Finding {
     match look() {
         Ok(Some((name, mtu))) if mtu >= 1280 + VXLAN_OVERHEAD => Finding::ok(
             "network uplink",
-            format!("{name}, MTU {mtu}; overlay networks get {}", mtu - VXLAN_OVERHEAD),
+            format!("{name}, MTU {mtu} ({} for overlay networks)", mtu - VXLAN_OVERHEAD),
         ),
         Ok(Some((name, mtu))) => Finding::warn(
             "network uplink",
             format!("{name} has an MTU of {mtu}"),
-            "overlay networks get less than 1280 bytes, which IPv6 and some programs need",
+            "the overlay network MTU is below the 1280 bytes that IPv6 and some applications require",
             "raise the MTU of the link between the nodes",
         ),
         Ok(None) => Finding::warn(
             "network uplink",
             "no default route",
-            "containers reach nothing outside; the daemon cannot guess its address for a cluster",
-            "add a default route, or give --advertise-addr to swarm init and join",
+            "containers have no outbound connectivity, and the daemon cannot detect its advertise address",
+            "add a default route, or pass --advertise-addr to swarm init and swarm join",
         ),
         Err(reason) => {
-            Finding::warn("network uplink", chain(&reason), "its MTU is not known", "run this as root")
+            Finding::warn("network uplink", chain(&reason), "the uplink MTU is unknown", "run this as root")
         }
     }
 }
@@ -182,22 +190,24 @@ fn ports() -> Vec<Finding> {
             name,
             format!("{port} is in use"),
             cost,
-            "stop what listens there, or choose another port",
+            "stop the process that is using the port, or choose another port",
         ),
-        Err(reason) => Finding::warn(name, format!("try {port}: {reason}"), cost, "run this as root"),
+        Err(reason) => {
+            Finding::warn(name, format!("failed to bind {port}: {reason}"), cost, "run this as root")
+        }
     };
     vec![
         finding(
             "network port 2377",
             "tcp port 2377",
             tcp,
-            "swarm init and join fail unless --listen-addr names another port",
+            "swarm init and swarm join fail unless --listen-addr specifies another port",
         ),
         finding(
             "network port 4789",
             "udp port 4789",
             udp,
-            "overlay networks do not reach other nodes (--data-path-port chooses another)",
+            "overlay networks cannot reach other nodes unless --data-path-port specifies another port",
         ),
     ]
 }

@@ -1,5 +1,5 @@
-//! What the daemon knows: whether it runs, and in a cluster the state of the paths between the nodes,
-//! according to their probes.
+//! Checks based on the daemon's API: reachability, warnings, alerts and the results of data path probes
+//! between nodes.
 
 use super::Finding;
 use crate::client::Client;
@@ -9,47 +9,47 @@ use gantry_endpoints::monitoring::{Alert, ListAlerts};
 use serde_json::Value;
 use std::path::PathBuf;
 
-/// For each kind of warning: its name here, what it costs, and what to do.
+/// The check name, impact and fix for each kind of daemon warning.
 const WARNINGS: [(WarningKind, &str, &str, &str); 6] = [
     (
         WarningKind::IgnoredSetting,
         "daemon setting",
-        "it is passed over",
-        "nothing, or take the setting out of the daemon's file or flags",
+        "the setting is ignored",
+        "optionally remove the setting from the daemon's configuration file or flags",
     ),
     (
         WarningKind::DiskSpace,
         "daemon disk",
-        "pulls and writes of containers will fail",
-        "see what stays, and why: `gantry system df`",
+        "image pulls and container writes will fail",
+        "run `gantry system df` to see which data is retained and why",
     ),
     (
         WarningKind::NoCgroups,
         "daemon cgroups",
-        "containers have no limits",
-        "run the daemon as a user's service of systemd, on a host with cgroup v2",
+        "containers have no resource limits",
+        "run the daemon as a systemd user service on a host with cgroup v2",
     ),
     (
         WarningKind::SignaturePolicy,
         "daemon signatures",
         "every pull fails",
-        "mend the file; the daemon needs no restart",
+        "correct the file; no daemon restart is needed",
     ),
     (
         WarningKind::DeviceSpec,
         "daemon devices",
-        "containers can't get these devices",
-        "mend the file, or let the vendor's tool write it again",
+        "containers cannot use these devices",
+        "correct the file, or regenerate it with the vendor's tool",
     ),
     (
         WarningKind::StalledLogs,
         "daemon logs",
-        "lines are dropped when the buffer is full, and 24 hours after their container's end",
-        "start the receiver, or give the container other log options",
+        "log lines are dropped when the buffer is full, or 24 hours after their container exits",
+        "start the log receiver, or change the container's log options",
     ),
 ];
 
-/// The daemon's answers, or why there are none.
+/// Information fetched from the daemon, or the error if it is unreachable.
 pub struct Daemon {
     info: Result<Value, Error>,
     nodes: Option<Vec<Value>>,
@@ -57,7 +57,7 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    /// Asks for what is needed.
+    /// Fetches the daemon's system information, nodes and alerts.
     pub async fn ask(client: &Client) -> Self {
         let info = client.get("/info").await;
         let nodes = client.get::<Value>("/nodes").await.ok().and_then(|n| n.as_array().cloned());
@@ -65,24 +65,24 @@ impl Daemon {
         Self { info, nodes, alerts: alerts.unwrap_or_default() }
     }
 
-    /// Whether it answered.
+    /// Returns whether the daemon responded.
     pub fn is_running(&self) -> bool {
         self.info.is_ok()
     }
 
-    /// Whether an ordinary user runs it; `None` if it did not answer.
+    /// Returns whether the daemon is rootless, or `None` if it did not respond.
     pub fn is_rootless(&self) -> Option<bool> {
         let mut options = self.info.as_ref().ok()?["SecurityOptions"].as_array()?.iter();
         Some(options.any(|option| option == "name=rootless"))
     }
 
-    /// Where it keeps its data, if that folder is on this machine.
+    /// Returns the daemon's data root if that directory exists on this machine.
     pub fn data_root(&self) -> Option<PathBuf> {
         let root = self.info.as_ref().ok()?["DockerRootDir"].as_str()?;
         Some(PathBuf::from(root)).filter(|path| path.is_dir())
     }
 
-    /// All findings of this group.
+    /// Runs the daemon and cluster checks.
     pub fn findings(&self) -> Vec<Finding> {
         let info = match &self.info {
             Ok(info) => info,
@@ -90,13 +90,13 @@ impl Daemon {
                 return vec![Finding::warn(
                     "daemon",
                     gantry_model::error::chain(reason),
-                    "nothing runs here",
-                    "start it: gantry daemon",
+                    "containers cannot be run on this host",
+                    "start the daemon with `gantry daemon`",
                 )];
             }
         };
         let version = info["ServerVersion"].as_str().unwrap_or_default();
-        let mut found = vec![Finding::ok("daemon", format!("version {version} answers"))];
+        let mut found = vec![Finding::ok("daemon", format!("version {version} is running"))];
         found.extend(warnings(info));
         found.extend(self.cluster(info));
         found.extend(self.alerts.iter().filter_map(of_alert));
@@ -106,44 +106,62 @@ impl Daemon {
     fn cluster(&self, info: &Value) -> Vec<Finding> {
         let swarm = &info["Swarm"];
         match swarm["LocalNodeState"].as_str() {
-            None | Some("inactive" | "") => return vec![Finding::ok("cluster", "this node is in none")],
+            None | Some("inactive" | "") => {
+                return vec![Finding::ok("cluster", "this node is not part of a cluster")];
+            }
             Some("active") => {}
             Some(state) => {
-                let what = format!("this node is {state}: {}", swarm["Error"].as_str().unwrap_or_default());
-                return vec![Finding::fail("cluster", what, "it gets no new tasks", "see the daemon's log")];
+                let what =
+                    format!("the node state is {state}: {}", swarm["Error"].as_str().unwrap_or_default());
+                return vec![Finding::fail(
+                    "cluster",
+                    what,
+                    "this node receives no new tasks",
+                    "see the daemon's log",
+                )];
             }
         }
         let Some(nodes) = &self.nodes else {
-            let what = "this node is a worker; managers know the paths between the nodes";
+            let what = "this node is a worker; run on a manager to check the paths between nodes";
             return vec![Finding::ok("cluster", what)];
         };
         nodes.iter().flat_map(|node| node_findings(node, nodes)).collect()
     }
 }
 
-/// An alert about the HTTP ingress, certificates, jobs or clocks.
+/// Converts an alert about the HTTP ingress, certificates, jobs or clocks to a finding.
 fn of_alert(alert: &Alert) -> Option<Finding> {
     let (what, remedy) = (alert.summary.clone(), alert.advice.clone());
     match alert.rule.as_str() {
-        "FrontDoorClosed" => {
-            Some(Finding::fail("front door", what, "nobody reaches services by name here", &remedy))
+        "FrontDoorClosed" => Some(Finding::fail(
+            "HTTP ingress",
+            what,
+            "services are not reachable by hostname on this node",
+            &remedy,
+        )),
+        "JobFails" => Some(Finding::fail("job", what, "the job does not complete", &remedy)),
+        "JobStuck" | "JobLate" => {
+            Some(Finding::warn("job", what, "the job does not complete on time", &remedy))
         }
-        "JobFails" => Some(Finding::fail("job", what, "its work is not done", &remedy)),
-        "JobStuck" | "JobLate" => Some(Finding::warn("job", what, "its work is not done in time", &remedy)),
-        "JobTraceFails" => Some(Finding::warn("trace of jobs", what, "events are missing there", &remedy)),
-        "ClockOff" => Some(Finding::warn("clock", what, "certificates may not be accepted there", &remedy)),
+        "JobTraceFails" => {
+            Some(Finding::warn("job trace", what, "events are missing from the trace", &remedy))
+        }
+        "ClockOff" => {
+            Some(Finding::warn("clock", what, "the affected node may reject certificates", &remedy))
+        }
         "CertificateExpires" => {
-            Some(Finding::warn("certificate", what, "clients refuse an expired certificate", &remedy))
+            Some(Finding::warn("certificate", what, "clients reject expired certificates", &remedy))
         }
         "CertificateRefused" => {
-            let cost = "browsers warn of the host, unless an old certificate is still good";
-            Some(Finding::warn("front door certificate", what, cost, &remedy))
+            let cost =
+                "browsers show a security warning for the host unless an older certificate is still valid";
+            Some(Finding::warn("HTTP ingress certificate", what, cost, &remedy))
         }
         _ => None,
     }
 }
 
-/// The warnings of the daemon about itself, as in `docker info`.
+/// Converts the daemon warnings shown by `docker info` to findings.
 fn warnings(info: &Value) -> Vec<Finding> {
     let kinds: Vec<WarningKind> =
         serde_json::from_value(info["GantryWarningKinds"].clone()).unwrap_or_default();
@@ -155,7 +173,7 @@ fn warning(kind: Option<&WarningKind>, text: &str) -> Finding {
     let text = text.strip_prefix("WARNING: ").unwrap_or(text);
     match WARNINGS.iter().find(|(known, ..)| Some(known) == kind) {
         Some((_, name, cost, remedy)) => Finding::warn(name, text, cost, remedy),
-        None => Finding::warn("daemon warning", text, "what the text says", "see the daemon's log"),
+        None => Finding::warn("daemon warning", text, "see the warning above", "see the daemon's log"),
     }
 }
 
@@ -171,8 +189,8 @@ fn node_findings(node: &Value, all: &[Value]) -> Vec<Finding> {
         return vec![Finding::fail(
             "cluster node",
             what,
-            "its tasks are moved to other nodes",
-            "look at the machine and its daemon's log",
+            "the node's tasks are rescheduled on other nodes",
+            "check the machine and its daemon log",
         )];
     }
     let troubles: Vec<&Value> = node["GantryPaths"].as_array().into_iter().flatten().collect();
@@ -182,12 +200,14 @@ fn node_findings(node: &Value, all: &[Value]) -> Vec<Finding> {
             let label = format!("path {own} → {}", name(other));
             let trouble = troubles.iter().find(|t| t["Peer"] == other["ID"] || t["Peer"] == name(other));
             match trouble {
-                None => Finding::ok(&label, "carries full packets"),
+                None => Finding::ok(&label, "full-size packets are delivered"),
                 Some(trouble) => Finding::fail(
                     &label,
                     text(&trouble["Detail"]),
-                    "names, virtual IPs and published ports do not reach tasks on the other side, or hang with large packets",
-                    "open udp port 4789 between the nodes in every firewall and security group; make the MTU the same on the whole path",
+                    "connections to tasks on the other node by name, virtual IP or published port fail, or \
+                     hang on large packets",
+                    "open udp port 4789 between the nodes in every firewall and security group, and use \
+                     the same MTU along the whole path",
                 ),
             }
         })
@@ -221,7 +241,7 @@ mod tests {
     fn a_setting_without_effect_comes_with_what_to_do() {
         let text = "WARNING: ipv6=true has no effect: containers have IPv4 addresses only";
         let found = &warnings(&json!({"Warnings": [text], "GantryWarningKinds": ["ignored-setting"]}))[0];
-        assert!(found.what.starts_with("ipv6=true") && found.remedy.contains("take the setting out"));
+        assert!(found.what.starts_with("ipv6=true") && found.remedy.contains("remove the setting"));
         assert_eq!(warnings(&json!({"Warnings": [text]}))[0].name, "daemon warning");
     }
 

@@ -1,12 +1,12 @@
-//! A context as one file: a tar archive of `meta.json` and `tls/ENDPOINT/FILE`.
+//! The context export format: a tar archive of `meta.json` and `tls/ENDPOINT/FILE`.
 
 use super::store::{Entry, META};
 use std::io::{self, Read};
 
-/// An archive comes from somebody else. Docker's client reads as much.
+/// Size limit in bytes for imported archives, which are untrusted. The Docker CLI has the same limit.
 const MAX_ARCHIVE_SIZE: u64 = 10 << 20;
 
-/// Packs a context.
+/// Serializes a context as a tar archive.
 pub fn pack(entry: &Entry) -> io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(Vec::new());
     let mut add = |name: &str, content: &[u8]| {
@@ -22,16 +22,16 @@ pub fn pack(entry: &Entry) -> io::Result<Vec<u8>> {
     archive.into_inner()
 }
 
-/// Reads a context. It keeps the name that it had.
+/// Reads a context from a tar archive, keeping the name stored in it.
 pub fn unpack(input: impl Read) -> io::Result<Entry> {
     let mut bytes = Vec::new();
     if input.take(MAX_ARCHIVE_SIZE + 1).read_to_end(&mut bytes)? as u64 > MAX_ARCHIVE_SIZE {
-        return Err(io::Error::other("it has more than 10 MiB"));
+        return Err(io::Error::other("the archive is larger than 10 MiB"));
     }
     if bytes.starts_with(b"PK\x03\x04") {
-        return Err(io::Error::other("it is a zip file: unpack it, and pack its files with tar"));
+        return Err(io::Error::other("zip files are not supported: repack the contents with tar"));
     }
-    // Docker's client does not fill the last block.
+    // The Docker CLI does not pad the last tar block.
     bytes.resize(bytes.len().next_multiple_of(512), 0);
     let (mut meta, mut files) = (None::<Entry>, Entry::default().files);
     for file in tar::Archive::new(bytes.as_slice()).entries()? {
@@ -47,10 +47,10 @@ pub fn unpack(input: impl Read) -> io::Result<Entry> {
             ["tls", endpoint, name] if endpoint != ".." && name != ".." => {
                 files.entry(endpoint.to_owned()).or_default().insert(name.to_owned(), content);
             }
-            _ => return Err(io::Error::other(format!("{path:?} is no file of a context"))),
+            _ => return Err(io::Error::other(format!("unexpected file {path:?} in the context archive"))),
         }
     }
-    let mut entry = meta.ok_or_else(|| io::Error::other("it has no meta.json"))?;
+    let mut entry = meta.ok_or_else(|| io::Error::other("the archive has no meta.json"))?;
     entry.files = files;
     Ok(entry)
 }
@@ -70,6 +70,6 @@ mod tests {
         header.set_cksum();
         bytes[1024..1536].copy_from_slice(header.as_bytes());
         let refusal = unpack(bytes.as_slice()).err().unwrap();
-        assert_eq!(refusal.to_string(), r#""tls/../key.pem" is no file of a context"#);
+        assert_eq!(refusal.to_string(), r#"unexpected file "tls/../key.pem" in the context archive"#);
     }
 }

@@ -1,5 +1,5 @@
-//! The contexts on the disk, in the files of Docker's client: `contexts/meta/HASH/meta.json`, and
-//! `contexts/tls/HASH/docker/{ca,cert,key}.pem`. HASH is the SHA-256 of the name.
+//! The on-disk context store, shared with the Docker CLI: `contexts/meta/HASH/meta.json` and
+//! `contexts/tls/HASH/docker/{ca,cert,key}.pem`, where `HASH` is the SHA-256 of the context name.
 
 use super::DEFAULT;
 use crate::auth;
@@ -13,65 +13,65 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// Name of the endpoint that is a daemon. Other tools keep others beside it.
+/// Name of the daemon endpoint in a context. Other tools may add their own endpoints.
 pub const ENDPOINT: &str = "docker";
-/// The file that describes a context.
+/// Name of a context's metadata file.
 pub const META: &str = "meta.json";
 
-/// A context. What only other tools understand is kept as it is.
+/// A stored context. Metadata and endpoints written by other tools are preserved.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Entry {
-    /// Its name.
+    /// Unique context name.
     pub name: String,
     metadata: Option<Map<String, Value>>,
     endpoints: Map<String, Value>,
-    /// Certificates and keys: by endpoint, then by file name.
+    /// Contents of the TLS files, keyed by endpoint and then by file name.
     #[serde(skip)]
     pub files: BTreeMap<String, BTreeMap<String, Vec<u8>>>,
 }
 
-/// The files from which a context takes its TLS material.
+/// Paths of the TLS files to copy into a context.
 #[derive(Debug, Default)]
 pub struct TlsFiles {
-    /// The trust root.
+    /// The CA certificate.
     pub ca: Option<PathBuf>,
     /// The client's certificate and key.
     pub identity: Option<(PathBuf, PathBuf)>,
 }
 
 impl Entry {
-    /// A context without a daemon.
+    /// Creates a context with no endpoints.
     pub fn new(name: &str) -> Entry {
         Entry { name: name.to_owned(), metadata: Some(Map::new()), ..Entry::default() }
     }
 
-    /// What the user has noted about it.
+    /// Returns the context's description, or an empty string.
     pub fn description(&self) -> &str {
         self.metadata.as_ref().and_then(|all| all.get("Description")?.as_str()).unwrap_or_default()
     }
 
-    /// Changes that note.
+    /// Sets the context's description.
     pub fn describe(&mut self, text: &str) {
         self.metadata.get_or_insert_default().insert("Description".to_owned(), text.into());
     }
 
-    /// The daemon's address.
+    /// Returns the daemon address, or an empty string if none is set.
     pub fn address(&self) -> &str {
         self.endpoints.get(ENDPOINT).map_or("", |endpoint| endpoint.text("Host"))
     }
 
-    /// Whether any certificate of the daemon is accepted.
+    /// Returns whether TLS certificate verification is disabled.
     pub fn skips_verification(&self) -> bool {
         self.endpoints.get(ENDPOINT).is_some_and(|endpoint| endpoint["SkipTLSVerify"] == true)
     }
 
-    /// Whether it has certificates for the daemon.
+    /// Returns whether the daemon endpoint has TLS files.
     pub fn has_material(&self) -> bool {
         self.files.get(ENDPOINT).is_some_and(|files| !files.is_empty())
     }
 
-    /// Gives it another daemon, and copies of the files.
+    /// Sets the daemon endpoint and loads its TLS files.
     pub fn point_at(&mut self, address: &str, skips_verification: bool, material: &TlsFiles) -> Result<()> {
         let (cert, key) = material.identity.clone().unzip();
         let mut files = BTreeMap::new();
@@ -89,7 +89,7 @@ impl Entry {
         Ok(())
     }
 
-    /// Gives it the daemon of another context.
+    /// Copies the daemon endpoint and its TLS files from another context.
     pub fn point_as(&mut self, mut other: Entry) {
         self.endpoints.insert(ENDPOINT.to_owned(), other.endpoints.remove(ENDPOINT).unwrap_or_default());
         self.files.remove(ENDPOINT);
@@ -97,38 +97,38 @@ impl Entry {
     }
 }
 
-/// The folder of all contexts.
+/// The directory in which contexts are stored.
 #[derive(Debug)]
 pub struct Store(PathBuf);
 
 impl Store {
-    /// The contexts beside this folder's config.json.
+    /// Returns the context store under `config_dir`.
     pub fn new(config_dir: &Path) -> Store {
         Store(config_dir.join("contexts"))
     }
 
-    /// The folder of a context's description.
+    /// Returns a context's metadata directory.
     pub fn meta_dir(&self, name: &str) -> PathBuf {
         self.0.join("meta").join(Digest::from_content(name.as_bytes()).hex())
     }
 
-    /// The folder of a context's certificates and keys.
+    /// Returns the directory of a context's TLS files.
     pub fn tls_dir(&self, name: &str) -> PathBuf {
         self.0.join("tls").join(Digest::from_content(name.as_bytes()).hex())
     }
 
-    /// Whether there is such a context.
+    /// Returns whether the context exists.
     pub fn has(&self, name: &str) -> bool {
         self.meta_dir(name).join(META).exists()
     }
 
-    /// All contexts, without their files. One that can't be read is an error of its own.
+    /// Lists all contexts without their TLS files. An unreadable context yields an `Err` item.
     pub fn list(&self) -> Result<Vec<Result<Entry>>> {
         let files = children(&self.0.join("meta"))?.into_iter().map(|(_, dir)| dir.join(META));
         Ok(files.filter(|file| file.exists()).map(|file| read_meta(&file)).collect())
     }
 
-    /// A context with its files.
+    /// Reads a context, including its TLS files.
     pub fn read(&self, name: &str) -> Result<Entry> {
         if !self.has(name) {
             return Err(Error::invalid(format!(
@@ -146,7 +146,7 @@ impl Store {
         Ok(entry)
     }
 
-    /// Adds a context whose name is free.
+    /// Adds a context, failing if its name is invalid or already in use.
     pub fn add(&self, entry: &Entry) -> Result<()> {
         check_name(&entry.name)?;
         if self.has(&entry.name) {
@@ -155,14 +155,14 @@ impl Store {
         self.write(entry)
     }
 
-    /// Writes a context. Its description comes after its files, so a new one appears whole or not at all. Old files go last,
-    /// so an interrupted change never leaves a context without TLS that should have it.
+    /// Writes a context. The metadata is written after the TLS files so that a new context appears
+    /// atomically. Stale files are removed last so that an interrupted update cannot disable TLS.
     pub fn write(&self, entry: &Entry) -> Result<()> {
         let tls = self.tls_dir(&entry.name);
         for (endpoint, files) in &entry.files {
             let dir = tls.join(endpoint);
             let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
-            made.map_err(Error::io(format!("make {}", dir.display())))?;
+            made.map_err(Error::io(format!("create {}", dir.display())))?;
             files.iter().try_for_each(|(name, content)| auth::replace(&dir.join(name), content))?;
         }
         auth::replace(
@@ -188,7 +188,7 @@ impl Store {
     }
 }
 
-/// Docker's client could not use a context with another name.
+/// Validates a context name by the Docker CLI's rules, so that both clients can use the context.
 fn check_name(name: &str) -> Result<()> {
     if name == DEFAULT {
         return Err(Error::invalid(format!("{name:?} is a reserved context name")));
@@ -201,17 +201,18 @@ fn check_name(name: &str) -> Result<()> {
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "context name {name:?} is invalid: it has two or more of letters, digits and _.+- and begins with a letter or digit"
+        "context name {name:?} is invalid: it must start with a letter or digit and consist of at least \
+         two letters, digits or _.+- characters"
     )))
 }
 
 fn read_meta(path: &Path) -> Result<Entry> {
     let text = fs::read(path).map_err(Error::io(format!("read {}", path.display())))?;
     serde_json::from_slice(&text)
-        .map_err(|e| Error::invalid(format!("{} describes no context: {e}", path.display())))
+        .map_err(|e| Error::invalid(format!("invalid context metadata in {}: {e}", path.display())))
 }
 
-/// Names and paths of what is in a folder. A missing folder is an empty one.
+/// Returns the names and paths of a directory's entries. A missing directory is treated as empty.
 fn children(dir: &Path) -> Result<Vec<(String, PathBuf)>> {
     let named = |child: fs::DirEntry| (child.file_name().to_string_lossy().into_owned(), child.path());
     match fs::read_dir(dir).and_then(|all| all.map(|child| child.map(named)).collect()) {

@@ -1,34 +1,34 @@
-//! An address `ssh://user@host:port/socket`, and the arguments with which ssh leads to the daemon there.
+//! Parses `ssh://user@host:port/socket` addresses and builds the `ssh` command line.
 
 use std::fmt;
 
-/// A daemon on a machine that ssh reaches.
+/// The address of a daemon reached over SSH.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ssh {
     user: Option<String>,
     name: String,
     port: Option<u16>,
-    /// The socket there; `None`: the one that the client there chooses.
+    /// Remote socket path, or `None` for the remote client's default.
     socket: Option<String>,
 }
 
-/// Why an SSH address is refused.
+/// An error from parsing an SSH address.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidSsh {
-    /// It has the form `user:password@host`.
-    #[error("it has a password, which ssh does not take")]
+    /// The address has the form `user:password@host`.
+    #[error("passwords in the address are not supported")]
     Password,
-    /// The port does not parse.
-    #[error("the port is no number from 0 to 65535")]
+    /// The port is not a valid number.
+    #[error("the port must be a number from 0 to 65535")]
     Port,
-    /// A part is empty, or ssh or a shell could interpret it.
-    #[error("user, host and socket consist of letters, digits and -_.:/@%+")]
+    /// A component is empty or contains characters that `ssh` or a shell could interpret.
+    #[error("user, host and socket may only contain letters, digits and -_.:/@%+")]
     Characters,
 }
 
 impl Ssh {
-    /// Parses what follows `ssh://`. Contexts are imported from others, and both ssh and the far shell read these words. So
-    /// only harmless characters pass.
+    /// Parses the part after `ssh://`. Only safe characters are accepted, because imported contexts are
+    /// untrusted and the values reach both `ssh` and the remote shell.
     pub fn parse(text: &str) -> Result<Ssh, InvalidSsh> {
         let (authority, socket) = text.split_at(text.find('/').unwrap_or(text.len()));
         let (user, place) =
@@ -58,7 +58,7 @@ impl Ssh {
         })
     }
 
-    /// The arguments of ssh. `program` is the client on the other machine.
+    /// Returns the `ssh` arguments. `program` is the name of the client executable on the remote host.
     pub fn arguments(&self, program: &str) -> Vec<String> {
         let mut words = ["-o", "ConnectTimeout=30", "-T"].map(str::to_owned).to_vec();
         words.extend(self.user.iter().flat_map(|user| ["-l".to_owned(), user.clone()]));

@@ -1,4 +1,4 @@
-//! Makes a cluster of a playground's nodes, with the public API.
+//! Joins a playground's nodes into a cluster through the public API.
 
 use super::{Error, Node, Playground};
 use crate::client::{Call, Client};
@@ -7,13 +7,13 @@ use gantry_model::error::chain;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-/// How many of the nodes are managers.
+/// Maximum number of managers. Further nodes join as workers.
 const MANAGERS: usize = 3;
 const PORT: u16 = 2377;
-/// Nanoseconds between heartbeats. On one machine, a lost node can be noticed sooner than with Docker's 5 s.
+/// Heartbeat period in nanoseconds. It is shorter than Docker's 5 s so that lost nodes are detected sooner.
 const HEARTBEAT_NANOS: u64 = 2_000_000_000;
 
-/// Initialises the cluster on the first node, and lets the others join.
+/// Initializes the cluster on the first node and joins the others to it.
 pub(super) fn form(playground: &Playground, say: &dyn Fn(&str)) -> Result<(), Error> {
     let first = playground.node(1)?;
     let init = json!({
@@ -22,8 +22,8 @@ pub(super) fn form(playground: &Playground, say: &dyn Fn(&str)) -> Result<(), Er
         "DataPathAddr": first.address.to_string(),
         "Spec": {"Dispatcher": {"HeartbeatPeriod": HEARTBEAT_NANOS}},
     });
-    request(first, "initialise the cluster", || Call::post("/swarm/init").json(&init))?;
-    say(&format!("{} initialised the cluster", first.hostname));
+    request(first, "initialize the cluster", || Call::post("/swarm/init").json(&init))?;
+    say(&format!("{} initialized the cluster", first.hostname));
     let tokens = request(first, "read the join tokens", || Call::get("/swarm"))?["JoinTokens"].take();
     for node in &playground.nodes[1..] {
         let role = if node.number <= MANAGERS { "Manager" } else { "Worker" };
@@ -58,22 +58,22 @@ fn wait_until_ready(playground: &Playground) -> Result<(), Error> {
     }
 }
 
-/// Whether the daemon of a node answers.
+/// Returns whether a node's daemon responds.
 pub(super) fn answers(node: &Node) -> bool {
     node.socket.exists() && answers_text(node)
 }
 
-/// Waits until the daemon answers. Fails as soon as it has ended.
+/// Waits until the daemon responds, failing early if it exits.
 pub(super) fn wait_for_answer(node: &Node, limit: Duration) -> Result<(), Error> {
     let start = Instant::now();
     while !answers_text(node) {
         if node.daemon.as_ref().is_some_and(|d| !d.is_alive()) {
-            return Err(daemon_error(node, "the daemon ended".to_owned()));
+            return Err(daemon_error(node, "the daemon exited".to_owned()));
         }
         if start.elapsed() > limit {
             return Err(daemon_error(
                 node,
-                format!("the daemon did not answer within {} s", limit.as_secs()),
+                format!("the daemon did not respond within {} s", limit.as_secs()),
             ));
         }
         std::thread::sleep(Duration::from_millis(20));
@@ -81,7 +81,7 @@ pub(super) fn wait_for_answer(node: &Node, limit: Duration) -> Result<(), Error>
     Ok(())
 }
 
-/// `_ping` answers with text, so only the status counts.
+/// Pings the daemon, checking only the status because the response is not JSON.
 fn answers_text(node: &Node) -> bool {
     block_on(async { Client::new(Host::Unix(node.socket.clone())).send(Call::get("/_ping")).await.is_ok() })
 }
@@ -102,13 +102,13 @@ fn request(
     outcome.map_err(|error| Error::Request { operation, node: node.hostname.clone(), reason: chain(&error) })
 }
 
-/// Runs a future on a runtime of its own, even if the caller is already inside one.
+/// Runs a future on a dedicated thread and runtime, so that it can be called from async code.
 fn block_on<T: Send>(future: impl Future<Output = T> + Send) -> T {
     std::thread::scope(|scope| {
         let work = scope.spawn(|| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            // Without memory for a runtime, nothing else can work either.
-            runtime.unwrap_or_else(|e| panic!("start a runtime: {e}")).block_on(future)
+            // This fails only on resource exhaustion, which is not recoverable.
+            runtime.unwrap_or_else(|e| panic!("failed to start a runtime: {e}")).block_on(future)
         });
         work.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })

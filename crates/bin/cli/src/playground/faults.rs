@@ -1,4 +1,4 @@
-//! Deliberate faults: daemons and nodes that die, links that break, paths that swallow packets.
+//! Fault injection: daemon and node crashes, link failures and packet loss.
 
 use super::{Error, Playground, links, processes};
 use gantry_linux::netlink::Socket;
@@ -6,42 +6,66 @@ use gantry_linux::nft::expr::{Expr, R0, Rule};
 use gantry_linux::nft::{ChainKind, Family, Hook, Transaction};
 use std::net::Ipv4Addr;
 
-/// UDP in the IP header.
+/// The IP protocol number of UDP.
 const UDP: u8 = 17;
-/// Runs before everything else that looks at packets (`NF_IP_PRI_RAW`).
+/// Netfilter hook priority `NF_IP_PRI_RAW`, so that fault rules run before other packet processing.
 const RAW_PRIORITY: i32 = -300;
 
 impl Playground {
-    /// `kill -9` of a node's daemon. Its containers keep running.
+    /// Kills a node's daemon with SIGKILL, leaving its containers running.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node does not exist, or the daemon cannot be signaled or does not exit within 10 seconds.
     pub fn kill_daemon(&self, number: usize) -> Result<(), Error> {
         self.node(number)?.daemon.as_ref().map_or(Ok(()), processes::ProcessId::end)
     }
 
-    /// The node dies: the link goes down, and SIGKILL ends the daemon and everything that it runs.
+    /// Simulates a node crash: brings its link down, then kills the daemon and all its workloads.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node does not exist, its link cannot be changed or a process cannot be killed.
     pub fn kill_node(&self, number: usize) -> Result<(), Error> {
         links::set_port(self, number, false)?;
         processes::end_node(self.node(number)?)
     }
 
-    /// Takes a node's link down or up again.
+    /// Brings a node's link up or down.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node does not exist, the switch's namespace cannot be entered or the netlink request is
+    /// rejected.
     pub fn set_link(&self, number: usize, up: bool) -> Result<(), Error> {
         links::set_port(self, number, up)
     }
 
-    /// Two nodes no longer hear each other. The others still hear both.
+    /// Partitions two nodes from each other. Both remain reachable from the other nodes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if either node does not exist or the nf_tables rules cannot be installed.
     pub fn cut(&self, one: usize, other: usize) -> Result<(), Error> {
         self.between(one, other, |rule| rule)
     }
 
-    /// UDP datagrams to this port are lost between two nodes.
+    /// Drops UDP datagrams to `port` between two nodes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if either node does not exist or the nf_tables rules cannot be installed.
     pub fn block_udp(&self, one: usize, other: usize, port: u16) -> Result<(), Error> {
         self.between(one, other, |rule| rule.protocol(UDP).dport(port))
     }
 
-    /// UDP datagrams of 1024 bytes and more are lost between two nodes. This is like a path whose MTU is too
-    /// small and that does not report it.
+    /// Drops UDP packets of 1024 bytes or more between two nodes, simulating a path MTU black hole.
+    ///
+    /// # Errors
+    ///
+    /// Fails if either node does not exist or the nf_tables rules cannot be installed.
     pub fn shrink_path(&self, one: usize, other: usize) -> Result<(), Error> {
-        // The total length in the IP header: any of the bits from 1024 up.
+        // Match an IP total length of at least 1024 by testing its upper six bits.
         let large = |rule: Rule| {
             rule.protocol(UDP)
                 .with(Expr::Payload { transport: false, offset: 2, len: 2, to: R0 })
@@ -51,7 +75,11 @@ impl Playground {
         self.between(one, other, large)
     }
 
-    /// Ends the effects of `cut`, `block_udp` and `shrink_path` between two nodes.
+    /// Reverts `cut`, `block_udp` and `shrink_path` between two nodes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if either node does not exist or the nf_tables rules cannot be removed.
     pub fn heal(&self, one: usize, other: usize) -> Result<(), Error> {
         for (at, from) in [(one, other), (other, one)] {
             let (at, from) = (self.node(at)?, self.node(from)?);
@@ -60,7 +88,7 @@ impl Playground {
                 at.holder.netns()?,
                 "remove a fault",
                 |t| {
-                    // Adding it first means that a missing one can be removed without an error.
+                    // Add the table first so that deleting it succeeds even if it did not exist.
                     t.table().delete_table();
                 },
                 &table,
@@ -76,7 +104,7 @@ impl Playground {
             let table = table_for(from.number);
             commit(
                 at.holder.netns()?,
-                "make a fault",
+                "inject a fault",
                 |t| {
                     t.fresh_table().base_chain("input", ChainKind::Filter, Hook::Prerouting, RAW_PRIORITY);
                     t.rule("input", &narrow(Rule::new().saddr(source)).drop());

@@ -1,5 +1,4 @@
-//! The wires of a playground: a bridge in a namespace of its own, and veth pairs to the host and to each
-//! node.
+//! Playground networking: a bridge in its own namespace, with veth pairs to the host and to each node.
 
 use super::{Error, Playground};
 use gantry_linux::netlink::address::Address;
@@ -14,19 +13,19 @@ use std::net::{IpAddr, Ipv4Addr};
 const BRIDGE: &str = "switch";
 const PREFIX: u8 = 24;
 
-/// A /24 of the playground.
+/// A playground's subnet, `10.223.N.0/24`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Subnet(u8);
 
 impl Subnet {
-    /// The address of a host number.
+    /// Returns the address in this subnet whose last octet is `number`.
     pub(super) fn host(self, number: u8) -> Ipv4Addr {
         Ipv4Addr::new(10, 223, self.0, number)
     }
 
-    /// The first of 10.223.0.0/24 … that no route of this host leads to.
+    /// Returns the first `10.223.N.0/24` subnet for which the host has no route.
     pub(super) fn find_free() -> Result<Self, Error> {
-        let fail = |source| Error::Link { operation: "list the routes of this host".to_owned(), source };
+        let fail = |source| Error::Link { operation: "list the host's routes".to_owned(), source };
         let routes = Socket::route().and_then(|mut s| s.routes()).map_err(fail)?;
         let taken = |third: u8| {
             routes.iter().any(|r| r.destination == Ipv4Addr::new(10, 223, third, 0) && r.prefix == PREFIX)
@@ -35,24 +34,23 @@ impl Subnet {
     }
 }
 
-/// Name of the host's end.
+/// Returns the name of the host-side veth interface.
 fn host_link(name: &str) -> String {
     format!("gpg-{name}")
 }
 
-/// Name of a node's port on the switch.
+/// Returns the name of a node's switch port.
 pub(super) fn port_of(number: usize) -> String {
     format!("n{number}")
 }
 
-/// Makes the bridge and the host's end.
+/// Creates the bridge and connects the host to it.
 pub(super) fn make_switch(playground: &Playground) -> Result<(), Error> {
     let host = NetNs::current()?;
     let switch = playground.switch.netns()?;
     let name = host_link(&playground.name);
-    // It is made inside the switch with its peer in the host. So the host's namespace sees the link only when
-    // it is complete.
-    inside(&switch, "make the switch", |socket| {
+    // Create the veth pair from inside the switch so that the host never sees a half-configured link.
+    inside(&switch, "create the switch", |socket| {
         socket.request(NewLink { up: true, ..NewLink::new(BRIDGE, Kind::Bridge) }.message())?;
         let bridge = index(socket, BRIDGE)?;
         let peer = Peer { name: &name, netns: Some(host.as_fd()), mac: None, mtu: None };
@@ -63,12 +61,12 @@ pub(super) fn make_switch(playground: &Playground) -> Result<(), Error> {
     configure(&host, &name, playground.outside, None)
 }
 
-/// Connects a node with the switch, and gives it its address. The host is its way out.
+/// Connects a node to the switch and assigns its address, with the host as the default gateway.
 pub(super) fn plug_in(playground: &Playground, number: usize) -> Result<(), Error> {
     let switch = playground.switch.netns()?;
     let node = playground.node(number)?;
     let netns = node.holder.netns()?;
-    inside(&switch, "connect a node with the switch", |socket| {
+    inside(&switch, "connect a node to the switch", |socket| {
         let bridge = index(socket, BRIDGE)?;
         let peer = Peer { name: "eth0", netns: Some(netns.as_fd()), mac: None, mtu: None };
         let port = port_of(number);
@@ -79,8 +77,8 @@ pub(super) fn plug_in(playground: &Playground, number: usize) -> Result<(), Erro
     configure(&netns, "eth0", node.address, Some(playground.outside))
 }
 
-/// Removes the host's end at once. The kernel would also remove it with the switch's namespace, but only
-/// later.
+/// Removes the host-side veth interface now, rather than waiting for the kernel to destroy the switch's
+/// namespace.
 pub(super) fn remove_host_end(name: &str) -> Result<(), Error> {
     let link = host_link(name);
     let outcome = Socket::route().and_then(|mut socket| match socket.link(&link)? {
@@ -88,7 +86,7 @@ pub(super) fn remove_host_end(name: &str) -> Result<(), Error> {
         None => Ok(()),
     });
     match outcome {
-        // It went between the look and the removal.
+        // The link disappeared between the lookup and the deletion.
         Err(error) if error.is_missing() => Ok(()),
         other => other.map_err(|source| Error::Link { operation: format!("remove {link}"), source }),
     }
@@ -109,21 +107,21 @@ fn set_up(socket: &mut Socket, name: &str) -> Result<(), NetlinkError> {
     socket.request(link::change(index, Change { up: Some(true), ..Change::default() }))
 }
 
-/// Takes a node's port on the switch up or down.
+/// Brings a node's switch port up or down.
 pub(super) fn set_port(playground: &Playground, number: usize, up: bool) -> Result<(), Error> {
     let port = port_of(playground.node(number)?.number);
-    inside(&playground.switch.netns()?, &format!("take port {port} of the switch up or down"), |socket| {
+    inside(&playground.switch.netns()?, &format!("set the link state of switch port {port}"), |socket| {
         let index = index(socket, &port)?;
         socket.request(link::change(index, Change { up: Some(up), ..Change::default() }))
     })
 }
 
 fn index(socket: &mut Socket, name: &str) -> Result<u32, NetlinkError> {
-    // A missing link has index 0, and the kernel's answer to that names the request.
+    // Use index 0 for a missing link, so that the resulting error identifies the request.
     Ok(socket.link(name)?.map_or(0, |l| l.index))
 }
 
-/// Runs requests with a socket inside a namespace.
+/// Runs `requests` with a netlink socket opened inside `netns`.
 pub(super) fn inside(
     netns: &NetNs,
     operation: &str,

@@ -1,5 +1,5 @@
-//! The processes of a playground: holders of namespaces, daemons that are started inside them, and the end of
-//! all of them.
+//! Starts and stops playground processes: the pause processes that hold namespaces, and the daemons inside
+//! them.
 
 use super::{Error, Node, failed};
 use gantry_linux::cgroup::{Cgroup, Hierarchies};
@@ -15,7 +15,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// A process, identified by its id and its start time. The id alone may now belong to another one.
+/// A process identified by PID and start time, to guard against PID reuse.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ProcessId {
     pub(super) pid: i32,
@@ -27,17 +27,17 @@ impl ProcessId {
         process::start_time(pid).map(|started| Self { pid, started })
     }
 
-    /// Whether it runs. A process that has ended and waits for its parent does not.
+    /// Returns whether the process is running. Zombies count as exited.
     pub(super) fn is_alive(&self) -> bool {
         process::start_time(self.pid) == Some(self.started)
     }
 
-    /// Its network namespace.
+    /// Opens the process's network namespace.
     pub(super) fn netns(&self) -> Result<NetNs, Error> {
         Ok(NetNs::of_process(self.pid.unsigned_abs())?)
     }
 
-    /// Ends it by SIGKILL and waits until it is gone.
+    /// Sends SIGKILL and waits up to 10 seconds for the process to exit.
     pub(super) fn end(&self) -> Result<(), Error> {
         if let (true, Some(pid)) = (self.is_alive(), Pid::from_raw(self.pid)) {
             match kill_process(pid, Signal::KILL) {
@@ -49,7 +49,7 @@ impl ProcessId {
         while self.is_alive() {
             if start.elapsed() > Duration::from_secs(10) {
                 let late = io::Error::from(io::ErrorKind::TimedOut);
-                return Err(failed(format!("wait for the end of process {}", self.pid))(late));
+                return Err(failed(format!("wait for process {} to exit", self.pid))(late));
             }
             std::thread::sleep(Duration::from_millis(5));
         }
@@ -57,15 +57,15 @@ impl ProcessId {
     }
 }
 
-/// `gantry playground hold` does nothing, so that its namespaces stay.
+/// Blocks forever to keep the process's namespaces alive. Implements `gantry playground hold`.
 pub fn hold() -> ! {
     loop {
         std::thread::park();
     }
 }
 
-/// Starts a process that holds a new network namespace. With a host name, it also holds a mount and a UTS
-/// namespace.
+/// Starts a pause process in a new network namespace, and also in new mount and UTS namespaces if `hostname`
+/// is given.
 pub(super) fn start_holder(gantry: &Path, log: &Path, hostname: Option<&str>) -> Result<ProcessId, Error> {
     on_thread(|| {
         let kinds = if hostname.is_some() {
@@ -73,17 +73,17 @@ pub(super) fn start_holder(gantry: &Path, log: &Path, hostname: Option<&str>) ->
         } else {
             Namespaces::NETWORK
         };
-        namespace::unshare(kinds).map_err(failed("make the namespaces of a node"))?;
+        namespace::unshare(kinds).map_err(failed("create the node's namespaces"))?;
         if let Some(name) = hostname {
             keep_mounts_private()?;
             rustix::system::sethostname(name.as_bytes())
-                .map_err(|e| failed(format!("set the host name {name}"))(e.into()))?;
+                .map_err(|e| failed(format!("set the hostname {name}"))(e.into()))?;
         }
         spawn(gantry, &["playground".to_owned(), "hold".to_owned()], log)
     })
 }
 
-/// Starts a program in the namespaces that `holder` holds.
+/// Spawns `program` in the namespaces of `holder`.
 pub(super) fn start_inside(
     holder: &ProcessId,
     program: &Path,
@@ -96,15 +96,15 @@ pub(super) fn start_inside(
     })
 }
 
-/// Moves the calling thread into the holder's namespaces. The thread ends soon.
+/// Moves the calling thread, which must be short-lived, into the namespaces of `holder`.
 fn enter(holder: &ProcessId) -> Result<(), Error> {
     let open = |kind: &str| {
         let path = format!("/proc/{}/ns/{kind}", holder.pid);
         namespace::open(Path::new(&path)).map_err(failed(format!("open {path}")))
     };
     let (net, uts, mnt) = (open("net")?, open("uts")?, open("mnt")?);
-    // Only a thread that shares its root and working folder with no other may enter a mount namespace.
-    namespace::unshare(Namespaces::MOUNT).map_err(failed("unshare the mounts of a thread"))?;
+    // A thread can join a mount namespace only if it does not share its root and working directory.
+    namespace::unshare(Namespaces::MOUNT).map_err(failed("unshare the thread's mount namespace"))?;
     for (fd, kind) in [(net, Namespaces::NETWORK), (uts, Namespaces::UTS), (mnt, Namespaces::MOUNT)] {
         namespace::join(fd, kind)
             .map_err(failed(format!("enter the namespaces of process {}", holder.pid)))?;
@@ -112,7 +112,7 @@ fn enter(holder: &ProcessId) -> Result<(), Error> {
     Ok(())
 }
 
-/// Runs a closure on a thread that may change its namespaces, because it ends afterwards.
+/// Runs `work` on a temporary thread, which may safely change its namespaces.
 pub(super) fn on_thread<T: Send>(work: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
     std::thread::scope(|scope| {
         let panicked = || Err(failed("work in a namespace")(io::Error::other("the thread panicked")));
@@ -121,7 +121,7 @@ pub(super) fn on_thread<T: Send>(work: impl FnOnce() -> Result<T, Error> + Send)
 }
 
 fn keep_mounts_private() -> Result<(), Error> {
-    let operation = "make the mounts of a node private";
+    let operation = "make the node's mounts private";
     let flags = rustix::fs::OFlags::PATH | rustix::fs::OFlags::CLOEXEC;
     let root =
         rustix::fs::open("/", flags, rustix::fs::Mode::empty()).map_err(|e| failed(operation)(e.into()))?;
@@ -143,19 +143,19 @@ pub(super) fn spawn(program: &Path, args: &[String], log: &Path) -> Result<Proce
         .stdin(Stdio::null())
         .stdout(output)
         .stderr(copy)
-        // A Ctrl-C at the terminal is meant for the command, not for the nodes.
+        // Use a new process group so that Ctrl-C does not reach the nodes.
         .process_group(0)
         .spawn()
         .map_err(failed(operation()))?;
     let pid = child.id().cast_signed();
     let recorded =
         ProcessId::from_pid(pid).ok_or_else(|| failed(operation())(io::ErrorKind::NotFound.into()))?;
-    // As long as this process lives, it is the parent and must collect the exit status.
+    // Reap the child if it exits while this process is still running.
     std::thread::spawn(move || child.wait());
     Ok(recorded)
 }
 
-/// Ends the daemon, its helpers, monitors and containers. The holder stays.
+/// Kills a node's daemon, helpers, monitors and containers, but not its pause process.
 pub(super) fn end_node(node: &Node) -> Result<(), Error> {
     let of_node = |pid: i32| {
         pid != node.holder.pid && (shares_mounts(pid, node.holder.pid) || in_cgroup(pid, &node.cgroup))
@@ -163,14 +163,13 @@ pub(super) fn end_node(node: &Node) -> Result<(), Error> {
     end_all(of_node)
 }
 
-/// Ends the remaining processes in the cgroups of a playground whose state file is lost.
+/// Kills any processes left in a playground's cgroups, even if its state file is lost.
 pub(super) fn end_strays(name: &str) -> Result<(), Error> {
     let prefix = cgroup_prefix(name);
     end_all(|pid| in_cgroup(pid, &prefix))
 }
 
-/// Kills the chosen processes repeatedly until none is left, because a monitor may start one between two
-/// checks.
+/// Kills matching processes until none remain. Repeats because a monitor may spawn a process between scans.
 fn end_all(chosen: impl Fn(i32) -> bool) -> Result<(), Error> {
     for _ in 0..20 {
         let found: Vec<ProcessId> = pids()
@@ -183,23 +182,23 @@ fn end_all(chosen: impl Fn(i32) -> bool) -> Result<(), Error> {
         }
         for process in &found {
             if let Some(pid) = Pid::from_raw(process.pid) {
-                // One that is gone by now needs no killing.
+                // The process may have exited already.
                 let _ = kill_process(pid, Signal::KILL);
             }
         }
         found.iter().for_each(|process| thaw(process.pid));
         found.iter().try_for_each(ProcessId::end)?;
     }
-    Err(failed("end the processes of a node")(io::Error::other("new ones appear again and again")))
+    Err(failed("kill the node's processes")(io::Error::other("new processes keep appearing")))
 }
 
-/// With cgroups of version 1, a paused process takes no signal, not even SIGKILL.
+/// Thaws a process's cgroup. Under cgroup v1, a frozen process does not act on any signal, including SIGKILL.
 fn thaw(pid: i32) {
     let text = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
     let Some((_, path)) = text.lines().find_map(|line| line.split_once(":freezer:")) else { return };
     let cgroup = Hierarchies::detect().and_then(|hierarchies| Cgroup::at(&hierarchies, path));
     if let Some(cgroup) = cgroup.ok().filter(Cgroup::is_frozen) {
-        // If this fails, the wait for the process does, too.
+        // A failure surfaces as a timeout while waiting for the process.
         let _ = cgroup.thaw();
     }
 }
@@ -222,9 +221,9 @@ fn in_cgroup(pid: i32, prefix: &str) -> bool {
     text.lines().filter_map(|l| l.splitn(3, ':').nth(2)).any(|path| path.starts_with(&marked))
 }
 
-/// The common prefix of the parent cgroups of a playground's nodes.
+/// Returns the name prefix shared by the parent cgroups of a playground's nodes.
 pub(super) fn cgroup_prefix(name: &str) -> String {
-    // The dash keeps those apart whose names only begin alike.
+    // The trailing dash prevents matching playgrounds whose names start with `name`.
     format!("gantry-playground-{name}-")
 }
 
@@ -243,8 +242,8 @@ pub(super) fn remove_cgroups(name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Removes a cgroup and those beneath it, deepest first. A process that has just died may keep one busy for a
-/// moment.
+/// Removes a cgroup and its descendants, deepest first. Retries because an exiting process can briefly keep a
+/// cgroup busy.
 fn remove_tree(dir: &Path) -> Result<(), Error> {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|t| t.is_dir()) {

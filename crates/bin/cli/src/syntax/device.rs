@@ -1,9 +1,9 @@
-//! `--device`, `--ulimit`, throttles and weights of block devices, `--gpus`.
+//! Parsers for `--device`, `--ulimit`, `--gpus`, and block device rate limits and weights.
 
 use crate::error::{Error, Result};
 use gantry_model::container::{DeviceMapping, DeviceRequest, ThrottleDevice, Ulimit, WeightDevice};
 
-/// `host[:container][:permissions]`.
+/// Parses `host[:container][:permissions]`.
 pub fn device(text: &str) -> Result<DeviceMapping> {
     let valid_mode = |mode: &str| !mode.is_empty() && mode.chars().all(|c| "rwm".contains(c));
     let parts: Vec<&str> = text.split(':').collect();
@@ -24,7 +24,7 @@ pub fn device(text: &str) -> Result<DeviceMapping> {
     })
 }
 
-/// `name=soft[:hard]`.
+/// Parses `name=soft[:hard]`.
 pub fn ulimit(text: &str) -> Result<Ulimit> {
     let bad = || Error::invalid(format!("invalid ulimit argument: {text}: expected name=soft[:hard]"));
     let (name, limits) = text.split_once('=').ok_or_else(bad)?;
@@ -38,12 +38,12 @@ pub fn ulimit(text: &str) -> Result<Ulimit> {
     Ok(Ulimit { name: name.to_owned(), soft, hard })
 }
 
-/// `path:rate` in bytes a second.
+/// Parses `path:rate`, with the rate in bytes per second.
 pub fn throttle_bytes(text: &str) -> Result<ThrottleDevice> {
     throttle(text, |rate| gantry_model::size::parse(rate).ok())
 }
 
-/// `path:rate` in operations a second.
+/// Parses `path:rate`, with the rate in operations per second.
 pub fn throttle_operations(text: &str) -> Result<ThrottleDevice> {
     throttle(text, |rate| rate.parse().ok())
 }
@@ -55,7 +55,7 @@ fn throttle(text: &str, rate: impl Fn(&str) -> Option<u64>) -> Result<ThrottleDe
     found.ok_or_else(|| Error::invalid(format!("invalid rate for device: {text}: expected /dev/path:rate")))
 }
 
-/// `path:weight`.
+/// Parses `path:weight`.
 pub fn weight(text: &str) -> Result<WeightDevice> {
     let found = text.rsplit_once(':').filter(|(path, _)| path.starts_with("/dev/"));
     let weight = found
@@ -67,7 +67,7 @@ pub fn weight(text: &str) -> Result<WeightDevice> {
     }
 }
 
-/// `--gpus all`, `--gpus 2`, `--gpus device=0`.
+/// Parses a `--gpus` value, such as `all`, `2` or `device=0`.
 pub fn gpus(text: &str) -> Result<DeviceRequest> {
     let ability = |list: &str| list.split(',').chain(["gpu"]).map(str::to_owned).collect::<Vec<_>>();
     let mut request =
@@ -79,7 +79,7 @@ pub fn gpus(text: &str) -> Result<DeviceRequest> {
                 let count = field.trim_start_matches("count=");
                 let number = if count == "all" { Some(-1) } else { count.parse::<i64>().ok() };
                 request.count =
-                    number.ok_or_else(|| Error::invalid(format!("invalid count of GPUs: {count:?}")))?;
+                    number.ok_or_else(|| Error::invalid(format!("invalid GPU count: {count:?}")))?;
                 is_counted = true;
             }
             Some(("device", ids)) => request.device_ids = ids.split(',').map(str::to_owned).collect(),

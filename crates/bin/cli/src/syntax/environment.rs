@@ -1,10 +1,10 @@
-//! `--env`, `--env-file`, `--label-file`.
+//! Parsers for `--env`, `--env-file` and `--label-file`.
 
 use crate::error::{Error, Result};
 use std::path::Path;
 
-/// Environment from files and flags. A name without `=` takes its value from the command's own environment,
-/// if there is one.
+/// Collects environment variables from files and flags. A bare name takes its value from the CLI's
+/// environment, and is skipped if unset.
 pub fn environment(flags: &[String], files: &[std::path::PathBuf]) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for file in files {
@@ -25,7 +25,7 @@ pub fn environment(flags: &[String], files: &[std::path::PathBuf]) -> Result<Vec
     Ok(out)
 }
 
-/// Lines of a file that are neither empty nor comments.
+/// Reads an environment file, skipping blank lines and comments.
 pub fn lines(path: &Path) -> Result<Vec<String>> {
     let text = std::fs::read_to_string(path).map_err(Error::io(format!("read {}", path.display())))?;
     let text = text.strip_prefix('\u{feff}').unwrap_or(&text);

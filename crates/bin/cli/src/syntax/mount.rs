@@ -1,4 +1,4 @@
-//! `--mount`, `--volume` and `--tmpfs`.
+//! Parsers for `--mount`, `--volume` and `--tmpfs`.
 
 use crate::error::{Error, Result};
 use crate::syntax::{boolean, fields};
@@ -88,7 +88,9 @@ fn complete(mount: &mut Mount, text: &str) -> Result<()> {
         "bind" if mount.source.starts_with('.') => mount.source = absolute(&mount.source)?,
         "bind" | "volume" | "image" | "npipe" | "cluster" => {}
         "tmpfs" if !mount.source.is_empty() => {
-            return Err(Error::invalid(format!("a tmpfs mount has no source in --mount {text:?}")));
+            return Err(Error::invalid(format!(
+                "source must not be set for a tmpfs mount in --mount {text:?}"
+            )));
         }
         "tmpfs" => {}
         other => return Err(Error::invalid(format!("mount type {other:?} is unknown in --mount {text:?}"))),
@@ -96,10 +98,10 @@ fn complete(mount: &mut Mount, text: &str) -> Result<()> {
     Ok(())
 }
 
-/// The absolute form of a path that begins with `.` or `~`, as `docker -v` accepts it.
+/// Resolves a relative path against the working directory, as `docker run -v` does.
 pub fn absolute(path: &str) -> Result<String> {
     let joined = std::path::absolute(Path::new(path)).map_err(Error::io(format!("make {path} absolute")))?;
-    // `..` is removed by name, as in Go's filepath.Abs.
+    // Resolve `..` lexically, like Go's filepath.Abs.
     let mut clean = std::path::PathBuf::new();
     for part in joined.components() {
         match part {
@@ -115,9 +117,9 @@ pub fn absolute(path: &str) -> Result<String> {
 /// A `--volume` argument: a bind (`source:target[:options]`) or, without a source, an anonymous volume.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Volume {
-    /// Goes into `HostConfig.Binds`.
+    /// An entry for `HostConfig.Binds`.
     Bind(String),
-    /// Goes into `Config.Volumes`.
+    /// A container path for `Config.Volumes`.
     Anonymous(String),
 }
 

@@ -1,30 +1,30 @@
-//! `--network`: a name, or `name=…,alias=…,ip=…`.
+//! Parser for `--network`, which takes a name or `name=…,alias=…,ip=…`.
 
 use crate::error::{Error, Result};
 use crate::syntax::fields;
 use gantry_api::config::{EndpointIpam, EndpointSettings};
 use std::collections::BTreeMap;
 
-/// A network, and the wishes for the endpoint on it.
+/// A network to attach to, with the requested endpoint settings.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct NetworkOption {
-    /// Name or id.
+    /// Network name or ID.
     pub target: String,
-    /// Aliases.
+    /// Network-scoped DNS aliases.
     pub aliases: Vec<String>,
-    /// IPv4 address.
+    /// Static IPv4 address, or empty for automatic assignment.
     pub ip: String,
-    /// IPv6 address.
+    /// Static IPv6 address, or empty for automatic assignment.
     pub ip6: String,
-    /// MAC address.
+    /// MAC address, or empty for automatic assignment.
     pub mac: String,
     /// Links to other containers.
     pub links: Vec<String>,
     /// Link-local addresses.
     pub link_local: Vec<String>,
-    /// Options of the driver.
+    /// Driver-specific endpoint options.
     pub driver_opts: BTreeMap<String, String>,
-    /// Priority for the default route.
+    /// Gateway priority. The endpoint with the highest value provides the default route.
     pub gateway_priority: i64,
 }
 
@@ -68,7 +68,7 @@ pub fn parse(text: &str) -> Result<NetworkOption> {
 }
 
 impl NetworkOption {
-    /// The endpoint in the API's words.
+    /// Converts the options to the API's endpoint settings.
     pub fn endpoint(&self) -> EndpointSettings {
         let ipam = EndpointIpam {
             ipv4_address: self.ip.clone(),

@@ -1,5 +1,5 @@
-//! `--publish` and `--expose`: `[[ip:]host port[-last]:]container port[-last][/protocol]`, and the long form
-//! of services.
+//! Parsers for `--publish` and `--expose`. The short syntax is
+//! `[[IP:]HOST_PORT[-LAST]:]CONTAINER_PORT[-LAST][/PROTOCOL]`; the long syntax is a `key=value` list.
 
 use crate::error::{Error, Result};
 use crate::syntax::fields;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 type Ports = BTreeMap<String, Empty>;
 
-/// One published range.
+/// A published port range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct PublishedRange {
     ip: String,
@@ -56,7 +56,7 @@ fn parse(text: &str) -> Result<PublishedRange> {
     Ok(PublishedRange { ip: ip.to_owned(), host, container, protocol })
 }
 
-/// Exposed ports and bindings of a container.
+/// Parses `--publish` and `--expose` values into a container's exposed ports and port bindings.
 pub fn bindings(publish: &[String], expose: &[String]) -> Result<(Ports, PortMap)> {
     let mut exposed = Ports::new();
     let mut map = PortMap::new();
@@ -68,7 +68,7 @@ pub fn bindings(publish: &[String], expose: &[String]) -> Result<(Ports, PortMap
             exposed.insert(key.clone(), Empty {});
             let host_port = match published.host {
                 None => String::new(),
-                // One container port and a range of the host: the daemon chooses a free one.
+                // Given one container port and a host range, the daemon picks a free port from the range.
                 Some((low, high)) if first == last && low != high => format!("{low}-{high}"),
                 Some((low, _)) => (usize::from(low) + offset).to_string(),
             };
@@ -95,7 +95,7 @@ fn long_binding(text: &str) -> Result<PublishedRange> {
     })
 }
 
-/// Ports of a service: short or long form.
+/// Parses a service's `--publish` value in the short or long syntax.
 pub fn service_ports(text: &str) -> Result<Vec<PortConfig>> {
     if text.contains('=') {
         return Ok(vec![long(text)?]);

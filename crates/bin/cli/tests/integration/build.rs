@@ -1,4 +1,4 @@
-//! `gantry build` against a small daemon on a unix socket: what is sent, what is shown, and the exit status.
+//! Tests the requests, output and exit status of `gantry build` against a mock daemon.
 
 use gantry_api::build::{BuildBody, BuildMessage, BuiltImage};
 use gantry_model::build::{Event, Output, Step};
@@ -17,11 +17,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::net::UnixListener;
 
-/// The variable that makes the test executable a `gantry` with these arguments, one on each line.
+/// Environment variable that makes the test executable run as `gantry`, with one argument per line.
 const ARGUMENTS: &str = "GANTRY_TEST_ARGUMENTS";
 const ID: &str = "sha256:4bf5122f344554c53bde2ebb8cd2b7e3d1600ad631c385a5d7cce23c7785459a";
 
-/// Not a test: the command that the others start.
+/// Entry point for the CLI subprocess that the other tests spawn. Not a test itself.
 #[test]
 fn gantry() {
     let Ok(arguments) = std::env::var(ARGUMENTS) else { return };
@@ -36,7 +36,8 @@ fn gantry() {
     });
 }
 
-/// What the daemon got: the line of the request, the body, and the file `name` in the context.
+/// A request received by the mock daemon: its request line, its body and the contents of the context file
+/// `name`.
 #[derive(Debug, Default, Clone)]
 struct RecordedRequest {
     line: String,
@@ -53,7 +54,8 @@ struct Daemon {
 }
 
 impl Daemon {
-    /// Answers by method and path, without the version and the query. An answer without an end keeps the connection open.
+    /// Starts a mock daemon that matches on method and path, ignoring the version and query. An unterminated
+    /// response keeps the connection open.
     fn start<const N: usize>(answers: [(&str, Vec<u8>); N]) -> Daemon {
         let answers: Answers = answers.into_iter().map(|(line, text)| (line.to_owned(), text)).collect();
         let dir = tempfile::tempdir().unwrap();
@@ -79,7 +81,7 @@ impl Daemon {
         std::fs::write(self.path(name), text).unwrap();
     }
 
-    /// Starts `gantry build` with the context `context`, in the folder above it.
+    /// Spawns `gantry build context` in the parent of the `context` directory.
     fn spawn(&self, flags: &[&str]) -> Child {
         let host = format!("unix://{}", self.path("socket").display());
         let words = [&["--config", ".", "-H", &host, "build"][..], flags, &["context"]].concat();
@@ -95,11 +97,11 @@ impl Daemon {
             .unwrap()
     }
 
-    /// Runs `gantry build`. The result is its exit status, its standard output and its standard error.
+    /// Runs `gantry build` and returns its exit status, stdout and stderr.
     fn run(&self, flags: &[&str]) -> (i32, String, String) {
         let output = self.spawn(flags).wait_with_output().unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
-        // The test harness says how many tests run.
+        // Strip the test harness's banner.
         let stdout = text(output.stdout).replace("\nrunning 1 test\n", "");
         (output.status.code().unwrap(), stdout, text(output.stderr))
     }
@@ -197,7 +199,7 @@ fn the_daemon_gets_an_order_and_an_open_directory_and_the_user_sees_the_steps() 
     );
 
     let asked = daemon.asked();
-    // There is no other request: no look at the daemon's version.
+    // The build is the only request: there is no version negotiation.
     assert_eq!((asked.len(), asked[0].line.as_str()), (1, "POST /gantry/build"));
     assert_eq!(asked[0].seen.as_deref(), Some("mine"));
     let order: BuildBody = serde_json::from_slice(&asked[0].body).unwrap();
@@ -265,7 +267,7 @@ fn a_daemon_without_the_own_endpoint_gets_the_files() {
     let names = archive.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().display().to_string());
     assert_eq!(names.collect::<Vec<_>>(), [".dockerignore", "Dockerfile"]);
     let (status, _, shown) = daemon.run(&["--ssh", "default=socket"]);
-    assert!(status == 1 && shown.starts_with("--ssh needs"), "{shown}");
+    assert!(status == 1 && shown.starts_with("--ssh requires"), "{shown}");
 }
 
 #[test]

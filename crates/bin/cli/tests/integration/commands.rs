@@ -1,4 +1,4 @@
-//! Whole commands against a scripted daemon: the requests, their order, and the exit status of the command.
+//! Runs commands against a scripted daemon and checks their requests, request order and exit status.
 
 use std::collections::HashMap;
 use std::io::{Read, Write};
@@ -7,16 +7,16 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 
-/// The scripted daemon's answer to one request.
+/// A canned response.
 #[derive(Clone)]
 enum Answer {
-    /// Status and body.
+    /// An HTTP status and body.
     Plain(u16, &'static str),
-    /// The connection becomes a raw stream with these bytes.
+    /// A connection upgrade followed by these bytes.
     Upgrade(Vec<u8>),
 }
 
-/// A daemon that answers from a table and records its requests.
+/// A mock daemon that serves canned responses and records requests.
 struct ScriptedDaemon {
     socket: PathBuf,
     asked: Arc<Mutex<Vec<String>>>,
@@ -24,7 +24,7 @@ struct ScriptedDaemon {
 }
 
 impl ScriptedDaemon {
-    /// Answers by method and path, without the version and the query.
+    /// Starts a daemon that matches on method and path, ignoring the version and query.
     fn start(answers: &[(&'static str, Answer)]) -> ScriptedDaemon {
         let dir = tempfile::tempdir().expect("temporary folder");
         let socket = dir.path().join("d.sock");

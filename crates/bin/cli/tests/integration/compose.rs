@@ -1,13 +1,12 @@
-//! `gantry compose`: what the command adds to the model of Compose files.
+//! Tests the behavior that `gantry compose` adds on top of the Compose file model.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-/// What the first thread of a process has. The threads of tests have less, too little for code without
-/// optimisation.
+/// The main thread's stack size. The default for test threads is too small for unoptimized builds.
 const STACK_SIZE: usize = 8 << 20;
 
-/// Whether the command succeeds.
+/// Runs the CLI and returns whether it succeeded.
 fn gantry(words: &[&str]) -> bool {
     let words: Vec<OsString> = std::iter::once(&"gantry").chain(words).map(|word| (*word).into()).collect();
     let command = std::thread::Builder::new().stack_size(STACK_SIZE).spawn(|| gantry_cli::main(words));
@@ -33,7 +32,7 @@ fn config_writes_what_several_files_mean_together() {
     assert_eq!(config(&["--services"]), "job\nweb\n");
     assert_eq!(config(&["--images"]), "job\nweb:2\n");
     assert!(config(&["--hash", "*"]).starts_with("job "));
-    // A wrong file changes nothing.
+    // An invalid Compose file leaves the output file untouched.
     std::fs::write(&second, "services: {web: {imgae: web}}\n").expect("written");
     assert!(!gantry(&["compose", "-f", &second, "config", "-o", &output]));
     assert!(std::fs::read_to_string(&output).expect("the output").starts_with("job "));

@@ -1,4 +1,4 @@
-//! Integration tests of the command line, against a mock daemon.
+//! CLI integration tests against a mock daemon.
 
 mod build;
 mod commands;

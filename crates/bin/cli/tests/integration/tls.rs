@@ -1,4 +1,4 @@
-//! The daemon's TLS port: which servers the client trusts, and which clients the server accepts.
+//! Tests server and client certificate verification on TLS connections to the daemon.
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
 use rustls::pki_types::pem::PemObject;
@@ -11,8 +11,8 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-/// A CA, a server's and a client's certificate, as files `ca.pem`, `cert.pem`, `key.pem`, `server.pem`,
-/// `server-key.pem`.
+/// Writes a CA (`ca.pem`), a client identity (`cert.pem`, `key.pem`) and a server identity (`server.pem`,
+/// `server-key.pem`).
 fn write_certificates(dir: &Path) {
     let mut params = CertificateParams::new(Vec::new()).expect("parameters");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -30,7 +30,8 @@ fn write_certificates(dir: &Path) {
     }
 }
 
-/// A server that requires a client certificate, and answers every request with an empty list.
+/// Starts a server that requires a client certificate and always responds with an empty list. Returns its
+/// port.
 fn serve(dir: &Path) -> u16 {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = RootCertStore::empty();

@@ -15,7 +15,7 @@ use gantry_resources::{RawResource, Resource, from_value};
 use jiff::Timestamp;
 use std::time::Duration;
 
-/// Arguments.
+/// Arguments of `gantry alert silence`.
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
@@ -25,13 +25,13 @@ use std::time::Duration;
 pub struct Arguments {
     #[command(subcommand)]
     action: Option<Action>,
-    /// The alerts to mute; `gantry alert ls -q` lists them in this form
+    /// Alerts to silence, as listed by `gantry alert ls -q`
     #[arg(value_name = "RULE[/SUBJECT]", required = true)]
     matcher: Option<String>,
-    /// How long the silence lasts
+    /// Duration of the silence
     #[arg(short, long, default_value = "1h", value_parser = duration::parse)]
     duration: Duration,
-    /// The reason for the silence
+    /// Reason for the silence
     #[arg(long)]
     comment: Option<String>,
 }
@@ -48,10 +48,10 @@ enum Action {
         #[arg(short, long)]
         quiet: bool,
     },
-    /// End one or more silences
+    /// Remove one or more silences
     #[command(visible_aliases = ["remove", "expire"])]
     Rm {
-        /// The IDs of the silences
+        /// Silence IDs
         #[arg(value_name = "ID", required = true)]
         ids: Vec<String>,
     },
@@ -79,13 +79,14 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 }
 
 async fn create(silence: &Silence, context: &Context) -> Result<()> {
-    let random = getrandom::u64().map_err(|error| Error::Stream(format!("generate an ID: {error}")))?;
+    let random =
+        getrandom::u64().map_err(|error| Error::Stream(format!("failed to generate an ID: {error}")))?;
     let name = format!("{:012x}", random >> 16);
     let body = RawResource::new(Silence::KIND, &name, silence);
     ensure_cluster(context).await?;
     context.client.call(PutResource { kind: Silence::KIND.to_owned(), name: name.clone(), body }).await?;
     table::line(&name);
-    // A silence may precede its alert, but a misspelt one would go unnoticed.
+    // A silence may be created before its alert fires, so only warn about a possible typo.
     if let Ok(report) = context.client.call(GetStatus {}).await
         && !report.alerts.iter().any(|alert| silence.matches(&alert.rule, &alert.about))
     {
@@ -104,7 +105,7 @@ async fn list(context: &Context) -> Result<List> {
     ];
     let mut list = List::new(&columns, "ID");
     for stored in resource::list(Silence::KIND, &[], context).await? {
-        // One that does not parse has no effect, and raises the alert InvalidResource.
+        // A malformed silence has no effect and raises the InvalidResource alert.
         let Ok(silence) = from_value::<Silence>(&stored.spec) else { continue };
         list.push([
             ("ID", stored.metadata.name),

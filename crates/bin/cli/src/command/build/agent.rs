@@ -1,4 +1,5 @@
-//! `--ssh`: agents that steps may use. Key files get an agent of their own, which lasts as long as the build.
+//! `--ssh`: SSH agent forwarding. Key files are loaded into a temporary agent that runs for the duration of
+//! the build.
 
 use super::secret::Environment;
 use crate::error::{Error, Result};
@@ -9,19 +10,20 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
-/// Adds the keys, says so, and ends the agent when the input ends. So it does not outlive this process, however that dies.
+/// Shell script that adds the keys, prints `ready`, and kills the agent when stdin closes. The agent
+/// therefore cannot outlive this process, even after a crash.
 const AGENT_SCRIPT: &str = r#"trap 'kill $SSH_AGENT_PID' EXIT; trap exit HUP INT TERM; ssh-add -q "$@" </dev/null && echo ready && read -r _"#;
 
-/// The agents of a build.
+/// The SSH agents exposed to a build.
 #[derive(Default)]
 pub struct Agents {
-    /// The absolute paths of their sockets, by id.
+    /// Absolute paths of the agent sockets, keyed by ID.
     pub sockets: BTreeMap<String, String>,
     own: Vec<SpawnedAgent>,
 }
 
 impl Agents {
-    /// Reads `default`, `ID=SOCKET` and `ID=KEY[,KEY…]`.
+    /// Parses `default`, `ID=SOCKET` and `ID=KEY[,KEY…]`, starting agents for key files.
     pub fn parse(texts: &[String], environment: Environment<'_>) -> Result<Agents> {
         let mut agents = Agents::default();
         for text in texts {
@@ -29,9 +31,7 @@ impl Agents {
             let paths = match paths {
                 "" => {
                     vec![environment("SSH_AUTH_SOCK").filter(|path| !path.is_empty()).ok_or_else(|| {
-                        Error::invalid(format!(
-                            "--ssh {text}: there is no SSH agent, since SSH_AUTH_SOCK is not set"
-                        ))
+                        Error::invalid(format!("--ssh {text}: no SSH agent found: SSH_AUTH_SOCK is not set"))
                     })?]
                 }
                 paths => paths.split(',').map(str::to_owned).collect(),
@@ -49,9 +49,9 @@ impl Agents {
         let is_socket = |path: &PathBuf| path.metadata().is_ok_and(|found| found.file_type().is_socket());
         match paths.as_slice() {
             [socket] if is_socket(socket) => Ok(socket.clone()),
-            paths if paths.iter().any(is_socket) => {
-                Err(Error::invalid(format!("--ssh {text}: an id has one agent, or key files")))
-            }
+            paths if paths.iter().any(is_socket) => Err(Error::invalid(format!(
+                "--ssh {text}: expected either a single agent socket or key files"
+            ))),
             keys => {
                 let own = SpawnedAgent::start(text, keys)?;
                 let socket = own.socket();
@@ -62,7 +62,7 @@ impl Agents {
     }
 }
 
-/// OpenSSH's agent with some keys. It asks for a passphrase at the terminal.
+/// A temporary `ssh-agent` process. Key passphrases are prompted for on the terminal.
 struct SpawnedAgent {
     holder: Child,
     dir: TempDir,
@@ -70,7 +70,7 @@ struct SpawnedAgent {
 
 impl SpawnedAgent {
     fn start(text: &str, keys: &[PathBuf]) -> Result<SpawnedAgent> {
-        let operation = || Error::io(format!("--ssh {text}: run ssh-agent for the keys"));
+        let operation = || Error::io(format!("run ssh-agent for the keys of --ssh {text}"));
         let dir = tempfile::tempdir().map_err(operation())?;
         let mut command = Command::new("ssh-agent");
         command.arg("-a").arg(dir.path().join("agent")).args(["sh", "-c", AGENT_SCRIPT, "sh"]).args(keys);
@@ -81,8 +81,8 @@ impl SpawnedAgent {
         }
         match line.as_str() {
             "ready\n" => Ok(own),
-            // ssh-add has said why.
-            _ => Err(Error::invalid(format!("--ssh {text}: ssh-add does not take the keys"))),
+            // ssh-add has already printed the cause.
+            _ => Err(Error::invalid(format!("--ssh {text}: ssh-add failed to load the keys"))),
         }
     }
 
@@ -93,7 +93,7 @@ impl SpawnedAgent {
 
 impl Drop for SpawnedAgent {
     fn drop(&mut self) {
-        // This closes its input.
+        // `wait` closes the script's stdin, which stops the agent.
         let _ = self.holder.wait();
     }
 }
@@ -113,7 +113,7 @@ mod tests {
         assert_eq!(agents.sockets, ["default", "git"].map(|id| (id.to_owned(), socket.clone())).into());
         let refused = |text: &str| Agents::parse(&[text.to_owned()], &|_| None).err().unwrap().sentence();
         assert!(refused("default").contains("SSH_AUTH_SOCK"));
-        assert!(refused(&format!("a={socket},/etc/passwd")).contains("one agent, or key files"));
+        assert!(refused(&format!("a={socket},/etc/passwd")).contains("single agent socket or key files"));
         assert_eq!(refused("a=/no/such"), "--ssh: find /no/such: No such file or directory");
     }
 }

@@ -1,4 +1,4 @@
-//! `--cache-from` and `--cache-to`: build caches in registries, in folders of this machine, or in the image itself.
+//! `--cache-from` and `--cache-to`: registry, local directory and inline build caches.
 
 use super::direct::Dirs;
 use super::layout::{self, TAG, digest_in};
@@ -9,17 +9,17 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Adds the caches to an order. Folders are opened for the daemon.
+/// Adds cache imports and exports to the build request, opening local directories for the daemon.
 pub fn add(from: &[String], to: &[String], dirs: &mut Dirs, order: &mut BuildBody) -> Result<()> {
     let mut imports = Vec::new();
     for text in from {
         let mut cache = parse("--cache-from", text)?;
         if cache.kind == "local" {
             let dir = local_dir(&cache, "src", text)?;
-            // Without a cache there, the steps run. The next build may find one.
+            // A missing cache is not an error: this may be the first build.
             let Some(digest) = digest_in(&dir, cache.attributes.get("tag").map_or(TAG, String::as_str))
             else {
-                eprintln!("WARNING: --cache-from: there is no cache in {}", dir.display());
+                eprintln!("WARNING: --cache-from: no cache found in {}", dir.display());
                 continue;
             };
             cache.attributes.entry("digest".to_owned()).or_insert(digest);
@@ -35,7 +35,7 @@ pub fn add(from: &[String], to: &[String], dirs: &mut Dirs, order: &mut BuildBod
         if cache.kind == "local" {
             let dir = local_dir(&cache, "dest", text)?;
             let made = std::fs::create_dir_all(&dir);
-            made.map_err(Error::io(format!("make the folder {}", dir.display())))?;
+            made.map_err(Error::io(format!("create directory {}", dir.display())))?;
             order.caches.insert(dir.display().to_string(), dirs.open(&dir)?);
         }
         order.cache_to.push(cache);
@@ -43,7 +43,8 @@ pub fn add(from: &[String], to: &[String], dirs: &mut Dirs, order: &mut BuildBod
     Ok(())
 }
 
-/// Names the new caches in the indexes of their folders. `manifests` are their descriptors, by the folders' paths.
+/// Records each exported local cache in its directory's `index.json`. `manifests` maps directory paths to
+/// manifest descriptors.
 pub fn finish(order: &[Cache], manifests: &BTreeMap<String, Value>) -> Result<()> {
     let listed = |cache: &Cache| Some((cache.clone(), manifests.get(cache.attributes.get("dest")?)?));
     for (cache, manifest) in order.iter().filter_map(listed) {
@@ -55,7 +56,7 @@ pub fn finish(order: &[Cache], manifests: &BTreeMap<String, Value>) -> Result<()
     Ok(())
 }
 
-/// Reads `type=…,name=value,…`, or only the name of an image.
+/// Parses `type=…,name=value,…` or a bare image reference.
 fn parse(flag: &str, text: &str) -> Result<Cache> {
     let fields = syntax::fields(text)?;
     if let [name] = fields.as_slice()
@@ -76,7 +77,7 @@ fn parse(flag: &str, text: &str) -> Result<Cache> {
 
 fn local_dir(cache: &Cache, attribute: &str, text: &str) -> Result<PathBuf> {
     let given = cache.attributes.get(attribute).filter(|path| !path.is_empty());
-    let missing = || Error::invalid(format!("invalid cache {text:?}: {attribute}= must name a folder"));
+    let missing = || Error::invalid(format!("invalid cache {text:?}: {attribute}= must specify a directory"));
     given.map(PathBuf::from).ok_or_else(missing)
 }
 

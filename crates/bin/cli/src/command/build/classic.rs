@@ -1,4 +1,4 @@
-//! A build by a daemon that is not Gantry's: the classic `POST /build`.
+//! Fallback for daemons other than Gantry: builds through the classic `POST /build` endpoint.
 
 use super::BuildOutcome;
 use super::pack::{Selection, pack};
@@ -23,13 +23,13 @@ use std::io::{Cursor, Write, stderr};
 use std::path::Path;
 use tokio::io::AsyncReadExt;
 
-/// The name of a Dockerfile that is not in the context.
+/// Name in the context archive for a Dockerfile that comes from outside the context.
 const DOCKERFILE: &str = ".dockerfile.gantry";
-/// Lines that a quiet build shows if it fails.
+/// Number of trailing output lines printed when a quiet build fails.
 const FAILURE_TAIL_LINES: usize = 100;
 const ARCHIVE: &str = "application/x-tar";
 
-/// Sends an order and its files, and shows the answer until the image is there.
+/// Uploads the build context and streams the output until the build completes.
 pub async fn build(order: &BuildBody, source: Source, mode: Mode, context: &Context) -> Result<BuildOutcome> {
     refuse_what_needs_gantry(order)?;
     let asks = |name: &str| order.options.get(name).is_some_and(|value| !value.contains("inline-only=true"));
@@ -52,7 +52,8 @@ pub async fn build(order: &BuildBody, source: Source, mode: Mode, context: &Cont
         }
         Source::RemoteFiles { .. } => {
             return Err(Error::invalid(
-                "this daemon takes the Dockerfile of a context at a URL from there: -f names one in it",
+                "this daemon cannot use a local Dockerfile with a remote context: -f must be a path inside \
+                 the context",
             ));
         }
         Source::Archive { beginning, dockerfile } => {
@@ -88,14 +89,14 @@ fn refuse_what_needs_gantry(order: &BuildBody) -> Result<()> {
     ] {
         if is_used {
             return Err(Error::invalid(format!(
-                "{flag} needs Gantry's daemon. With this one, use docker buildx build"
+                "{flag} requires a Gantry daemon; use docker buildx build with this daemon"
             )));
         }
     }
     Ok(())
 }
 
-/// The options under the names of `POST /build`.
+/// Converts the build options to `POST /build` query parameters.
 fn query(order: &BuildBody) -> Query {
     let option = |name: &str| order.options.get(name).filter(|value| !value.is_empty());
     let members = |family: &str| {
@@ -137,10 +138,10 @@ fn ulimits(text: &str) -> String {
     Value::Array(text.split(',').filter_map(limit).collect()).to_string()
 }
 
-/// What is sent of a folder, and under which name the Dockerfile is in it.
+/// Returns the Dockerfile's path within the context archive and the selection of files to send.
 fn select(dir: Option<&Path>, recipe: &LocalDockerfile) -> Result<(String, Selection)> {
     let ignored = Patterns::read(recipe.ignored.as_bytes());
-    let ignored = ignored.map_err(|e| Error::invalid(format!("read .dockerignore: {e}")))?;
+    let ignored = ignored.map_err(|e| Error::invalid(format!("failed to read .dockerignore: {e}")))?;
     if let Some(name) = inside(dir, recipe.path.as_deref()) {
         let needed = vec![name.clone(), format!("{name}.dockerignore"), ".dockerignore".to_owned()];
         return Ok((name, Selection { ignored, needed, ..Selection::default() }));
@@ -151,13 +152,13 @@ fn select(dir: Option<&Path>, recipe: &LocalDockerfile) -> Result<(String, Selec
     Ok((DOCKERFILE.to_owned(), Selection { ignored, needed: Vec::new(), added: added.into() }))
 }
 
-/// The path of a file within a folder, if it is there.
+/// Returns the path of `file` relative to `dir`, or `None` if it is outside `dir`.
 fn inside(dir: Option<&Path>, file: Option<&Path>) -> Option<String> {
     let (dir, file) = (dir?.canonicalize().ok()?, file?.canonicalize().ok()?);
     Some(file.strip_prefix(dir).ok()?.to_str()?.to_owned())
 }
 
-/// Shows the lines of the answer. The result is the image's id.
+/// Prints the build output and returns the image ID.
 async fn follow_output(mut lines: Documents, mode: Mode) -> Result<String> {
     let (mut id, mut unseen) = (None, VecDeque::new());
     while let Some(line) = lines.next().await? {
@@ -177,7 +178,7 @@ async fn follow_output(mut lines: Documents, mode: Mode) -> Result<String> {
             found => id = Some(found.to_owned()),
         }
     }
-    id.ok_or_else(|| Error::Build("the daemon has not named the image".to_owned()))
+    id.ok_or_else(|| Error::Build("the daemon did not return an image ID".to_owned()))
 }
 
 async fn push_all(names: &[String], mode: Mode, context: &Context) -> Result<Option<String>> {
@@ -213,7 +214,7 @@ mod tests {
     #[test]
     fn what_only_the_own_endpoint_can_do_is_refused_by_its_flag() {
         let order = BuildBody { agents: BTreeMap::from([("a".into(), "b".into())]), ..BuildBody::default() };
-        assert!(refuse_what_needs_gantry(&order).unwrap_err().sentence().starts_with("--ssh needs"));
+        assert!(refuse_what_needs_gantry(&order).unwrap_err().sentence().starts_with("--ssh requires"));
         assert!(refuse_what_needs_gantry(&BuildBody::default()).is_ok());
     }
 

@@ -1,5 +1,5 @@
-//! A build whose files the daemon reads where they are: `POST /gantry/build`, on the daemon's own machine. A
-//! daemon that can't or may not read them gets them as archives with the same order.
+//! Builds through `POST /gantry/build`, where a local daemon reads the context in place. If the daemon cannot
+//! access the files, the request is resent with the files as archives.
 
 use super::BuildOutcome;
 use super::options::{NamedContext, named_context};
@@ -22,19 +22,19 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// The daemon reads no longer order, and the Dockerfile is a part of it.
+/// Maximum size in bytes of a build request that the daemon accepts, including the Dockerfile.
 const MAX_REQUEST_SIZE: usize = 8 << 20;
 
-/// Folders that are open for the daemon, until the build has ended.
+/// Directories held open for the daemon until the build finishes.
 #[derive(Default)]
 pub struct Dirs {
     open: Vec<OwnedFd>,
-    /// Those of contexts with a name.
+    /// Paths of the named build contexts, keyed by name.
     named: BTreeMap<String, PathBuf>,
 }
 
 impl Dirs {
-    /// Opens a folder. Who may not list it can't have it built either.
+    /// Opens a directory for reading, which also proves that the user has permission to list it.
     pub fn open(&mut self, path: &Path) -> Result<Dir> {
         let failed = |errno: rustix::io::Errno| Error::Io {
             operation: format!("open the build context {}", path.display()),
@@ -49,7 +49,8 @@ impl Dirs {
         Ok(known)
     }
 
-    /// Adds the build context and the Dockerfile to an order. With `is_local`, the daemon sees the files of this machine.
+    /// Adds the build context and the Dockerfile to the request. `is_local` means that the daemon shares this
+    /// host's filesystem.
     pub fn add_source(&mut self, source: &Source, is_local: bool, order: &mut BuildBody) -> Result<()> {
         order.sends_files = !is_local || matches!(source, Source::Archive { .. });
         if let Source::Remote { address, .. } | Source::RemoteFiles { address, .. } = source {
@@ -64,7 +65,7 @@ impl Dirs {
                 if text.len() > MAX_REQUEST_SIZE {
                     let (name, limit) = (recipe.name(), MAX_REQUEST_SIZE >> 20);
                     return Err(Error::invalid(format!(
-                        "send {name}: a Dockerfile may have at most {limit} MiB"
+                        "cannot send {name}: the Dockerfile exceeds the limit of {limit} MiB"
                     )));
                 }
                 (order.dockerfile, order.dockerignore) = (text.clone(), ignored.clone());
@@ -79,7 +80,7 @@ impl Dirs {
         Ok(())
     }
 
-    /// Adds the contexts with a name to an order.
+    /// Adds the named contexts (`--build-context`) to the request.
     pub fn add_named(&mut self, contexts: &[String], order: &mut BuildBody) -> Result<()> {
         for text in contexts {
             match named_context(text)? {
@@ -102,7 +103,8 @@ impl Dirs {
     }
 }
 
-/// Sends an order, and shows what happens until there is a result; `None` if the daemon has no such endpoint, as Docker's.
+/// Sends the build request and displays progress until it completes. Returns `None` if the daemon lacks the
+/// endpoint, as Docker does.
 pub async fn build(
     order: &BuildBody,
     (source, dirs): (&Source, &Dirs),
@@ -127,9 +129,9 @@ pub async fn build(
         answer => answer,
     };
     let answer = match answer {
-        // This endpoint gives each of its own 404s a kind.
+        // Every 404 from the endpoint itself has an error kind, so this one means an unknown route.
         Err(Error::Daemon { status: 404, kind: None, .. }) => return Ok(None),
-        // The order is wrong, or its Dockerfile.
+        // The request or the Dockerfile is invalid.
         Err(Error::Daemon { message, .. }) => return Err(Error::Build(message)),
         answer => answer?,
     };
@@ -143,13 +145,14 @@ pub async fn build(
             Err(Error::Build(message))
         }
         Some(BuildMessage::Event(_)) | None => {
-            Err(Error::Build("the daemon has gone before the end".to_owned()))
+            Err(Error::Build("the daemon closed the connection before the build finished".to_owned()))
         }
     }
 }
 
-/// The order as a line, each named context behind its length, and the build context, unless that is an archive already.
-/// `reason` is the daemon's reason to want them.
+/// Streams the upload body: the request as a JSON line, each named context prefixed with its length, then the
+/// build context unless it is already an archive. `reason` is the daemon's explanation for requiring an
+/// upload.
 fn archives(
     order: &BuildBody,
     source: &Source,
@@ -158,16 +161,16 @@ fn archives(
 ) -> Result<(impl AsyncRead + Send + Sync + 'static + use<>, Writer)> {
     for (is_used, flag) in [
         (!order.agents.is_empty(), "--ssh"),
-        (!order.caches.is_empty(), "a cache of type local, or oci-layout://,"),
+        (!order.caches.is_empty(), "a local cache or oci-layout:// context"),
     ] {
         if is_used {
             return Err(Error::invalid(format!(
-                "{flag} does not work here: {reason}. It works with docker buildx build"
+                "{flag} is not available: {reason}; use docker buildx build instead"
             )));
         }
     }
     let ignored = Patterns::read(order.dockerignore.as_bytes());
-    let ignored = ignored.map_err(|e| Error::invalid(format!("read .dockerignore: {e}")))?;
+    let ignored = ignored.map_err(|e| Error::invalid(format!("failed to read .dockerignore: {e}")))?;
     let dir = match source {
         Source::Archive { .. } => None,
         Source::Dir { context, .. } => Some(context.clone()),
@@ -193,7 +196,7 @@ fn send_with_length(file: &mut File, to: &mut dyn Write) -> io::Result<()> {
     io::copy(file, to).map(drop)
 }
 
-/// Shows events until something else comes, which is the last line; `None` if there is none.
+/// Displays progress events and returns the final message, or `None` if the stream ends without one.
 async fn follow(mut news: Documents<BuildMessage>, progress: &mut Progress) -> Result<Option<BuildMessage>> {
     let mut ticks = tokio::time::interval(REDRAW_INTERVAL);
     loop {

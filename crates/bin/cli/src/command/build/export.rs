@@ -1,4 +1,4 @@
-//! Brings an image to the files that `--output` names.
+//! Exports a built image to the `--output` destinations.
 
 use super::layers::{Target, merge};
 use super::layout;
@@ -33,14 +33,14 @@ pub async fn export(image: &BuiltImage, output: &Output, context: &Context) -> R
     match (output.form, &output.path) {
         (ExportFormat::Layout, Some(path)) => {
             let (names, archive, path) = (names.to_vec(), SyncIoBridge::new(archive), path.clone());
-            let operation = format!("write the image to the folder {}", path.display());
+            let operation = format!("write the image to directory {}", path.display());
             let written = gantry_task::spawn_blocking(move || layout::write(archive, &names, &path)).await;
             written.map_err(io::Error::other).flatten().map_err(Error::io(operation))
         }
         (ExportFormat::Image | ExportFormat::Layout, path) => {
             let (names, archive) = (names.to_vec(), SyncIoBridge::new(archive));
             let (named, writer) =
-                pipe(move |to| name(archive, &names, to).map_err(Error::io("copy the image's archive")));
+                pipe(move |to| name(archive, &names, to).map_err(Error::io("copy the image archive")));
             let written = write_out(named, path.as_deref()).await;
             writer.end().await?;
             written
@@ -48,7 +48,7 @@ pub async fn export(image: &BuiltImage, output: &Output, context: &Context) -> R
         (ExportFormat::Dir, Some(path)) => {
             let (archive, path) = (keep(archive).await?, path.clone());
             let unpacked = gantry_task::spawn_blocking(move || unpack(&archive, &path)).await;
-            unpacked.map_err(|e| Error::Stream(format!("unpack the image: {e}")))?
+            unpacked.map_err(|e| Error::Stream(format!("failed to unpack the image: {e}")))?
         }
         (ExportFormat::Archive | ExportFormat::Dir, path) => {
             let archive = keep(archive).await?;
@@ -64,9 +64,9 @@ pub async fn export(image: &BuiltImage, output: &Output, context: &Context) -> R
     }
 }
 
-/// Keeps an archive in a file without a name, because its layers are read from the last to the first.
+/// Spools an archive to an anonymous temporary file so that its layers can be read in reverse order.
 async fn keep(mut archive: impl AsyncRead + Unpin) -> Result<File> {
-    let operation = "keep the image's archive in a temporary file";
+    let operation = "write the image archive to a temporary file";
     let file = tempfile::tempfile().map_err(Error::io(operation))?;
     let mut copy = tokio::fs::File::from_std(file);
     tokio::io::copy(&mut archive, &mut copy).await.map_err(Error::io(operation))?;
@@ -75,7 +75,7 @@ async fn keep(mut archive: impl AsyncRead + Unpin) -> Result<File> {
 }
 
 fn unpack(archive: &File, dir: &Path) -> Result<()> {
-    let operation = || format!("write to the folder {}", dir.display());
+    let operation = || format!("write to directory {}", dir.display());
     std::fs::create_dir_all(dir).map_err(Error::io(operation()))?;
     let root = Root::open(dir).map_err(|e| Error::io(operation())(e.into()))?;
     let mut unpacker = Unpacker::new(&root);
@@ -83,7 +83,7 @@ fn unpack(archive: &File, dir: &Path) -> Result<()> {
     unpacker.finish().map_err(Error::io(operation()))
 }
 
-/// An archive of files.
+/// A [`Target`] that writes the files to a tar archive.
 struct TarWriter<'a>(Builder<&'a mut dyn Write>);
 
 impl TarWriter<'_> {
@@ -92,8 +92,11 @@ impl TarWriter<'_> {
         let Some(records) = entry.pax_extensions()? else { return Ok(()) };
         let records: Vec<_> = records.collect();
         if records.iter().any(io::Result::is_err) {
-            // The crate `tar` ends a record at each line feed.
-            eprintln!("WARNING: an extended attribute of {} has a line feed: not written", path.display());
+            // The `tar` crate splits PAX records at every line feed.
+            eprintln!(
+                "WARNING: skipping an extended attribute of {}: it contains a line feed",
+                path.display()
+            );
         }
         let named =
             records.iter().flatten().filter_map(|record| Some((record.key().ok()?, record.value_bytes())));
@@ -129,7 +132,7 @@ impl Target for TarWriter<'_> {
     }
 }
 
-/// Copies an image's archive, in which the image gets these names.
+/// Copies an image archive, tagging the image with `names`.
 fn name(archive: impl Read, names: &[String], to: &mut dyn Write) -> io::Result<()> {
     let mut copy = Builder::new(to);
     for entry in tar::Archive::new(archive).entries()? {
@@ -161,7 +164,7 @@ fn name_for_docker(manifest: &mut Value, names: &[String]) {
     }
 }
 
-/// The index has an entry for each name.
+/// Rewrites an OCI index to contain one entry per name.
 pub fn name_for_oci(index: &mut Value, names: &[String]) {
     let Some(plain) = index.list("manifests").first().cloned().filter(|_| !names.is_empty()) else { return };
     let named = |name: &String| {
@@ -174,13 +177,14 @@ pub fn name_for_oci(index: &mut Value, names: &[String]) {
     index["manifests"] = names.iter().map(named).collect();
 }
 
-/// The images that the daemon has, so that [`forget`] does not take one of them.
+/// Returns the IDs of the daemon's existing images, which [`forget`] must not remove.
 pub async fn known(context: &Context) -> Result<Vec<String>> {
     let images: Value = context.client.get("/images/json").await?;
     Ok(images.list("").iter().map(|image| image.text("Id").to_owned()).collect())
 }
 
-/// Removes an image that was only made for its files. It stays if it was there before, or if somebody uses it by now.
+/// Removes an image that was built only to be exported, unless it predates the build or is now tagged or in
+/// use.
 pub async fn forget(id: &str, known: &[String], context: &Context) {
     if known.iter().any(|image| image == id) {
         return;
@@ -196,7 +200,7 @@ pub async fn forget(id: &str, known: &[String], context: &Context) {
     match removed.await {
         Err(error) if error.is_not_found() => {}
         Err(Error::Daemon { status: 409, .. }) | Ok(()) => {}
-        Err(error) => eprintln!("WARNING: the image {id} stays at the daemon: {}", error.sentence()),
+        Err(error) => eprintln!("WARNING: failed to remove temporary image {id}: {}", error.sentence()),
     }
 }
 

@@ -1,9 +1,9 @@
-//! Flags of `docker build` that scripts use, and that change nothing here.
+//! `docker build` flags that are accepted for script compatibility but have no effect.
 
 use crate::error::{Error, Result};
 use clap::Args;
 
-/// The flags.
+/// Hidden compatibility flags of `gantry build`.
 #[derive(Debug, Args)]
 pub struct IgnoredFlags {
     #[arg(long, hide = true)]
@@ -41,11 +41,11 @@ pub struct IgnoredFlags {
 }
 
 impl IgnoredFlags {
-    /// Warnings about flags from which the user expects something.
+    /// Returns warnings for ignored flags that the user would expect to have an effect. Rejects `--squash`.
     pub fn warnings(&self) -> Result<Vec<String>> {
         if self.squash {
             return Err(Error::invalid(
-                "--squash is not supported: a build with several stages gives small images",
+                "--squash is not supported: use a multi-stage build to reduce the image size",
             ));
         }
         let limits = [&self.memory, &self.memory_swap, &self.cpu_period, &self.cpu_quota];
@@ -53,7 +53,7 @@ impl IgnoredFlags {
         let given = [
             (!self.annotation.is_empty(), "--annotation has no effect"),
             (!self.security_opt.is_empty(), "--security-opt has no effect on builds"),
-            (limits.flatten().next().is_some(), "limits of memory and CPU have no effect on builds"),
+            (limits.flatten().next().is_some(), "memory and CPU limits have no effect on builds"),
         ];
         Ok(given.iter().filter(|(is_given, _)| *is_given).map(|(_, text)| (*text).to_owned()).collect())
     }

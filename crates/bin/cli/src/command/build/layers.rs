@@ -1,7 +1,8 @@
-//! The files of an image, as its layers leave them.
+//! Flattens an image's layers into a single file tree.
 //!
-//! A container of the image would show mount points and `/etc/hosts` beside them. So they are read from the image's archive
-//! (`GET /images/ID/get`), whose layers are merged here: the topmost comes first, and hides what is below.
+//! Exporting a container would add mount points and `/etc/hosts`, so the files are read from the image
+//! archive (`GET /images/ID/get`) instead. Layers are merged from the top down, and upper entries hide lower
+//! ones.
 
 use crate::error::{Error, Result};
 use serde::Deserialize;
@@ -12,17 +13,17 @@ use std::os::unix::fs::FileExt;
 use std::path::{Component, Path, PathBuf};
 use tar::{Entry, EntryType};
 
-/// How a layer marks what it removes, and a folder whose lower content it hides (OCI image specification, layer.md).
+/// Whiteout markers for deleted entries and opaque directories (OCI image specification, layer.md).
 const WHITEOUT: &str = ".wh.";
 const OPAQUE: &str = ".wh..wh..opq";
 
-/// Takes the files of an image. No path is absolute or has `..` in it.
+/// A destination for the merged files. Paths are always relative and never contain `..`.
 pub trait Target {
-    /// Takes a file, a folder or a link. A hard link leads to a file that came before.
+    /// Writes one entry. For a hard link, `link` is the path of a previously written file.
     fn put(&mut self, path: &Path, link: Option<&Path>, entry: &mut Entry<'_, impl Read>) -> io::Result<()>;
 }
 
-/// A part of a file.
+/// A reader over a byte range of a file.
 #[derive(Clone, Copy)]
 struct FileRange<'a> {
     file: &'a File,
@@ -46,21 +47,21 @@ struct ManifestEntry {
     layers: Vec<String>,
 }
 
-/// Gives the files of the only image in an archive to a target.
+/// Merges the layers of a single-image archive into `target`.
 pub fn merge(archive: &File, target: &mut impl Target) -> Result<()> {
-    let parts = parts(archive).map_err(Error::io("read the image's archive"))?;
+    let parts = parts(archive).map_err(Error::io("read the image archive"))?;
     let find = |name: &str| {
         parts
             .get(Path::new(name))
             .copied()
-            .ok_or_else(|| Error::Stream(format!("the image's archive has no {name}")))
+            .ok_or_else(|| Error::Stream(format!("{name} is missing from the image archive")))
     };
     let images: Vec<ManifestEntry> = serde_json::from_reader(find("manifest.json")?).map_err(|source| {
-        Error::Answer { operation: "read manifest.json of the image's archive".to_owned(), source }
+        Error::Answer { operation: "read manifest.json from the image archive".to_owned(), source }
     })?;
     let [image] = images.as_slice() else {
         return Err(Error::invalid(
-            "only an image for one platform has its files in one place: choose one with --platform",
+            "cannot export the files of a multi-platform image: select one platform with --platform",
         ));
     };
     let mut above = UpperLayers::default();
@@ -73,7 +74,7 @@ pub fn merge(archive: &File, target: &mut impl Target) -> Result<()> {
     Ok(())
 }
 
-/// Where the archive has its files.
+/// Returns the byte range of each archive entry, keyed by path.
 fn parts(mut file: &File) -> io::Result<HashMap<PathBuf, FileRange<'_>>> {
     file.rewind()?;
     let mut parts = HashMap::new();
@@ -85,12 +86,12 @@ fn parts(mut file: &File) -> io::Result<HashMap<PathBuf, FileRange<'_>>> {
     Ok(parts)
 }
 
-/// What the layers above have at a path.
+/// How a path in an upper layer affects lower layers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum PathKind {
-    /// A folder that shows the content of the same folder below.
+    /// A directory that is merged with the same directory in lower layers.
     Dir,
-    /// Something else, or nothing: it hides all that is below.
+    /// A non-directory or whiteout, which hides the path and its descendants in lower layers.
     Other,
 }
 
@@ -112,7 +113,7 @@ impl UpperLayers {
 struct Layer<'a, T> {
     content: FileRange<'a>,
     above: &'a UpperLayers,
-    /// What this layer has, which counts for those below it.
+    /// Paths in this layer, used to mask lower layers.
     own: Vec<(PathBuf, PathKind)>,
     target: &'a mut T,
 }
@@ -120,7 +121,7 @@ struct Layer<'a, T> {
 impl<T: Target> Layer<'_, T> {
     fn merge(mut self) -> io::Result<Vec<(PathBuf, PathKind)>> {
         let mut shown = HashSet::new();
-        // Links whose first name is hidden by a layer above, by that name.
+        // Hard links whose target is hidden by an upper layer, keyed by target.
         let mut orphans: HashMap<PathBuf, Vec<PathBuf>> = HashMap::new();
         for entry in tar::Archive::new(plain(self.content)?).entries()? {
             let mut entry = entry?;
@@ -150,7 +151,7 @@ impl<T: Target> Layer<'_, T> {
         Ok(self.own)
     }
 
-    /// Notes what a whiteout removes.
+    /// Returns whether `path` is a whiteout, and if so records the path that it hides.
     fn is_mark(&mut self, path: &Path) -> bool {
         let Some(name) = path.file_name().and_then(|name| name.to_str()) else { return false };
         let dir = path.parent().unwrap_or(Path::new(""));
@@ -163,7 +164,7 @@ impl<T: Target> Layer<'_, T> {
         true
     }
 
-    /// Gives the content of hidden files to the names that are left of them.
+    /// Writes the contents of hidden files to their surviving hard links.
     fn adopt(&mut self, orphans: &HashMap<PathBuf, Vec<PathBuf>>) -> io::Result<()> {
         for entry in tar::Archive::new(plain(self.content)?).entries()? {
             let mut entry = entry?;
@@ -178,7 +179,7 @@ impl<T: Target> Layer<'_, T> {
     }
 }
 
-/// The path from the root; `None` for the root itself.
+/// Normalizes `path` relative to the root, rejecting `..`. Returns `None` for the root itself.
 fn clean(path: &Path) -> io::Result<Option<PathBuf>> {
     let mut clean = PathBuf::new();
     for part in path.components() {
@@ -186,7 +187,7 @@ fn clean(path: &Path) -> io::Result<Option<PathBuf>> {
             Component::Normal(name) => clean.push(name),
             Component::ParentDir => {
                 return Err(io::Error::other(format!(
-                    "the path {} leaves its folder: refused",
+                    "path {} escapes the destination directory",
                     path.display()
                 )));
             }
@@ -196,7 +197,7 @@ fn clean(path: &Path) -> io::Result<Option<PathBuf>> {
     Ok((!clean.as_os_str().is_empty()).then_some(clean))
 }
 
-/// A layer without its compression.
+/// Returns a reader that decompresses the layer if necessary.
 fn plain(layer: FileRange<'_>) -> io::Result<Box<dyn Read + '_>> {
     let mut magic = [0; 4];
     let count = layer.clone().read(&mut magic)?;
@@ -213,7 +214,7 @@ pub mod tests {
     use std::collections::BTreeMap;
     use std::io::Write;
 
-    /// A tar of files with their texts; `a/` is a folder, and `a -> b` a hard link.
+    /// Builds a tar archive from names and contents. `a/` is a directory and `a -> b` is a hard link.
     pub fn tarball(entries: &[(&str, &str)]) -> Vec<u8> {
         let mut builder = tar::Builder::new(Vec::new());
         for (name, text) in entries {
@@ -242,7 +243,7 @@ pub mod tests {
         builder.into_inner().unwrap()
     }
 
-    /// An image's archive, the lowest layer first.
+    /// Builds an image archive from layers, lowest first.
     pub fn image(layers: &[Vec<u8>]) -> Vec<u8> {
         let names: Vec<String> = (0..layers.len()).map(|number| format!("blobs/sha256/{number}")).collect();
         let mut builder = tar::Builder::new(Vec::new());

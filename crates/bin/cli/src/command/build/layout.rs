@@ -1,4 +1,4 @@
-//! OCI layouts on this machine: folders with blobs, and an index that names some of them. They hold images or build caches.
+//! Local OCI layout directories, which hold images or build caches as blobs plus an index.
 
 use super::export::name_for_oci;
 use crate::error::{Error, Result};
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-/// The tag of an entry, unless the user names another one.
+/// Default tag of an index entry.
 pub const TAG: &str = "latest";
 const NAME: &str = "org.opencontainers.image.ref.name";
 
@@ -17,13 +17,13 @@ fn entries(dir: &Path) -> Vec<Value> {
     serde_json::from_slice::<Value>(&text).unwrap_or_default().list("manifests").to_vec()
 }
 
-/// The digest of the entry with this tag.
+/// Returns the digest of the index entry tagged `tag`.
 pub fn digest_in(dir: &Path, tag: &str) -> Option<String> {
     let entry = entries(dir).into_iter().find(|entry| entry["annotations"][NAME] == tag)?;
     entry["digest"].as_str().map(str::to_owned)
 }
 
-/// Adds a descriptor to the index, in place of the one that had its tag.
+/// Adds a descriptor to the index, replacing any entry with the same tag.
 pub fn add(dir: &Path, descriptor: &Value, tag: &str) -> io::Result<()> {
     let (mut entries, mut entry) = (entries(dir), descriptor.clone());
     entries.retain(|entry| entry["annotations"][NAME] != tag);
@@ -34,14 +34,14 @@ pub fn add(dir: &Path, descriptor: &Value, tag: &str) -> io::Result<()> {
     replace(&dir.join("index.json"), &mut index.to_string().as_bytes())
 }
 
-/// Nobody finds half a file.
+/// Replaces a file atomically.
 fn replace(path: &Path, content: &mut dyn Read) -> io::Result<()> {
     let part = path.with_extension(format!("{}.part", std::process::id()));
     let written = std::fs::File::create(&part).and_then(|mut file| io::copy(content, &mut file));
     written.and_then(|_| std::fs::rename(&part, path)).inspect_err(|_| drop(std::fs::remove_file(&part)))
 }
 
-/// Adds the image of an archive to a folder, under the tags of these names.
+/// Adds the image in `archive` to the layout at `dir`, using the tags of `names`.
 pub fn write(archive: impl Read, names: &[String], dir: &Path) -> io::Result<()> {
     let blobs = dir.join("blobs/sha256");
     std::fs::create_dir_all(&blobs)?;
@@ -56,14 +56,15 @@ pub fn write(archive: impl Read, names: &[String], dir: &Path) -> io::Result<()>
         }
     }
     if index.list("manifests").is_empty() {
-        return Err(io::Error::other("the daemon's archive is no OCI layout"));
+        return Err(io::Error::other("the daemon's archive is not an OCI layout"));
     }
     name_for_oci(&mut index, names);
     let add = |entry: &Value| add(dir, entry, entry["annotations"][NAME].as_str().unwrap_or(TAG));
     index.list("manifests").iter().try_for_each(add)
 }
 
-/// Reads `DIR[:TAG][@DIGEST]`, and gives the folder and the digest. A folder with one image needs no tag.
+/// Resolves `DIR[:TAG][@DIGEST]` to a directory and a digest. The tag is optional if the layout holds a
+/// single image.
 pub fn find(text: &str) -> Result<(PathBuf, String)> {
     let (place, digest) = text.rsplit_once('@').filter(|(_, digest)| Digest::parse(digest).is_ok()).unzip();
     let place = place.unwrap_or(text);
@@ -76,7 +77,7 @@ pub fn find(text: &str) -> Result<(PathBuf, String)> {
     let digest = digest.map(str::to_owned).or_else(|| digest_in(&dir, tag.unwrap_or(TAG))).or_else(only);
     let missing = || {
         let (index, tag) = (dir.join("index.json"), tag.unwrap_or(TAG));
-        Error::invalid(format!("oci-layout://{text}: {} names no image with the tag {tag}", index.display()))
+        Error::invalid(format!("oci-layout://{text}: {} has no image tagged {tag}", index.display()))
     };
     let digest = digest.ok_or_else(missing)?;
     Ok((dir, digest))

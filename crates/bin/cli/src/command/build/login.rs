@@ -1,13 +1,14 @@
-//! Credentials that a build may need: for its base images, and for pushes.
+//! Registry credentials for pulling base images and pushing build results.
 
 use crate::auth::ConfigFile;
 use gantry_api::auth::AuthConfig;
 use gantry_model::reference::registry_at;
 use std::collections::BTreeMap;
 
-/// The credentials by registry. `mentioned` is all that may name one: the Dockerfile, the arguments, the image's names.
-/// A credential helper is a program that takes its time, so it is asked only about registries that are mentioned, and about
-/// Docker Hub, which needs no mention.
+/// Returns the stored credentials, keyed by registry.
+///
+/// Credential helpers are slow, so they are queried only for Docker Hub and for registries that appear in
+/// `mentioned` (the Dockerfile, arguments and image names).
 pub fn logins(config: &ConfigFile, mentioned: &[&str]) -> BTreeMap<String, AuthConfig> {
     let mut logins = BTreeMap::new();
     for server in &config.servers() {
@@ -28,7 +29,7 @@ pub fn logins(config: &ConfigFile, mentioned: &[&str]) -> BTreeMap<String, AuthC
                 logins.insert(name.to_owned(), login);
             }
             Ok(None) => {}
-            // The images may be public.
+            // Not fatal: the images may be public.
             Err(error) => eprintln!("WARNING: no credentials for {name}: {}", error.sentence()),
         }
     }

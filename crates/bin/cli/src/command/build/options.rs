@@ -1,4 +1,4 @@
-//! The flags as options of a Dockerfile's front end, under the names that BuildKit gave them.
+//! Converts build flags to Dockerfile frontend options, using BuildKit's option names.
 
 use super::Arguments;
 use super::secret::Environment;
@@ -9,13 +9,13 @@ use gantry_model::reference::Reference;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Options by name.
+/// Frontend options, keyed by name.
 pub type Options = BTreeMap<String, String>;
 
-/// The name of the host's address, as `--add-host` takes it.
+/// The special `--add-host` value that resolves to the host's address.
 pub const GATEWAY: &str = "host-gateway";
 
-/// The options that the flags mean. `proxies` come from the client's configuration.
+/// Converts the flags to frontend options. `proxies` holds the proxy variables from the client configuration.
 pub fn options(
     flags: &Arguments,
     environment: Environment<'_>,
@@ -34,7 +34,9 @@ pub fn options(
         put("target", target.clone());
     }
     match (flags.no_cache, flags.no_cache_filter.is_empty()) {
-        (true, false) => return Err(Error::invalid("--no-cache and --no-cache-filter exclude each other")),
+        (true, false) => {
+            return Err(Error::invalid("--no-cache and --no-cache-filter cannot be used together"));
+        }
         (true, true) => put("no-cache", String::new()),
         (false, false) => put("no-cache", flags.no_cache_filter.join(",")),
         (false, true) => {}
@@ -58,7 +60,7 @@ pub fn options(
         "host" | "none" => put("force-network-mode", flags.network.clone()),
         other => {
             return Err(Error::invalid(format!(
-                "a build can't join the network {other:?}: expected default, host or none"
+                "unsupported build network {other:?}: expected default, host or none"
             )));
         }
     }
@@ -75,7 +77,8 @@ pub fn options(
     Ok(options)
 }
 
-/// `--build-arg`, and what the client knows. An argument without a value takes that of the environment, if there is one.
+/// Merges `SOURCE_DATE_EPOCH` and the `--build-arg` values into `arguments`. An argument without a value is
+/// read from the environment, and skipped if unset.
 fn build_arguments(
     given: &[String],
     environment: Environment<'_>,
@@ -97,7 +100,7 @@ fn build_arguments(
     arguments
 }
 
-/// The wanted statements by their kind. An image tells how it was made, unless the user says otherwise.
+/// Returns the requested attestations, keyed by type. Minimal provenance is enabled by default.
 fn attestations(flags: &Arguments) -> Result<BTreeMap<String, String>> {
     let mut wanted = BTreeMap::from([("provenance".to_owned(), "mode=min,inline-only=true".to_owned())]);
     for text in &flags.attest {
@@ -121,7 +124,7 @@ fn attestations(flags: &Arguments) -> Result<BTreeMap<String, String>> {
     Ok(wanted)
 }
 
-/// The platforms that are wanted, whole. Without any, the daemon's.
+/// Returns the normalized target platforms. An empty list means the daemon's platform.
 pub fn platforms(given: &[String], environment: Environment<'_>) -> Result<Vec<String>> {
     let usual = environment("DOCKER_DEFAULT_PLATFORM").filter(|_| given.is_empty());
     let names =
@@ -133,7 +136,7 @@ pub fn platforms(given: &[String], environment: Environment<'_>) -> Result<Vec<S
     names.map(platform).collect()
 }
 
-/// Writes `NAME:ADDRESS` or `NAME=ADDRESS` with an equals sign.
+/// Normalizes `NAME:ADDRESS` or `NAME=ADDRESS` to the latter form.
 fn extra_host(text: &str) -> Result<String> {
     let bad = || Error::invalid(format!("invalid --add-host {text:?}: expected NAME:ADDRESS"));
     let (name, address) = text.split_once('=').or_else(|| text.split_once(':')).ok_or_else(bad)?;
@@ -144,28 +147,28 @@ fn extra_host(text: &str) -> Result<String> {
     Ok(format!("{name}={address}"))
 }
 
-/// A context with a name (`--build-context`).
+/// The source of a named build context (`--build-context`).
 #[derive(Debug, PartialEq)]
 pub enum NamedContext {
-    /// A folder of this machine.
+    /// A local directory.
     Dir(PathBuf),
-    /// An image or an address, which the daemon knows.
+    /// An image reference or URL, resolved by the daemon.
     Elsewhere(String),
-    /// An image in a folder of this machine.
+    /// An image in a local OCI layout.
     Layout {
-        /// The folder.
+        /// Path of the layout directory.
         dir: PathBuf,
-        /// The digest of its manifest or index.
+        /// Digest of the image manifest or index.
         digest: String,
     },
 }
 
-/// Reads `NAME=DIR`, `NAME=docker-image://IMAGE`, `NAME=oci-layout://DIR` or `NAME=URL`.
+/// Parses `NAME=DIR`, `NAME=docker-image://IMAGE`, `NAME=oci-layout://DIR` or `NAME=URL`.
 pub fn named_context(text: &str) -> Result<(String, NamedContext)> {
     const REMOTE_PREFIXES: [&str; 5] = ["docker-image://", "https://", "http://", "git://", "ssh://"];
     let bad = |reason: &str| Error::invalid(format!("invalid --build-context {text:?}: {reason}"));
     let (name, value) = text.split_once('=').ok_or_else(|| bad("expected NAME=VALUE"))?;
-    // The name may be that of an image, which it replaces.
+    // A context can override an image, so normalize the name as an image reference.
     let reference = Reference::parse(&name.to_lowercase()).map_err(|e| bad(&e.to_string()))?;
     let familiar = reference.familiar();
     let name = familiar.strip_suffix(":latest").unwrap_or(&familiar).to_owned();
@@ -228,7 +231,7 @@ ulimit=nofile=5:5
     #[test]
     fn impossible_flags_are_refused_by_name() {
         for (words, told) in [
-            (&["--no-cache", "--no-cache-filter", "a"][..], "exclude each other"),
+            (&["--no-cache", "--no-cache-filter", "a"][..], "cannot be used together"),
             (&["--network", "mine"], "network \"mine\""),
             (&["--add-host", "x"], "--add-host \"x\""),
             (&["--shm-size", "x"], "invalid size"),

@@ -1,58 +1,59 @@
-//! `--output`, `--push` and `--load`: what becomes of the image.
+//! `--output`, `--push` and `--load`: destinations of the built image.
 
 use crate::error::{Error, Result};
 use crate::syntax;
 use gantry_model::reference::Reference;
 use std::path::PathBuf;
 
-/// All that is wanted.
+/// The combined outputs requested for a build.
 #[derive(Debug, Default, PartialEq)]
 pub struct Outputs {
-    /// The daemon keeps the image, under its names.
+    /// Whether the image is kept in the daemon's image store.
     pub is_kept: bool,
-    /// Those names, whole.
+    /// Fully qualified names to tag the stored image with.
     pub names: Vec<String>,
-    /// Those of them under which it is pushed.
+    /// The subset of `names` to push.
     pub pushed: Vec<String>,
-    /// Files that are newer than `SOURCE_DATE_EPOCH` get that time.
+    /// Whether file timestamps are clamped to `SOURCE_DATE_EPOCH`.
     pub rewrites_times: bool,
-    /// Files that are made of it here.
+    /// Exports written on the client.
     pub files: Vec<Output>,
 }
 
-/// Files that are made of an image.
+/// An export of the image to a local file, a directory or standard output.
 #[derive(Debug, PartialEq)]
 pub struct Output {
-    /// In which form.
+    /// Export format.
     pub form: ExportFormat,
-    /// Where; `None` for standard output.
+    /// Destination path, or `None` for standard output.
     pub path: Option<PathBuf>,
-    /// The whole names of the image in there.
+    /// Fully qualified image names to record in the export.
     pub names: Vec<String>,
 }
 
-/// The form of an image outside the daemon.
+/// The format of an exported image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExportFormat {
-    /// An archive that `load` reads. It is an OCI layout, too.
+    /// An image archive that `load` accepts and that is also an OCI layout.
     Image,
-    /// The same as a folder.
+    /// An OCI layout directory.
     Layout,
-    /// An archive with the image's files.
+    /// A tar archive of the image's filesystem.
     Archive,
-    /// A folder with the image's files.
+    /// A directory containing the image's filesystem.
     Dir,
 }
 
 impl ExportFormat {
-    /// Whether it is the image itself, and not only its files.
+    /// Returns whether the format holds a complete image rather than just its filesystem.
     pub fn is_image(self) -> bool {
         matches!(self, ExportFormat::Image | ExportFormat::Layout)
     }
 }
 
 impl Outputs {
-    /// Reads the flags. Without any, the daemon keeps the image. Each output has the tags, and its own names.
+    /// Parses the output flags. By default the image is stored in the daemon. `tags` apply to every output,
+    /// in addition to its own names.
     pub fn parse(outputs: &[String], tags: &[String], push: bool, load: bool) -> Result<Outputs> {
         let tags = tags.iter().map(|tag| full_name(tag)).collect::<Result<Vec<_>>>()?;
         let mut all = Outputs::default();
@@ -63,17 +64,17 @@ impl Outputs {
             all.keep(tags, push)?;
         }
         if all.files.iter().filter(|output| output.path.is_none()).count() > 1 {
-            return Err(Error::invalid("only one --output can go to standard output"));
+            return Err(Error::invalid("only one --output can write to standard output"));
         }
         Ok(all)
     }
 
-    /// Whether an archive goes to standard output.
+    /// Returns whether any output writes to standard output.
     pub fn has_stdout(&self) -> bool {
         self.files.iter().any(|output| output.path.is_none())
     }
 
-    /// The names in all outputs.
+    /// Returns the distinct image names across all outputs.
     pub fn all_names(&self) -> Vec<String> {
         let mut all = self.names.clone();
         self.files.iter().for_each(|output| add_new(&mut all, &output.names));
@@ -82,7 +83,7 @@ impl Outputs {
 
     fn keep(&mut self, names: Vec<String>, push: bool) -> Result<()> {
         if push && names.is_empty() {
-            return Err(Error::invalid("an image needs a name to be pushed: add one with -t"));
+            return Err(Error::invalid("cannot push an image without a name: specify one with -t"));
         }
         self.is_kept = true;
         add_new(&mut self.names, &names);
@@ -92,11 +93,12 @@ impl Outputs {
         Ok(())
     }
 
-    /// With `pushes_all` (`--push`), an image that the daemon keeps is pushed, as with buildx.
+    /// Adds one `--output` value. As in buildx, `pushes_all` (`--push`) pushes every image stored in the
+    /// daemon.
     fn add(&mut self, text: &str, mut names: Vec<String>, pushes_all: bool) -> Result<()> {
         let bad = |reason: &str| Error::invalid(format!("invalid output {text:?}: {reason}"));
         let fields = syntax::fields(text)?;
-        // The short form names only the place.
+        // The short form is just a destination.
         if let [place] = fields.as_slice()
             && !place.starts_with("type=")
         {
@@ -117,7 +119,7 @@ impl Outputs {
                     self.rewrites_times |= syntax::boolean("rewrite-timestamp", value)?;
                 }
                 Some(("tar", value)) => is_packed = syntax::boolean("tar", value)?,
-                // Images always have these forms.
+                // These options match the built-in behavior.
                 Some(("oci-mediatypes" | "unpack", _) | ("compression", "gzip")) => {}
                 Some(("compression" | "compression-level" | "force-compression", _)) => {
                     eprintln!(
@@ -126,7 +128,8 @@ impl Outputs {
                 }
                 _ => {
                     return Err(bad(&format!(
-                        "{field:?} is not type=, dest=, name=, push=, tar= or rewrite-timestamp="
+                        "unknown field {field:?}: expected type=, dest=, name=, push=, tar= or \
+                         rewrite-timestamp="
                     )));
                 }
             }
@@ -134,7 +137,7 @@ impl Outputs {
         let form = match (kind.as_str(), &place) {
             ("docker" | "oci", Some(place)) if !is_packed && place != "-" => ExportFormat::Layout,
             ("docker" | "oci", _) if !is_packed => {
-                return Err(bad("with tar=false, dest= must name a folder"));
+                return Err(bad("with tar=false, dest= must specify a directory"));
             }
             ("image" | "registry", None) | ("docker", None) => {
                 return self.keep(names, push || pushes_all || kind == "registry");
@@ -142,14 +145,16 @@ impl Outputs {
             ("docker" | "oci", _) => ExportFormat::Image,
             ("tar", _) => ExportFormat::Archive,
             ("local", Some(place)) if place != "-" => ExportFormat::Dir,
-            ("local", _) => return Err(bad("dest= must name a folder")),
-            // The result stays in the cache. It also becomes an image without a name, which takes no room of its own.
+            ("local", _) => return Err(bad("dest= must specify a directory")),
+            // The result stays in the build cache. An untagged image is also created but uses no extra space.
             ("cacheonly", None) => return Ok(()),
-            ("image" | "registry", _) => return Err(bad("an image that the daemon keeps has no dest=")),
+            ("image" | "registry", _) => {
+                return Err(bad("dest= is not supported for type=image or type=registry"));
+            }
             _ => return Err(bad("the type must be image, registry, docker, oci, tar, local or cacheonly")),
         };
         if push {
-            return Err(bad("files are not pushed: add an output of type=registry"));
+            return Err(bad("file outputs cannot be pushed: add an output of type=registry"));
         }
         let path = place.filter(|place| place != "-").map(PathBuf::from);
         self.files.push(Output { form, path, names });
@@ -157,11 +162,11 @@ impl Outputs {
     }
 }
 
-/// The whole name of an image: `docker.io/library/a:latest`.
+/// Returns the fully qualified image name, such as `docker.io/library/a:latest`.
 fn full_name(name: &str) -> Result<String> {
     match Reference::parse(name) {
         Ok(reference) => Ok(reference.with_default_tag().to_string()),
-        Err(error) => Err(Error::invalid(format!("invalid name {name:?} for an image: {error}"))),
+        Err(error) => Err(Error::invalid(format!("invalid image name {name:?}: {error}"))),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The build context as an archive, for daemons that can't read the folder: without what `.dockerignore` leaves out.
+//! Archives the build context, honoring `.dockerignore`, for daemons that cannot read the directory directly.
 
 use crate::error::{Error, Result};
 use gantry_dockerfile::ignore::{DirMatch, Patterns};
@@ -9,18 +9,18 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use tar::{Builder, EntryType, Header};
 
-/// What an archive has.
+/// Rules that select the files of a context archive.
 #[derive(Debug, Default)]
 pub struct Selection {
-    /// Files that are left out.
+    /// Patterns of files to exclude.
     pub ignored: Patterns,
-    /// Files that stay all the same, by their path in the context: the daemon reads them itself.
+    /// Context-relative paths that the daemon needs, included even if they match `ignored`.
     pub needed: Vec<String>,
-    /// Files that are not in the folder, or not with this text.
+    /// Files to add or override, as a map from path to contents.
     pub added: BTreeMap<String, String>,
 }
 
-/// Writes the files of a folder as an archive. They belong to root there, as in an image.
+/// Writes a directory as a tar archive with every entry owned by root.
 pub fn pack(dir: Option<&Path>, selection: &Selection, to: &mut dyn Write) -> Result<()> {
     let root = dir.unwrap_or(Path::new(""));
     let mut packer = Packer { root, selection, archive: Builder::new(to), links: HashMap::new() };
@@ -40,12 +40,12 @@ struct Packer<'a> {
     root: &'a Path,
     selection: &'a Selection,
     archive: Builder<&'a mut dyn Write>,
-    /// The first name of each file that has several.
+    /// First archived path of each hard-linked file, keyed by device and inode.
     links: HashMap<(u64, u64), String>,
 }
 
 impl Packer<'_> {
-    /// Adds what is in a folder. `inside` is its path in the context, with a slash at its end.
+    /// Adds a directory's contents. `inside` is its context-relative path with a trailing slash.
     fn dir(&mut self, inside: &str, patterns: &DirMatch) -> Result<()> {
         let path = self.root.join(inside);
         let failed = || Error::io(format!("list {}", path.display()));
@@ -58,7 +58,10 @@ impl Packer<'_> {
         for name in names {
             let Some(name) = name.to_str() else {
                 let shown = path.join(&name);
-                return Err(Error::invalid(format!("send {}: its name is not UTF-8", shown.display())));
+                return Err(Error::invalid(format!(
+                    "cannot send {}: the file name is not valid UTF-8",
+                    shown.display()
+                )));
             };
             self.entry(&format!("{inside}{name}"), patterns)?;
         }
@@ -103,7 +106,7 @@ impl Packer<'_> {
             return self.archive.append_data(&mut header_of(metadata, EntryType::Fifo), name, io::empty());
         }
         if !kind.is_file() {
-            // Sockets and devices are no content of an image.
+            // Skip sockets and device nodes, which do not belong in an image.
             return Ok(());
         }
         if metadata.nlink() > 1 {
@@ -118,14 +121,14 @@ impl Packer<'_> {
             self.links.insert(key, name.to_owned());
         }
         let file = File::open(path)?;
-        // The header has the size, so the content must not differ from it.
+        // The content must match the size in the header even if the file changes concurrently.
         let size = file.metadata()?.len();
         let mut header = header_of(metadata, EntryType::Regular);
         header.set_size(size);
         let mut content = file.take(size);
         self.archive.append_data(&mut header, name, &mut content)?;
         if content.limit() > 0 {
-            return Err(io::Error::other("the file has become shorter while it was read"));
+            return Err(io::Error::other("the file was truncated while being read"));
         }
         Ok(())
     }
@@ -152,7 +155,7 @@ fn header(mode: u32, kind: EntryType) -> Header {
 mod tests {
     use super::*;
 
-    /// The names in the archive of a folder, with the text of small files and the targets of links.
+    /// Archives `dir` and returns the entry names, with small files' contents and link targets.
     fn packed(dir: &Path, selection: &Selection) -> Vec<String> {
         let mut bytes = Vec::new();
         pack(Some(dir), selection, &mut bytes).unwrap();

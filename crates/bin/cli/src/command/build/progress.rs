@@ -1,4 +1,4 @@
-//! The progress of a build on standard error: plain lines, a picture on a terminal, or JSON.
+//! Displays build progress on standard error as plain lines, a live terminal view or JSON.
 
 #[cfg(test)]
 mod fixtures;
@@ -17,30 +17,31 @@ use screen::{Extent, Renderer, Size, picture};
 use std::fmt::Write as _;
 use std::io::{IsTerminal, Write, stderr};
 
-/// Time between two pictures.
+/// Interval between redraws of the terminal view.
 pub const REDRAW_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
-/// Lines of a failed step that plain progress repeats. The others show all that they have, because nobody has seen it.
+/// Number of a failed step's lines that plain mode repeats. Other modes print all retained lines because the
+/// user has not seen them.
 const FAILURE_TAIL_LINES: usize = 10;
-/// The size of a terminal that does not tell it.
+/// Fallback size for a terminal that does not report one.
 const DEFAULT_SIZE: Size = Size { rows: 24, columns: 80 };
 
-/// What `--progress` asks for.
+/// The progress output type selected by `--progress`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// A picture on a terminal, plain lines elsewhere.
+    /// The live view on a terminal, otherwise plain lines.
     Auto,
     /// Plain lines.
     Plain,
-    /// A picture.
+    /// A live terminal view, redrawn in place.
     Picture,
-    /// Messages in JSON.
+    /// One JSON message per line.
     Json,
-    /// Only failures.
+    /// No output unless the build fails.
     Quiet,
 }
 
 impl Mode {
-    /// Reads the value of `--progress` or `BUILDKIT_PROGRESS`.
+    /// Parses the value of `--progress` or `BUILDKIT_PROGRESS`.
     pub fn parse(text: &str) -> Result<Mode> {
         match text {
             "" | "auto" => Ok(Mode::Auto),
@@ -56,7 +57,7 @@ impl Mode {
     }
 }
 
-/// Shows a build.
+/// The progress display of a build.
 pub struct Progress {
     record: Record,
     view: View,
@@ -71,12 +72,12 @@ enum View {
 }
 
 impl Progress {
-    /// Begins to show a build.
+    /// Creates the display. Fails if `tty` mode is requested and standard error is not a terminal.
     pub fn new(mode: Mode) -> Result<Progress> {
         let is_terminal = stderr().is_terminal();
         let view = match mode {
             Mode::Picture if !is_terminal => {
-                return Err(Error::invalid("--progress=tty needs a terminal on standard error"));
+                return Err(Error::invalid("--progress=tty requires standard error to be a terminal"));
             }
             Mode::Auto | Mode::Picture if is_terminal => {
                 let is_coloured = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
@@ -89,7 +90,7 @@ impl Progress {
         Ok(Progress { record: Record::default(), view, begun: Timestamp::now() })
     }
 
-    /// Shows that something happened.
+    /// Records and displays a build event.
     pub fn take(&mut self, event: &Event) {
         let now = Timestamp::now();
         let lines = self.record.take(event);
@@ -104,7 +105,7 @@ impl Progress {
         }
     }
 
-    /// Shows that time has passed.
+    /// Refreshes the display between events.
     pub fn tick(&mut self) {
         let now = Timestamp::now();
         match &mut self.view {
@@ -127,7 +128,7 @@ impl Progress {
         write(&painter.paint(&picture(&self.record, self.begun, now, size, extent), size.columns));
     }
 
-    /// Shows the last state, and the problems of the Dockerfile.
+    /// Displays the final state and any Dockerfile warnings.
     pub fn end(&mut self) {
         self.draw(Timestamp::now(), Extent::Whole);
         if matches!(self.view, View::Plain(_) | View::Picture { .. }) {
@@ -135,7 +136,7 @@ impl Progress {
         }
     }
 
-    /// Shows why a build has failed: the last output of its steps, and the lines of the Dockerfile.
+    /// Prints the last output of the failed steps, followed by the Dockerfile excerpt.
     pub fn fail(&mut self, excerpt: &str) {
         if matches!(self.view, View::Json) {
             return;
@@ -147,7 +148,7 @@ impl Progress {
     }
 }
 
-/// A progress that can't be written is no reason to stop a build.
+/// Writes to standard error, ignoring errors so that they do not abort the build.
 fn write(text: &str) {
     if !text.is_empty() {
         let _ = stderr().lock().write_all(text.as_bytes());
@@ -155,12 +156,12 @@ fn write(text: &str) {
 }
 
 fn warnings(record: &Record) -> String {
-    // `--check` knows only the warnings about lines of the Dockerfile.
+    // `--check` covers only warnings that refer to Dockerfile lines.
     let (of_lines, others): (Vec<_>, Vec<_>) = record.warnings.iter().partition(|one| one.lines.is_some());
     let mut text = match of_lines.len() {
         0 => String::new(),
-        1 => "\n 1 warning found (--check explains it):\n".to_owned(),
-        count => format!("\n {count} warnings found (--check explains them):\n"),
+        1 => "\n 1 warning found (use --check for details):\n".to_owned(),
+        count => format!("\n {count} warnings found (use --check for details):\n"),
     };
     for warning in of_lines {
         let _ = writeln!(text, " - {}", shown(&warning.short));
@@ -171,7 +172,7 @@ fn warnings(record: &Record) -> String {
     text
 }
 
-/// The last lines of a failed step.
+/// Formats the last `count` output lines of a failed step.
 fn tail(known: &StepState, count: usize) -> String {
     let mut text = format!("------\n > {}:\n", shown(&known.step.name));
     for line in known.lines.iter().skip(known.lines.len().saturating_sub(count)) {

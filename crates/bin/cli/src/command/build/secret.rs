@@ -1,4 +1,4 @@
-//! `--secret`: values that steps may use, and that stay out of the image.
+//! `--secret`: values exposed to build steps without being stored in the image.
 
 use crate::error::{Error, Result};
 use crate::syntax;
@@ -7,13 +7,14 @@ use base64::engine::general_purpose::STANDARD;
 use gantry_api::build::SecretValue;
 use std::path::Path;
 
-/// The longest secret that BuildKit takes.
+/// BuildKit's maximum secret size in bytes.
 const MAX_SECRET_SIZE: u64 = 500 << 10;
 
-/// The client's environment.
+/// A lookup function for the client's environment variables.
 pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Reads a secret: `id=ID[,src=FILE | ,env=VARIABLE]`. If there is only an id, it names a variable or a file.
+/// Parses `id=ID[,src=FILE | ,env=VARIABLE]` and loads the secret. Without a source, the ID is tried as an
+/// environment variable, then as a file.
 pub fn secret(text: &str, environment: Environment<'_>) -> Result<(String, SecretValue)> {
     let (mut id, mut file, mut variable, mut is_variable) = (String::new(), None, None, false);
     for field in syntax::fields(text)? {
@@ -25,12 +26,14 @@ pub fn secret(text: &str, environment: Environment<'_>) -> Result<(String, Secre
             Some(("type", "file")) => {}
             _ => {
                 let known = "id=, src=, env= or type=file|env";
-                return Err(Error::invalid(format!("invalid secret {text:?}: {field:?} is not {known}")));
+                return Err(Error::invalid(format!(
+                    "invalid secret {text:?}: unknown field {field:?}: expected {known}"
+                )));
             }
         }
     }
     if id.is_empty() {
-        return Err(Error::invalid(format!("invalid secret {text:?}: it has no id=")));
+        return Err(Error::invalid(format!("invalid secret {text:?}: id= is required")));
     }
     if is_variable && variable.is_none() {
         variable = file.take();
@@ -53,7 +56,7 @@ fn read(id: &str, path: &Path) -> Result<Vec<u8>> {
     let size = path.metadata().map_err(Error::io(operation()))?.len();
     if size > MAX_SECRET_SIZE {
         return Err(Error::invalid(format!(
-            "{}: it has {size} bytes, and {MAX_SECRET_SIZE} are allowed",
+            "failed to {}: {size} bytes exceeds the limit of {MAX_SECRET_SIZE} bytes",
             operation()
         )));
     }
@@ -85,7 +88,7 @@ mod tests {
             assert_eq!(secret(&text, &environment).unwrap(), expected, "{text}");
         }
         let refused = |text: &str| secret(text, &environment).unwrap_err().sentence();
-        assert!(refused("src=x").contains("no id="));
+        assert!(refused("src=x").contains("id= is required"));
         assert!(refused("id=x,colour=red").contains("colour=red"));
         assert_eq!(refused("id=x,src=/no/such"), "read secret x from /no/such: No such file or directory");
     }

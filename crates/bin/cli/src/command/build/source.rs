@@ -1,61 +1,62 @@
-//! Where a build takes its files and its Dockerfile from.
+//! Locates the build context and the Dockerfile.
 
 use crate::error::{Error, Result};
 use gantry_dockerfile::ignore::Patterns;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-/// Enough to recognise an archive: the header of its first file.
+/// Number of bytes needed to detect an archive (one tar header).
 const SNIFF_LEN: usize = 512;
-/// How the addresses of archives and git repositories begin.
+/// URL prefixes of remote archives and Git repositories.
 const REMOTE_PREFIXES: [&str; 6] = ["http://", "https://", "git://", "ssh://", "git@", "github.com/"];
 
-/// What `PATH | URL | -` and `--file` name.
+/// The build context and Dockerfile selected by `PATH | URL | -` and `--file`.
 #[derive(Debug, PartialEq)]
 pub enum Source {
-    /// A folder of this machine, or no files at all.
+    /// A local directory or an empty context.
     Dir {
-        /// The folder.
+        /// Context directory, or `None` for an empty context.
         context: Option<PathBuf>,
-        /// The Dockerfile, which may be elsewhere.
+        /// The Dockerfile, which may be outside the context.
         recipe: LocalDockerfile,
     },
     /// An archive on standard input.
     Archive {
-        /// Its first bytes, which have been read.
+        /// Bytes already read from standard input to detect the format.
         beginning: Vec<u8>,
-        /// The Dockerfile in it.
+        /// Dockerfile path within the archive, or `None` for the default.
         dockerfile: Option<String>,
     },
     /// An archive or a git repository that the daemon fetches.
     Remote {
-        /// Its address.
+        /// URL of the context.
         address: String,
-        /// The Dockerfile in it.
+        /// Dockerfile path within the context, or `None` for the default.
         dockerfile: Option<String>,
     },
-    /// The same, with a Dockerfile from standard input.
+    /// A remote context with a Dockerfile from standard input.
     RemoteFiles {
-        /// Its address.
+        /// URL of the context.
         address: String,
-        /// The Dockerfile.
+        /// The Dockerfile read from standard input.
         recipe: LocalDockerfile,
     },
 }
 
-/// A Dockerfile that was read here.
+/// A Dockerfile read by the client.
 #[derive(Debug, Default, PartialEq)]
 pub struct LocalDockerfile {
-    /// Its path; `None` for standard input.
+    /// File path, or `None` for standard input.
     pub path: Option<PathBuf>,
-    /// Its text.
+    /// Contents of the Dockerfile.
     pub text: String,
-    /// The patterns of the files that do not belong to the context.
+    /// Contents of the applicable `.dockerignore` file.
     pub ignored: String,
 }
 
 impl Source {
-    /// Finds out what is meant. `input` is standard input, which is read only if it is named.
+    /// Resolves the context and `--file` arguments. `input` is standard input and is read only if an argument
+    /// is `-`.
     pub fn find(context: &str, file: Option<&str>, input: &mut dyn Read) -> Result<Source> {
         if context == "-" {
             return from_input(file, input);
@@ -81,10 +82,12 @@ impl Source {
     }
 }
 
-/// Standard input is an archive with the context, or a Dockerfile that needs none.
+/// Reads standard input as either a context archive or a Dockerfile without a context.
 fn from_input(file: Option<&str>, input: &mut dyn Read) -> Result<Source> {
     if file == Some("-") {
-        return Err(Error::invalid("standard input can't be both the build context and the Dockerfile"));
+        return Err(Error::invalid(
+            "cannot use standard input for both the build context and the Dockerfile",
+        ));
     }
     let mut beginning = Vec::new();
     let read = input.take(SNIFF_LEN as u64).read_to_end(&mut beginning);
@@ -96,14 +99,14 @@ fn from_input(file: Option<&str>, input: &mut dyn Read) -> Result<Source> {
         return Ok(Source::Archive { beginning, dockerfile: file.map(str::to_owned) });
     }
     if file.is_some() {
-        return Err(Error::invalid("standard input is a Dockerfile, and -f names another one"));
+        return Err(Error::invalid("cannot use -f when standard input is a Dockerfile"));
     }
     input.read_to_end(&mut beginning).map_err(Error::io("read the Dockerfile from standard input"))?;
     let text = String::from_utf8_lossy(&beginning).into_owned();
     Ok(Source::Dir { context: None, recipe: LocalDockerfile { text, ..LocalDockerfile::default() } })
 }
 
-/// Whether a file that begins so is an archive, as it is or compressed.
+/// Returns whether `beginning` is the start of a plain or compressed tar archive.
 fn is_archive(beginning: &[u8]) -> bool {
     const GZIP: &[u8] = &[0x1f, 0x8b];
     const ZSTD: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
@@ -157,14 +160,14 @@ impl LocalDockerfile {
         })
     }
 
-    /// What messages call it.
+    /// Returns the file name to show in messages.
     pub fn name(&self) -> String {
         let name = self.path.as_deref().and_then(Path::file_name);
         name.map_or_else(|| "Dockerfile".to_owned(), |name| name.to_string_lossy().into_owned())
     }
 }
 
-/// The text of a file, if there is one.
+/// Reads a file, returning `None` if it does not exist.
 fn read(path: &Path) -> Result<Option<String>> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
@@ -173,12 +176,12 @@ fn read(path: &Path) -> Result<Option<String>> {
     }
 }
 
-/// What a named context leaves out, by its own `.dockerignore`.
+/// Loads the `.dockerignore` patterns of a named context.
 pub fn ignored_in(context: &Path) -> Result<Patterns> {
     let path = context.join(".dockerignore");
     let text = read(&path)?.unwrap_or_default();
     Patterns::read(text.as_bytes())
-        .map_err(|error| Error::invalid(format!("read {}: {error}", path.display())))
+        .map_err(|error| Error::invalid(format!("failed to read {}: {error}", path.display())))
 }
 
 #[cfg(test)]
@@ -226,7 +229,7 @@ mod tests {
         let found = Source::find("-", Some("a/b"), &mut archive.as_slice()).unwrap();
         let beginning = archive[..SNIFF_LEN].to_vec();
         assert_eq!(found, Source::Archive { beginning, dockerfile: Some("a/b".to_owned()) });
-        assert!(refused("-", Some("x"), text.as_bytes()).contains("names another one"));
+        assert!(refused("-", Some("x"), text.as_bytes()).contains("cannot use -f"));
         assert!(refused("-", Some("-"), b"x").contains("both"));
         assert!(refused("-", None, b"").contains("empty"));
     }
@@ -240,6 +243,8 @@ mod tests {
             refused("/no/such", None, b""),
             "open the build context /no/such: No such file or directory"
         );
-        assert!(refused("/etc/passwd", None, b"").starts_with("open the build context /etc/passwd: "));
+        assert!(
+            refused("/etc/passwd", None, b"").starts_with("failed to open the build context /etc/passwd: ")
+        );
     }
 }

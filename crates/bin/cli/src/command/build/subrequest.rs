@@ -1,4 +1,4 @@
-//! `--check` and `--call`: questions about a Dockerfile, in place of a build.
+//! `--check` and `--call`: frontend subrequests, which analyze a Dockerfile without building it.
 
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
@@ -7,14 +7,14 @@ use crate::table;
 use gantry_model::build::Report;
 use serde_json::Value;
 
-/// A question, and how its answer is wanted.
+/// A frontend subrequest and its output options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subrequest {
-    /// BuildKit's name for it.
+    /// BuildKit request ID, such as `frontend.lint`.
     pub id: &'static str,
-    /// The answer is printed in JSON.
+    /// Whether to print the result as JSON.
     is_json: bool,
-    /// Problems do not change the exit status.
+    /// Whether to exit with status 0 even if problems are found.
     ignores_status: bool,
 }
 
@@ -24,7 +24,7 @@ const TARGETS: &str = "frontend.targets";
 const LIST: &str = "frontend.subrequests.describe";
 
 impl Subrequest {
-    /// Reads `METHOD[,format=json][,ignorestatus]`. The method `build` is no question.
+    /// Parses `METHOD[,format=json][,ignorestatus]`. Returns `None` for the `build` method.
     pub fn parse(text: &str) -> Result<Option<Subrequest>> {
         let mut question = Subrequest { id: "", is_json: false, ignores_status: false };
         for field in syntax::fields(text)? {
@@ -38,24 +38,26 @@ impl Subrequest {
                 ("ignorestatus", value) => question.ignores_status = syntax::boolean("ignorestatus", value)?,
                 _ => {
                     let known = "build, check, outline or targets";
-                    return Err(Error::invalid(format!("invalid --call {text:?}: {field:?} is not {known}")));
+                    return Err(Error::invalid(format!(
+                        "invalid --call {text:?}: unknown method {field:?}: expected {known}"
+                    )));
                 }
             }
         }
         if question.id.is_empty() {
-            return Err(Error::invalid(format!("invalid --call {text:?}: it names no method")));
+            return Err(Error::invalid(format!("invalid --call {text:?}: no method specified")));
         }
         Ok(Some(question))
     }
 
-    /// Prints an answer. Problems give the exit status that the daemon names.
+    /// Prints the report and propagates its exit status, unless `ignorestatus` is set.
     pub fn answer(&self, report: &Report) -> Result<()> {
         let Report { json, text, status } = report;
         if self.is_json {
             table::line(json.trim_end());
         } else {
             let source =
-                |source| Error::Answer { operation: format!("ask about a Dockerfile ({})", self.id), source };
+                |source| Error::Answer { operation: format!("analyze the Dockerfile ({})", self.id), source };
             let document: Value = serde_json::from_str(json).map_err(source)?;
             table::out(&self.shown(&document, text));
         }
@@ -83,7 +85,7 @@ impl Subrequest {
     }
 }
 
-/// Everything that a target takes, each kind in a table.
+/// Formats a target's build arguments, secrets, SSH agents and cache mounts as tables.
 fn outline(document: &Value) -> String {
     let texts = |entry: &Value, fields: &[&str]| -> Vec<String> {
         let field = |field: &&str| match entry.at(field) {

@@ -1,6 +1,7 @@
-//! Files of an image in a folder of the user.
+//! Extracts an image's files into a local directory.
 //!
-//! The image may come from anybody, so every path is resolved beneath the folder. All files belong to the user.
+//! Images are untrusted, so every path is resolved beneath the destination. Extracted files are owned by the
+//! current user.
 
 use super::layers::Target;
 use gantry_linux::root::{FileTime, Links, Root};
@@ -8,22 +9,22 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use tar::{Entry, EntryType};
 
-/// Writes files into a folder, where other files stay as they are.
+/// Extracts files into a directory, leaving unrelated files untouched.
 pub struct Unpacker<'a> {
     root: &'a Root,
-    /// Modes and times of folders. They are set at the end, because files still come into the folders until then.
+    /// Directory modes and timestamps, deferred until all files have been extracted.
     dirs: Vec<(PathBuf, u32, FileTime)>,
 }
 
 impl Unpacker<'_> {
-    /// Writes into this folder.
+    /// Creates an unpacker that writes beneath `root`.
     pub fn new(root: &Root) -> Unpacker<'_> {
         Unpacker { root, dirs: Vec::new() }
     }
 
-    /// Gives the folders their modes and times.
+    /// Applies the deferred directory modes and timestamps.
     pub fn finish(mut self) -> io::Result<()> {
-        // A folder comes after what is in it.
+        // Process children before their parents.
         self.dirs.sort_by(|(a, ..), (b, ..)| b.cmp(a));
         for (path, mode, time) in self.dirs {
             self.root.chmod(&path, mode)?;
@@ -46,7 +47,7 @@ impl Unpacker<'_> {
 impl Target for Unpacker<'_> {
     fn put(&mut self, path: &Path, link: Option<&Path>, entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
         let header = entry.header();
-        // Set-user-id bits were meant for another owner.
+        // Drop setuid and setgid because ownership is not preserved.
         let mode = header.mode()? & 0o1777;
         let time = FileTime { seconds: header.mtime()?.cast_signed(), nanoseconds: 0 };
         let kind = header.entry_type();
@@ -70,7 +71,7 @@ impl Target for Unpacker<'_> {
                 self.root.symlink(target.as_os_str(), path)?;
             }
             _ => {
-                eprintln!("WARNING: {} is a device or a pipe: not written", path.display());
+                eprintln!("WARNING: skipping {}: it is a device or a pipe", path.display());
                 return Ok(());
             }
         }
@@ -109,7 +110,7 @@ mod tests {
         assert_eq!([read("mine"), read("app"), read("d/f"), read("d/h")], ["mine", "new", "1", "2"]);
         let metadata = at("d").metadata().unwrap();
         assert_eq!((metadata.permissions().mode() & 0o777, metadata.mtime()), (0o555, 1_000_000_000));
-        // Otherwise an ordinary user can't remove it.
+        // Restore write permission so that an unprivileged user can clean up.
         std::fs::set_permissions(at("d"), std::fs::Permissions::from_mode(0o755)).unwrap();
     }
 
@@ -118,19 +119,19 @@ mod tests {
         let outside = tempfile::tempdir().unwrap();
         let dir = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink(outside.path(), dir.path().join("way")).unwrap();
-        // Beneath the folder, the link leads to a place that does not exist.
+        // Resolved beneath the destination, the symlink is dangling.
         assert!(unpack(dir.path(), &[tarball(&[("way/file", "x")])]).is_err());
         assert_eq!(std::fs::read_dir(outside.path()).unwrap().count(), 0);
 
         let mut bad = tarball(&[("aa/file", "x")]);
         bad[..2].copy_from_slice(b"..");
-        // The sum of the header's bytes is in the header.
+        // Recompute the tar header checksum.
         let sum: u32 = bad[..512]
             .iter()
             .enumerate()
             .map(|(at, b)| if (148..156).contains(&at) { 32 } else { u32::from(*b) })
             .sum();
         bad[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
-        assert!(unpack(dir.path(), &[bad]).unwrap_err().contains("leaves its folder"));
+        assert!(unpack(dir.path(), &[bad]).unwrap_err().contains("escapes the destination directory"));
     }
 }

@@ -10,7 +10,7 @@ use crate::units;
 use clap::Args;
 use serde_json::Value;
 
-/// Arguments.
+/// Arguments of `gantry builder du`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
@@ -18,7 +18,7 @@ pub struct Arguments {
     format: Option<String>,
 }
 
-/// Prints the parts of the build cache, and what they take.
+/// Prints the build cache records and their disk usage.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let query = Query::new().set("type", "build-cache");
     let usage: Value = context.client.json(Call::get("/system/df").query(query)).await?;
@@ -33,7 +33,7 @@ fn totals(parts: &[Value]) -> String {
     let sum = |is_meant: fn(&&Value) -> bool| -> String {
         units::size4(parts.iter().filter(is_meant).map(|part| part.int("Size")).sum())
     };
-    // What images have too is not freed by a prune.
+    // Pruning does not free data that is shared with images.
     let reclaimable = sum(|part| !part.flag("InUse") && !part.flag("Shared"));
     format!("\nReclaimable: {reclaimable}\nTotal: {}\n", sum(|_| true))
 }

@@ -12,26 +12,26 @@ use gantry_model::service::LogDriver;
 use serde_json::Value;
 use std::io::{Read, stdin};
 
-/// Arguments.
+/// Arguments of `gantry secret create` and `gantry config create`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Driver that keeps the content (secrets only)
+    /// Secret driver (secrets only)
     #[arg(short, long)]
     driver: Option<String>,
-    /// Labels
+    /// Set labels
     #[arg(short, long)]
     label: Vec<String>,
     /// Template driver
     #[arg(long)]
     template_driver: Option<String>,
-    /// Name
+    /// Name of the secret or config
     name: String,
-    /// File, or - for STDIN
+    /// File to read, or - for STDIN
     #[arg(value_name = "file|-")]
     source: String,
 }
 
-/// Stores the content of a file in the cluster.
+/// Creates a secret or config from a file and prints its ID.
 pub async fn run(arguments: Arguments, data: Data, context: &Context) -> Result<()> {
     let content = match arguments.source.as_str() {
         "-" => {

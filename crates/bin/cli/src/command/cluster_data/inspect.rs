@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
 
-/// Prints secrets or configs as JSON, or in words with `--pretty`.
+/// Prints secrets or configs as JSON, or in human-readable form with `--pretty`.
 pub async fn run(arguments: KindArgs, data: Data, context: &Context) -> Result<()> {
     let kind = match data {
         Data::Secret => Kind::Secret,
@@ -26,7 +26,7 @@ pub async fn run(arguments: KindArgs, data: Data, context: &Context) -> Result<(
     Ok(())
 }
 
-/// A config shows its content. A secret has none to show.
+/// Formats an object for `--pretty`. Only configs include their data.
 fn pretty(object: &Value) -> String {
     let mut out = String::new();
     let mut line = |label: &str, value: &str| out.push_str(&format!("{:<20}{value}\n", format!("{label}:")));

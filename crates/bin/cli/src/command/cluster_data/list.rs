@@ -11,7 +11,7 @@ use clap::Args;
 use jiff::Timestamp;
 use serde_json::Value;
 
-/// Arguments.
+/// Arguments of `gantry secret ls` and `gantry config ls`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Filter output based on conditions provided
@@ -25,7 +25,7 @@ pub struct Arguments {
     quiet: bool,
 }
 
-/// Lists what is kept.
+/// Lists secrets or configs.
 pub async fn run(arguments: Arguments, data: Data, context: &Context) -> Result<()> {
     let query = Query::new().filters(&arguments.filter)?;
     let all: Value = context.client.json(Call::get(data.path()).query(query)).await?;

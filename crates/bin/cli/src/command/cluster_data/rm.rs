@@ -7,15 +7,15 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
 
-/// Arguments.
+/// Arguments of `gantry secret rm` and `gantry config rm`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Names or ids
+    /// Names or IDs
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
 }
 
-/// Removes each.
+/// Removes the given secrets or configs.
 pub async fn run(arguments: Arguments, data: Data, context: &Context) -> Result<()> {
     each(&arguments.names, async |name| {
         context.client.execute(Call::delete(format!("{}/{}", data.path(), segment(name)))).await?;

@@ -1,4 +1,4 @@
-//! The `build` of a service as the words of `gantry build`.
+//! Converts a service's `build` section to `gantry build` arguments.
 
 use super::images;
 use crate::error::{Error, Result};
@@ -7,11 +7,12 @@ use gantry_compose::model::{Build, FileMount};
 use std::io::Write;
 use tempfile::NamedTempFile;
 
-/// The words, and the file with a Dockerfile that stands in the Compose file. It must exist until the build has begun.
+/// Returns the build arguments and, for `dockerfile_inline`, a temporary file that must be kept until the
+/// build starts.
 pub fn words(project: &Project, key: &str, quiet: bool) -> Result<(Vec<String>, Option<NamedTempFile>)> {
     let service = project.services.get(key);
     let Some(build) = service.and_then(|service| service.build.as_ref()) else {
-        return Err(Error::invalid(format!("services.{key}: it has no build")));
+        return Err(Error::invalid(format!("services.{key}: no build section")));
     };
     let mut words = ArgList::default();
     words.add("--tag", images::name(project, key));
@@ -44,7 +45,7 @@ pub fn words(project: &Project, key: &str, quiet: bool) -> Result<(Vec<String>, 
 struct ArgList(Vec<String>);
 
 impl ArgList {
-    /// Adds a flag with its value in one word, so that a value may begin with a dash.
+    /// Adds `flag=value` as a single argument so that the value may start with a dash.
     fn add(&mut self, flag: &str, value: impl AsRef<str>) {
         self.0.push(format!("{flag}={}", value.as_ref()));
     }
@@ -77,7 +78,7 @@ fn recipe(build: &Build, words: &mut ArgList) -> Result<Option<NamedTempFile>> {
         return Ok(None);
     }
     let failed = |operation| Error::io(operation);
-    let mut file = NamedTempFile::new().map_err(failed("make a file for dockerfile_inline"))?;
+    let mut file = NamedTempFile::new().map_err(failed("create a temporary file for dockerfile_inline"))?;
     file.write_all(build.dockerfile_inline.as_bytes())
         .map_err(failed("write dockerfile_inline to a file"))?;
     words.add("--file", file.path().display().to_string());
@@ -124,7 +125,7 @@ fn secret_word(project: &Project, key: &str, mount: &FileMount) -> Result<String
         Some(("", variable)) if !variable.is_empty() => Ok(format!("id={id},env={variable}")),
         Some((file, _)) if !file.is_empty() => Ok(format!("id={id},src={file}")),
         _ => {
-            let reason = "a build gets secrets from files and variables only";
+            let reason = "build secrets must come from a file or an environment variable";
             Err(Error::invalid(format!("services.{key}.build.secrets: {}: {reason}", mount.source)))
         }
     }

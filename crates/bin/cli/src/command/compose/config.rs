@@ -9,87 +9,87 @@ use gantry_compose::{LoadedProject, Project, Request, Skip, Variables, load, raw
 use serde_json::json;
 use std::path::PathBuf;
 
-/// Arguments.
+/// Arguments of `gantry compose config`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
     list: List,
-    /// Format of the output
+    /// Format the output
     #[arg(long, value_enum, default_value_t = Format::Yaml)]
     format: Format,
-    /// Leave variables as they are
+    /// Don't interpolate environment variables
     #[arg(long)]
     no_interpolate: bool,
-    /// Leave out what follows from the whole application, such as the default network
+    /// Don't normalize the Compose model (e.g., add the default network)
     #[arg(long)]
     no_normalize: bool,
-    /// Leave relative paths relative
+    /// Don't resolve file paths
     #[arg(long)]
     no_path_resolution: bool,
-    /// Accept references to services, networks and others that do not exist
+    /// Don't check that referenced services, networks and other resources exist
     #[arg(long)]
     no_consistency: bool,
-    /// Leave the files of env_file unread
+    /// Don't resolve service env files
     #[arg(long)]
     no_env_resolution: bool,
-    /// Write to a file
+    /// Save to a file instead of STDOUT
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Add to the images the digests that their registries know now
+    /// Pin image tags to digests
     #[arg(long, conflicts_with = "no_interpolate")]
     resolve_image_digests: bool,
-    /// Print only the images with these digests, as a file that can stand behind the others
+    /// Produce an override file with image digests
     #[arg(long, conflicts_with = "no_interpolate")]
     lock_image_digests: bool,
-    /// Print nothing but errors
+    /// Only validate the configuration, don't print anything
     #[arg(short, long)]
     quiet: bool,
-    /// Only these services, and those that they depend on
+    /// Limit the output to these services and their dependencies
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
 
-/// What to list in place of the files' meaning.
+/// Flags that print a list instead of the resolved configuration.
 #[derive(Debug, Args)]
 #[group(multiple = false)]
 struct List {
-    /// List the services
+    /// Print the service names, one per line
     #[arg(long = "services", id = "list", value_name = "SERVICES")]
     services: bool,
-    /// List the images
+    /// Print the image names, one per line
     #[arg(long)]
     images: bool,
-    /// List the networks
+    /// Print the network names, one per line
     #[arg(long)]
     networks: bool,
-    /// List the volumes
+    /// Print the volume names, one per line
     #[arg(long)]
     volumes: bool,
-    /// List the language models
+    /// Print the model names, one per line
     #[arg(long)]
     models: bool,
-    /// List the profiles
+    /// Print the profile names, one per line
     #[arg(long)]
     profiles: bool,
-    /// List services with the hash that docker compose gives their containers: names with commas, or '*'
+    /// Print the Docker Compose config hash of services (comma-separated names, or '*')
     #[arg(long, value_name = "SERVICES")]
     hash: Option<String>,
-    /// List the variables that the files can use, with their values
+    /// Print the environment used for interpolation
     #[arg(long)]
     environment: bool,
-    /// List the variables that the files do use
+    /// Print the variables used in the files and their default values
     #[arg(long)]
     variables: bool,
 }
 
-/// A format.
+/// Output format of `gantry compose config`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Format {
     Yaml,
     Json,
 }
 
-/// Checks the files and prints them.
+/// Validates the Compose files and prints the resolved configuration.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let Arguments { list, format, output, quiet, .. } = arguments;
     let skip = Skip {
@@ -127,7 +127,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
 }
 
 impl List {
-    /// The chosen list; without a choice the whole application.
+    /// Renders the selected list, or the whole project if no list flag is set.
     fn render(&self, project: &Project, format: Format) -> Result<String> {
         if let Some(services) = &self.hash {
             return hashes(project, services);
@@ -162,14 +162,14 @@ fn hashes(project: &Project, services: &str) -> Result<String> {
     let line = |name: &str| match project.hash(name) {
         Some(hash) => Ok(format!("{name} {hash}")),
         None if project.disabled.contains_key(name) => {
-            Err(Error::invalid(format!("service {name} is not active: choose its profile with --profile")))
+            Err(Error::invalid(format!("service {name} is not active: enable its profile with --profile")))
         }
         None => Err(Error::invalid(format!("no such service: {name}"))),
     };
     chosen.into_iter().map(line).collect::<Result<Vec<String>>>().map(lines)
 }
 
-/// The variables that stand in the files.
+/// Renders the variables referenced in the Compose files.
 async fn variables(request: &Request, format: Format, context: &Context) -> Result<String> {
     let found = remote::with_copies(|here| raw(request, here), context).await?.variables();
     if format == Format::Json {

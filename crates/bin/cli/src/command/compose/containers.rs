@@ -1,4 +1,4 @@
-//! The containers of a service, with the way to the nodes that run them.
+//! Locates a service's containers and the nodes that run them.
 
 use super::{Files, project};
 use crate::client::{Call, Query, segment};
@@ -11,39 +11,39 @@ use serde_json::Value;
 
 /// A running container.
 pub struct Container {
-    /// Its id.
+    /// Container ID.
     pub id: String,
-    /// Its number among those of its service.
+    /// Replica number within the service, or 0 for global services and one-off containers.
     pub number: i64,
-    /// Talks to the container's node.
+    /// Context that targets the container's node.
     pub node: Context,
 }
 
-/// The way to nodes.
+/// Creates contexts that target individual cluster nodes.
 pub struct Nodes {
     here: String,
     context: Context,
 }
 
 impl Nodes {
-    /// The nodes of the cluster of the daemon that is asked.
+    /// Queries the connected daemon for its node ID.
     pub async fn read(context: &Context) -> Result<Nodes> {
         let info: Value = context.client.get("/info").await?;
-        // A node that is a cluster of its own does not tell its id, because Docker's clients see none.
+        // A standalone node reports an empty ID, as Docker clients expect.
         Ok(Nodes { here: info.text("Swarm.NodeID").to_owned(), context: context.clone() })
     }
 
-    /// Talks to a node.
+    /// Returns a context that targets node `id`.
     pub fn at(&self, id: &str) -> Context {
         let is_here = self.here.is_empty() || id == self.here;
         if is_here { self.context.clone() } else { self.context.on_node(id) }
     }
 
-    /// Talks to each node that is up.
+    /// Returns a context for each ready node.
     pub async fn all(context: &Context) -> Result<Vec<Context>> {
         let nodes = Nodes::read(context).await?;
         let known: Value = match context.client.get("/nodes").await {
-            // A node in no cluster is the only one.
+            // The daemon is not part of a cluster, so it is the only node.
             Err(Error::Daemon { status: 503, .. }) => return Ok(vec![context.clone()]),
             known => known?,
         };
@@ -52,12 +52,12 @@ impl Nodes {
     }
 }
 
-/// The filters that select the containers of an application's services, but not those of `gantry compose run`.
+/// Returns filters that match an application's service containers, excluding one-off containers.
 pub fn filters(name: &str) -> [String; 2] {
     [format!("label={LABEL_PROJECT}={name}"), "label=com.docker.compose.oneoff=False".to_owned()]
 }
 
-/// The containers that `gantry compose run` has made of a service on the node that is asked.
+/// Returns a service's one-off containers (`gantry compose run`) on the connected node.
 pub async fn singles(project: &str, service: &str, context: &Context) -> Result<Vec<Container>> {
     let filters = [
         format!("label={LABEL_PROJECT}={project}"),
@@ -70,18 +70,18 @@ pub async fn singles(project: &str, service: &str, context: &Context) -> Result<
     Ok(found.list("").iter().map(single).collect())
 }
 
-/// The running containers of an application's service, by their numbers.
+/// Returns the running containers of an application's service, ordered by replica number.
 pub async fn of_application(project: &str, service: &str, context: &Context) -> Result<Vec<Container>> {
     match running(&service_name(project, service), context).await {
         Err(error) if error.is_not_found() => {
-            Err(Error::invalid(format!("the application {project} runs no service {service}")))
+            Err(Error::invalid(format!("application {project} has no service {service}")))
         }
         other => other,
     }
 }
 
-/// Warns of the containers of services that cannot be stopped now, because their nodes are down. A user who may not
-/// read nodes or tasks gets no warning.
+/// Warns about containers that cannot be stopped because their node is down. Prints nothing if the user lacks
+/// permission to list nodes or tasks.
 pub async fn warn_of_unreachable(services: &[Value], context: &Context) -> Result<()> {
     let nodes: Value = context.client.get("/nodes").await.unwrap_or_default();
     for node in nodes.list("").iter().filter(|node| node.text("Status.State") == "down") {
@@ -93,34 +93,35 @@ pub async fn warn_of_unreachable(services: &[Value], context: &Context) -> Resul
         for key in services.iter().filter(runs).map(project::key) {
             let host = node.text("Description.Hostname");
             eprintln!(
-                "WARNING: node {host} is down, so {key} may still run there. It is removed when the node is back"
+                "WARNING: node {host} is down, so {key} may still be running there; it will be removed \
+                 when the node reconnects"
             );
         }
     }
     Ok(())
 }
 
-/// Whether the container of a task was running when its node last reported.
+/// Returns whether the task's container was running at its node's last report.
 pub fn is_alive(task: &Value) -> bool {
     matches!(task.text("Status.State"), "starting" | "running") && !is_stopped(task)
 }
 
-/// Whether a user has stopped the container of a task.
+/// Returns whether a user has stopped the task's container.
 pub fn is_stopped(task: &Value) -> bool {
     task.text("Status.GantryCondition") == TaskCondition::Stopped.as_str()
 }
 
-/// The running containers of a service, by their numbers.
+/// Returns a service's running containers, ordered by replica number.
 pub async fn running(service: &str, context: &Context) -> Result<Vec<Container>> {
     let filters = [format!("service={service}"), "desired-state=running".to_owned()];
     let query = Query::new().filters(&filters)?;
     let tasks: Value = context.client.json(Call::get("/tasks").query(query)).await?;
     if tasks.list("").is_empty() {
-        // This fails if there is no such service.
+        // Distinguish a missing service from one without tasks.
         let _service: Value = context.client.get(format!("/services/{}", segment(service))).await?;
     }
     let mut running: Vec<&Value> = tasks.list("").iter().filter(|task| is_alive(task)).collect();
-    // One that is not healthy yet counts only if it is alone in its slot.
+    // Include a task that is not yet healthy only if it is alone in its slot.
     let slot = |task: &Value| {
         (task.int("Slot"), if task.int("Slot") == 0 { task.text("NodeID").to_owned() } else { String::new() })
     };
@@ -135,7 +136,8 @@ pub async fn running(service: &str, context: &Context) -> Result<Vec<Container>>
     Ok(running.iter().map(container).collect())
 }
 
-/// One of them, by its number. Those of a global service have none, and are counted.
+/// Selects a container by replica number, or the first if `index` is `None`. Global services have no replica
+/// numbers, so `index` is then a 1-based position.
 pub fn chosen(service: &str, mut running: Vec<Container>, index: Option<usize>) -> Result<Container> {
     let Some(index) = index else {
         let first = (!running.is_empty()).then(|| running.swap_remove(0));
@@ -151,15 +153,16 @@ pub fn chosen(service: &str, mut running: Vec<Container>, index: Option<usize>) 
         None => {
             let numbers: Vec<String> = running.iter().map(|container| container.number.to_string()).collect();
             let there = match numbers.join(", ") {
-                _ if is_counted => format!("it has {}", running.len()),
-                numbers => format!("there are {numbers}"),
+                _ if is_counted => format!("{} running", running.len()),
+                numbers => format!("running replicas are {numbers}"),
             };
             Err(Error::Stream(format!("service {service} has no running container {index}: {there}")))
         }
     }
 }
 
-/// The running containers of the named services, or of all, each with a name such as `web-1`.
+/// Returns the running containers of the `wanted` services (all if empty), with display names such as
+/// `web-1`.
 pub async fn of_services(
     files: Files,
     wanted: &[String],

@@ -1,15 +1,18 @@
-//! `gantry compose create`: makes everything that an application needs, but runs no container. `gantry compose start` does.
+//! `gantry compose create`: creates an application's resources and services. No containers run until
+//! `gantry compose start`.
 
 use super::stop::take_containers;
 use gantry_compose::application::LABEL_SCALE;
 use gantry_model::service::{ServiceMode, ServiceSpec};
 use std::collections::BTreeMap;
 
-/// Takes the containers away from services. A label keeps their number.
+/// Marks the service specs as stopped, saving each replica count in a label. Jobs are dropped.
 pub fn without_containers(services: &mut BTreeMap<String, ServiceSpec>) {
     services.retain(|key, spec| {
         if spec.mode.is_job() {
-            eprintln!("service {key} runs as soon as it is made, so only `gantry up` makes it");
+            eprintln!(
+                "skipping service {key}: jobs run as soon as they are created; use `gantry up` to create it"
+            );
             return false;
         }
         if let ServiceMode::Replicated { replicas } = spec.mode {

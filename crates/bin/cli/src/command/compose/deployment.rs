@@ -1,4 +1,4 @@
-//! Submits deployments to the managers, and follows them. The managers make all decisions.
+//! Submits deployments to the managers and follows their progress. All orchestration happens on the managers.
 
 use super::project::{self, key};
 use super::report::Report;
@@ -23,19 +23,19 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// The status is polled less often the longer a deployment takes, within these bounds.
+/// Minimum and maximum polling interval. The interval grows with the deployment's duration.
 const POLL_INTERVALS: [Duration; 2] = [Duration::from_millis(3), Duration::from_millis(200)];
-/// How long the managers may be unavailable, as during an election, before the client stops following.
+/// How long to keep polling while the managers are unavailable, for example during a leader election.
 const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What to do if a deployment of the application is running.
+/// Policy for when a deployment of the application is already in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IfRunning {
-    /// Wait until it has ended.
+    /// Wait for the running deployment to finish.
     Wait,
-    /// Fail.
+    /// Return an error.
     Fail,
-    /// Cancel it.
+    /// Cancel the running deployment.
     Cancel,
 }
 
@@ -44,9 +44,9 @@ pub struct Deployments<'a> {
     name: &'a str,
     context: &'a Context,
     is_quiet: bool,
-    /// Where the services are in the Compose files, if there are any.
+    /// Source locations in the Compose files. Empty if no files were loaded.
     locations: Locations,
-    /// The names of the networks in those files, by key.
+    /// Network names, keyed by their key in the Compose files.
     networks: BTreeMap<String, String>,
 }
 
@@ -56,7 +56,7 @@ impl<'a> Deployments<'a> {
         Self { name, context, is_quiet, locations: Locations::default(), networks: BTreeMap::new() }
     }
 
-    /// Makes errors name the line in the files of a project.
+    /// Attaches a project so that errors include the Compose file and line.
     pub fn with_files(self, project: &Project) -> Self {
         let networks =
             project.networks.iter().map(|(key, network)| (key.clone(), network.name.clone())).collect();
@@ -75,7 +75,7 @@ impl<'a> Deployments<'a> {
         }
     }
 
-    /// Returns the status, and outlasts an election or a restart of the daemon.
+    /// Returns the status, retrying through a leader election or daemon restart.
     async fn poll(&self) -> Result<ApplicationStatus> {
         let begun = Instant::now();
         loop {
@@ -95,7 +95,7 @@ impl<'a> Deployments<'a> {
         Ok(self.status().await?.generation())
     }
 
-    /// Whether a deployment is running.
+    /// Returns whether a deployment is in progress.
     pub async fn is_running(&self) -> Result<bool> {
         Ok(self.status().await?.running().is_some())
     }
@@ -104,7 +104,7 @@ impl<'a> Deployments<'a> {
     pub async fn require_generation(&self, generation: u64) -> Result<()> {
         match self.status().await?.deployments.pop().filter(|last| last.generation > generation) {
             Some(last) => Err(Error::Stream(format!(
-                "{} has deployed {} meanwhile, so the rest of it stays",
+                "{} deployed {} in the meantime; its remaining resources were not removed",
                 last.user, self.name
             ))),
             None => Ok(()),
@@ -120,17 +120,18 @@ impl<'a> Deployments<'a> {
             match if_running {
                 IfRunning::Fail => {
                     return Err(Error::Stream(format!(
-                        "somebody else is changing the application {name}: {user} started a deployment {ago}"
+                        "application {name} is already being deployed: {user} started a deployment {ago}"
                     )));
                 }
                 IfRunning::Cancel => {
                     self.context.client.call(CancelDeployment { name: name.into() }).await?;
-                    eprintln!("cancelled the deployment of {name} that {user} started {ago}");
+                    eprintln!("canceled the deployment of {name} that {user} started {ago}");
                 }
                 IfRunning::Wait => {
                     if !std::mem::replace(&mut has_said, true) {
                         eprintln!(
-                            "waiting for the deployment of {name} that {user} started {ago}. `gantry up --replace` cancels it"
+                            "waiting for the deployment of {name} that {user} started {ago}; run `gantry \
+                             up --replace` to cancel it"
                         );
                     }
                     tokio::time::sleep(POLL_INTERVALS[1]).await;
@@ -141,14 +142,15 @@ impl<'a> Deployments<'a> {
         Ok(status.generation())
     }
 
-    /// Returns what a deployment would do, or the first reason to refuse it.
+    /// Validates a deployment and returns its plan without applying it.
     pub async fn check(&self, request: &DeployRequest) -> Result<DeployResponse> {
         let answer =
             self.context.client.call(CheckDeployment { name: self.name.into(), body: request.clone() }).await;
         answer.map_err(|error| self.locate(error, request))
     }
 
-    /// Submits a deployment with the user's registry credentials. Returns `None` if another one came first.
+    /// Submits a deployment with the user's registry credentials. Returns `None` if a concurrent deployment
+    /// was submitted first.
     pub async fn submit(&self, mut request: DeployRequest) -> Result<Option<DeployResponse>> {
         for container in
             request.services.values_mut().flat_map(|it| &mut it.spec.task_template.container_spec)
@@ -175,17 +177,19 @@ impl<'a> Deployments<'a> {
         }
     }
 
-    /// Shows the progress of a deployment until it ends. Returns the keys of the services that it has changed.
+    /// Displays a deployment's progress until it finishes, and returns the keys of the changed services.
     pub async fn follow(&self, submitted: &DeployResponse) -> Result<BTreeSet<String>> {
         let ended = tokio::select! {
             ended = self.wait(submitted.generation) => ended,
             error = interrupted() => Err(error),
         };
-        let ended = ended.inspect_err(|_| eprintln!("If the deployment is still running, the managers finish it. `gantry releases` shows the result."))?;
+        let ended = ended.inspect_err(|_| eprintln!("If the deployment is still running, the managers will finish it. Run `gantry releases` to see the result."))?;
         if ended.state != DeploymentState::Succeeded {
             let error = self.explain(&ended).await;
             if submitted.moves_ports {
-                eprintln!("Ports have moved between services. `gantry rollback` gives them back.");
+                eprintln!(
+                    "Published ports were moved between services. Run `gantry rollback` to restore them."
+                );
             }
             return Err(error);
         }
@@ -200,12 +204,14 @@ impl<'a> Deployments<'a> {
         loop {
             let found = self.poll().await?.deployments.into_iter().find(|it| it.generation == generation);
             let deployment = found.ok_or_else(|| {
-                Error::Stream(format!("follow the deployment of {}: it was removed or replaced", self.name))
+                Error::Stream(format!(
+                    "cannot follow the deployment of {}: it was removed or replaced",
+                    self.name
+                ))
             })?;
-            deployment
-                .down_nodes
-                .iter()
-                .for_each(|host| report.say(host, "is down: its containers start when it is back", true));
+            deployment.down_nodes.iter().for_each(|host| {
+                report.say(host, "is down: its containers will start when it reconnects", true)
+            });
             deployment
                 .progress
                 .iter()
@@ -217,7 +223,7 @@ impl<'a> Deployments<'a> {
         }
     }
 
-    /// Prints the last output of the failed tasks, and returns why the deployment did not succeed.
+    /// Prints the failed tasks' last output and returns an error describing the failed deployment.
     async fn explain(&self, ended: &DeploymentStatus) -> Error {
         let mut lines = Vec::new();
         for Failure { service, reason, task, .. } in &ended.failures {
@@ -231,7 +237,8 @@ impl<'a> Deployments<'a> {
         }
         for (what, keys) in [("not started", &ended.not_started), ("not changed", &ended.not_updated)] {
             lines.extend(
-                (!keys.is_empty()).then(|| format!("{what}, because they need it: {}", keys.join(", "))),
+                (!keys.is_empty())
+                    .then(|| format!("{what} because a dependency failed: {}", keys.join(", "))),
             );
         }
         let new =
@@ -239,20 +246,21 @@ impl<'a> Deployments<'a> {
         let new: Vec<&str> = new.map(String::as_str).collect();
         if !new.is_empty() && ended.failures.iter().any(|failure| failure.rolled_back) {
             lines.push(format!(
-                "these run in their new version: {}. `gantry rollback` takes all to the last release",
+                "already updated: {}; run `gantry rollback` to return all services to the last release",
                 new.join(", ")
             ));
         }
         lines.extend((!ended.error.is_empty()).then(|| {
             format!(
-                "deploy {}: {}. Updates that have begun continue; `gantry rollback` reverts them",
+                "failed to deploy {}: {}. Updates in progress will continue; run `gantry rollback` to \
+                 revert them",
                 self.name, ended.error
             )
         }));
         Error::Stream(lines.join("\n"))
     }
 
-    /// Replaces the name of the service or network in a refusal with its place in the files.
+    /// Replaces the name of a rejected service or network in an error with its Compose file location.
     fn locate(&self, error: Error, request: &DeployRequest) -> Error {
         let Error::Daemon { status, kind, object: Some(object), .. } = &error else { return error };
         let RefusedObject { name, reason, .. } = &**object;
@@ -278,7 +286,7 @@ impl<'a> Deployments<'a> {
         }
     }
 
-    /// Adds the place of the network with this name to an error.
+    /// Prefixes an error with the Compose file location of network `name`.
     pub fn locate_network(&self, name: &str, error: Error) -> Error {
         let key =
             self.networks.iter().find(|(_, known)| *known == name).map(|(key, _)| format!("networks.{key}"));
@@ -289,9 +297,10 @@ impl<'a> Deployments<'a> {
     }
 }
 
-/// Says what a deployment has done. `before` are the services that it found, and `removed` the names of some.
+/// Summarizes the services that a deployment created, updated and removed. `before` holds the services that
+/// existed beforehand.
 pub fn summary(changed: &BTreeSet<String>, before: &[Value], removed: &[String]) -> String {
-    /// More services are only counted.
+    /// Longer lists are replaced by a count.
     const MAX_LISTED_SERVICES: usize = 5;
     let was_there = |name: &&str| before.iter().any(|service| key(service) == *name);
     let (updated, created): (Vec<&str>, Vec<&str>) = changed.iter().map(String::as_str).partition(was_there);

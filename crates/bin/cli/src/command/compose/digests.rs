@@ -1,4 +1,4 @@
-//! Images by the digests that their registries know now, so that everybody gets the same ones.
+//! Pins service images to their current registry digests for reproducible deployments.
 
 use crate::client::{Call, image_path};
 use crate::context::Context;
@@ -9,7 +9,7 @@ use gantry_model::reference::Reference;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Adds the digest to the image of each service.
+/// Resolves each service's image tag and appends the digest.
 pub async fn pin(project: &mut Project, context: &Context) -> Result<()> {
     let mut known: BTreeMap<String, String> = BTreeMap::new();
     for (key, service) in project.services.iter_mut().filter(|(_, service)| !service.image.is_empty()) {
@@ -23,7 +23,8 @@ pub async fn pin(project: &mut Project, context: &Context) -> Result<()> {
             let call = Call::get(format!("/distribution/{}/json", image_path(image)));
             let call = call.header_option("X-Registry-Auth", context.config()?.header_for(image)?);
             let found = context.client.json::<Value>(call).await;
-            let found = found.map_err(|error| error.about(&format!("services.{key}: look for {image}")))?;
+            let found =
+                found.map_err(|error| error.about(&format!("services.{key}: failed to resolve {image}")))?;
             let whole = format!("{}@{}", reference.with_default_tag(), found.text("Descriptor.digest"));
             known.insert(image.clone(), whole);
         }
@@ -32,7 +33,7 @@ pub async fn pin(project: &mut Project, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// A project that says nothing but the images.
+/// Returns a project containing only each service's image.
 pub fn alone(project: &Project) -> Project {
     let only = |service: &Service| Service { image: service.image.clone(), ..Service::default() };
     let services = project.services.iter().map(|(key, service)| (key.clone(), only(service)));

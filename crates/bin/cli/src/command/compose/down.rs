@@ -1,4 +1,4 @@
-//! `gantry down`: removes an application. Its volumes stay unless the user says otherwise.
+//! `gantry down`: removes an application. Volumes are kept unless `--volumes` is given.
 
 use super::containers::{Nodes, warn_of_unreachable};
 use super::deployment::{Deployments, IfRunning};
@@ -20,44 +20,44 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Who runs a container as a task says so here.
+/// Label holding the service ID, present only on task containers.
 const LABEL_SERVICE_ID: &str = "com.docker.swarm.service.id";
-/// How often the managers are asked whether the containers are gone.
+/// Polling interval while waiting for containers to be removed.
 const POLL_INTERVAL: Duration = Duration::from_millis(60);
 
-/// How many nodes are asked for their one-off containers at a time.
+/// Maximum number of nodes queried concurrently for one-off containers.
 const NODE_CONCURRENCY: usize = 16;
 
-/// Arguments.
+/// Arguments of `gantry down`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Remove the volumes of the application, and what is in them
+    /// Remove the application's volumes and their data
     #[arg(short, long)]
     volumes: bool,
-    /// Kill what still runs after so many seconds [default: the services' grace period]
+    /// Shutdown timeout in seconds [default: each service's stop_grace_period]
     #[arg(short, long, value_name = "SECONDS", allow_hyphen_values = true)]
     timeout: Option<i64>,
-    /// Fail if a deployment of the application is running, instead of cancelling it
+    /// Fail if a deployment of the application is in progress, instead of canceling it
     #[arg(long)]
     no_wait_for_others: bool,
-    /// Show nothing but errors
+    /// Only print errors
     #[arg(short, long)]
     quiet: bool,
-    /// Remove images, too: all, or local for those without a name in the files
+    /// Remove images used by services ("local" removes only images that don't have a custom tag)
     #[arg(long, value_name = "WHICH", value_parser = ["all", "local"])]
     rmi: Option<String>,
-    /// All services of the application are removed anyway
+    /// Accepted for compatibility; orphaned services are always removed
     #[arg(long, hide = true)]
     remove_orphans: bool,
-    /// Say what would go, and change nothing
+    /// Show what would be removed without removing it
     #[arg(long)]
     dry_run: bool,
-    /// Only these services. The rest runs on
+    /// Services to remove [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
 
-/// Removes services, networks, secrets and configs. What an interrupted `down` or `up` has left goes, too.
+/// Removes services, networks, secrets and configs, including leftovers from an interrupted `down` or `up`.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let is_quiet = arguments.quiet || files.is_quiet();
     let (name, project) = project::named(files, context).await?;
@@ -73,16 +73,16 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     };
     let deployments = Deployments::new(&name, is_quiet, context);
     if if_running == IfRunning::Cancel && deployments.is_running().await? {
-        // A user who may not remove the services must not cancel anything.
+        // Check for permission to remove the services before canceling the deployment.
         let services = project::services(&name, context).await?;
         let remove_last = services.iter().map(|service| service.text("Spec.Name").to_owned()).collect();
         deployments.check(&DeployRequest { remove_last, ..DeployRequest::default() }).await?;
     }
     let generation = deployments.idle(if_running).await?;
     let services = match project::services(&name, context).await {
-        // This node never ran an application, or has left its swarm since.
+        // This node has never run an application, or has since left its swarm.
         Err(Error::Daemon { status: 503, .. }) if info.text("Swarm.LocalNodeState") == "inactive" => {
-            report.say(&name, "nothing runs", true);
+            report.say(&name, "not running", true);
             return if arguments.volumes {
                 let external = project::external_volumes(project.as_ref(), &[]);
                 remove_volumes_of(&name, |volume| !external.contains(volume), &mut report, context).await
@@ -93,7 +93,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         other => other?,
     };
     if services.is_empty() {
-        report.say(&name, "nothing runs", true);
+        report.say(&name, "not running", true);
     }
     let is_meant = |service: &&Value| {
         arguments.services.is_empty() || arguments.services.iter().any(|key| key == project::key(service))
@@ -117,7 +117,8 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     if info.int("Swarm.Nodes") > 1 {
         remove_singles_elsewhere(&name, context).await;
     }
-    // A `gantry up` may have been waiting. Its containers would never go, and it needs the secrets.
+    // A queued `gantry up` may redeploy now. Stop in that case: the wait would never finish, and the new
+    // deployment needs the secrets.
     let redeployed = async {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -151,14 +152,15 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     provider::remove(project, is_quiet).await
 }
 
-/// Fails before anything is removed if a move would prevent the removal of a volume.
+/// Fails early if a volume move in progress would block the volume's removal.
 async fn check_not_moving(services: &[&Value], context: &Context) -> Result<()> {
     let is_own = |name: &String| services.iter().any(|service| service.text("Spec.Name") == name);
-    // The user may not be allowed to read moves. Their volumes are protected anyway.
+    // The user may lack permission to list moves. Volumes being moved are protected regardless.
     let moves = mv::list(context).await.unwrap_or_default();
     match moves.iter().find(|(_, status)| status.phase.is_active() && status.services.iter().any(is_own)) {
         Some((name, _)) => Err(Error::invalid(format!(
-            "remove volume {name}: it is moving to another node. Wait for that, or run `gantry volume move --cancel {name}`"
+            "cannot remove volume {name}: it is moving to another node; wait for the move to finish or run \
+             `gantry volume move --cancel {name}`"
         ))),
         None => Ok(()),
     }
@@ -180,7 +182,7 @@ async fn some(
     remove_images(&project, which == "all", report, context).await
 }
 
-/// Removes the images of services on all nodes. Those that others use stay.
+/// Removes the services' images from all nodes, skipping images that are still in use.
 async fn remove_images(project: &Project, all: bool, report: &mut Report, context: &Context) -> Result<()> {
     let services = project.services.iter().filter(|(_, service)| all || service.image.is_empty());
     let names: BTreeSet<String> = services.map(|(key, _)| images::name(project, key)).collect();
@@ -189,7 +191,7 @@ async fn remove_images(project: &Project, all: bool, report: &mut Report, contex
             match node.client.execute(Call::delete(format!("/images/{}", image_path(name)))).await {
                 Err(error) if error.is_not_found() => {}
                 Err(error @ Error::Daemon { status: 409, .. }) => {
-                    eprintln!("image {name} stays: {}", error.sentence());
+                    eprintln!("image {name} was not removed: {}", error.sentence());
                 }
                 removed => {
                     removed?;
@@ -201,7 +203,7 @@ async fn remove_images(project: &Project, all: bool, report: &mut Report, contex
     Ok(())
 }
 
-/// Removes the containers of `gantry compose run`.
+/// Removes the application's one-off containers (`gantry compose run`).
 async fn remove_singles(name: &str, context: &Context) -> Result<()> {
     let filters =
         [format!("label={LABEL_PROJECT}={name}"), "label=com.docker.compose.oneoff=True".to_owned()];
@@ -210,7 +212,7 @@ async fn remove_singles(name: &str, context: &Context) -> Result<()> {
     for single in singles.list("") {
         let call = Call::delete(format!("/containers/{}", segment(single.text("Id"))));
         match context.client.execute(call.query(Query::new().flag("force", true).flag("v", true))).await {
-            // It has removed itself meanwhile.
+            // Already auto-removed.
             Err(error) if error.is_not_found() => {}
             removed => removed?,
         }
@@ -218,19 +220,20 @@ async fn remove_singles(name: &str, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Removes those that ran with the data of their service. A node that does not answer must not prevent the rest.
+/// Removes one-off containers on all nodes, since they may have run where their service's data is. An
+/// unreachable node only causes a warning.
 async fn remove_singles_elsewhere(name: &str, context: &Context) {
     let nodes = Nodes::all(context).await.unwrap_or_default();
     let remove = |node: Context| async move {
         if let Err(error) = remove_singles(name, &node).await {
-            eprintln!("WARNING: remove the one-off containers of {name}: {}", error.sentence());
+            eprintln!("WARNING: failed to remove the one-off containers of {name}: {}", error.sentence());
         }
     };
     stream::iter(nodes).for_each_concurrent(NODE_CONCURRENCY, remove).await;
 }
 
-/// Waits until the containers of an application, or those that more filters select, are gone from a node, so that nothing
-/// uses their volumes.
+/// Waits until a node has removed the application's task containers, releasing their volumes. `more` holds
+/// additional container filters.
 pub async fn wait_gone(name: &str, more: &[String], node: &Context) -> Result<()> {
     let filters = [format!("label={LABEL_PROJECT}={name}"), format!("label={LABEL_SERVICE_ID}")];
     let filters = [filters.as_slice(), more].concat();
@@ -244,7 +247,8 @@ pub async fn wait_gone(name: &str, more: &[String], node: &Context) -> Result<()
     }
 }
 
-/// Removes the volumes on all nodes. Those of a node that can't be reached stay, and that is an error.
+/// Removes the application's volumes from all reachable nodes, then fails if any node could not be cleaned
+/// up.
 async fn remove_volumes(
     name: &str,
     external: &BTreeSet<&str>,
@@ -272,10 +276,10 @@ async fn remove_volumes(
     if left.is_empty() {
         return Ok(());
     }
-    Err(Error::invalid(format!("remove the volumes of {name}: {}", left.join("; "))))
+    Err(Error::invalid(format!("failed to remove the volumes of {name}: {}", left.join("; "))))
 }
 
-/// Removes those volumes of an application that a node has, and whose names are meant.
+/// Removes the application's volumes on one node whose names satisfy `is_meant`.
 pub async fn remove_volumes_of(
     name: &str,
     is_meant: impl Fn(&str) -> bool,
@@ -286,7 +290,7 @@ pub async fn remove_volumes_of(
     let volumes: Value = node.client.json(Call::get("/volumes").query(query)).await?;
     for name in volumes.list("Volumes").iter().map(|volume| volume.text("Name")).filter(|name| is_meant(name))
     {
-        // A release may still name the volume of a service that is gone.
+        // Force removal, because a release may still reference a removed service's volume.
         let call =
             Call::delete(format!("/volumes/{}", segment(name))).query(Query::new().flag("force", true));
         node.client.execute(call).await?;

@@ -1,4 +1,5 @@
-//! `gantry compose events`: what happens to the containers of an application, on all nodes, as docker compose prints it.
+//! `gantry compose events`: streams an application's container events from all nodes in Docker Compose's
+//! format.
 
 use super::containers::{self, Nodes};
 use super::{Files, project};
@@ -14,19 +15,19 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Arguments.
+/// Arguments of `gantry compose events`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Print each event as a JSON object
+    /// Output events as a stream of JSON objects
     #[arg(long)]
     json: bool,
-    /// Begin with the events since then: a time, or how long ago, such as 42m
+    /// Show events since a timestamp or relative time (e.g., 42m)
     #[arg(long)]
     since: Option<String>,
-    /// End with those until then
+    /// Stream events until this timestamp
     #[arg(long)]
     until: Option<String>,
-    /// Only these services
+    /// Services to show events for [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }

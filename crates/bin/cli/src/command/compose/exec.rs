@@ -7,7 +7,7 @@ use crate::error::Result;
 
 pub use exec::Arguments;
 
-/// Runs the command. With a terminal on both sides it is interactive.
+/// Runs the command, interactively if both standard input and output are terminals.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let name = project::name(files, context).await?;
     let (service, index) = arguments.target()?;

@@ -1,5 +1,5 @@
-//! `gantry up --exit-code-from tests`: runs an application until a container ends, as test runs in CI do. Meanwhile its
-//! output is shown, and in the end everything is stopped.
+//! `gantry up --exit-code-from tests`: streams an application's logs until a container exits, then stops the
+//! application. Intended for CI test runs.
 
 use super::logs;
 use super::wait::{ContainerExit, ends, newest};
@@ -13,35 +13,35 @@ use gantry_compose::Project;
 use gantry_compose::model::Condition;
 use std::collections::BTreeSet;
 
-/// Until when an application runs.
+/// Flags that stop the application when a container exits.
 #[derive(Debug, Default, Args)]
 #[group(skip)]
 pub struct ExitCondition {
-    /// Show the output until a container ends, then stop all. The exit status is that of the container
+    /// Stream logs until any container exits, then stop all containers and return its exit code
     #[arg(long)]
     abort_on_container_exit: bool,
-    /// The same for a container that fails
+    /// Like --abort-on-container-exit, but only when a container fails
     #[arg(long, conflicts_with = "abort_on_container_exit")]
     abort_on_container_failure: bool,
-    /// The same, with the exit status of this service
+    /// Return the exit code of the selected service container (implies --abort-on-container-exit)
     #[arg(long, value_name = "SERVICE")]
     exit_code_from: Option<String>,
 }
 
 impl ExitCondition {
-    /// Whether the application runs on after the command.
+    /// Returns whether no exit condition is set, so the application keeps running after the command.
     pub fn is_never(&self) -> bool {
         !self.abort_on_container_exit && !self.abort_on_container_failure && self.exit_code_from.is_none()
     }
 
-    /// Removes the services of an earlier run, so that their containers do not count.
+    /// Removes the services of a previous run so that their exited containers do not trigger the condition.
     pub async fn prepare(&self, project: &Project, context: &Context) -> Result<()> {
         if let Some(unknown) =
             self.exit_code_from.as_ref().filter(|name| !project.services.contains_key(*name))
         {
             return Err(Error::invalid(format!("--exit-code-from: no such service: {unknown}")));
         }
-        // A node that is in no cluster yet has no services.
+        // Listing fails on a node that is not yet in a cluster, which has no services.
         if project::services(&project.name, context).await.unwrap_or_default().is_empty() {
             return Ok(());
         }
@@ -49,7 +49,8 @@ impl ExitCondition {
         rm::run(parse(words)?, Files::named(project.name.clone()), context).await
     }
 
-    /// Follows an application that was started. `outcome` is how that went: what has failed may be what is waited for.
+    /// Streams logs until the exit condition is met. `outcome` is the deployment result: a failure may itself
+    /// be the awaited container exit.
     pub async fn run(
         self,
         project: &Project,
@@ -65,7 +66,7 @@ impl ExitCondition {
         let mut running: BTreeSet<String> =
             found.iter().filter(|end| end.is_running).map(|end| end.service.clone()).collect();
         match &outcome {
-            // A job that others wait for is meant to end.
+            // Ignore jobs that other services depend on, since they are expected to exit.
             Ok(()) => found.retain(|end| {
                 self.exit_code_from.as_ref() == Some(&end.service) || !is_awaited(&end.service)
             }),
@@ -82,7 +83,7 @@ impl ExitCondition {
                     continue;
                 }
                 running.remove(&service);
-                // What has ended stays, because its output may not be read yet.
+                // Leave exited containers in place because their logs may not have been read yet.
                 if first.is_none() && !running.is_empty() {
                     let words = ["--quiet".to_owned()].into_iter().chain(running.clone()).collect();
                     stop::stop(parse(words)?, Files::named(project.name.clone()), context).await?;
@@ -92,7 +93,7 @@ impl ExitCondition {
                     return Ok(code);
                 }
             }
-            // Nothing has failed, or the one that is asked for never ran.
+            // Either no container failed or the selected service never ran.
             Ok(first.map_or(0, |code| code.max(1)))
         };
         let code = logs::until(&project.name, lines, end, context).await?;

@@ -1,5 +1,4 @@
-//! The time that containers have to end when they are told to, before they are killed: `--timeout` in place of the file's
-//! `stop_grace_period`.
+//! Overrides a service's `stop_grace_period` with the value of `--timeout`.
 
 use super::containers;
 use crate::client::{Call, segment};
@@ -7,18 +6,18 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use serde_json::json;
 
-/// Gives the running containers of a service another time. Whoever ends them keeps to it.
+/// Sets the stop timeout on a service's running containers, so that it applies however they are stopped.
 pub async fn give(service: &str, seconds: Option<i64>, context: &Context) -> Result<()> {
     let Some(seconds) = seconds else { return Ok(()) };
     for container in containers::running(service, context).await? {
         let call = Call::post(format!("/containers/{}/update", segment(&container.id)));
         match container.node.client.execute(call.json(&json!({"GantryStopTimeout": seconds}))).await {
-            // It has ended meanwhile.
+            // The container has already been removed.
             Err(error) if error.is_not_found() => {}
             // A node that is down must not keep the other containers from stopping.
             Err(error @ Error::Daemon { status: 500.., .. }) => {
                 eprintln!(
-                    "WARNING: container {:.12} keeps its own stop timeout: {}",
+                    "WARNING: failed to set the stop timeout of container {:.12}: {}",
                     container.id,
                     error.sentence()
                 );

@@ -1,4 +1,4 @@
-//! The images of a project: built, pulled or already there.
+//! Resolves a project's images, building or pulling them as needed.
 
 use super::build_args::words;
 use crate::client::frames::{self, Documents};
@@ -18,20 +18,20 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// When images are built and pulled, if the command line says so.
+/// Command-line overrides for building and pulling images.
 #[derive(Debug, Clone, Default)]
 pub struct ImageOptions {
-    /// Build images that are there already.
+    /// Rebuild images even if they already exist.
     pub build: bool,
-    /// Build nothing.
+    /// Never build images.
     pub no_build: bool,
-    /// Pull according to this word in place of the file's.
+    /// Pull policy that overrides the Compose file, if set.
     pub pull: Option<PullPolicy>,
-    /// Show nothing but errors.
+    /// Suppress all output except errors.
     pub quiet: bool,
-    /// Show no progress of pulls.
+    /// Suppress pull progress.
     pub quiet_pull: bool,
-    /// Show no progress of builds.
+    /// Suppress build progress.
     pub quiet_build: bool,
 }
 
@@ -45,10 +45,10 @@ impl ImageOptions {
     }
 }
 
-/// Reads `--pull`.
+/// Parses `--pull`. Returns `None` if the Compose file's policy applies.
 pub fn policy(word: Option<&str>) -> Result<Option<PullPolicy>> {
     Ok(Some(match word {
-        // That is what Docker's help calls the default.
+        // Docker Compose calls the default `policy`.
         None | Some("policy") => return Ok(None),
         Some("always") => PullPolicy::Always,
         Some("missing") => PullPolicy::Missing,
@@ -62,13 +62,13 @@ pub fn policy(word: Option<&str>) -> Result<Option<PullPolicy>> {
     }))
 }
 
-/// The name of a service's image. One that is built needs none in the file.
+/// Returns a service's image name, which is generated if the service has only a `build` section.
 pub fn name(project: &Project, service: &str) -> String {
     let names = project.services.keys().zip(project.images());
     names.filter(|(key, _)| *key == service).map(|(_, image)| image).next().unwrap_or_default()
 }
 
-/// Finds the images of all services. Afterwards this node has each of them.
+/// Resolves every service's image and ensures that it is present on this node.
 pub async fn find(
     project: &Project,
     options: &ImageOptions,
@@ -83,7 +83,9 @@ pub async fn find(
         }
         let name = name(project, &key);
         if name.is_empty() {
-            return Err(Error::invalid(format!("services.{key}: it has neither an image nor a build")));
+            return Err(Error::invalid(format!(
+                "services.{key}: neither an image nor a build section is specified"
+            )));
         }
         if !ready.contains_key(&name) {
             let found = one(project, &key, service, &name, options, context).await?;
@@ -96,7 +98,7 @@ pub async fn find(
     Ok(images)
 }
 
-/// The images that services mount, each with the key of such a service.
+/// Returns the images used as mounts, each mapped to one service that mounts it.
 pub fn mounted(project: &Project) -> BTreeMap<&String, &String> {
     let services = project.services.iter();
     let mounts = services.flat_map(|(key, service)| service.volumes.iter().map(move |mount| (key, mount)));
@@ -106,7 +108,8 @@ pub fn mounted(project: &Project) -> BTreeMap<&String, &String> {
         .collect()
 }
 
-/// Finds those images, by their names. They are pulled only if they are missing, because a service may have built them.
+/// Resolves the mounted images, keyed by name. They are pulled only if missing, because another service may
+/// have built them.
 pub async fn find_mounted(
     project: &Project,
     options: &ImageOptions,
@@ -122,7 +125,8 @@ pub async fn find_mounted(
     Ok(images)
 }
 
-/// A service has credentials only for its own image. So nodes get a mounted one that may need some from a manager, by its id.
+/// Resolves a mounted image. A service carries credentials only for its own image, so a mounted image that
+/// may be private is pinned by ID and fetched from a manager.
 fn to_mount(name: &str, found: &Value, context: &Context) -> Result<Image> {
     let mut image = image(name, found);
     if context.config()?.header_for(name)?.is_some() {
@@ -131,7 +135,8 @@ fn to_mount(name: &str, found: &Value, context: &Context) -> Result<Image> {
     Ok(image)
 }
 
-/// Notes the images that this node has. Returns what `up` would do about the others, by their names.
+/// Records the locally present images in `facts`. Returns the action (pull or build) that `up` would take for
+/// each missing image.
 pub async fn present(
     project: &Project,
     facts: &mut Facts,
@@ -155,7 +160,7 @@ pub async fn present(
     Ok(missing)
 }
 
-/// The services, each after those whose images its build uses.
+/// Returns the service keys in build order: each service follows those whose images its build uses.
 pub fn order(project: &Project) -> Vec<String> {
     let uses = |service: &Service| -> Vec<String> {
         let contexts = service.build.iter().flat_map(|build| build.additional_contexts.values());
@@ -169,7 +174,7 @@ pub fn order(project: &Project) -> Vec<String> {
         };
         let due: Vec<String> = project.services.iter().filter(is_due).map(|(key, _)| key.clone()).collect();
         if due.is_empty() {
-            // A circle: the builder names the image that it lacks.
+            // Dependency cycle: let the builder report the missing image.
             let rest = project.services.keys().filter(|key| !placed.contains(*key)).cloned();
             order.extend(rest.collect::<Vec<_>>());
             break;
@@ -188,7 +193,7 @@ async fn inspect_image(name: &str, context: &Context) -> Result<Option<Value>> {
     }
 }
 
-/// Whether this node has an image.
+/// Returns whether the image is present on this node.
 pub async fn is_here(name: &str, context: &Context) -> bool {
     matches!(inspect_image(name, context).await, Ok(Some(_)))
 }
@@ -226,7 +231,7 @@ async fn one(
         let place = project.locations.prefix(&format!("services.{key}.image"));
         let key = format!("{place}services.{key}");
         if !is_due {
-            let reason = "is not on this node, and pull_policy says never to pull it";
+            let reason = "is not present on this node and pull_policy is never";
             return Err(Error::invalid(format!("{key}: image {name} {reason}")));
         }
         if policy != Some(PullPolicy::Always)
@@ -235,12 +240,14 @@ async fn one(
             return Ok(found);
         }
         let pulled = pull(name, &service.platform, options.hides_pulls(), context).await;
-        pulled.map_err(|error| error.about(&format!("{key}: pull {name}")))?;
+        pulled.map_err(|error| error.about(&format!("{key}: failed to pull {name}")))?;
     }
-    inspect_image(name, context).await?.ok_or_else(|| Error::Stream(format!("image {name} is gone again")))
+    inspect_image(name, context)
+        .await?
+        .ok_or_else(|| Error::Stream(format!("image {name} was removed right after it was built or pulled")))
 }
 
-/// The other managers' nodes.
+/// Returns a context for each of the other managers.
 async fn others(context: &Context) -> Vec<Context> {
     let info: Value = context.client.get("/info").await.unwrap_or_default();
     if info.int("Swarm.Managers") < 2 {
@@ -252,19 +259,20 @@ async fn others(context: &Context) -> Vec<Context> {
     managers.map(|id| context.on_node(id)).collect()
 }
 
-/// Gets the image that the node of another manager has under a name, so that all managers mean the same one.
+/// Fetches the image that another manager has under `name`, so that all managers resolve the name
+/// identically.
 async fn fetch(name: &str, platform: &str, quiet: bool, context: &Context) -> Result<Option<Value>> {
     for there in others(context).await {
-        // A node that can't be reached need not keep the others from helping.
+        // Skip unreachable managers.
         let Ok(Some(found)) = inspect_image(name, &there).await else { continue };
         let known = image(name, &found);
         if known.id.is_empty() {
-            // A registry has it.
+            // The image is pinned by registry digest, so pull it from the registry.
             pull(&known.reference, platform, quiet, context).await?;
             return Ok(Some(found));
         }
         if !quiet {
-            eprintln!("getting the image {name} from another manager");
+            eprintln!("fetching image {name} from another manager");
         }
         let archive = there.client.send(Call::get(format!("/images/{}/get", image_path(name)))).await?;
         let archive = frames::reader(archive);
@@ -285,7 +293,7 @@ pub async fn build(
     context: &Context,
 ) -> Result<()> {
     let (words, _recipe) = words(project, key, quiet)?;
-    // What the user says now stands behind what the file says, and counts.
+    // Command-line flags come last so that they override the Compose file.
     let Some((source, words)) = words.split_last() else { return Ok(()) };
     build::run(parse([words, flags, std::slice::from_ref(source)].concat())?, context).await
 }
@@ -305,7 +313,7 @@ fn is_older(found: &Value, age: Duration) -> bool {
     elapsed.is_none_or(|elapsed| elapsed > age)
 }
 
-/// How nodes find an image: by the digest that its registry knows, else by its id.
+/// Pins an image by its registry digest if it has one, otherwise by its ID.
 fn image(name: &str, found: &Value) -> Image {
     let volumes = found.pairs("Config.Volumes").into_iter().map(|(path, _)| path.to_owned()).collect();
     let ports = found.pairs("Config.ExposedPorts").into_iter();

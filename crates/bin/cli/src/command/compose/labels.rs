@@ -1,4 +1,4 @@
-//! The labels of docker compose that say where a service came from, and what it depends on.
+//! Docker Compose labels that record a service's origin and dependencies.
 
 use gantry_compose::application::{LABEL_HASH, LABEL_NEEDS};
 use gantry_compose::model::{self, Requirement};
@@ -9,14 +9,15 @@ use gantry_model::service::ServiceSpec;
 use gantry_resources::application::{Condition, Dependencies, Dependency, LABEL_DIR};
 use serde::Serialize;
 
-/// The label with the files of a project.
+/// Label listing the project's Compose files.
 pub const LABEL_FILES: &str = "com.docker.compose.project.config_files";
 
 fn digest(wanted: &impl Serialize) -> String {
     Digest::from_content(&serde_json::to_vec(wanted).unwrap_or_default()).hex()
 }
 
-/// Adds the labels to a service. By its hash, a later deployment sees whether the files have changed.
+/// Adds the Compose labels to a service spec, including the config hash that later deployments use to detect
+/// changes.
 pub fn mark(key: &str, spec: &mut ServiceSpec, project: &Project) {
     let needs = project.services.get(key).map(dependency_label).unwrap_or_default();
     let labels = [
@@ -28,7 +29,7 @@ pub fn mark(key: &str, spec: &mut ServiceSpec, project: &Project) {
     spec.labels.extend(labels.map(|(name, value)| (name.to_owned(), value)));
 }
 
-/// Adds the hash to a network.
+/// Adds the config hash label to a network spec.
 pub fn mark_network(network: &mut NetworkSpec) {
     network.labels.insert(LABEL_HASH.to_owned(), digest(network));
 }
@@ -51,7 +52,8 @@ pub fn dependencies(service: &Service) -> Dependencies {
     service.depends_on.iter().map(|(name, on)| (name.clone(), dependency(on))).collect()
 }
 
-/// Returns the dependencies of a stored service. Its label does not say which of them are optional.
+/// Returns a deployed service's dependencies. All are treated as required because the label does not record
+/// which are optional.
 pub fn stored_dependencies(spec: &ServiceSpec) -> Dependencies {
     let dependency = |entry: &str| {
         let mut parts = entry.split(':');

@@ -1,4 +1,4 @@
-//! `gantry compose ls`: the applications of the cluster.
+//! `gantry compose ls`: lists the cluster's applications.
 
 use super::labels::LABEL_FILES;
 use super::project::key;
@@ -12,19 +12,19 @@ use gantry_compose::application::LABEL_STACK;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Arguments.
+/// Arguments of `gantry compose ls`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
     #[arg(long)]
     format: Option<String>,
-    /// Only applications whose name contains this: name=TEXT
+    /// Filter by name substring (name=TEXT)
     #[arg(long, value_name = "FILTER")]
     filter: Vec<String>,
     /// Only display names
     #[arg(short, long)]
     quiet: bool,
-    /// Applications without running containers are always shown. Scripts that were written for docker compose say so
+    /// Accepted for compatibility; stopped applications are always shown
     #[arg(short, long, hide = true)]
     all: bool,
 }
@@ -70,7 +70,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }
 
-/// Formats the running and the desired containers. Those that have finished are not expected to run.
+/// Formats the running and desired container counts. Finished containers are counted separately.
 fn containers(services: &[&Value]) -> String {
     let sum =
         |field: &str| services.iter().map(|service| service.at("ServiceStatus").int(field)).sum::<i64>();

@@ -1,11 +1,11 @@
-//! The files and variables of this process.
+//! Gives the Compose loader access to local files and environment variables.
 
 use gantry_compose::{Host, ReadError, Variables};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
 
-/// The standard input. It comes only once, and a project may be read several times.
+/// Reads standard input, caching it because a project may be loaded more than once.
 fn input() -> std::io::Result<Vec<u8>> {
     static STDIN_CACHE: Mutex<Option<Vec<u8>>> = Mutex::new(None);
     let mut known = STDIN_CACHE.lock();
@@ -20,7 +20,7 @@ fn input() -> std::io::Result<Vec<u8>> {
 /// The machine on which the command runs.
 #[derive(Default)]
 pub struct LocalHost {
-    /// Paths of copies of files that are elsewhere, by their addresses.
+    /// Local paths of downloaded remote files, keyed by URL.
     pub copies: BTreeMap<String, String>,
 }
 
@@ -38,7 +38,7 @@ impl Host for LocalHost {
         self.copies.get(address).cloned()
     }
 
-    /// Those whose names and values are text.
+    /// Returns the environment variables, skipping any that are not valid UTF-8.
     fn variables(&self) -> Variables {
         let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))

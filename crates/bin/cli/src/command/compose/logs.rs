@@ -1,5 +1,5 @@
-//! `gantry compose logs`: the output of an application's containers, each line with its container. What a service wrote
-//! before its last change is left out, as with containers that were replaced.
+//! `gantry compose logs`: prints an application's logs, prefixed with container names. Logs from before a
+//! service's last update are omitted, as they are for recreated containers.
 
 use super::containers::Nodes;
 use super::{Files, project};
@@ -17,53 +17,53 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
-/// How often new containers are looked for.
+/// Polling interval for discovering new containers.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Arguments.
+/// Arguments of `gantry compose logs`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Go on until the command is interrupted
+    /// Follow log output
     #[arg(short, long)]
     follow: bool,
-    /// Lines without the container's name
+    /// Don't print prefix in logs
     #[arg(long)]
     no_log_prefix: bool,
-    /// Only lines since then: a time, or how long ago, such as 42m
+    /// Show logs since a timestamp or relative time (e.g., 42m)
     #[arg(long)]
     since: Option<String>,
-    /// Only lines until then
+    /// Show logs before a timestamp or relative time (e.g., 42m)
     #[arg(long)]
     until: Option<String>,
-    /// So many of the last lines of each container
+    /// Number of lines to show from the end of the logs for each container
     #[arg(short = 'n', long, default_value = "all")]
     tail: String,
-    /// Show when each line was written
+    /// Show timestamps
     #[arg(short, long)]
     timestamps: bool,
-    /// Only the container with this number
+    /// Index of the container if the service has multiple replicas
     #[arg(long)]
     index: Option<i64>,
-    /// There are no colours. Scripts that were written for docker compose say so
+    /// Accepted for compatibility; output is never colored
     #[arg(long, hide = true)]
     no_color: bool,
-    /// Only these services
+    /// Services to show logs for [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
 
-/// A container that writes.
+/// A container whose logs are printed.
 struct Writer {
     id: String,
-    /// The id of its node.
+    /// ID of the container's node.
     node: String,
-    /// `web-1`.
+    /// Log prefix, such as `web-1`.
     name: String,
     has_terminal: bool,
     order: (String, i64, String),
 }
 
-/// Prints the output.
+/// Prints the logs of the selected services.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let name = project::name(files, context).await?;
     if arguments.follow {
@@ -76,15 +76,15 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     Ok(())
 }
 
-/// The width of the longest name. Jobs among the services are pointed out.
+/// Returns the width of the log prefix column, and prints a hint for each selected job.
 async fn width(name: &str, arguments: &Arguments, context: &Context) -> Result<usize> {
     let chosen = project::chosen(name, &arguments.services, context).await?;
     project::mention_jobs(&chosen, "logs");
     Ok(chosen.iter().map(|service| project::key(service).len() + 2).max().unwrap_or_default())
 }
 
-/// Prints what containers write, also new ones, until something has come to its end, and they have, too. Returns that, or
-/// nothing if the application was removed.
+/// Follows the logs of current and new containers until `end` resolves and all streams have closed. Returns
+/// the value of `end`, or `None` if the application was removed first.
 pub async fn until<T>(
     name: &str,
     arguments: &Arguments,
@@ -108,15 +108,16 @@ pub async fn until<T>(
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         all = match writers(name, arguments, context).await {
-            // Nothing writes any more.
+            // No log streams remain.
             Err(_) if followed.is_empty() => return Ok(result),
-            // The managers may just be electing a leader.
+            // Tolerate transient errors such as a leader election.
             other => other.unwrap_or_default(),
         };
     }
 }
 
-/// The containers of the present versions of services, in the order of their numbers and ages.
+/// Returns the containers that match each service's current spec, ordered by service, replica number and
+/// creation time.
 async fn writers(name: &str, arguments: &Arguments, context: &Context) -> Result<Vec<Writer>> {
     let chosen = project::chosen(name, &arguments.services, context).await?;
     let tasks: Value = context.client.json(Call::get("/tasks").query(project::of_application(name)?)).await?;
@@ -160,7 +161,7 @@ async fn print(writer: &Writer, width: usize, arguments: &Arguments, nodes: &Nod
         .flag("follow", arguments.follow);
     let call = Call::get(format!("/containers/{}/logs", segment(&writer.id))).query(query);
     let answer = match nodes.at(&writer.node).client.send(call).await {
-        // It was removed meanwhile.
+        // The container has been removed since it was listed.
         Err(error) if error.is_not_found() => return Ok(()),
         answer => answer?,
     };

@@ -1,5 +1,5 @@
-//! Language models. Docker's plug-in `docker model` gets and runs them, and is called as `docker compose` calls it.
-//! Services learn from variables where a model is and what it is called.
+//! Compose `models` support. The `docker model` CLI plugin pulls and runs the models and is invoked as Docker
+//! Compose invokes it. Services receive each model's endpoint and name as environment variables.
 
 use super::provider;
 use crate::error::{Error, Result};
@@ -11,26 +11,27 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use tokio::process::Command;
 
-/// What the plug-in says about itself.
+/// Output of `docker model status --json`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Status {
     endpoint: String,
 }
 
-/// A model that is there.
+/// An entry in the output of `docker model ls --json`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct LocalModel {
     tags: Vec<String>,
 }
 
-/// Has the models of a project there, and gives its services their variables.
+/// Pulls and configures the project's models, and sets the model variables on its services.
 pub async fn provide(project: &mut Project, is_quiet: bool) -> Result<()> {
     let Some(first) = project.models.keys().next() else { return Ok(()) };
     let program = provider::plugin("model").ok_or_else(|| {
         Error::invalid(format!(
-            "models.{first}: language models need Docker's plug-in `docker model`, which is not installed. The package docker-model-plugin of download.docker.com has it"
+            "models.{first}: the `docker model` plugin is not installed; install the docker-model-plugin \
+             package from download.docker.com"
         ))
     })?;
     let plugin = Plugin { program, project };
@@ -60,7 +61,7 @@ pub async fn provide(project: &mut Project, is_quiet: bool) -> Result<()> {
     Ok(())
 }
 
-/// The arguments that set a model up.
+/// Returns the `docker model configure` arguments for a model.
 fn configuration(model: &Model) -> Vec<String> {
     let mut words = vec!["configure".to_owned()];
     if model.context_size > 0 {
@@ -80,14 +81,14 @@ struct Plugin<'a> {
 }
 
 impl Plugin<'_> {
-    /// Runs the plug-in, and returns its output.
+    /// Runs the plugin and returns its standard output.
     async fn call(&self, words: &[&str]) -> Result<Vec<u8>> {
         let mut command = Command::new(&self.program);
         command.args(words).envs(&self.project.variables).stdin(Stdio::null()).kill_on_drop(true);
-        // With this variable it would expect to be called by `docker`.
+        // If this variable is set, the plugin assumes that `docker` invoked it.
         command.env_remove("DOCKER_CLI_PLUGIN_ORIGINAL_CLI_COMMAND");
         let operation = format!("docker model {}", words.join(" "));
-        let output = command.output().await.map_err(Error::io(operation.clone()))?;
+        let output = command.output().await.map_err(Error::io(format!("run {operation}")))?;
         if output.status.success() {
             return Ok(output.stdout);
         }
@@ -97,7 +98,7 @@ impl Plugin<'_> {
         Err(Error::Stream(format!("{operation}: {reason}")))
     }
 
-    /// Runs the plug-in, and reads its answer.
+    /// Runs the plugin and parses its JSON output.
     async fn ask<T: DeserializeOwned>(&self, words: &[&str]) -> Result<T> {
         let answer = self.call(words).await?;
         let operation = format!("docker model {}", words.join(" "));

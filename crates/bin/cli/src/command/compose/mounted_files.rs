@@ -1,5 +1,7 @@
-//! Compose mounts the files of secrets and configs, so a container that starts again sees their current contents.
-//! Gantry stores the contents in the cluster, so `start` and `restart` read the files again.
+//! Reloads file-based secrets and configs on `start` and `restart`.
+//!
+//! Docker Compose bind-mounts these files, so a restarted container sees their current contents. Gantry
+//! stores them in the cluster and must re-read them to match.
 
 use super::deployment::Deployments;
 use super::{project, resources};
@@ -11,8 +13,8 @@ use gantry_model::secret::DataSpec;
 use gantry_model::service::{ContainerSpec, FileTarget, ServiceSpec};
 use std::collections::BTreeMap;
 
-/// Stores the changed files that these services mount, and makes the specs refer to them. All other changes of the
-/// project wait for `up`. After an error, the specs are unchanged.
+/// Stores new versions of changed secret and config files and updates the specs to reference them. Other
+/// project changes are not applied until `up`. On error, the specs are left unchanged.
 pub async fn refresh(
     project: &Project,
     services: BTreeMap<&str, &mut ServiceSpec>,
@@ -29,7 +31,7 @@ pub async fn refresh(
     }
     let is_salted = project.services.values().any(|service| service.use_api_socket)
         || project.secrets.values().any(|secret| !secret.external);
-    // Inline contents and variables are fixed when a container is created, also in Compose.
+    // As in Docker Compose, inline and environment-based contents are fixed at container creation.
     let mut project = project.clone();
     project.secrets.values_mut().for_each(|secret| secret.external |= secret.file.is_empty());
     project.configs.values_mut().for_each(|config| config.external |= config.file.is_empty());
@@ -76,7 +78,7 @@ fn with_contents(
     old
 }
 
-/// Returns the new content of a mount. Its name differs only in the hash at the end.
+/// Returns the new version of a mounted secret or config, whose name differs only in its hash suffix.
 fn successor<'a>(
     (file, name): (Option<&FileTarget>, &str),
     mut mounts: impl Iterator<Item = (Option<&'a FileTarget>, &'a str)>,

@@ -1,4 +1,5 @@
-//! The output of containers that `gantry up` shows when everything runs, until it is interrupted. The application runs on.
+//! Log streaming after `gantry up` has deployed an application. Interrupting it leaves the application
+//! running.
 
 use super::logs;
 use crate::command::parse;
@@ -8,35 +9,36 @@ use clap::Args;
 use gantry_compose::Project;
 use std::collections::BTreeSet;
 
-/// Whose output is shown, and how. Any of these flags asks for it.
+/// Flags that select and format container logs. Any of them enables log streaming.
 #[derive(Debug, Default, Args)]
 #[group(skip)]
 pub struct Output {
-    /// Show the output of this service then, until the command is interrupted. The application runs on
+    /// Stream this service's logs after deploying (interrupting leaves the application running)
     #[arg(long, value_name = "SERVICE", conflicts_with = "detach")]
     attach: Vec<String>,
-    /// The same for the services that it depends on
+    /// Also stream the logs of the attached services' dependencies
     #[arg(long, conflicts_with = "detach")]
     attach_dependencies: bool,
-    /// Show the output of all services but this one
+    /// Stream logs from all services except this one
     #[arg(long, value_name = "SERVICE")]
     no_attach: Vec<String>,
-    /// Show the output with the time of each line
+    /// Stream logs with timestamps
     #[arg(long)]
     timestamps: bool,
-    /// Show the output without the names of containers
+    /// Stream logs without the container name prefix
     #[arg(long)]
     no_log_prefix: bool,
 }
 
 impl Output {
-    /// Whether the user wants to see any.
+    /// Returns whether any flag enables log streaming.
     pub fn is_asked(&self) -> bool {
         let chooses = !self.attach.is_empty() || !self.no_attach.is_empty() || self.attach_dependencies;
         chooses || self.timestamps || self.no_log_prefix
     }
 
-    /// The services whose output is shown. Those with `attach: false` are only shown if they are named.
+    /// Returns the services to attach to. Services with `attach: false` are included only if selected
+    /// explicitly.
     pub fn services(&self, project: &Project) -> Result<Vec<String>> {
         let named = self.attach.iter().map(|name| ("--attach", name));
         let named = named.chain(self.no_attach.iter().map(|name| ("--no-attach", name)));
@@ -60,10 +62,10 @@ impl Output {
         Ok(chosen.iter().filter(writes).map(|name| (*name).clone()).collect())
     }
 
-    /// The arguments of `logs` that show these services.
+    /// Returns the `logs` arguments for following `services`.
     pub fn lines(&self, services: Vec<String>) -> Result<logs::Arguments> {
         if services.is_empty() {
-            return Err(Error::invalid("there is no service left whose output could be shown"));
+            return Err(Error::invalid("no services left to attach to"));
         }
         let switches = [("--timestamps", self.timestamps), ("--no-log-prefix", self.no_log_prefix)];
         let words = switches.into_iter().filter(|(_, is_on)| *is_on).map(|(word, _)| word.to_owned());

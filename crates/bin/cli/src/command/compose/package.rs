@@ -1,8 +1,8 @@
-//! An application in one file: its Compose files, what they refer to, and its images. It can be installed where there is no
-//! network.
+//! `gantry compose export` and `install`: package an application's Compose files, referenced files and images
+//! for offline installation.
 //!
-//! The file is an archive of `docker save` with more entries at its beginning, below `application/`. So `docker load` takes
-//! the images from it, too. Secrets and `.env` are not in it: whoever installs the application gives the values.
+//! A package is a `docker save` archive with extra entries under `application/` at the start, so
+//! `docker load` can also read it. Secrets and `.env` are excluded and must be supplied at install time.
 
 use super::images::ImageOptions;
 use super::local_host::LocalHost;
@@ -26,9 +26,9 @@ use std::path::{Component, Path, PathBuf};
 use tempfile::TempDir;
 use tokio::io::AsyncReadExt;
 
-/// The folder of the application's files in the archive.
+/// Archive directory that holds the application's files.
 const DIR: &str = "application";
-/// The file with the application's name there.
+/// File in that archive directory that holds the application name.
 const NAME: &str = ".gantry-name";
 
 /// Arguments of `export`.
@@ -37,37 +37,37 @@ pub struct Export {
     /// Write to a file [default: NAME.tar]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Show nothing but errors
+    /// Only print errors
     #[arg(short, long)]
     quiet: bool,
-    /// Which container, if the service has several [default: the first one]
+    /// Index of the container if the service has multiple replicas [default: the first]
     #[arg(long, requires = "service")]
     index: Option<usize>,
-    /// Write only the files in a container of this service, as an archive
+    /// Export the filesystem of this service's container instead of the application
     service: Option<String>,
 }
 
 /// Arguments of `install`.
 #[derive(Debug, Args)]
 pub struct Install {
-    /// Give a variable of the Compose files a value. It is kept in the file .env
+    /// Set a Compose variable and save it in .env
     #[arg(short, long, value_name = "NAME=VALUE")]
     set: Vec<String>,
     /// Only unpack the files and load the images
     #[arg(long)]
     no_up: bool,
-    /// Show nothing but errors
+    /// Only print errors
     #[arg(short, long)]
     quiet: bool,
-    /// The file that `export` has written
+    /// Archive created by `export`
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Folder for the application's files [default: its name]
+    /// Destination directory [default: the application name]
     #[arg(value_name = "DIR")]
     dir: Option<PathBuf>,
 }
 
-/// Remembers which files make a project.
+/// A [`Host`] that records the paths read while loading a project.
 #[derive(Default)]
 struct Recorder(RefCell<BTreeSet<String>>);
 
@@ -83,7 +83,7 @@ impl Host for Recorder {
     }
 }
 
-/// Writes the application into one file.
+/// Exports the application as a single archive.
 pub async fn export(arguments: Export, files: Files, context: &Context) -> Result<()> {
     if let Some(service) = &arguments.service {
         return single_container::export(service, arguments.index, arguments.output, files, context).await;
@@ -98,7 +98,7 @@ pub async fn export(arguments: Export, files: Files, context: &Context) -> Resul
     pack(&project, &recorder.0.into_inner(), &mut packed)?;
     let names: BTreeSet<String> =
         project.services.keys().map(|key| images::name(&project, key)).chain(mounted).collect();
-    // Without a tag, `save` takes all tags, also those of earlier releases.
+    // Without a tag, `save` would include every tag, even those of earlier releases.
     let query = names.iter().fold(Query::new(), |query, name| query.set("names", with_tag(name)));
     let answer = context.client.send(Call::get("/images/get").query(query)).await?;
     let images = frames::reader(answer);
@@ -112,7 +112,7 @@ pub async fn export(arguments: Export, files: Files, context: &Context) -> Resul
     Ok(())
 }
 
-/// The files of the application as the beginning of an archive, without its end.
+/// Writes the application's files as a tar archive without the end-of-archive marker.
 fn pack(project: &Project, read: &BTreeSet<String>, to: &mut Vec<u8>) -> Result<()> {
     let dir = Path::new(&project.dir);
     let mut archive = tar::Builder::new(&mut *to);
@@ -132,7 +132,7 @@ fn pack(project: &Project, read: &BTreeSet<String>, to: &mut Vec<u8>) -> Result<
     let all: BTreeSet<String> = read.iter().cloned().chain(configs).chain(mounts).collect();
     for path in &all {
         let Ok(inside) = Path::new(path).strip_prefix(dir) else {
-            eprintln!("WARNING: {path} is outside the application's folder, and stays here");
+            eprintln!("WARNING: skipping {path}: it is outside the application directory");
             continue;
         };
         let added = add(&mut archive, Path::new(path), &Path::new(DIR).join(inside), &hidden);
@@ -140,25 +140,26 @@ fn pack(project: &Project, read: &BTreeSet<String>, to: &mut Vec<u8>) -> Result<
     }
     archive.finish().map_err(Error::io("pack the application"))?;
     drop(archive);
-    // The end of an archive is two empty blocks. Here the images follow.
+    // Strip the end-of-archive marker (two empty blocks) so that the images can be appended.
     to.truncate(to.len().saturating_sub(1024));
     Ok(())
 }
 
-/// Packs a file or a folder. It leaves out what is among the `hidden` paths or below one, also if a link leads there.
+/// Adds a file or directory recursively, skipping anything at or below a `hidden` path, even through a
+/// symlink.
 fn add(
     archive: &mut tar::Builder<impl Write>,
     source: &Path,
     place: &Path,
     hidden: &[PathBuf],
 ) -> io::Result<()> {
-    // A folder that is missing is made when it is mounted.
+    // A missing directory is created at mount time.
     let Ok(real) = source.canonicalize() else { return Ok(()) };
     if hidden.iter().any(|hidden| real.starts_with(hidden)) || !(real.is_file() || real.is_dir()) {
         return Ok(());
     }
     archive.append_path_with_name(source, place)?;
-    // A link to a folder above it would never end.
+    // Following a symlink to an ancestor would recurse forever.
     let leads_up = source
         .parent()
         .and_then(|above| above.canonicalize().ok())
@@ -172,18 +173,18 @@ fn add(
     Ok(())
 }
 
-/// Unpacks an application, and runs it.
+/// Unpacks and deploys an exported application.
 pub async fn install(arguments: Install, context: &Context) -> Result<()> {
     let path = &arguments.file;
     let open = || std::fs::File::open(path).map_err(Error::io(format!("open {}", path.display())));
     let unpacked = unpack(open()?, arguments.dir.as_deref(), path)?;
     let StagedPackage { name, partial, .. } = &unpacked;
     remember(partial.path(), name, &arguments.set)?;
-    // What is missing is said before anything is kept.
+    // Report missing variables before installing anything.
     let read = project::read(Files::of_dir(partial.path(), name.clone()), Vec::new(), context).await;
     let project = read.map_err(|error| match error {
         Error::Compose(_) => {
-            Error::Stream(format!("{}\nGive variables with --set NAME=VALUE", error.sentence()))
+            Error::Stream(format!("{}\nSet variables with --set NAME=VALUE", error.sentence()))
         }
         error => error,
     })?;
@@ -197,7 +198,7 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
     let (name, dir) = unpacked.keep()?;
     let advice = (!missing.is_empty()).then(|| {
         let (dir, missing) = (dir.display(), missing.join("\n  "));
-        format!("{name} is unpacked, but has no secrets yet. Write these files with their folders, then run `gantry up` in {dir}:\n  {missing}")
+        format!("{name} is unpacked, but its secrets are missing. Create these files and their parent directories, then run `gantry up` in {dir}:\n  {missing}")
     });
     if arguments.no_up {
         advice.iter().filter(|_| !arguments.quiet).for_each(|advice| eprintln!("{advice}"));
@@ -212,7 +213,7 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
     up::run(parse(words)?, Files::of_dir(&dir, name), context).await
 }
 
-/// An application whose files are beside their folder until everything is there.
+/// An application unpacked into a staging directory next to its destination.
 struct StagedPackage {
     name: String,
     dir: PathBuf,
@@ -220,7 +221,7 @@ struct StagedPackage {
 }
 
 impl StagedPackage {
-    /// The files of secrets that are not there, as they will be called, each with its key.
+    /// Returns the final path and key of each missing secret file.
     fn missing_secrets(&self, project: &Project) -> Vec<String> {
         let secrets =
             project.secrets.iter().filter(|(_, secret)| !secret.external && !secret.file.is_empty());
@@ -232,15 +233,15 @@ impl StagedPackage {
         files.filter(|(_, file)| !file.exists()).map(shown).collect()
     }
 
-    /// Puts the files into their folder.
+    /// Renames the staging directory to the destination.
     fn keep(self) -> Result<(String, PathBuf)> {
         let partial = self.partial.keep();
-        std::fs::rename(&partial, &self.dir).map_err(Error::io(format!("make {}", self.dir.display())))?;
+        std::fs::rename(&partial, &self.dir).map_err(Error::io(format!("create {}", self.dir.display())))?;
         Ok((self.name, self.dir))
     }
 }
 
-/// Unpacks the application's files. Paths that lead out of their folder are refused.
+/// Unpacks the application's files into a staging directory, rejecting paths that escape it.
 fn unpack(file: impl Read, dir: Option<&Path>, shown: &Path) -> Result<StagedPackage> {
     let failed = || Error::io(format!("unpack {}", shown.display()));
     let mut archive = tar::Archive::new(file);
@@ -255,32 +256,36 @@ fn unpack(file: impl Read, dir: Option<&Path>, shown: &Path) -> Result<StagedPac
                 !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-".contains(&b));
             if !is_name {
                 return Err(Error::Stream(format!(
-                    "{} has no valid name of an application",
+                    "{} does not contain a valid application name",
                     shown.display()
                 )));
             }
             let place = std::path::absolute(dir.unwrap_or(Path::new(&name))).map_err(failed())?;
             if std::fs::read_dir(&place).is_ok_and(|mut entries| entries.next().is_some()) {
-                let advice = "run `gantry up` in it, or name another folder after the file";
+                let advice = "run `gantry up` in it, or specify another directory";
                 return Err(Error::invalid(format!("{} is not empty: {advice}", place.display())));
             }
             let parent = place.parent().unwrap_or(Path::new("/"));
-            std::fs::create_dir_all(parent).map_err(Error::io(format!("make {}", parent.display())))?;
+            std::fs::create_dir_all(parent).map_err(Error::io(format!("create {}", parent.display())))?;
             let permissions = std::fs::Permissions::from_mode(0o755);
             let partial = tempfile::Builder::new()
                 .prefix(&format!(".{name}."))
                 .permissions(permissions)
                 .tempdir_in(parent)
-                .map_err(Error::io(format!("make a folder in {}", parent.display())))?;
+                .map_err(Error::io(format!("create a directory in {}", parent.display())))?;
             target = Some((place, partial));
             continue;
         }
         let Some((_, partial)) = &target else { break };
         let place = partial.path();
         if inside.components().any(|part| !matches!(part, Component::Normal(_) | Component::CurDir)) {
-            return Err(Error::Stream(format!("{}: {} leaves its folder", shown.display(), path.display())));
+            return Err(Error::Stream(format!(
+                "{}: path {} escapes the destination directory",
+                shown.display(),
+                path.display()
+            )));
         }
-        // Links could lead out of the folder, and no Compose file needs one.
+        // Skip links: they could escape the directory, and Compose files do not need them.
         if entry.header().entry_type().is_dir() {
             std::fs::create_dir_all(place.join(inside)).map_err(failed())?;
         } else if entry.header().entry_type().is_file() {
@@ -289,13 +294,17 @@ fn unpack(file: impl Read, dir: Option<&Path>, shown: &Path) -> Result<StagedPac
             entry.unpack(&to).map_err(Error::io(format!("write {}", to.display())))?;
         }
     }
-    let nothing =
-        || Error::Stream(format!("{} is not an application that `export` has written", shown.display()));
+    let nothing = || {
+        Error::Stream(format!(
+            "{} is not an application archive created by `gantry compose export`",
+            shown.display()
+        ))
+    };
     let (dir, partial) = target.ok_or_else(nothing)?;
     Ok(StagedPackage { name, dir, partial })
 }
 
-/// Keeps the application's name and the given values, so that the next `gantry up` has them, too.
+/// Writes the application name and the `--set` values to `.env` for later `gantry up` runs.
 fn remember(dir: &Path, application: &str, values: &[String]) -> Result<()> {
     let mut text = String::new();
     for value in values {
@@ -303,15 +312,13 @@ fn remember(dir: &Path, application: &str, values: &[String]) -> Result<()> {
             .split_once('=')
             .ok_or_else(|| Error::invalid(format!("--set {value:?}: expected NAME=VALUE")))?;
         if name == "COMPOSE_PROJECT_NAME" {
-            return Err(Error::invalid(format!(
-                "--set {name}: the application keeps its name {application}"
-            )));
+            return Err(Error::invalid(format!("--set {name}: cannot rename application {application}")));
         }
-        // In single quotes, a value could not end with a backslash.
+        // Use double quotes, because a single-quoted value cannot end with a backslash.
         let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('$', "\\$");
         text.push_str(&format!("{name}=\"{value}\"\n"));
     }
-    // The folder may have another name, and the images that were built carry this one.
+    // Pin the project name: built images are named after it, and the directory name may differ.
     text.push_str(&format!("COMPOSE_PROJECT_NAME={application}\n"));
     let path = dir.join(".env");
     let mut options = std::fs::OpenOptions::new();
@@ -332,7 +339,7 @@ mod tests {
             let mut header = tar::Header::new_gnu();
             header.set_size(text.len() as u64);
             header.set_mode(0o644);
-            // `append_data` refuses such names itself.
+            // Write the name directly because `append_data` rejects such paths.
             header.as_mut_bytes()[..name.len()].copy_from_slice(name.as_bytes());
             header.set_cksum();
             archive.append(&header, text.as_bytes()).unwrap();
@@ -347,7 +354,7 @@ mod tests {
             Ok(_) => panic!("it was unpacked"),
         };
         let reason = refused(&dir.path().join("a"));
-        assert!(reason.contains("leaves its folder"), "{reason}");
+        assert!(reason.contains("escapes the destination directory"), "{reason}");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "nothing is left");
         std::fs::write(dir.path().join("b"), "").unwrap();
         assert!(refused(dir.path()).contains("is not empty"));

@@ -1,5 +1,5 @@
-//! `gantry compose cp`, `top`, `stats`, `port`, `kill`, `pause`, `unpause` and `images`: what the same commands do for containers,
-//! for services on any node.
+//! `gantry compose cp`, `top`, `stats`, `port`, `kill`, `pause`, `unpause` and `images`: container commands
+//! applied to services on any node.
 
 use super::containers::{self, Container, Nodes};
 use super::{Files, images, project, resources};
@@ -21,25 +21,25 @@ pub struct Copy {
     /// Copy all uid/gid information
     #[arg(short, long)]
     archive: bool,
-    /// Always follow symbol link in SRC_PATH
+    /// Always follow symlinks in SRC_PATH
     #[arg(short = 'L', long)]
     follow_link: bool,
-    /// Which container, if the service has several [default: the first one as a source, all as a destination]
+    /// Index of the container if the service has multiple replicas [default: copy from the first, or to all]
     #[arg(long)]
     index: Option<usize>,
-    /// Containers of `gantry compose run`, too
+    /// Include containers created by the run command
     #[arg(long, conflicts_with = "index")]
     all: bool,
-    /// SERVICE:PATH, PATH, or - for an archive
+    /// Source: SERVICE:PATH, a local PATH, or - for a tar archive on STDIN
     source: String,
-    /// The same
+    /// Destination: SERVICE:PATH, a local PATH, or - for a tar archive on STDOUT
     destination: String,
 }
 
 /// Arguments of `top`, `pause`, `unpause`.
 #[derive(Debug, Args)]
 pub struct Services {
-    /// Only these services
+    /// Service names [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -47,12 +47,12 @@ pub struct Services {
 /// Arguments of `stats`.
 #[derive(Debug, Args)]
 pub struct Stats {
-    /// Show containers that have ended, too
+    /// Show all containers (default shows just running)
     #[arg(short, long)]
     all: bool,
     #[command(flatten)]
     view: stats::View,
-    /// Only these services
+    /// Services to show statistics for [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -60,13 +60,13 @@ pub struct Stats {
 /// Arguments of `kill`.
 #[derive(Debug, Args)]
 pub struct Kill {
-    /// Signal to send. After KILL or its stop signal, the container stays stopped
+    /// Signal to send (a container is not restarted after KILL or its stop signal)
     #[arg(short, long, default_value = "KILL")]
     signal: String,
-    /// Remove services of this application that are no longer in its files
+    /// Remove services not defined in the Compose file
     #[arg(long)]
     remove_orphans: bool,
-    /// Only these services
+    /// Services to signal [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -74,15 +74,15 @@ pub struct Kill {
 /// Arguments of `port`.
 #[derive(Debug, Args)]
 pub struct Port {
-    /// tcp, udp or sctp
+    /// Port protocol: tcp, udp or sctp
     #[arg(long, default_value = "tcp")]
     protocol: String,
-    /// All containers of a service share its ports. Scripts that were written for docker compose name one
+    /// Accepted for compatibility; all replicas share the service's ports
     #[arg(long, hide = true)]
     index: Option<usize>,
-    /// Service
+    /// Service name
     service: String,
-    /// Port of its containers
+    /// Container port
     #[arg(value_name = "PRIVATE_PORT")]
     port: i64,
 }
@@ -96,7 +96,7 @@ pub struct Images {
     /// Only display IDs
     #[arg(short, long)]
     quiet: bool,
-    /// Only these services
+    /// Services to list images for [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -128,7 +128,9 @@ pub async fn copy(arguments: Copy, files: Files, context: &Context) -> Result<()
                 }
                 (all, (None, Some(path)))
             }
-            _ => return Err(Error::invalid("one of both sides must be SERVICE:PATH")),
+            _ => {
+                return Err(Error::invalid("exactly one of the source and destination must be SERVICE:PATH"));
+            }
         };
     for container in containers {
         let there = |path: &Option<String>, here: &String| {
@@ -143,7 +145,7 @@ pub async fn copy(arguments: Copy, files: Files, context: &Context) -> Result<()
     Ok(())
 }
 
-/// The containers of a service; with `all`, those of `gantry compose run`, too, also if they have ended.
+/// Returns a service's running containers. With `all`, also includes one-off containers in any state.
 async fn found(name: &str, service: &str, all: bool, context: &Context) -> Result<Vec<Container>> {
     if !all {
         return containers::of_application(name, service, context).await;
@@ -165,7 +167,7 @@ pub async fn top(arguments: Services, files: Files, context: &Context) -> Result
     Ok(())
 }
 
-/// Shows what containers use, once or repeatedly.
+/// Displays resource usage statistics for the services' containers.
 pub async fn stats(arguments: Stats, files: Files, context: &Context) -> Result<()> {
     let name = project::name(files, context).await?;
     let query = Query::new().flag("all", arguments.all).filters(&containers::filters(&name))?;
@@ -183,7 +185,7 @@ pub async fn stats(arguments: Stats, files: Files, context: &Context) -> Result<
     stats::show(&arguments.view, found, true, context).await
 }
 
-/// Freezes containers.
+/// Pauses the services' containers.
 pub async fn pause(arguments: Services, files: Files, context: &Context) -> Result<()> {
     for (_, container) in containers::of_services(files, &arguments.services, context).await? {
         pause::run(parse(vec![container.id])?, &container.node).await?;
@@ -191,7 +193,7 @@ pub async fn pause(arguments: Services, files: Files, context: &Context) -> Resu
     Ok(())
 }
 
-/// Lets frozen containers go on.
+/// Unpauses the services' containers.
 pub async fn unpause(arguments: Services, files: Files, context: &Context) -> Result<()> {
     for (_, container) in containers::of_services(files, &arguments.services, context).await? {
         unpause::run(parse(vec![container.id])?, &container.node).await?;
@@ -233,7 +235,7 @@ pub async fn port(arguments: Port, files: Files, context: &Context) -> Result<()
     Ok(())
 }
 
-/// Lists the images of services, as the Compose files name them.
+/// Lists the service images named in the Compose files.
 pub async fn images(arguments: Images, files: Files, context: &Context) -> Result<()> {
     let project = project::read(files, arguments.services, context).await?;
     let columns = [("SERVICE", "Service"), ("IMAGE", "Image"), ("IMAGE ID", "ID"), ("SIZE", "Size")];
@@ -246,7 +248,7 @@ pub async fn images(arguments: Images, files: Files, context: &Context) -> Resul
         };
         let id = found.text("Id");
         let shown = if arguments.quiet { id.to_owned() } else { units::short_id(id) };
-        let size = if id.is_empty() { "not here".to_owned() } else { units::size(found.int("Size")) };
+        let size = if id.is_empty() { "not present".to_owned() } else { units::size(found.int("Size")) };
         list.push([("Service", key.clone()), ("Image", name), ("ID", shown), ("Size", size)]);
     }
     list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })

@@ -1,4 +1,4 @@
-//! Tells users where the published ports of an application answer.
+//! Reports the addresses of an application's published ports.
 
 use super::project::{self, key};
 use crate::context::Context;
@@ -15,10 +15,10 @@ fn read_all(ports: &[Value]) -> impl Iterator<Item = PortConfig> {
     ports.iter().filter_map(|port| serde_json::from_value(port.clone()).ok())
 }
 
-/// The name by which the user reaches this node, as it stands in a URL.
+/// Returns the host at which the user can reach this node, formatted for use in a URL.
 pub async fn host(context: &Context) -> Result<String> {
     let info: Value = context.client.get("/info").await?;
-    // Who pushes by SSH is on another machine, which knows this one by the address that it called.
+    // A user who pushes over SSH reaches this node at the connection's server address.
     let called = std::env::var("SSH_CONNECTION").unwrap_or_default();
     let called = called.split(' ').nth(2).filter(|address| !address.is_empty());
     let known = Some(info.text("Swarm.NodeAddr")).filter(|address| !address.is_empty());
@@ -29,20 +29,20 @@ fn bracketed(host: &str) -> String {
     if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }
 
-/// Says where the services of an application answer.
+/// Prints the published addresses of an application's services.
 pub async fn report_addresses(name: &str, context: &Context) -> Result<()> {
     let (services, host) = tokio::try_join!(project::services(name, context), host(context))?;
     for service in &services {
         if let Some(text) = addresses(&read_all(service.list("Endpoint.Ports")).collect::<Vec<_>>(), &host) {
-            eprintln!("{} answers at {text}", key(service));
+            eprintln!("{} is available at {text}", key(service));
         }
     }
     Ok(())
 }
 
-/// The addresses of some ports in a few words.
+/// Summarizes the addresses of published ports, or returns `None` if there are none.
 fn addresses(ports: &[PortConfig], host: &str) -> Option<String> {
-    /// A file may publish thousands.
+    /// Keeps the summary short, since a service may publish thousands of ports.
     const MAX_LISTED_PORTS: usize = 4;
     let address = |port: &PortConfig| {
         let own = port.host_ip.filter(|address| !address.is_unspecified());

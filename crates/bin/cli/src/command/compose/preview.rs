@@ -1,4 +1,4 @@
-//! `--dry-run` of `gantry up` and `gantry down`: says what would change, and changes nothing.
+//! `--dry-run` output for `gantry up` and `gantry down`.
 
 use super::containers::Nodes;
 use super::project::{self, key};
@@ -11,8 +11,8 @@ use gantry_resources::application::api::{DeployResponse, ServiceChange};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Prints what a deployment would do with each service. `existing` are the services of the application, and `removed`
-/// the names of some. `has_new_image` says whether the image of a service is yet to be built or pulled.
+/// Prints the planned change for each service. `existing` holds the deployed services and `removed` the names
+/// of those to remove. `has_new_image` reports whether a service's image still needs to be built or pulled.
 pub fn print_services(
     plan: &DeployResponse,
     existing: &[Value],
@@ -46,7 +46,7 @@ pub fn print_services(
     }
 }
 
-/// Prints a line for each thing that `down` would remove.
+/// Prints the resources that `down` would remove.
 pub async fn down(
     name: &str,
     project: Option<&gantry_compose::Project>,
@@ -54,7 +54,7 @@ pub async fn down(
     with_volumes: bool,
     context: &Context,
 ) -> Result<()> {
-    // A node that is in no cluster has no services.
+    // Listing fails on a node that is not in a cluster, which has no services.
     let known = project::services(name, context).await.unwrap_or_default();
     let is_meant = |key: &str| services.is_empty() || services.iter().any(|wanted| wanted == key);
     for service in known.iter().map(key).filter(|key| is_meant(key)) {

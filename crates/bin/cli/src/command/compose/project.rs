@@ -1,4 +1,4 @@
-//! The project that a command is about, with the files that it needs.
+//! Loads the Compose project for a command and looks up its deployed services.
 
 use super::{Files, remote};
 use crate::client::{Call, Query, frames};
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 
-/// Reads the files of a project. Variables without a value are told.
+/// Loads a project and warns about unset variables.
 pub async fn read(files: Files, services: Vec<String>, context: &Context) -> Result<Project> {
     let request = files.request(services)?;
     let loaded = remote::with_copies(|here| load(&request, here), context).await?;
@@ -22,12 +22,12 @@ pub async fn read(files: Files, services: Vec<String>, context: &Context) -> Res
     Ok(loaded.project)
 }
 
-/// The name of a project. Its files are not needed if the user gives the name.
+/// Returns the project name. No Compose file is required if the name is given explicitly.
 pub async fn name(files: Files, context: &Context) -> Result<String> {
     named(files, context).await.map(|(name, _)| name)
 }
 
-/// The name of a project, and the project if its files are there.
+/// Returns the project name, along with the project if its Compose files exist.
 pub async fn named(files: Files, context: &Context) -> Result<(String, Option<Project>)> {
     let given = files.project_name.clone().or_else(|| crate::command::deploy::name_here(&files.file));
     match (read(files, Vec::new(), context).await, given) {
@@ -39,11 +39,11 @@ pub async fn named(files: Files, context: &Context) -> Result<(String, Option<Pr
     }
 }
 
-/// So many files and folders may be in the folder of a secret or config.
+/// Maximum number of entries in a directory used as a secret or config.
 const MAX_FILES: usize = 500;
 
-/// The files of secrets and configs, also those in folders, and those with filters of system calls. What can't be read is
-/// missing, and told later with its key.
+/// Reads the project's secret and config files, recursing into directories, and its seccomp profiles.
+/// Unreadable files are skipped here and reported later with their Compose key.
 fn contents(project: &Project) -> Result<BTreeMap<String, HostFile>> {
     let secrets = project.secrets.values().filter(|secret| !secret.external).map(|secret| &secret.file);
     let configs = project.configs.values().filter(|config| !config.external).map(|config| &config.file);
@@ -78,7 +78,7 @@ fn contents(project: &Project) -> Result<BTreeMap<String, HostFile>> {
     Ok(found)
 }
 
-/// The sources of mounts that are not on this machine. Mostly they are misspelt.
+/// Returns the bind mount sources that do not exist locally, which usually indicates a typo.
 fn missing(project: &Project) -> BTreeSet<String> {
     let mounts = project.services.values().flat_map(|service| &service.volumes);
     let dirs = mounts.filter(|mount| mount.kind == MountKind::Bind).map(|mount| &mount.source);
@@ -89,10 +89,10 @@ fn host_file(content: Vec<u8>, of: &Metadata) -> HostFile {
     HostFile { content, uid: of.uid(), gid: of.gid(), mode: of.mode() & 0o7777 }
 }
 
-/// The secret with the user's credentials for registries, and its folder in containers.
+/// Key and mount directory of the secret that holds the user's registry credentials.
 const CREDENTIALS: (&str, &str) = ("docker-config", "/run/secrets/docker");
 
-/// Gives the user's credentials to services that use the API, because whoever pulls images needs them.
+/// Mounts the user's registry credentials into services with `use_api_socket` so that they can pull images.
 pub fn add_credentials(project: &mut Project, context: &Context) -> Result<()> {
     let (key, dir) = CREDENTIALS;
     let users: Vec<&mut Service> =
@@ -111,7 +111,7 @@ pub fn add_credentials(project: &mut Project, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// What the files do not say, before images are looked for.
+/// Collects the host and cluster information needed to convert the project, except for images.
 pub async fn facts(project: &Project, context: &Context) -> Result<Facts> {
     let info: Value = context.client.get("/info").await?;
     let has_other_nodes = info.int("Swarm.Nodes") > 1;
@@ -144,12 +144,14 @@ pub async fn facts(project: &Project, context: &Context) -> Result<Facts> {
     })
 }
 
-/// The cluster's only node, or the node that [`ensure_cluster`] will create. `None` if that is not certain.
+/// Returns the cluster's only node, or the node that [`ensure_cluster`] will create. Returns `None` if it
+/// cannot be determined.
 async fn only_node(info: &Value, context: &Context) -> Result<Option<Node>> {
     if info.text("Swarm.LocalNodeState") != "inactive" {
         return match context.client.get::<Vec<Node>>("/nodes").await {
             Ok(mut nodes) => Ok(nodes.pop().filter(|_| nodes.is_empty())),
-            // The user may not read nodes, or the daemon is a worker or locked, which a later request reports.
+            // The user lacks permission to list nodes, or the daemon is a worker or locked, which a later
+            // request reports.
             Err(Error::Daemon { .. }) => Ok(None),
             Err(error) => Err(error),
         };
@@ -165,7 +167,7 @@ async fn only_node(info: &Value, context: &Context) -> Result<Option<Node>> {
     Ok(Some(node))
 }
 
-/// The devices of each node, and the kinds of generic resources of all.
+/// Returns each node's devices and the generic resource kinds available in the cluster.
 async fn offers(
     info: &Value,
     has_other_nodes: bool,
@@ -188,8 +190,9 @@ fn texts<'a>(values: impl Iterator<Item = &'a Value>) -> Vec<String> {
     values.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// Refuses a writable bind mount of a directory that will not last: the copy of a remote project, which the next version
-/// replaces, or the project directory of a caller that sets `GANTRY_TEMPORARY_PROJECT`, as the dashboard does.
+/// Rejects writable bind mounts inside a temporary directory. This covers the copy of a remote project, which
+/// the next version replaces, and the project directory when `GANTRY_TEMPORARY_PROJECT` is set, as it is by
+/// the dashboard.
 pub fn check_data_is_durable(project: &Project) -> Result<()> {
     let sources = crate::command::deploy::sources();
     let temporary = match std::env::var_os("GANTRY_TEMPORARY_PROJECT") {
@@ -205,7 +208,8 @@ pub fn check_data_is_durable(project: &Project) -> Result<()> {
         if let Some((index, mount)) = service.volumes.iter().enumerate().find(|(_, mount)| is_lost(mount)) {
             let key = format!("services.{key}.volumes[{index}]");
             return Err(Error::invalid(format!(
-                "{}{key}: what the service writes to {} would be lost, because {} is in a temporary copy of the project. Use a named volume or an absolute path, or add `:ro`",
+                "{}{key}: data written to {} would be lost because {} is in a temporary copy of the \
+                 project; use a named volume or an absolute path, or add `:ro`",
                 project.locations.prefix(&key),
                 mount.target,
                 mount.source
@@ -215,7 +219,8 @@ pub fn check_data_is_durable(project: &Project) -> Result<()> {
     Ok(())
 }
 
-/// Refuses a project whose containers `docker compose` has made. They would go on beside those of the services.
+/// Rejects a project that has containers created by `docker compose`, which would keep running alongside the
+/// services.
 pub async fn check_free(name: &str, context: &Context) -> Result<()> {
     let query = Query::new().flag("all", true).filters(&super::containers::filters(name))?;
     let containers: Value = context.client.json(Call::get("/containers/json").query(query)).await?;
@@ -225,51 +230,52 @@ pub async fn check_free(name: &str, context: &Context) -> Result<()> {
     match containers.list("").iter().find(|container| !is_ours(container)) {
         None => Ok(()),
         Some(other) => Err(Error::invalid(format!(
-            "docker compose runs the application {name} on this machine (container {}): run `docker compose down` first. Volumes stay, and are used again",
+            "application {name} is managed by docker compose on this machine (container {}): run `docker \
+             compose down` first; volumes are kept and reused",
             other.list("Names").first().and_then(Value::as_str).unwrap_or_default().trim_start_matches('/')
         ))),
     }
 }
 
-/// Makes this node a cluster of its own if it is in none. No port is opened.
+/// Initializes a single-node cluster, without opening any ports, unless the node is already in a cluster.
 pub async fn ensure_cluster(context: &Context) -> Result<()> {
     let call = Call::post("/swarm/init").json(&json!({"GantryAlone": true}));
     match context.client.execute(call).await {
-        // A worker or a locked manager says why it can't take services when it is asked for them.
+        // On a worker or locked manager, the next service request reports the actual problem.
         Err(Error::Daemon { status: 503, .. }) => Ok(()),
         other => other,
     }
 }
 
-/// The filter that selects the objects of an application.
+/// Returns a query that filters for an application's objects.
 pub fn of_application(name: &str) -> Result<Query> {
     Query::new().filters(&[format!("label={LABEL_STACK}={name}")])
 }
 
-/// The services of an application.
+/// Returns an application's deployed services.
 pub async fn services(name: &str, context: &Context) -> Result<Vec<Value>> {
     let answer: Value = context.client.json(Call::get("/services").query(of_application(name)?)).await?;
     Ok(answer.list("").to_vec())
 }
 
-/// The key that a service has in its file.
+/// Returns a service's key in the Compose file.
 pub fn key(service: &Value) -> &str {
     let named = service.at("Spec.Labels").get(gantry_compose::application::LABEL_SERVICE);
     named.and_then(Value::as_str).unwrap_or_else(|| service.text("Spec.Name"))
 }
 
-/// The named services of an application, or all of them.
+/// Returns the `wanted` services of an application, or all of them if `wanted` is empty.
 pub async fn chosen(name: &str, wanted: &[String], context: &Context) -> Result<Vec<Value>> {
     let mut services = services(name, context).await?;
     if let Some(unknown) = wanted.iter().find(|wanted| !services.iter().any(|known| key(known) == **wanted)) {
-        return Err(Error::invalid(format!("the application {name} runs no service {unknown}")));
+        return Err(Error::invalid(format!("application {name} has no service {unknown}")));
     }
     services.retain(|service| wanted.is_empty() || wanted.iter().any(|name| name == key(service)));
     Ok(services)
 }
 
-/// Returns the volumes that the files or the deployed services declare as external. They are never removed, even if
-/// they have the application's label because it created them.
+/// Returns the volumes that the Compose files or deployed services declare as external. They are never
+/// removed, even if the application originally created and labeled them.
 pub fn external_volumes<'a>(project: Option<&'a Project>, services: &'a [Value]) -> BTreeSet<&'a str> {
     let declared =
         project.into_iter().flat_map(|project| project.volumes.values()).filter(|volume| volume.external);
@@ -278,14 +284,14 @@ pub fn external_volumes<'a>(project: Option<&'a Project>, services: &'a [Value])
     declared.map(|volume| volume.name.as_str()).chain(mounted.map(|mount| mount.text("Source"))).collect()
 }
 
-/// Points to the command of `gantry job` that shows what an application's jobs have done. They have no container to look at.
+/// Prints a `gantry job` hint for each job, since jobs have no long-running container to inspect.
 pub fn mention_jobs(services: &[Value], command: &str) {
     for job in services.iter().filter(|service| crate::command::service::converge::is_transient(service)) {
         eprintln!("{} is a job: see `gantry job {command} {}`", key(job), job.text("Spec.Name"));
     }
 }
 
-/// The last lines that a task has written.
+/// Returns the last 20 lines of a task's logs.
 pub async fn log_tail(task: &str, context: &Context) -> Result<String> {
     let query = Query::new().set("stdout", 1).set("stderr", 1).set("tail", 20);
     let call = Call::get(format!("/tasks/{}/logs", crate::client::segment(task))).query(query);

@@ -1,5 +1,5 @@
-//! Services that a program provides, such as a database of a cloud. The program is called as `docker compose` calls it
-//! (<https://github.com/docker/compose/blob/main/docs/extension.md>).
+//! Provider services, which an external executable manages (a cloud database, for example). Providers are
+//! invoked using Docker Compose's protocol (<https://github.com/docker/compose/blob/main/docs/extension.md>).
 
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
@@ -14,7 +14,7 @@ use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
-/// Where plug-ins of the command line are, beside those of the user.
+/// System-wide directories for Docker CLI plugins.
 const PLUGINS: [&str; 4] = [
     "/usr/local/lib/docker/cli-plugins",
     "/usr/local/libexec/docker/cli-plugins",
@@ -22,7 +22,7 @@ const PLUGINS: [&str; 4] = [
     "/usr/libexec/docker/cli-plugins",
 ];
 
-/// A line that the program writes.
+/// A JSON message from the provider's standard output.
 #[derive(Debug, Deserialize)]
 struct Line {
     r#type: String,
@@ -30,7 +30,7 @@ struct Line {
     message: String,
 }
 
-/// What the program says about itself. It need not say anything.
+/// Output of the provider's optional `metadata` command.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Metadata {
@@ -51,8 +51,8 @@ struct Parameter {
     required: bool,
 }
 
-/// Has each such service made. The services that need it get what the program says about it as variables. After this,
-/// the project has only services that run in containers.
+/// Runs `up` for each provider service and passes the variables it returns to dependent services. Provider
+/// services are then removed from `project`.
 pub async fn provide(project: &mut Project, is_quiet: bool) -> Result<()> {
     while let Some((name, provider)) = next(&project.services) {
         let variables = call(&name, &provider, project, "up", is_quiet).await?;
@@ -63,8 +63,8 @@ pub async fn provide(project: &mut Project, is_quiet: bool) -> Result<()> {
     Ok(())
 }
 
-/// The project as it would be after [`provide`], if the programs said what they said last time. None is called. `known` are
-/// the application's services.
+/// Simulates [`provide`] without running any provider, reusing the variables of the deployed services in
+/// `known`.
 pub fn as_before<'p>(project: &'p Project, known: &[Value]) -> Result<Cow<'p, Project>> {
     let mut project = Cow::Borrowed(project);
     while let Some((name, provider)) = next(&project.services) {
@@ -80,8 +80,8 @@ pub fn as_before<'p>(project: &'p Project, known: &[Value]) -> Result<Cow<'p, Pr
     Ok(project)
 }
 
-/// Takes a provided service out of the project. Each one that needs it gets variables. `variables` is given its key, and what
-/// their names begin with.
+/// Removes a provider service from the project and adds its variables to each dependent. `variables` receives
+/// the dependent's key and the variable name prefix.
 fn hand_over(project: &mut Project, name: &str, variables: impl Fn(&str, &str) -> Vec<(String, String)>) {
     project.services.remove(name);
     let prefix = format!("{}_", name.to_uppercase());
@@ -94,7 +94,7 @@ fn hand_over(project: &mut Project, name: &str, variables: impl Fn(&str, &str) -
     }
 }
 
-/// Has all such services removed.
+/// Runs `down` for every provider service.
 pub async fn remove(project: &Project, is_quiet: bool) -> Result<()> {
     for (name, service) in project.services.iter().chain(&project.disabled) {
         if let Some(provider) = &service.provider {
@@ -104,7 +104,7 @@ pub async fn remove(project: &Project, is_quiet: bool) -> Result<()> {
     Ok(())
 }
 
-/// The next one, which needs no other one.
+/// Returns a provider service that does not depend on any remaining provider service.
 fn next(services: &BTreeMap<String, Service>) -> Option<(String, Provider)> {
     let is_provided = |name: &String| services.get(name).is_some_and(|service| service.provider.is_some());
     let mut provided = services.iter().filter(|(name, _)| is_provided(name));
@@ -112,7 +112,7 @@ fn next(services: &BTreeMap<String, Service>) -> Option<(String, Provider)> {
     Some((name.clone(), service.provider.clone()?))
 }
 
-/// Calls the program, and returns the variables that it sets.
+/// Runs the provider and returns the variables that it sets.
 async fn call(
     name: &str,
     provider: &Provider,
@@ -138,7 +138,7 @@ async fn call(
         known.iter().find(|known| known.required && !provider.options.contains_key(&known.name))
     {
         let (kind, option) = (&provider.kind, &missing.name);
-        return Err(Error::invalid(format!("services.{name}.provider.options: {kind} needs {option:?}")));
+        return Err(Error::invalid(format!("services.{name}.provider.options: {kind} requires {option:?}")));
     }
     let is_known = |option: &str| known.is_empty() || known.iter().any(|known| known.name == option);
     let options = provider.options.iter().filter(|(option, _)| is_known(option));
@@ -146,7 +146,7 @@ async fn call(
         options.flat_map(|(option, values)| values.iter().map(move |value| format!("--{option}={value}")));
     let words = ["--project-name", &project.name, operation].map(str::to_owned);
     let failed = |reason: String| {
-        Error::Stream(format!("{} could not do {operation} for {name}: {reason}", provider.kind))
+        Error::Stream(format!("provider {} failed to run {operation} for {name}: {reason}", provider.kind))
     };
     let mut child = start(words.into_iter().chain(options).chain([name.to_owned()]).collect())
         .spawn()
@@ -155,7 +155,8 @@ async fn call(
     if let Some(output) = child.stdout.take() {
         let mut lines = BufReader::new(output).lines();
         while let Some(text) = lines.next_line().await.map_err(|error| failed(error.to_string()))? {
-            let line: Line = serde_json::from_str(&text).map_err(|_| failed(format!("it said {text:?}")))?;
+            let line: Line =
+                serde_json::from_str(&text).map_err(|_| failed(format!("unexpected output {text:?}")))?;
             match (line.r#type.as_str(), line.message.split_once('=')) {
                 ("error", _) => return Err(failed(line.message)),
                 ("setenv", Some((key, value))) => drop(variables.insert(key.to_owned(), value.to_owned())),
@@ -168,7 +169,7 @@ async fn call(
     if ended.success() { Ok(variables) } else { Err(failed(ended.to_string())) }
 }
 
-/// The program of a service's provider: a plug-in of the command line, or else one of the path.
+/// Locates a provider's executable, first among the Docker CLI plugins and then on `PATH`.
 fn program(name: &str, provider: &Provider, project: &Project) -> Result<PathBuf> {
     let (kind, path) = (&provider.kind, std::env::var_os("PATH").unwrap_or_default());
     let programs =
@@ -176,11 +177,11 @@ fn program(name: &str, provider: &Provider, project: &Project) -> Result<PathBuf
     plugin(kind).or_else(programs).ok_or_else(|| {
         let key = format!("services.{name}.provider.type");
         let place = project.locations.prefix(&key);
-        Error::invalid(format!("{place}{key}: there is no program {kind:?}, and no plug-in docker-{kind}"))
+        Error::invalid(format!("{place}{key}: no executable {kind:?} or plugin docker-{kind} found"))
     })
 }
 
-/// A plug-in of Docker's command line.
+/// Returns the path of the Docker CLI plugin `name`, if installed.
 pub fn plugin(name: &str) -> Option<PathBuf> {
     let own = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from);
     let own = own.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".docker")));

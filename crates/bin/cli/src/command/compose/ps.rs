@@ -1,4 +1,4 @@
-//! `gantry compose ps`: the containers of an application, on all nodes.
+//! `gantry compose ps`: lists an application's containers across all nodes.
 
 use super::containers::{Nodes, is_alive, is_stopped};
 use super::{Files, project};
@@ -16,16 +16,16 @@ use jiff::Timestamp;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// Arguments.
+/// Arguments of `gantry compose ps`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Show containers that have ended, too
+    /// Show all containers, including stopped ones
     #[arg(short, long)]
     all: bool,
-    /// Only containers in this state: running, exited, paused…
+    /// Filter by status (e.g., running, exited, paused)
     #[arg(long, value_name = "STATE")]
     status: Vec<String>,
-    /// The same: status=running
+    /// Filter by a property (supported: status=STATE)
     #[arg(long, value_name = "FILTER")]
     filter: Vec<String>,
     /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
@@ -37,13 +37,13 @@ pub struct Arguments {
     /// Only display container IDs
     #[arg(short, long)]
     quiet: bool,
-    /// Only display the names of services
+    /// Only display service names
     #[arg(long = "services")]
     only_services: bool,
-    /// Show services that are no longer in the files, too
+    /// Include orphaned services (not declared by the project)
     #[arg(long, action = ArgAction::Set, default_value = "true", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     orphans: bool,
-    /// Only these services
+    /// Services to list containers for [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -63,7 +63,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         states.insert(filter.strip_prefix("status=").ok_or_else(bad)?);
     }
     let mut filters = vec![format!("label={LABEL_STACK}={name}")];
-    // One that has ended is only seen if it is asked for.
+    // Hide exited containers by default.
     if !arguments.all && states.is_empty() {
         filters.extend(["desired-state=running", "desired-state=ready"].map(str::to_owned));
     }
@@ -95,7 +95,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         names.into_iter().for_each(|name| table::line(name));
         return Ok(());
     }
-    // Containers of tasks that have not got one yet have no id.
+    // Tasks without a container have no ID to print.
     if arguments.quiet && arguments.format.is_none() {
         rows.retain(|row| row.iter().any(|(field, text)| *field == "ID" && !text.is_empty()));
     }
@@ -135,12 +135,12 @@ fn list(rows: Vec<Row>, has_nodes: bool) -> List {
     list
 }
 
-/// The containers of an application, as their nodes see them.
+/// An application's containers as reported by their nodes.
 struct Containers {
     by_id: HashMap<String, ContainerSummary>,
-    /// Host names of all nodes, by id.
+    /// Hostnames, keyed by node ID.
     hosts: BTreeMap<String, String>,
-    /// The ids of the nodes that are down.
+    /// IDs of the nodes that are down.
     down: BTreeSet<String>,
 }
 
@@ -154,7 +154,7 @@ impl Containers {
             tasks.iter().map(|task| task.text("NodeID")).filter(|id| !id.is_empty()).collect();
         let ask = |node: &str| {
             let (node, call) = (nodes.at(node), Call::get("/containers/json").query(query.clone()));
-            // What is known of the containers of a node that can't be reached is what the managers know.
+            // For an unreachable node, fall back to the managers' task status.
             async move { node.client.json::<Vec<ContainerSummary>>(call).await.unwrap_or_default() }
         };
         let found = join_all(busy.into_iter().map(ask)).await;
@@ -164,7 +164,7 @@ impl Containers {
         Ok(Containers { by_id, down, hosts: known.list("").iter().map(host).collect() })
     }
 
-    /// One line. A task without a container shows why it has none.
+    /// Builds the table row for a task, using its state and error if it has no container.
     fn row(&self, key: &str, project: &str, task: &Value, whole: bool) -> Row {
         let id = task.text("Status.ContainerStatus.ContainerID");
         let (state, error) = (task.text("Status.State"), task.text("Status.Err"));
@@ -208,14 +208,15 @@ impl Containers {
     }
 }
 
-/// Whether a task waits for the restart delay after the end of its predecessor.
+/// Returns whether a replacement task is waiting out its restart delay.
 fn is_restarting(task: &Value) -> bool {
     task.int("GantryRestartCount") > 0
         && task.text("DesiredState") == "ready"
         && task.text("Status.Err").is_empty()
 }
 
-/// Docker's container list has the health only in its status text: `Up 3 minutes (health: starting)`.
+/// Extracts the health from a status such as `Up 3 minutes (health: starting)`. Docker's container list has
+/// no separate field for it.
 fn health_in_status(status: &str) -> &'static str {
     let mut states = ["unhealthy", "healthy", "starting"].into_iter();
     states.find(|health| status.contains(&format!("{health})"))).unwrap_or_default()

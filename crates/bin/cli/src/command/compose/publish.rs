@@ -1,5 +1,5 @@
-//! `gantry compose publish`: stores the Compose file of an application in a registry, as docker compose does. `-f oci://NAME`
-//! uses it on any machine. Its variables stay variables.
+//! `gantry compose publish`: pushes a Compose file to a registry in Docker Compose's format, for use with
+//! `-f oci://NAME`. Variables are not interpolated.
 
 use super::unsupported::refuse;
 use super::{Files, digests, project, pull, remote};
@@ -16,43 +16,43 @@ use gantry_compose::{Portable, Project, portable};
 use gantry_endpoints::images::PushArtifact;
 use std::collections::BTreeMap;
 
-/// What the artifact is.
+/// OCI artifact type of a Compose project.
 const ARTIFACT_TYPE: &str = "application/vnd.docker.compose.project";
-/// The configuration's type for registries that know no artifacts.
+/// Config media type for OCI 1.0 registries, which do not support artifacts.
 const OLD_CONFIG: &str = "application/vnd.docker.compose.config.empty.v1+json";
 
-/// Arguments.
+/// Arguments of `gantry compose publish`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Add to the images the digests that their registries know now
+    /// Pin image tags to digests
     #[arg(long)]
     resolve_image_digests: bool,
-    /// Publish the variables of services, too, with the files that they come from
+    /// Include environment variables and env files in the published artifact
     #[arg(long)]
     with_env: bool,
-    /// 1.0 for registries that know no artifacts
+    /// OCI specification version (use 1.0 for registries without artifact support)
     #[arg(long, value_name = "VERSION", value_parser = ["1.0", "1.1"], default_value = "1.1")]
     oci_version: String,
-    /// Do not ask
+    /// Assume "yes" as answer to all prompts
     #[arg(short, long)]
     yes: bool,
     #[arg(long, hide = true)]
     app: bool,
-    /// Name in the registry
+    /// Repository and optional tag to publish to
     #[arg(value_name = "NAME[:TAG]")]
     name: String,
 }
 
-/// Pushes the images that are built, then the files.
+/// Pushes the built images, then publishes the Compose files.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
-    let export = "`gantry compose export` writes an application with its images into one file";
+    let export = "not supported; use `gantry compose export` to bundle an application with its images";
     refuse(&[(arguments.app, "--app", export)])?;
     let mut project = project::read(files.clone(), Vec::new(), context).await?;
     check_variables(&project, arguments.with_env)?;
     let dirs = own_dirs(&project);
     if !dirs.is_empty() && !arguments.yes {
-        eprintln!("These folders of this machine are mounted, but not published: {}", dirs.join(", "));
-        if !prompt::confirmed("Publish all the same?")? {
+        eprintln!("These bind-mounted local paths will not be published: {}", dirs.join(", "));
+        if !prompt::confirmed("Publish anyway?")? {
             return Ok(());
         }
     }
@@ -79,7 +79,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     Ok(())
 }
 
-/// Variables are often passwords.
+/// Rejects environment variables unless `--with-env` is given, because they often contain passwords.
 fn check_variables(project: &Project, may_have: bool) -> Result<()> {
     let has = |(_, service): &(&String, &gantry_compose::Service)| !service.environment.is_empty();
     let names: Vec<&str> = project.services.iter().filter(has).map(|(key, _)| key.as_str()).collect();
@@ -88,11 +88,12 @@ fn check_variables(project: &Project, may_have: bool) -> Result<()> {
     }
     let names = names.join(", ");
     Err(Error::invalid(format!(
-        "these services have variables, which may be secrets: {names}. --with-env publishes them, too"
+        "these services have environment variables that may contain secrets: {names}; use --with-env to \
+         publish them"
     )))
 }
 
-/// Folders and files of this machine that containers use.
+/// Returns the source paths of all bind mounts.
 fn own_dirs(project: &Project) -> Vec<String> {
     let mounts = project.services.values().flat_map(|service| &service.volumes);
     mounts.filter(|mount| mount.kind == MountKind::Bind).map(|mount| mount.source.clone()).collect()

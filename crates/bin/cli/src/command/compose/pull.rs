@@ -1,4 +1,4 @@
-//! `gantry compose pull`, `push` and `build`: the images of an application, without running it.
+//! `gantry compose pull`, `push` and `build`: manage an application's images without deploying it.
 
 use super::unsupported::refuse;
 use super::{Files, images, project};
@@ -13,22 +13,22 @@ use std::collections::BTreeSet;
 /// Arguments of `pull`.
 #[derive(Debug, Args)]
 pub struct Pull {
-    /// Go on with the other images when one can't be pulled
+    /// Ignore images that fail to pull
     #[arg(long)]
     ignore_pull_failures: bool,
-    /// Pull the images of services that the named ones depend on, too
+    /// Also pull services declared as dependencies
     #[arg(long)]
     include_deps: bool,
-    /// When to pull: always, or missing for those that are not here [default: always]
+    /// Apply pull policy [default: always]
     #[arg(long, value_name = "WHEN", value_parser = ["always", "missing"])]
     policy: Option<String>,
-    /// Images that are built are never pulled. Scripts that were written for docker compose say so
+    /// Accepted for compatibility; buildable images are never pulled
     #[arg(long, hide = true)]
     ignore_buildable: bool,
-    /// Show no progress
+    /// Pull without printing progress information
     #[arg(short, long)]
     quiet: bool,
-    /// Only these services
+    /// Services to pull [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -36,16 +36,16 @@ pub struct Pull {
 /// Arguments of `push`.
 #[derive(Debug, Args)]
 pub struct Push {
-    /// Go on with the other images when one can't be pushed
+    /// Ignore images that fail to push
     #[arg(long)]
     ignore_push_failures: bool,
-    /// Push the images of services that the named ones depend on, too
+    /// Also push images of services declared as dependencies
     #[arg(long)]
     include_deps: bool,
-    /// Show no progress
+    /// Push without printing progress information
     #[arg(short, long)]
     quiet: bool,
-    /// Only these services
+    /// Services to push [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
@@ -53,28 +53,28 @@ pub struct Push {
 /// Arguments of `build`.
 #[derive(Debug, Args)]
 pub struct Build {
-    /// Set a variable of the Dockerfiles
+    /// Set build-time variables for services
     #[arg(long, value_name = "NAME=VALUE")]
     build_arg: Vec<String>,
-    /// Run all steps again
+    /// Do not use cache when building the image
     #[arg(long)]
     no_cache: bool,
-    /// Ask registries for newer base images
+    /// Always attempt to pull a newer version of the image
     #[arg(long)]
     pull: bool,
-    /// Push the images that have a name in the files
+    /// Push the images of services that set `image`
     #[arg(long)]
     push: bool,
-    /// Use keys of an SSH agent: default, or NAME=SOCKET
+    /// SSH agent to expose to the build: default or NAME=SOCKET
     #[arg(long, value_name = "KEYS")]
     ssh: Vec<String>,
-    /// Look for weak points in the Dockerfiles, and build nothing
+    /// Check the Dockerfiles without building
     #[arg(long, conflicts_with = "push")]
     check: bool,
-    /// State how the images were made: true, false, or mode=max with the arguments and the Dockerfile
+    /// Add a provenance attestation: true, false, or mode=max to include build arguments and the Dockerfile
     #[arg(long, value_name = "DETAIL")]
     provenance: Option<String>,
-    /// State which packages are in the images
+    /// Add a software bill of materials (SBOM) attestation
     #[arg(long, value_name = "BOOL")]
     sbom: Option<String>,
     #[arg(long, hide = true)]
@@ -83,18 +83,18 @@ pub struct Build {
     memory: Option<String>,
     #[arg(long, hide = true)]
     print: bool,
-    /// What an image needs is always built. Scripts that were written for docker compose say so
+    /// Accepted for compatibility; dependencies are always built
     #[arg(long, hide = true)]
     with_dependencies: bool,
-    /// Show no progress
+    /// Suppress the build output
     #[arg(short, long)]
     quiet: bool,
-    /// Only these services
+    /// Services to build [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
 
-/// Pulls the images that are not built.
+/// Pulls the images of services that have no `build` section.
 pub async fn pull(arguments: Pull, files: Files, context: &Context) -> Result<()> {
     let is_quiet = arguments.quiet || files.is_quiet();
     let project = chosen(files, arguments.services, arguments.include_deps, context).await?;
@@ -115,7 +115,7 @@ pub async fn pull(arguments: Pull, files: Files, context: &Context) -> Result<()
     all(images, pull, arguments.ignore_pull_failures).await
 }
 
-/// The project with the named services, or all.
+/// Loads the project, limited to `services` (all if empty) and, if `with_needed` is set, their dependencies.
 async fn chosen(
     files: Files,
     services: Vec<String>,
@@ -127,7 +127,7 @@ async fn chosen(
     Ok(project)
 }
 
-/// The pull or push of one image has failed.
+/// A failure to pull or push one image.
 #[derive(Debug, thiserror::Error)]
 #[error("{image}: {}", .error.sentence())]
 struct ImageError {
@@ -135,7 +135,8 @@ struct ImageError {
     error: Error,
 }
 
-/// Does something with all images. What fails is told.
+/// Runs `operation` on every image and prints each failure. Returns an error at the end unless `may_fail` is
+/// set.
 async fn all<I>(
     images: impl Iterator<Item = I>,
     operation: impl AsyncFn(I) -> Result<(), ImageError>,
@@ -151,7 +152,7 @@ async fn all<I>(
     if failed == 0 || may_fail { Ok(()) } else { Err(Error::Several(failed)) }
 }
 
-/// Pushes the images that are built here, and have a name in the files, with all their tags.
+/// Pushes all tags of the services that have both `build` and `image`.
 pub async fn push(arguments: Push, files: Files, context: &Context) -> Result<()> {
     let is_quiet = arguments.quiet || files.is_quiet();
     let project = chosen(files, arguments.services, arguments.include_deps, context).await?;
@@ -170,11 +171,16 @@ pub async fn push(arguments: Push, files: Files, context: &Context) -> Result<()
 
 /// Builds the images of all services that have a `build`.
 pub async fn build(arguments: Build, files: Files, context: &Context) -> Result<()> {
-    let builder = "the daemon builds by itself. `gantry --host` or `--node` chooses another one";
-    let print = "Gantry has no bake files: `gantry compose config` shows what is built";
+    let builder =
+        "not supported: builds run on the daemon; use `gantry --host` or `--node` to select another daemon";
+    let print = "bake files are not supported; run `gantry compose config` to see the build configuration";
     refuse(&[
         (arguments.builder.is_some(), "--builder", builder),
-        (arguments.memory.is_some(), "--memory", "builds have no limit of memory, as with BuildKit"),
+        (
+            arguments.memory.is_some(),
+            "--memory",
+            "memory limits are not supported for builds, as in BuildKit",
+        ),
         (arguments.print, "--print", print),
     ])?;
     let is_quiet = arguments.quiet || files.is_quiet();

@@ -20,12 +20,12 @@ use jiff::Timestamp;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Where the source of a release came from.
+/// The source that a release was deployed from.
 #[derive(Debug, Clone, Default)]
 pub struct Origin {
-    /// A folder or a repository with its commit.
+    /// Directory path, or repository and commit.
     pub text: String,
-    /// Whether it has no Compose file, so that one was made for it.
+    /// Whether the Compose file was generated because the source had none.
     pub has_made_file: bool,
 }
 
@@ -42,12 +42,12 @@ impl StoredRelease {
         self.status.state == DeploymentState::Succeeded
     }
 
-    /// Returns the request that removes it.
+    /// Returns the request that removes this release.
     pub fn removal(&self) -> RemoveResource {
         RemoveResource { kind: Release::KIND.into(), name: self.metadata.name.clone() }
     }
 
-    /// Returns the services that differ from those of another release. One that is gone has a minus.
+    /// Returns the services that changed since `before`. Removed services are prefixed with `-`.
     fn changes(&self, before: Option<&StoredRelease>) -> Vec<String> {
         let (new, old) = (&self.spec.services, before.map(|before| &before.spec.services));
         let changed = new.iter().filter(|(key, spec)| old.and_then(|old| old.get(*key)) != Some(*spec));
@@ -56,7 +56,8 @@ impl StoredRelease {
     }
 }
 
-/// Returns the releases of an application, oldest first. The managers raise an alert for one that does not parse.
+/// Returns an application's releases, oldest first. Malformed releases are skipped, since the managers raise
+/// an alert for them.
 pub async fn all(name: &str, context: &Context) -> Result<Vec<StoredRelease>> {
     let parse = |raw: RawResource| {
         Some(StoredRelease {
@@ -77,7 +78,7 @@ pub struct ListArgs {
     /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
     #[arg(long)]
     format: Option<String>,
-    /// Only display the numbers
+    /// Only display release numbers
     #[arg(short, long)]
     quiet: bool,
 }
@@ -113,7 +114,7 @@ pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Resul
             ("User", release.spec.user.clone()),
             ("Source", release.spec.source.clone()),
             ("Services", release.changes(before).join(", ")),
-            // It can contain the output of a health check.
+            // The reason may include health check output.
             ("Reason", release.status.reason.replace(char::is_control, " ")),
         ]);
     }
@@ -123,18 +124,19 @@ pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Resul
 /// Arguments of `gantry rollback`.
 #[derive(Debug, Args)]
 pub struct RollbackArgs {
-    /// Show nothing but errors
+    /// Only print errors
     #[arg(short, long)]
     quiet: bool,
-    /// Show what would change, and change nothing
+    /// Show what would change without applying it
     #[arg(long)]
     dry_run: bool,
-    /// The release [default: the one before the current one, or the current one if anything was changed since]
+    /// Release to roll back to [default: the previous release, or the current one if services have changed
+    /// since]
     #[arg(value_name = "NUMBER")]
     number: Option<u64>,
 }
 
-/// Whether the services are those of a release that has succeeded, and nothing else was tried since.
+/// Returns whether `release` succeeded and the services still match it, with no update attempted since.
 async fn is_intact(
     release: &StoredRelease,
     services: &[Value],
@@ -156,7 +158,7 @@ async fn is_intact(
     Ok(plan.services.values().all(|change| matches!(change, ServiceChange::Keep | ServiceChange::Restart)))
 }
 
-/// Returns the release to roll back to. `is_current` says that the services are those of the last release.
+/// Returns the release to roll back to. `is_current` means that the services match the latest release.
 fn choose<'r>(
     name: &str,
     number: Option<u64>,
@@ -170,13 +172,14 @@ fn choose<'r>(
     chosen.map(|release| &release.spec).ok_or_else(|| {
         let numbers: Vec<String> = releases.iter().map(|release| release.spec.number.to_string()).collect();
         let known = if numbers.is_empty() { "none".to_owned() } else { numbers.join(", ") };
-        let wanted = number
-            .map_or("earlier release that has succeeded".to_owned(), |number| format!("release {number}"));
-        Error::Stream(format!("the application {name} has no {wanted} (releases: {known})"))
+        let wanted =
+            number.map_or("earlier successful release".to_owned(), |number| format!("release {number}"));
+        Error::Stream(format!("application {name} has no {wanted} (releases: {known})"))
     })
 }
 
-/// Returns the deployment of a release. Services that it lacks are removed last, unless they have one of its ports.
+/// Builds the request that redeploys a release. Services absent from the release are removed last, or first
+/// if they hold one of its ports.
 fn request(release: &Release, services: &[Value]) -> DeployRequest {
     let ports = release.services.values().flat_map(ServiceSpec::ports);
     let ports: BTreeSet<i64> =
@@ -202,7 +205,7 @@ fn request(release: &Release, services: &[Value]) -> DeployRequest {
     request
 }
 
-/// An old secret may be a password that was revoked.
+/// Warns when a rollback restores an older secret, which may contain a revoked password.
 fn warn_about_secrets(plan: &DeployResponse) {
     for (service, change) in &plan.services {
         let ServiceChange::Update(fields) = change else { continue };
@@ -211,17 +214,17 @@ fn warn_about_secrets(plan: &DeployResponse) {
             .filter(|field| field.new.is_some())
             .filter_map(|field| field.key.strip_prefix("secrets."))
         {
-            eprintln!("WARNING: service {service} gets an earlier version of the secret {secret}");
+            eprintln!("WARNING: service {service} will use an earlier version of the secret {secret}");
         }
     }
 }
 
-/// Deploys a release again, which makes a new release. A running deployment is cancelled.
+/// Redeploys an earlier release as a new release, canceling any deployment in progress.
 pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> Result<()> {
     let name = project::name(files, context).await?;
     let deployments = Deployments::new(&name, arguments.quiet, context);
     let (submitted, changed, chosen, services, removed) = loop {
-        // A rollback that is refused must not cancel anything.
+        // Validate first, so that a rejected rollback does not cancel the running deployment.
         let (seen, releases) = (deployments.generation().await?, all(&name, context).await?);
         let services = project::services(&name, context).await?;
         let is_current = match (arguments.number, releases.last()) {
@@ -242,7 +245,7 @@ pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> R
         request.generation = seen;
         if let Some(submitted) = deployments.submit(request).await? {
             if !arguments.quiet {
-                eprintln!("{name} goes back to release {}", chosen.number);
+                eprintln!("rolling back {name} to release {}", chosen.number);
             }
             let changed = deployments.follow(&submitted).await?;
             break (submitted, changed, chosen.number, services, removed);
@@ -253,7 +256,7 @@ pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> R
     }
     let number = submitted.release.unwrap_or(chosen);
     let again = if number == chosen { String::new() } else { format!(", the same as {chosen}") };
-    eprintln!("{name} runs as release {number}{again}: {}", summary(&changed, &services, &removed));
+    eprintln!("{name} deployed as release {number}{again}: {}", summary(&changed, &services, &removed));
     ports::report_addresses(&name, context).await
 }
 

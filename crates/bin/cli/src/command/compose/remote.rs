@@ -1,8 +1,7 @@
-//! Compose files that are elsewhere: `oci://NAME` in a registry, or a git repository. They are copied to this machine before
-//! they are read.
+//! Downloads remote Compose files from a registry (`oci://NAME`) or a Git repository before loading them.
 //!
-//! In a registry, an application is an artifact as `docker compose publish` makes it: a layer for each Compose file, and one for
-//! each file that they extend or read variables from.
+//! Registry artifacts use the `docker compose publish` format, with one layer per Compose file, extended file
+//! and env file.
 
 use super::local_host::LocalHost;
 use crate::command::deploy::{self, Source};
@@ -17,22 +16,22 @@ use gantry_model::digest::Digest;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// The type of a layer with a Compose file.
+/// Media type of a Compose file layer.
 pub const COMPOSE_FILE: &str = "application/vnd.docker.compose.file+yaml";
-/// That of a file with variables.
+/// Media type of an env file layer.
 pub const ENV_FILE: &str = "application/vnd.docker.compose.envfile";
-/// The annotation with the name of a Compose file.
+/// Annotation holding a Compose file's name.
 pub const FILE_NAME: &str = "com.docker.compose.file";
-/// That with the name of a file with variables.
+/// Annotation holding an env file's name.
 pub const ENV_NAME: &str = "com.docker.compose.envfile";
-/// The annotation of files that are only extended.
+/// Annotation marking files that are referenced only through `extends`.
 const EXTENDED: &str = "com.docker.compose.extends";
-/// The file into which all others are written that count together.
+/// File into which the artifact's top-level Compose files are concatenated.
 const MERGED_FILE: &str = "compose.yaml";
-/// So many files of a project may be elsewhere.
+/// Maximum number of remote files per project.
 const MAX_REMOTE_FILES: usize = 50;
 
-/// Reads a project. Files that are elsewhere are copied when the project names them.
+/// Loads a project, downloading remote files as they are referenced.
 pub async fn with_copies<T>(
     read: impl Fn(&LocalHost) -> Result<T, gantry_compose::Error>,
     context: &Context,
@@ -46,7 +45,7 @@ pub async fn with_copies<T>(
         match &error.cause {
             Cause::Remote(address) if here.copies.len() < MAX_REMOTE_FILES => {
                 let copied = copy(address, context).await;
-                let copied = copied.map_err(|error| error.about(&format!("get {address}")))?;
+                let copied = copied.map_err(|error| error.about(&format!("failed to fetch {address}")))?;
                 here.copies.insert(address.clone(), copied);
             }
             _ => {
@@ -64,26 +63,29 @@ async fn copy(address: &str, context: &Context) -> Result<String> {
         let address = if is_short { format!("https://{address}") } else { address.to_owned() };
         let source = Source::find(&address, Some(&name))?;
         let file = deploy::compose_file(&source.dir)
-            .ok_or_else(|| Error::invalid("the repository has no compose.yaml there"))?;
+            .ok_or_else(|| Error::invalid("no compose.yaml found at that path in the repository"))?;
         return Ok(file.display().to_string());
     };
     let auth = context.config()?.header_for(name)?;
     let found = context.client.call_with_auth(PullArtifact { name: name.to_owned() }, auth).await?;
     let digest = Digest::parse(&found.digest).map_err(|error| Error::Stream(error.to_string()))?;
     let dir = deploy::sources().join(digest.hex());
-    std::fs::create_dir_all(&dir).map_err(Error::io(format!("make {}", dir.display())))?;
+    std::fs::create_dir_all(&dir).map_err(Error::io(format!("create {}", dir.display())))?;
     for (name, text) in files(found.documents)? {
         write(dir.join(name), &text)?;
     }
     Ok(dir.join(MERGED_FILE).display().to_string())
 }
 
-/// The files of an artifact. Those that count together become the documents of one, in their order.
+/// Extracts an artifact's files. Top-level Compose files are joined, in order, into one multi-document YAML
+/// file.
 fn files(documents: Vec<Document>) -> Result<BTreeMap<String, Vec<u8>>> {
     let mut files = BTreeMap::new();
     let mut whole: Vec<u8> = Vec::new();
     for Document { media_type, annotations, data } in documents {
-        let text = STANDARD.decode(data).map_err(|error| Error::Stream(format!("read a layer: {error}")))?;
+        let text = STANDARD
+            .decode(data)
+            .map_err(|error| Error::Stream(format!("failed to decode a layer: {error}")))?;
         let name = match media_type.as_str() {
             COMPOSE_FILE if !annotations.contains_key(EXTENDED) => {
                 if !whole.is_empty() {
@@ -96,20 +98,23 @@ fn files(documents: Vec<Document>) -> Result<BTreeMap<String, Vec<u8>>> {
             ENV_FILE => annotations.get(ENV_NAME),
             _ => continue,
         };
-        // A registry can say anything.
+        // File names from a registry are untrusted.
         let is_plain =
             |name: &&String| !name.contains('/') && !matches!(name.as_str(), "" | "." | ".." | MERGED_FILE);
-        let name = name.filter(is_plain).ok_or_else(|| Error::invalid("a file in it has no proper name"))?;
+        let name = name
+            .filter(is_plain)
+            .ok_or_else(|| Error::invalid("the artifact contains a file with an invalid name"))?;
         files.insert(name.clone(), text);
     }
     if whole.is_empty() {
-        return Err(Error::invalid("there is no Compose file in it"));
+        return Err(Error::invalid("the artifact contains no Compose file"));
     }
     files.insert(MERGED_FILE.to_owned(), whole);
     Ok(files)
 }
 
-/// Writes a file, unless it is there with this content. Another command may be reading it.
+/// Writes a file atomically, since another command may be reading it. Does nothing if the contents are
+/// unchanged.
 fn write(path: PathBuf, text: &[u8]) -> Result<()> {
     if std::fs::read(&path).is_ok_and(|known| known == text) {
         return Ok(());

@@ -1,13 +1,13 @@
-//! The progress of a deployment: a line for each service, which changes on a terminal.
+//! Deployment progress display: one line per service, updated in place on a terminal.
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How often a line that waits moves.
+/// Spinner animation interval.
 const TICK: Duration = Duration::from_millis(120);
 
-/// The lines so far.
+/// The status lines of a deployment, keyed by resource name.
 pub struct Report {
     bars: Option<MultiProgress>,
     lines: BTreeMap<String, (String, Option<ProgressBar>)>,
@@ -15,15 +15,15 @@ pub struct Report {
 }
 
 impl Report {
-    /// A report on standard error, because the output of the command may be read by a program.
+    /// Creates a report that writes to standard error, leaving standard output for scripts.
     pub fn new(is_quiet: bool) -> Report {
         let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());
         Report { bars: (is_terminal && !is_quiet).then(MultiProgress::new), lines: BTreeMap::new(), is_quiet }
     }
 
-    /// Says how far something is. Nothing is said twice.
+    /// Updates the status line for `name`, unless the status is unchanged.
     pub fn say(&mut self, name: &str, state: &str, is_settled: bool) {
-        // What a program said may have several lines.
+        // The status may include multi-line process output.
         let state =
             state.split(char::is_control).filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ");
         if self.lines.get(name).is_some_and(|(told, _)| *told == state) || self.is_quiet {
@@ -53,7 +53,7 @@ impl Report {
 }
 
 impl Drop for Report {
-    /// The last lines stay.
+    /// Leaves the final status lines on screen.
     fn drop(&mut self) {
         for bar in self.lines.values().filter_map(|(_, bar)| bar.as_ref()) {
             bar.abandon();

@@ -1,5 +1,5 @@
-//! What an application has beside its services: networks, secrets and configs. They are made before the services, and
-//! removed when nothing uses them any more.
+//! An application's networks, secrets and configs, which are created before its services and removed once
+//! unused.
 
 use super::deployment::Deployments;
 use super::project::{self, of_application};
@@ -22,12 +22,12 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// How long the last containers of an application may keep its networks busy.
+/// How long to wait for an application's containers to detach from its networks.
 const NETWORK_REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often it is tried again.
+/// Delay between attempts to remove a network.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Checks that everything is there that the files call external.
+/// Checks that all resources declared as external exist.
 pub async fn check_external(project: &Project, context: &Context) -> Result<()> {
     let networks = project.networks.iter().filter(|(_, network)| network.external);
     let networks = networks.map(|(key, network)| ("networks", key, &network.name));
@@ -43,24 +43,24 @@ pub async fn check_external(project: &Project, context: &Context) -> Result<()> 
             continue;
         }
         let exists = match context.client.get::<Value>(path).await {
-            // Inspection also finds an object by a prefix of its id. As in `docker stack deploy`, only a network may
-            // be named by its full id, which is in `Id`.
+            // Inspect also matches ID prefixes, so require an exact match. As in `docker stack deploy`, only
+            // a network may be referenced by its full ID (`Id`).
             Ok(found) => ["Name", "Spec.Name", "Id"].iter().any(|key| found.text(key) == name),
             Err(error) if error.is_not_found() => false,
             Err(error) => return Err(error),
         };
         if !exists {
             let noun = kind.trim_end_matches('s');
-            let hint = format!("it is external, so make it first with `gantry {noun} create`");
+            let hint = format!("it is declared as external; create it first with `gantry {noun} create`");
             let key = format!("{kind}.{key}");
             let place = project.locations.prefix(&key);
-            return Err(Error::invalid(format!("{place}{key}: there is no {noun} {name}: {hint}")));
+            return Err(Error::invalid(format!("{place}{key}: {noun} {name} not found: {hint}")));
         }
     }
     Ok(())
 }
 
-/// Whether another node has a volume.
+/// Returns whether any ready node has the volume at the API path `path`.
 async fn is_elsewhere(path: &str, context: &Context) -> bool {
     let nodes: Value = context.client.get("/nodes").await.unwrap_or_default();
     let ready = nodes.list("").iter().filter(|node| node.text("Status.State") == "ready");
@@ -72,7 +72,7 @@ async fn is_elsewhere(path: &str, context: &Context) -> bool {
     false
 }
 
-/// Refuses a network whose addresses this machine uses for another one: packets would go astray.
+/// Rejects a network whose subnet overlaps an existing network, which would misroute packets.
 fn check_subnets(network: &NetworkSpec, known: &Value) -> Result<()> {
     let own: Vec<Subnet> =
         network.ipam.config.iter().filter_map(|pool| Subnet::parse(&pool.subnet).ok()).collect();
@@ -92,14 +92,15 @@ fn check_subnets(network: &NetworkSpec, known: &Value) -> Result<()> {
     Ok(())
 }
 
-/// Returns a new key for the names of an application's secrets.
+/// Generates a random key for deriving the names of an application's secrets.
 pub fn new_secret_key() -> Result<SecretKey> {
     let mut random = [0; 32];
-    getrandom::fill(&mut random).map_err(|error| Error::Stream(format!("generate a key: {error}")))?;
+    getrandom::fill(&mut random)
+        .map_err(|error| Error::Stream(format!("failed to generate a key: {error}")))?;
     Ok(SecretKey(DataSpec::encoded(&random)))
 }
 
-/// Refuses networks that are there in another form, or whose addresses are in use.
+/// Rejects networks that already exist with a different configuration or whose subnets are in use.
 pub async fn check_networks(
     application: &Application,
     deployments: &Deployments<'_>,
@@ -123,19 +124,21 @@ fn check_same(network: &NetworkSpec, old: &Value) -> Result<()> {
     let name = &network.name;
     if old.text("Scope") == "local" {
         return Err(Error::invalid(format!(
-            "network {name} is one of this machine alone. If docker compose made it, run `docker compose down` first. To use it as it is, add `external: true`"
+            "network {name} already exists with local scope; run `docker compose down` first if docker \
+             compose created it, or add `external: true` to use it as is"
         )));
     }
     let hash = old.at("Labels").get(LABEL_HASH).and_then(Value::as_str);
     if hash.is_some() && hash != network.labels.get(LABEL_HASH).map(String::as_str) {
         return Err(Error::invalid(format!(
-            "the files now say something else about network {name}, which can't be changed while containers use it: run `gantry down` first. Volumes stay"
+            "cannot change the configuration of network {name} while containers use it: run `gantry down` \
+             first; volumes are kept"
         )));
     }
     Ok(())
 }
 
-/// Makes the networks, secrets and configs that are not there yet.
+/// Creates any missing networks, secrets and configs.
 pub async fn make(application: &Application, context: &Context) -> Result<()> {
     let names = |list: &Value, path: &str| -> BTreeSet<String> {
         list.list("").iter().map(|item| item.text(path).to_owned()).collect()
@@ -158,7 +161,7 @@ pub async fn make(application: &Application, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Creates an object. Another `gantry up` of the application may just have created it.
+/// Creates an object, ignoring a conflict with a concurrent `gantry up`.
 async fn create(kind: &str, spec: &impl serde::Serialize, context: &Context) -> Result<()> {
     match context.client.execute(Call::post(format!("/{kind}/create")).json(spec)).await {
         Err(Error::Daemon { status: 409, .. }) => Ok(()),
@@ -166,8 +169,8 @@ async fn create(kind: &str, spec: &impl serde::Serialize, context: &Context) -> 
     }
 }
 
-/// The names of the services that the files no longer have, if they are to be removed. Otherwise it says that they are there.
-/// Variables may decide it for all commands.
+/// Returns the orphaned services to remove if `remove` or `COMPOSE_REMOVE_ORPHANS` is set. Otherwise warns
+/// about them, unless `COMPOSE_IGNORE_ORPHANS` is set.
 pub fn lost(project: &Project, services: &[Value], remove: bool) -> Vec<String> {
     let is_on = |name: &str| {
         let value = project.variables.get(name).map(String::as_str);
@@ -182,14 +185,15 @@ pub fn lost(project: &Project, services: &[Value], remove: bool) -> Vec<String> 
     let names: Vec<&str> = lost.map(project::key).collect();
     if !names.is_empty() && !is_on("COMPOSE_IGNORE_ORPHANS") {
         eprintln!(
-            "WARNING: these services run, but are not in the files: {}. --remove-orphans removes them",
+            "WARNING: found services that are not in the Compose files: {}; use --remove-orphans to remove \
+             them",
             names.join(", ")
         );
     }
     Vec::new()
 }
 
-/// Removes the services that the files no longer have.
+/// Removes services that are no longer defined in the Compose files.
 pub async fn remove_orphans(project: &Project, context: &Context) -> Result<()> {
     remove_services(&lost(project, &project::services(&project.name, context).await?, true), context).await
 }
@@ -202,8 +206,8 @@ pub async fn remove_services(names: &[String], context: &Context) -> Result<()> 
     Ok(())
 }
 
-/// Removes the secrets, configs and releases of an application, and the application itself. Secrets and configs that
-/// others need stay.
+/// Removes an application's record, releases, secrets and configs. Secrets and configs that are still in use
+/// are kept.
 pub async fn forget_data(name: &str, context: &Context) -> Result<()> {
     for release in releases::all(name, context).await? {
         context.client.execute(release.removal().into()).await?;
@@ -214,9 +218,9 @@ pub async fn forget_data(name: &str, context: &Context) -> Result<()> {
         for data in all.list("") {
             match context.client.execute(Call::delete(format!("/{kind}s/{}", segment(data.text("ID"))))).await
             {
-                // Docker's API has this status for one that is in use.
+                // The Docker API returns 400 if the object is in use.
                 Err(error @ Error::Daemon { status: 400, .. }) => {
-                    eprintln!("{kind} {} stays: {}", data.text("Spec.Name"), error.sentence());
+                    eprintln!("{kind} {} was not removed: {}", data.text("Spec.Name"), error.sentence());
                 }
                 removed => removed?,
             }
@@ -229,8 +233,8 @@ pub async fn forget_data(name: &str, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Removes the networks of an application, except those that others need. The last containers may take a
-/// moment to leave them.
+/// Removes an application's networks, retrying while its containers detach. Networks in use elsewhere are
+/// kept.
 pub async fn remove_networks(name: &str, context: &Context) -> Result<()> {
     let networks: Value = context.client.json(Call::get("/networks").query(of_application(name)?)).await?;
     let begun = Instant::now();
@@ -241,7 +245,7 @@ pub async fn remove_networks(name: &str, context: &Context) -> Result<()> {
                 Ok(()) => break,
                 Err(error) if error.is_not_found() => break,
                 Err(error @ Error::Daemon { kind: Some(ErrorKind::InUse), .. }) => {
-                    eprintln!("network {} stays: {}", network.text("Name"), error.sentence());
+                    eprintln!("network {} was not removed: {}", network.text("Name"), error.sentence());
                     break;
                 }
                 Err(Error::Daemon { status: 400 | 403 | 409, .. })

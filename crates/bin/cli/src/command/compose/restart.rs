@@ -1,4 +1,4 @@
-//! `gantry compose restart`: replaces the containers of services, one after the other, as an update does.
+//! `gantry compose restart`: replaces service containers one at a time, like a rolling update.
 
 use super::deployment::{Deployments, IfRunning};
 use super::labels::stored_dependencies;
@@ -12,20 +12,20 @@ use gantry_model::job::is_transient;
 use gantry_resources::application::{Component, Recreate};
 use serde_json::Value;
 
-/// Arguments.
+/// Arguments of `gantry compose restart`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Kill what still runs after so many seconds [default: the services' grace period]
+    /// Shutdown timeout in seconds [default: each service's stop_grace_period]
     #[arg(short, long, value_name = "SECONDS", allow_hyphen_values = true)]
     timeout: Option<i64>,
-    /// Leave out the services that start again with the named ones, as `depends_on` says with `restart: true`
+    /// Don't restart dependent services (`depends_on` with `restart: true`)
     #[arg(long)]
     no_deps: bool,
     #[command(flatten)]
     which: ServiceSelection,
 }
 
-/// Replaces the containers.
+/// Restarts the selected services by replacing their containers.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let is_quiet = arguments.which.quiet || files.is_quiet();
     let (name, project) = project::named(files, context).await?;
@@ -53,7 +53,7 @@ impl Arguments {
         let named = &self.which.services;
         let mut chosen = project::chosen(name, named, context).await?;
         if named.is_empty() {
-            // A job runs again only if it is named.
+            // Jobs are rerun only when named explicitly.
             chosen.retain(|service| {
                 !read_spec(service).is_ok_and(|spec| spec.mode.is_job() || is_transient(&spec))
             });

@@ -1,5 +1,5 @@
-//! `gantry compose rm`: removes services that are stopped, or have done their work. Volumes with names, networks and the
-//! other services stay. `gantry up` makes them again.
+//! `gantry compose rm`: removes stopped or completed services, which `gantry up` can recreate. Named volumes
+//! and networks are kept.
 
 use super::containers::{Nodes, is_stopped};
 use super::deployment::{Deployments, IfRunning};
@@ -18,24 +18,24 @@ use gantry_resources::application::api::DeployRequest;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// Arguments.
+/// Arguments of `gantry compose rm`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Do not ask
+    /// Don't ask to confirm removal
     #[arg(short, long)]
     force: bool,
-    /// Stop and remove those that run, too
+    /// Stop the services, if required, before removing
     #[arg(short, long)]
     stop: bool,
-    /// Remove their volumes without names, too
+    /// Remove any anonymous volumes attached to the services
     #[arg(short, long)]
     volumes: bool,
-    /// Only these services
+    /// Services to remove [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
 
-/// The states of a task that has ended.
+/// States of a task that will not run again.
 const TERMINAL_STATES: [&str; 6] = ["complete", "shutdown", "failed", "rejected", "remove", "orphaned"];
 
 /// Removes the services.
@@ -51,7 +51,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
             |task: &&Value| !TERMINAL_STATES.contains(&task.text("Status.State")) && !is_stopped(task);
         let busy: Vec<&str> =
             tasks.list("").iter().filter(goes_on).map(|task| task.text("ServiceID")).collect();
-        // A job has no container between its runs.
+        // An idle job has no container but does not count as stopped.
         let rests = |service: &Value| {
             !is_transient(service) || read_spec(service).is_ok_and(|spec| spec.is_stopped())
         };
@@ -59,7 +59,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     }
     let keys: Vec<&str> = chosen.iter().map(project::key).collect();
     if keys.is_empty() {
-        eprintln!("no service is stopped; --stop also removes those that run");
+        eprintln!("no stopped services; use --stop to remove running services");
         return Ok(());
     }
     if !arguments.force && !prompt::confirmed(&format!("Remove {}?", keys.join(", ")))? {
@@ -70,18 +70,18 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     remove(&name, &chosen, volumes, &mut report, context).await
 }
 
-/// Which volumes go with their services.
+/// Which volumes to remove along with a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Volumes {
-    /// None.
+    /// Keep all volumes.
     Keep,
-    /// Those without names.
+    /// Remove anonymous volumes.
     Nameless,
-    /// Those with names, too, if no other service of the application uses them.
+    /// Remove anonymous volumes, and named volumes that no other service in the application uses.
     All,
 }
 
-/// Removes services on all nodes, and waits until their containers are gone.
+/// Removes services and waits until every node has removed their containers.
 pub async fn remove(
     name: &str,
     chosen: &[Value],
@@ -121,14 +121,14 @@ pub async fn remove(
     Ok(())
 }
 
-/// The sources of a service's mounts. Those of volumes without names are no names, but templates.
+/// Returns a service's mount sources, excluding anonymous volumes, whose sources are templates.
 fn named_volumes(service: &Value) -> impl Iterator<Item = &str> {
     let mounts = service.list("Spec.TaskTemplate.ContainerSpec.Mounts").iter();
     mounts.map(|mount| mount.text("Source")).filter(|source| !source.contains("{{"))
 }
 
-/// Removes the services of a deployment that have anonymous volumes, with these volumes, and the services that mount
-/// them through `volumes_from`. The deployment creates all of them again.
+/// Implements `--renew-anon-volumes`: removes the anonymous volumes, the services that own them, and services
+/// that mount them through `volumes_from`. The deployment then recreates them.
 pub async fn remove_nameless(
     name: &str,
     request: &DeployRequest,
@@ -151,7 +151,8 @@ pub async fn remove_nameless(
             && !request.remove_first.iter().any(|orphan| orphan == other.text("Spec.Name"))
         {
             return Err(Error::invalid(format!(
-                "renew the anonymous volumes of {name}: service {} mounts them through volumes_from, and is not part of this `up`. Name it too, or remove it first",
+                "cannot renew the anonymous volumes of {name}: service {} mounts them through volumes_from \
+                 but is not selected; include it or remove it first",
                 project::key(&other)
             )));
         }

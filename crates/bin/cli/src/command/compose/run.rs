@@ -1,4 +1,4 @@
-//! `gantry compose run`: runs a command in a new container that is like those of a service.
+//! `gantry compose run`: runs a command in a one-off container with a service's configuration.
 
 use super::images::{self, ImageOptions};
 use super::{Files, project, resources, up};
@@ -17,46 +17,46 @@ use gantry_model::pull_auth::PullAuth;
 use gantry_model::service::{PublishMode, ServiceSpec};
 use gantry_resources::application::LABEL_DIR;
 
-/// Arguments.
+/// Arguments of `gantry compose run`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Run the command in the background, and print the container's id
+    /// Run container in background and print container ID
     #[arg(short, long)]
     detach: bool,
-    /// Use no terminal
+    /// Disable pseudo-TTY allocation
     #[arg(short = 'T', long = "no-TTY", alias = "no-tty")]
     no_tty: bool,
-    /// Do not start the services that this one depends on
+    /// Don't start the service's dependencies
     #[arg(long)]
     no_deps: bool,
-    /// Build the image first
+    /// Build image before starting container
     #[arg(long)]
     build: bool,
-    /// When to pull the image: always, missing or never [default: what the files say]
+    /// Pull image before running: always, missing or never [default: the service's pull_policy]
     #[arg(long, value_name = "WHEN")]
     pull: Option<String>,
-    /// Remove services of this application that are no longer in its files
+    /// Remove services not defined in the Compose file
     #[arg(long)]
     remove_orphans: bool,
-    /// Give the container the service's names in its networks
+    /// Use the service's network aliases in the networks the container connects to
     #[arg(long)]
     use_aliases: bool,
     /// Publish the service's ports on this node
     #[arg(short = 'P', long)]
     service_ports: bool,
-    /// Remove the container when the command has ended
+    /// Automatically remove the container when it exits
     #[arg(long)]
     rm: bool,
-    /// Show no progress
+    /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
-    /// Show no progress of pulls
+    /// Pull without printing progress information
     #[arg(long)]
     quiet_pull: bool,
-    /// Show no progress of builds
+    /// Suppress the build output
     #[arg(long)]
     quiet_build: bool,
-    /// Program in place of the image's
+    /// Override the entrypoint of the image
     #[arg(long)]
     entrypoint: Option<String>,
     /// Set environment variables
@@ -74,33 +74,33 @@ pub struct Arguments {
     /// Add labels to the container
     #[arg(short, long)]
     label: Vec<String>,
-    /// Name of the container
+    /// Assign a name to the container
     #[arg(long)]
     name: Option<String>,
-    /// Publish a port of the container on this node
+    /// Publish a container's port(s) to the host
     #[arg(short, long)]
     publish: Vec<String>,
-    /// Run the command as this user
+    /// Run as specified username or UID
     #[arg(short, long)]
     user: Option<String>,
-    /// Mount a volume or a folder
+    /// Bind mount a volume
     #[arg(short, long)]
     volume: Vec<String>,
-    /// Run the command in this folder of the container
+    /// Working directory inside the container
     #[arg(short, long)]
     workdir: Option<String>,
-    /// The input is always connected. Scripts that were written for docker compose say so
+    /// Accepted for compatibility; STDIN is always attached
     #[arg(short, long, hide = true)]
     interactive: bool,
-    /// Service, then the command and its arguments
+    /// Service name, followed by the command and its arguments
     #[arg(required = true, trailing_var_arg = true, value_name = "SERVICE [COMMAND] [ARG...]")]
     service_and_command: Vec<String>,
 }
 
-/// Runs the command. The exit status is the command's.
+/// Runs the one-off command and propagates its exit status.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let (service, command) =
-        arguments.service_and_command.split_first().ok_or_else(|| Error::invalid("no service"))?;
+        arguments.service_and_command.split_first().ok_or_else(|| Error::invalid("no service specified"))?;
     let is_quiet = arguments.quiet || files.is_quiet();
     let mut project = project::read(files.clone(), vec![service.clone()], context).await?;
     if arguments.remove_orphans {
@@ -115,7 +115,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         let quiet = is_quiet.then(|| "--quiet".to_owned());
         up::run(parse(quiet.into_iter().chain(needs).collect())?, files, context).await?;
     }
-    // What provides other services says how they are reached.
+    // Keep provider services, which supply this service's connection variables.
     project.services.retain(|name, other| name == service || other.provider.is_some());
     let options = ImageOptions {
         build: arguments.build,
@@ -127,7 +127,8 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     };
     let mut application = up::prepare(&mut project, &options, context).await?;
     let mut spec = application.services.remove(service).unwrap_or_default();
-    // With this label, the pins of its bind mounts count. Their node may have to pull the image.
+    // This label makes the bind mounts' node pinning apply. The pinned node may need credentials to pull the
+    // image.
     spec.labels.insert(LABEL_DIR.to_owned(), project.dir.clone());
     if let Some(container) = &mut spec.task_template.container_spec {
         container.pull_auth = context.config()?.header_for(&container.image)?.map(PullAuth::new);
@@ -138,7 +139,8 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let settings: Settings = parse::<run::Arguments>(words)?.into_settings();
     let container = settings.request(!arguments.detach)?;
     let mut random = [0; 3];
-    getrandom::fill(&mut random).map_err(|error| Error::Stream(format!("draw a name: {error}")))?;
+    getrandom::fill(&mut random)
+        .map_err(|error| Error::Stream(format!("failed to generate a container name: {error}")))?;
     let [a, b, c] = random;
     let usual = || format!("{}-{service}-run-{a:02x}{b:02x}{c:02x}", project.name);
     let name = Some(arguments.name.clone().unwrap_or_else(usual));
@@ -149,7 +151,8 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let names_host = !arguments.volume.is_empty() || !arguments.publish.is_empty() || arguments.service_ports;
     if elsewhere.is_some() && names_host {
         eprintln!(
-            "WARNING: the container runs on the node that has the data of {service}, so --volume and published ports refer to that node"
+            "WARNING: the container runs on the node that has the data of {service}, so --volume and \
+             published ports refer to that node"
         );
     }
     let context = elsewhere.as_ref().unwrap_or(context);
@@ -174,7 +177,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
 }
 
 impl Arguments {
-    /// The same as arguments of `gantry run`.
+    /// Converts the flags to `gantry run` arguments.
     fn words(&self, spec: &ServiceSpec, command: &[String], is_interactive: bool) -> Vec<String> {
         let switches = [("--detach", self.detach), ("--rm", self.rm), ("--tty", is_interactive)];
         let mut words: Vec<String> =

@@ -1,4 +1,4 @@
-//! `gantry compose scale`: another number of containers, until the next `gantry up`.
+//! `gantry compose scale`: changes replica counts until the next `gantry up`.
 
 use super::deployment::{Deployments, IfRunning};
 use super::{Files, project};
@@ -8,18 +8,18 @@ use crate::error::Result;
 use clap::Args;
 use gantry_compose::application::service_name;
 
-/// Arguments.
+/// Arguments of `gantry compose scale`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// No other services are started. Scripts that were written for docker compose say so
+    /// Accepted for compatibility; dependencies are never started
     #[arg(long, hide = true)]
     no_deps: bool,
-    /// Services with their new number of containers
+    /// Services and their new replica counts
     #[arg(required = true, value_name = "SERVICE=NUMBER")]
     scales: Vec<String>,
 }
 
-/// Scales the services, and waits until they have so many containers.
+/// Scales the services and waits for them to converge.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let name = project::name(files, context).await?;
     Deployments::new(&name, false, context).idle(IfRunning::Wait).await?;

@@ -1,5 +1,5 @@
-//! `gantry compose attach`, `commit` and `export SERVICE`: what the same commands do for containers, for one container of a
-//! service on any node.
+//! `gantry compose attach`, `commit` and `export SERVICE`: container commands applied to one service
+//! container on any node.
 
 use super::containers::{self, Container};
 use super::{Files, project};
@@ -12,24 +12,24 @@ use std::path::PathBuf;
 /// Arguments of `attach`.
 #[derive(Debug, Args)]
 pub struct Attach {
-    /// Which container, if the service has several [default: the first one]
+    /// Index of the container if the service has multiple replicas [default: the first]
     #[arg(long)]
     index: Option<usize>,
     #[command(flatten)]
     options: attach::Options,
-    /// Service
+    /// Service name
     service: String,
 }
 
 /// Arguments of `commit`.
 #[derive(Debug, Args)]
 pub struct Commit {
-    /// Which container, if the service has several [default: the first one]
+    /// Index of the container if the service has multiple replicas [default: the first]
     #[arg(long)]
     index: Option<usize>,
     #[command(flatten)]
     options: commit::Options,
-    /// Service
+    /// Service name
     service: String,
     /// Name of the image
     #[arg(value_name = "REPOSITORY[:TAG]")]
@@ -46,19 +46,19 @@ async fn container(
     containers::chosen(service, running, index)
 }
 
-/// Joins the terminal to a container.
+/// Attaches to a service container.
 pub async fn attach(arguments: Attach, files: Files, context: &Context) -> Result<()> {
     let container = container(files, &arguments.service, arguments.index, context).await?;
     attach::attach(arguments.options, &container.id, &container.node).await
 }
 
-/// Makes an image of a container, on its node.
+/// Commits a service container to an image on the container's node.
 pub async fn commit(arguments: Commit, files: Files, context: &Context) -> Result<()> {
     let container = container(files, &arguments.service, arguments.index, context).await?;
     commit::commit(arguments.options, &container.id, arguments.reference.as_deref(), &container.node).await
 }
 
-/// Writes the files of a container as an archive.
+/// Exports a service container's filesystem as a tar archive.
 pub async fn export(
     service: &str,
     index: Option<usize>,

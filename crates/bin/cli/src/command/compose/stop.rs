@@ -1,4 +1,4 @@
-//! `gantry compose stop` and `start`: end the containers of services, and run them again. Everything else stays.
+//! `gantry compose stop` and `start`: stop and start services without removing them.
 
 use super::deployment::{Deployments, IfRunning};
 use super::labels::stored_dependencies;
@@ -20,25 +20,25 @@ use std::collections::BTreeSet;
 /// Arguments of `stop`.
 #[derive(Debug, Args)]
 pub struct Stop {
-    /// Kill what still runs after so many seconds [default: the services' grace period]
+    /// Shutdown timeout in seconds [default: each service's stop_grace_period]
     #[arg(short, long, value_name = "SECONDS", allow_hyphen_values = true)]
     timeout: Option<i64>,
     #[command(flatten)]
     which: ServiceSelection,
 }
 
-/// The services of `stop`, `start` and `restart`.
+/// Arguments shared by `stop`, `start` and `restart`.
 #[derive(Debug, Args)]
 pub struct ServiceSelection {
-    /// Show no progress
+    /// Suppress progress output
     #[arg(short, long)]
     pub quiet: bool,
-    /// Only these services
+    /// Service names [default: all]
     #[arg(value_name = "SERVICE")]
     pub services: Vec<String>,
 }
 
-/// Stops the containers. `gantry up` starts them again, too.
+/// Stops the services until the next `start` or `up`.
 pub async fn stop(arguments: Stop, files: Files, context: &Context) -> Result<()> {
     let Stop { timeout, which } = arguments;
     let is_quiet = which.quiet || files.is_quiet();
@@ -58,14 +58,14 @@ pub async fn stop(arguments: Stop, files: Files, context: &Context) -> Result<()
     .await
 }
 
-/// Starts as many containers as there were before the stop, in dependency order.
+/// Starts stopped services in dependency order, restoring their replica counts.
 pub async fn start(arguments: ServiceSelection, files: Files, context: &Context) -> Result<()> {
     let is_quiet = arguments.quiet || files.is_quiet();
     let (name, project) = project::named(files, context).await?;
     let services = async || match project::chosen(&name, &arguments.services, context).await? {
-        none if none.is_empty() => {
-            Err(Error::invalid(format!("start the application {name}: it has no services. Run `gantry up`")))
-        }
+        none if none.is_empty() => Err(Error::invalid(format!(
+            "cannot start application {name}: it has no services; run `gantry up` first"
+        ))),
         chosen => without_jobs(Ok(chosen)),
     };
     let change = |stored: &Value, service: &mut Component| {
@@ -84,14 +84,15 @@ pub async fn start(arguments: ServiceSelection, files: Files, context: &Context)
     .await
 }
 
-/// Returns the dependencies of a stored service. They only order the starts, and restart nothing.
+/// Returns a deployed service's dependencies for start ordering only, with `restart` disabled.
 pub fn start_order(spec: &ServiceSpec) -> Dependencies {
     let mut dependencies = stored_dependencies(spec);
     dependencies.values_mut().for_each(|dependency| dependency.restart = false);
     dependencies
 }
 
-/// Stops a replicated or a global service.
+/// Marks a spec as stopped by scaling it to 0 or, for global and autoscaled services, by adding a placement
+/// constraint.
 pub fn take_containers(spec: &mut ServiceSpec) {
     let (is_stopped, is_autoscaled) = (spec.is_stopped(), is_scaled(spec));
     match &mut spec.mode {
@@ -101,10 +102,11 @@ pub fn take_containers(spec: &mut ServiceSpec) {
     }
 }
 
-/// Gives a service as many containers as it had before it was stopped.
+/// Reverts [`take_containers`], restoring the previous replica count.
 pub fn give_containers(service: &Value, spec: &mut ServiceSpec) {
     spec.task_template.placement.constraints.retain(|constraint| constraint != STOPPED_CONSTRAINT);
-    // An autoscaled service works with 0 replicas, and its default minimum depends on that number.
+    // An autoscaled service may have 0 replicas without being stopped, and its default minimum depends on
+    // that count.
     let fallback = u64::from(spec.is_stopped());
     if let ServiceMode::Replicated { replicas: replicas @ 0 } = &mut spec.mode {
         let earlier = service.at("PreviousSpec.Mode.Replicated.Replicas").as_u64().filter(|count| *count > 0);
@@ -113,18 +115,20 @@ pub fn give_containers(service: &Value, spec: &mut ServiceSpec) {
     }
 }
 
-/// Leaves out the services that run to completion, because each change would run them again.
+/// Filters out jobs, because any spec change would rerun them.
 fn without_jobs(services: Result<Vec<Value>>) -> Result<Vec<Value>> {
     let is_job = |service: &Value| update::read_spec(service).is_ok_and(|spec| spec.mode.is_job());
     let (jobs, others): (Vec<Value>, _) = services?.into_iter().partition(is_job);
     for key in jobs.iter().map(project::key) {
-        eprintln!("service {key} runs once, to its end: `gantry compose rm --stop {key}` removes it");
+        eprintln!(
+            "skipping service {key}: it runs to completion; run `gantry compose rm --stop {key}` to remove it"
+        );
     }
     Ok(others)
 }
 
-/// Deploys existing services with a change, and waits for the result. `timeout` replaces the grace period of their
-/// containers. Those that start get the current contents of the secrets and configs of `project`.
+/// Applies `change` to deployed services and waits for the rollout. `timeout` overrides the stop grace
+/// period, in seconds. Services being started reload their secret and config files from `project`.
 pub async fn redeploy(
     deployments: &Deployments<'_>,
     if_running: IfRunning,
@@ -156,7 +160,10 @@ pub async fn redeploy(
         if let Some(project) = project
             && let Err(error) = mounted_files::refresh(project, specs, deployments, context).await
         {
-            eprintln!("WARNING: secrets and configs keep their stored contents: {}", error.sentence());
+            eprintln!(
+                "WARNING: failed to reload secrets and configs, using their stored contents: {}",
+                error.sentence()
+            );
         }
         if let Some(submitted) = deployments.submit(request).await? {
             return deployments.follow(&submitted).await.map(drop);

@@ -1,7 +1,7 @@
-//! `gantry up`: makes the cluster run what the Compose files say.
+//! `gantry up`: deploys a Compose application to the cluster.
 //!
-//! The client loads the files, builds or pulls the images, and has the managers check the deployment. Then it creates
-//! networks, secrets and configs, submits the deployment, and follows it.
+//! The client loads the files, builds or pulls the images, and asks the managers to validate the deployment.
+//! It then creates networks, secrets and configs, submits the deployment, and follows its progress.
 
 use super::create::without_containers;
 use super::deployment::{Deployments, IfRunning, summary};
@@ -30,43 +30,45 @@ use gantry_resources::application::{Component, Recreate, SecretKey};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// How many bytes of secrets and configs a check carries. The daemon accepts twice as much in one request.
+/// Maximum bytes of secret and config data sent for validation, which is half the daemon's request size
+/// limit.
 const MAX_DATA_SIZE: usize = 4 << 20;
 
-/// Arguments.
+/// Arguments of `gantry up`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Build images that are there already, too
+    /// Build images before starting containers, even if they exist
     #[arg(long)]
     build: bool,
-    /// Build nothing
+    /// Don't build images, even if they are missing
     #[arg(long, conflicts_with = "build")]
     no_build: bool,
-    /// When to pull images: always, missing or never [default: what the files say]
+    /// Pull images before running: always, missing or never [default: each service's pull_policy]
     #[arg(long, value_name = "WHEN")]
     pull: Option<String>,
-    /// Replace the containers of services that have not changed, too
+    /// Recreate containers even if their configuration and image haven't changed
     #[arg(long)]
     force_recreate: bool,
-    /// The same for the services that the named ones depend on
+    /// Also recreate the containers of the selected services' dependencies
     #[arg(long)]
     always_recreate_deps: bool,
-    /// Leave out the services that the named ones depend on
+    /// Don't start the selected services' dependencies
     #[arg(long)]
     no_deps: bool,
-    /// Remove services of this application that are no longer in its files
+    /// Remove services not defined in the Compose file
     #[arg(long)]
     remove_orphans: bool,
-    /// Run another number of containers than the files say
+    /// Scale SERVICE to NUMBER replicas, overriding the Compose file
     #[arg(long, value_name = "SERVICE=NUMBER")]
     scale: Vec<String>,
-    /// Give the volumes without names new, empty ones in their place
+    /// Recreate anonymous volumes instead of keeping their data
     #[arg(short = 'V', long)]
     renew_anon_volumes: bool,
-    /// Kill containers that are replaced after so many seconds [default: the services' grace period]
+    /// Shutdown timeout in seconds for replaced containers [default: each service's stop_grace_period]
     #[arg(short, long, value_name = "SECONDS", allow_hyphen_values = true)]
     timeout: Option<i64>,
-    /// Give up if not everything runs after so many seconds [default: when a service has been unhealthy or restarting for 60 seconds]
+    /// Maximum duration in seconds to wait for all services to be running [default: fail once a service has
+    /// been unhealthy or restarting for 60 seconds]
     #[arg(long, value_name = "SECONDS")]
     wait_timeout: Option<u64>,
     /// Fail if a deployment of the application is running, instead of waiting for it
@@ -75,53 +77,53 @@ pub struct Arguments {
     /// Cancel a running deployment of the application, instead of waiting for it
     #[arg(long, conflicts_with = "no_wait_for_others")]
     replace: bool,
-    /// Show nothing but errors
+    /// Only print errors
     #[arg(short, long)]
     quiet: bool,
-    /// Show no progress of pulls
+    /// Pull without printing progress information
     #[arg(long)]
     quiet_pull: bool,
-    /// Show no progress of builds
+    /// Suppress the build output
     #[arg(long)]
     quiet_build: bool,
-    /// The application always runs on by itself. Scripts that were written for docker compose say so
+    /// Accepted for compatibility; applications always run in the background
     #[arg(short, long, hide = true)]
     detach: bool,
-    /// It always waits until everything runs. Scripts that were written for docker compose say so
+    /// Accepted for compatibility; the command always waits for services to be running
     #[arg(long, hide = true)]
     wait: bool,
-    /// Run nothing: `gantry compose start` does
+    /// Don't start the services after creating them
     #[arg(long)]
     pub no_start: bool,
-    /// Leave the services that are there as they are, and only make missing ones
+    /// Only create missing services and leave existing ones unchanged
     #[arg(long, conflicts_with = "force_recreate")]
     no_recreate: bool,
-    /// Nothing is asked. Scripts that were written for docker compose say so
+    /// Accepted for compatibility; the command never prompts
     #[arg(short, long, hide = true)]
     yes: bool,
-    /// There are no colours. The same
+    /// Accepted for compatibility; output is never colored
     #[arg(long, hide = true)]
     no_color: bool,
     #[arg(long, hide = true)]
     menu: bool,
-    /// Carry changes of source files into the containers then, as `gantry compose watch` does
+    /// Watch source code and rebuild or refresh containers when files are updated
     #[arg(short, long, conflicts_with_all = ["detach", "wait", "no_start"])]
     watch: bool,
     #[command(flatten)]
     output: Output,
     #[command(flatten)]
     until: ExitCondition,
-    /// Say what would change, and change nothing
+    /// Show what would change without applying it
     #[arg(long)]
     dry_run: bool,
-    /// Only these services, and those that they depend on
+    /// Services to deploy, along with their dependencies [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
 
-/// Runs an application, or brings it up to date.
+/// Deploys or updates an application.
 pub async fn run(mut arguments: Arguments, files: Files, context: &Context) -> Result<()> {
-    let menu = "there is none: --watch carries changes into the containers, and `gantry dashboard` shows all in a browser";
+    let menu = "not supported; use --watch to sync file changes, or `gantry dashboard` for a web UI";
     refuse(&[(arguments.menu, "--menu", menu)])?;
     arguments.quiet |= files.is_quiet();
     let project = project::read(files.clone(), arguments.services.clone(), context).await?;
@@ -140,7 +142,7 @@ pub async fn run(mut arguments: Arguments, files: Files, context: &Context) -> R
         return Ok(());
     }
     let watched = async {
-        // A watch runs `up` for what it builds again.
+        // Boxed because `watch` calls `up` recursively to rebuild.
         let watch = || Box::pin(watch::run(watch::Arguments::after_up(services), files, context));
         if watches { watch().await } else { Ok(()) }
     };
@@ -149,13 +151,13 @@ pub async fn run(mut arguments: Arguments, files: Files, context: &Context) -> R
     tokio::try_join!(watched, followed).map(drop)
 }
 
-/// Runs the application of a source, whose images are built anew.
+/// Deploys an application from source, always rebuilding its images.
 pub async fn deploy_source(files: Files, quiet: bool, origin: Origin, context: &Context) -> Result<()> {
     let mut words = vec!["--build".to_owned(), "--remove-orphans".to_owned()];
     words.extend(quiet.then(|| "--quiet".to_owned()));
     let mut project = project::read(files, Vec::new(), context).await?;
     if origin.has_made_file {
-        // The file is gone soon.
+        // Do not record the generated Compose file, which is temporary.
         project.files.clear();
         project.dir.clone_from(&origin.text);
     }
@@ -169,10 +171,10 @@ async fn run_project(
     context: &Context,
 ) -> Result<()> {
     if project.services.is_empty() {
-        return Err(Error::invalid(format!("the application {} has no active service", project.name)));
+        return Err(Error::invalid(format!("application {} has no active services", project.name)));
     }
     if arguments.no_deps && !arguments.services.is_empty() {
-        // What providers make has no container, and the variables that they set must stay.
+        // Keep provider dependencies: they start no containers, and their variables must be preserved.
         let named = arguments.services.iter().filter_map(|name| project.services.get(name));
         let is_provided =
             |name: &&String| project.services.get(*name).is_some_and(|other| other.provider.is_some());
@@ -181,7 +183,7 @@ async fn run_project(
         let is_asked = |name: &String| arguments.services.contains(name) || provided.contains(name);
         let (asked, others) = project.services.into_iter().partition(|(name, _)| is_asked(name));
         project.services = asked;
-        // They are still in the files.
+        // Mark the other services as disabled so that they are not treated as orphans.
         project.disabled.extend::<BTreeMap<_, _>>(others);
     }
     scale(&mut project, &arguments.scale)?;
@@ -207,12 +209,12 @@ async fn run_project(
         return Ok(());
     }
     let release = response.release.map(|number| format!(" as release {number}")).unwrap_or_default();
-    eprintln!("{name} runs{release}: {}", summary(&changed, &existing, &removed));
-    // `gantry deploy` prints a URL.
+    eprintln!("{name} deployed{release}: {}", summary(&changed, &existing, &removed));
+    // `gantry deploy` prints its own URL.
     if origin.has_made_file { Ok(()) } else { ports::report_addresses(&name, context).await }
 }
 
-/// A `gantry up` whose images are ready.
+/// State of a `gantry up` run after its images are resolved.
 struct Up<'a> {
     arguments: &'a Arguments,
     project: Project,
@@ -226,18 +228,18 @@ struct Up<'a> {
 struct Submitted {
     response: DeployResponse,
     application: Application,
-    /// The services that the application had before.
+    /// The application's services before this deployment.
     existing: Vec<Value>,
-    /// The names of those that are removed.
+    /// Names of the services being removed.
     removed: Vec<String>,
 }
 
 impl Up<'_> {
-    /// Checks and submits the deployment. Returns `None` if another one came first.
+    /// Validates and submits the deployment. Returns `None` if a concurrent deployment was submitted first.
     async fn submit(&mut self) -> Result<Option<Submitted>> {
         let Self { arguments, deployments, context, .. } = *self;
         let generation = match arguments.if_running() {
-            // A deployment that is refused must not cancel anything.
+            // Defer canceling until the new deployment has passed validation.
             IfRunning::Cancel => deployments.generation().await?,
             if_running => deployments.idle(if_running).await?,
         };
@@ -251,7 +253,7 @@ impl Up<'_> {
         resources::check_networks(&application, deployments, context).await?;
         let plan = deployments.check(&request).await?;
 
-        // From here on, things change.
+        // Validation passed. Everything below has side effects.
         if arguments.if_running() == IfRunning::Cancel {
             deployments.idle(IfRunning::Cancel).await?;
         }
@@ -280,7 +282,7 @@ impl Up<'_> {
     }
 }
 
-/// Prints what `up` would do. Fails if it would be refused.
+/// Prints the changes that `up` would make. Fails if the deployment would be rejected.
 async fn dry_run(
     arguments: &Arguments,
     project: &mut Project,
@@ -291,7 +293,7 @@ async fn dry_run(
     let mut facts = project::facts(project, context).await?;
     let missing = images::present(project, &mut facts, context).await?;
     load_secret_key(project, &mut facts, deployments).await?;
-    // A node that is in no cluster has no services yet.
+    // Listing fails on a node that is not yet in a cluster, which has no services.
     let existing = project::services(&project.name, context).await.unwrap_or_default();
     let providers = project.services.iter().filter(|(_, service)| service.provider.is_some());
     let project = &*provider::as_before(project, &existing)?;
@@ -312,11 +314,11 @@ async fn dry_run(
     Ok(())
 }
 
-/// Asks the daemon what the files do not say, and builds or pulls the images.
+/// Collects host and cluster information, and builds or pulls the images.
 async fn gather_facts(project: &mut Project, options: &ImageOptions, context: &Context) -> Result<Facts> {
     project::add_credentials(project, context)?;
     let mut facts = project::facts(project, context).await?;
-    // Report what cannot work before any image is pulled.
+    // Fail on unsupported configuration before pulling any image.
     application(project, &facts)?;
     models::provide(project, options.quiet).await?;
     facts.images = images::find(project, options, context).await?;
@@ -327,8 +329,8 @@ async fn gather_facts(project: &mut Project, options: &ImageOptions, context: &C
     Ok(facts)
 }
 
-/// Puts the application's secret key into the facts, if the project needs it. Returns the key if it is new, and else
-/// an empty one.
+/// Loads or generates the application's secret key into `facts`, if the project needs one. Returns the key if
+/// it was newly generated, otherwise an empty key.
 async fn load_secret_key(
     project: &Project,
     facts: &mut Facts,
@@ -355,7 +357,7 @@ fn warn(application: &Application, is_quiet: bool) {
     }
 }
 
-/// Creates everything that the services of a project need, but no service.
+/// Prepares a project's images, networks, secrets and configs without creating its services.
 pub async fn prepare(
     project: &mut Project,
     options: &ImageOptions,
@@ -381,7 +383,7 @@ pub async fn prepare(
 }
 
 impl Arguments {
-    /// Returns the objects of a project, and the deployment of its services.
+    /// Converts a project to its cluster objects and the deployment request for its services.
     fn request(
         &self,
         project: &Project,
@@ -409,16 +411,17 @@ impl Arguments {
             };
             (key, Component { spec, depends_on, recreate, ..Component::default() })
         };
-        // The size of each was checked with the files, so a check can do without large contents.
+        // Sizes were already checked when the files were loaded, so validation can use placeholders for large
+        // contents.
         let size: usize =
             application.secrets.iter().chain(&application.configs).map(|it| it.data.len()).sum();
         let light = |it: &DataSpec| DataSpec {
             data: if size > MAX_DATA_SIZE { DataSpec::encoded(b"-") } else { it.data.clone() },
             ..it.clone()
         };
-        // Only the whole application is something to roll back to.
+        // Only a full deployment is a valid rollback target.
         let is_whole = self.services.is_empty() && !self.no_recreate && !self.no_start;
-        // A project with only providers has no services, and the managers refuse an empty release.
+        // A project with only providers has no services, and the managers reject an empty release.
         let is_release = is_whole && (!specs.is_empty() || !removed.is_empty());
         let request = DeployRequest {
             services: specs.into_iter().map(component).collect(),
@@ -445,7 +448,7 @@ impl Arguments {
             if self.no_start {
                 specs.remove(key(stored));
             } else if let (Some(spec), Ok(mut old)) = (specs.get_mut(key(stored)), read_spec(stored)) {
-                // A stopped service starts as it is.
+                // Start a stopped service with its existing spec.
                 if old.is_stopped() && !spec.is_stopped() {
                     give_containers(stored, &mut old);
                 }

@@ -1,4 +1,4 @@
-//! `gantry compose volumes`: the volumes of an application, on all nodes.
+//! `gantry compose volumes`: lists an application's volumes across all nodes.
 
 use super::containers::Nodes;
 use super::{Files, project};
@@ -9,7 +9,7 @@ use crate::json::JsonPath;
 use clap::Args;
 use gantry_compose::application::LABEL_PROJECT;
 
-/// Arguments.
+/// Arguments of `gantry compose volumes`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
@@ -18,12 +18,12 @@ pub struct Arguments {
     /// Only display volume names
     #[arg(short, long)]
     quiet: bool,
-    /// Only those of these services
+    /// Services to list volumes for [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
 
-/// Lists the volumes. One that several nodes have is told once.
+/// Lists the volumes, deduplicated by name across nodes.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let name = project::name(files, context).await?;
     let mut volumes = Vec::new();
@@ -37,7 +37,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         let mounts =
             services.iter().flat_map(|service| service.list("Spec.TaskTemplate.ContainerSpec.Mounts"));
         let sources: Vec<&str> = mounts.map(|mount| mount.text("Source")).collect();
-        // The name of one without a name ends with the number of its container.
+        // An anonymous volume's source is a template ending in the replica number, so match by prefix.
         let is = |volume: &str, source: &str| match source.split_once("{{") {
             Some((begin, _)) => volume.starts_with(begin),
             None => volume == source,

@@ -1,4 +1,4 @@
-//! `gantry compose wait`: waits until containers of services end. The exit status is that of the last one.
+//! `gantry compose wait`: blocks until service containers exit and returns the last exit code.
 
 use super::containers::Nodes;
 use super::{Files, down, project};
@@ -14,18 +14,18 @@ use gantry_api::container::WaitResponse;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Arguments.
+/// Arguments of `gantry compose wait`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Remove the application then
+    /// Remove the application after the containers stop
     #[arg(long)]
     down_project: bool,
-    /// Services
+    /// Services to wait for
     #[arg(required = true, value_name = "SERVICE")]
     services: Vec<String>,
 }
 
-/// Waits for the newest container of each slot. A job that has ended already is not waited for.
+/// Waits for the newest container in each slot. Completed jobs are reported immediately.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let name = project::name(files.clone(), context).await?;
     let mut status = 0;
@@ -41,20 +41,20 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     Error::exit(status)
 }
 
-/// A container, and how it has ended or will end.
+/// A container being waited on, with its exit status.
 pub struct ContainerExit {
-    /// The key of its service.
+    /// Compose key of the container's service.
     pub service: String,
-    /// Its id.
+    /// Container ID.
     pub id: String,
-    /// Its exit status.
+    /// Exit code, meaningful only after the container has exited.
     pub code: i64,
-    /// Whether it runs, as far as the managers know.
+    /// Whether the managers last saw the container running.
     pub is_running: bool,
     node: Context,
 }
 
-/// The newest container of each slot of services.
+/// Returns the newest container in each slot of the given services.
 pub async fn newest(name: &str, services: &[String], context: &Context) -> Result<Vec<ContainerExit>> {
     let chosen = project::chosen(name, services, context).await?;
     let tasks: Value = context.client.json(Call::get("/tasks").query(project::of_application(name)?)).await?;
@@ -71,7 +71,7 @@ pub async fn newest(name: &str, services: &[String], context: &Context) -> Resul
         }
     }
     if newest.is_empty() {
-        return Err(Error::invalid(format!("no container of {name} runs")));
+        return Err(Error::invalid(format!("application {name} has no containers to wait for")));
     }
     let nodes = Nodes::read(context).await?;
     let end = |((service, ..), task): (&(&str, i64, &str), &&Value)| ContainerExit {
@@ -84,7 +84,7 @@ pub async fn newest(name: &str, services: &[String], context: &Context) -> Resul
     Ok(newest.iter().map(end).collect())
 }
 
-/// The ends of containers, as they come.
+/// Returns a stream that yields each container as it exits.
 pub fn ends(of: Vec<ContainerExit>) -> impl Stream<Item = Result<ContainerExit>> + Unpin {
     of.into_iter().map(end).collect::<FuturesUnordered<_>>()
 }
@@ -92,7 +92,7 @@ pub fn ends(of: Vec<ContainerExit>) -> impl Stream<Item = Result<ContainerExit>>
 async fn end(known: ContainerExit) -> Result<ContainerExit> {
     let call = Call::post(format!("/containers/{}/wait", segment(&known.id)));
     match known.node.client.json::<WaitResponse>(call).await {
-        // Its node has removed it. The managers know how it ended.
+        // The container was already removed, so use the exit code recorded by the managers.
         Err(error) if error.is_not_found() => Ok(known),
         ended => Ok(ContainerExit { code: ended?.status_code, ..known }),
     }

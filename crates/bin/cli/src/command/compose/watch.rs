@@ -1,7 +1,7 @@
-//! `gantry compose watch`: carries changes of source files into the running containers, as `develop.watch` says.
+//! `gantry compose watch`: applies source file changes to running containers according to `develop.watch`.
 //!
-//! The folders are looked through again and again. That works on every file system, and a look takes a few
-//! milliseconds for thousands of files. Large folders are looked at less often.
+//! Changes are detected by polling, which works on every filesystem and takes a few milliseconds for
+//! thousands of files. Large directories are polled less often.
 
 mod rule;
 mod sync;
@@ -20,36 +20,36 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// The time between two looks.
+/// Minimum delay between scans.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A look may take this part of the time.
+/// Limits scanning overhead: the delay after a scan is at least this multiple of its duration.
 const SCAN_TIME_DIVISOR: u32 = 10;
 
-/// Arguments.
+/// Arguments of `gantry compose watch`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Do not run the application first
+    /// Do not build and start services before watching
     #[arg(long)]
     no_up: bool,
-    /// Remove images that were built after a change when the next one replaces them
+    /// Remove images from earlier rebuilds once they are replaced
     #[arg(long, action = ArgAction::Set, default_value = "true", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     prune: bool,
-    /// Show no progress of the first build. Those after changes show none anyway
+    /// Hide the initial build output (rebuilds are always quiet)
     #[arg(long)]
     quiet: bool,
-    /// Only these services
+    /// Services to watch [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }
 
 impl Arguments {
-    /// For services that `up` has just started.
+    /// Returns the arguments for watching services that `up` has just started.
     pub fn after_up(services: Vec<String>) -> Arguments {
         Arguments { no_up: true, prune: true, quiet: false, services }
     }
 }
 
-/// Watches until it is interrupted.
+/// Watches for file changes until interrupted.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     tokio::select! {
         ended = watch(arguments, files, context) => ended,
@@ -62,7 +62,7 @@ async fn watch(arguments: Arguments, files: Files, context: &Context) -> Result<
     let mut rules = rule::rules(&project)?;
     if rules.is_empty() {
         return Err(Error::invalid(
-            "no service says what to watch: add develop.watch with a path and an action",
+            "no service is configured for watch: add develop.watch with a path and an action",
         ));
     }
     if !arguments.no_up {
@@ -70,7 +70,7 @@ async fn watch(arguments: Arguments, files: Files, context: &Context) -> Result<
         let words = std::iter::once("--build".to_owned()).chain(quiet).chain(arguments.services).collect();
         match up::run(parse(words)?, files.clone(), context).await {
             Err(Error::Exit(code)) => return Err(Error::Exit(code)),
-            // The change that mends it may come soon.
+            // Keep watching, since the next edit may fix the error.
             Err(error) => eprintln!("{}", error.sentence()),
             Ok(()) => {}
         }
@@ -99,11 +99,11 @@ async fn watch(arguments: Arguments, files: Files, context: &Context) -> Result<
             if rebuilt.contains(&rule.service) {
                 continue;
             }
-            eprintln!("{}: {changes}, so {}", rule.service, rule.action);
+            eprintln!("{}: {changes}, running {}", rule.service, rule.action);
             if rule.action == Action::Rebuild {
                 rebuilt.insert(rule.service.clone());
             }
-            // A file that can't be built is saved again soon.
+            // Keep watching, since the next edit may fix the error.
             if let Err(error) = apply_rule(rule, &changes, &project.name, &files, context).await {
                 eprintln!("{}: {}", rule.service, error.sentence());
             } else if rule.action == Action::Rebuild {
@@ -114,17 +114,18 @@ async fn watch(arguments: Arguments, files: Files, context: &Context) -> Result<
     }
 }
 
-/// The image that this command has built last for each service, unless old ones are kept.
+/// ID of each service's most recently rebuilt image, or `None` if pruning is disabled.
 struct BuiltImages(Option<BTreeMap<String, String>>);
 
 impl BuiltImages {
-    /// Removes the image before this one. What `up` has built stays, because it may belong to a release.
+    /// Records a rebuilt image and removes the previous rebuild. The initial image from `up` is kept because
+    /// a release may reference it.
     async fn replace(&mut self, service: &str, image: &str, context: &Context) {
         let Some(built) = &mut self.0 else { return };
         let known = context.client.get::<Value>(format!("/images/{}/json", image_path(image))).await;
         let id = known.unwrap_or_default().text("Id").to_owned();
         let Some(old) = built.insert(service.to_owned(), id.clone()).filter(|old| *old != id) else { return };
-        // Another name or a container may still need it. It is only a matter of space.
+        // Best effort: the image may still be tagged or in use.
         let _removed = context.client.execute(Call::delete(format!("/images/{}", image_path(&old)))).await;
     }
 }

@@ -8,16 +8,16 @@ use crate::session::{self, SessionEnd, Streams};
 use clap::Args;
 use gantry_api::container::{ContainerInspect, WaitResponse};
 
-/// Arguments.
+/// Arguments of `gantry attach`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
     options: Options,
-    /// Container
+    /// Container name or ID
     container: String,
 }
 
-/// How the terminal is joined.
+/// Options shared by `attach` and `compose attach`.
 #[derive(Debug, Args)]
 #[group(skip)]
 pub struct Options {
@@ -32,12 +32,12 @@ pub struct Options {
     sig_proxy: bool,
 }
 
-/// Joins the terminal to a running container.
+/// Attaches to a running container.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     attach(arguments.options, &arguments.container, context).await
 }
 
-/// Joins the terminal to the container that is named. The exit status is the container's.
+/// Attaches to container `name` and propagates its exit status.
 pub async fn attach(options: Options, name: &str, context: &Context) -> Result<()> {
     let client = &context.client;
     let container: ContainerInspect = client.get(path(name, "/json")).await?;

@@ -9,19 +9,19 @@ use clap::Args;
 use gantry_api::container::{ContainerInspect, IdResponse};
 use gantry_model::reference::Reference;
 
-/// Arguments.
+/// Arguments of `gantry commit`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
     options: Options,
-    /// Container
+    /// Container name or ID
     container: String,
     /// Name of the image
     #[arg(value_name = "REPOSITORY[:TAG]")]
     reference: Option<String>,
 }
 
-/// How the image is made.
+/// Options shared by `commit` and `compose commit`.
 #[derive(Debug, Args)]
 #[group(skip)]
 pub struct Options {
@@ -39,12 +39,12 @@ pub struct Options {
     pause: bool,
 }
 
-/// Makes an image of a container.
+/// Creates an image from a container.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     commit(arguments.options, &arguments.container, arguments.reference.as_deref(), context).await
 }
 
-/// Makes an image of the container that is named, and prints its id.
+/// Creates an image from container `name` and prints the image ID.
 pub async fn commit(options: Options, name: &str, reference: Option<&str>, context: &Context) -> Result<()> {
     let container: ContainerInspect = context.client.get(path(name, "/json")).await?;
     let mut query = Query::new()

@@ -14,13 +14,13 @@ use std::path::{Component, Path, PathBuf};
 use tokio::io::AsyncWriteExt;
 use tokio_util::io::SyncIoBridge;
 
-/// Arguments.
+/// Arguments of `gantry cp`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Archive mode (copy all uid/gid information)
     #[arg(short, long)]
     archive: bool,
-    /// Always follow symbol link in SRC_PATH
+    /// Always follow symlinks in SRC_PATH
     #[arg(short = 'L', long)]
     follow_link: bool,
     /// Suppress progress output during copy
@@ -32,7 +32,7 @@ pub struct Arguments {
     destination: String,
 }
 
-/// `container:path`, or a path of the host.
+/// Splits `container:path`. The container is `None` for a host path.
 fn split(text: &str) -> (Option<&str>, &str) {
     if text.starts_with('/') || text.starts_with('.') {
         return (None, text);
@@ -43,7 +43,7 @@ fn split(text: &str) -> (Option<&str>, &str) {
     }
 }
 
-/// Copies.
+/// Copies files to or from a container.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let (source, destination) = (split(&arguments.source), split(&arguments.destination));
     match (source, destination) {
@@ -54,15 +54,15 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
 }
 
-/// What the daemon says of a path.
+/// Returns the metadata of a path inside a container.
 async fn stat(container: &str, inside: &str, context: &Context) -> Result<Value> {
     let call = Call::new(Method::HEAD, path(container, "/archive")).query(Query::new().set("path", inside));
     let response = context.client.send(call).await?;
     let header = response.headers().get("x-docker-container-path-stat").map(|h| h.as_bytes().to_vec());
     let decoded = header.and_then(|text| base64::engine::general_purpose::STANDARD.decode(text).ok());
-    decoded
-        .and_then(|bytes| serde_json::from_slice(&bytes).ok())
-        .ok_or_else(|| Error::Stream(format!("the daemon said nothing about {container}:{inside}")))
+    decoded.and_then(|bytes| serde_json::from_slice(&bytes).ok()).ok_or_else(|| {
+        Error::Stream(format!("the daemon returned no file information for {container}:{inside}"))
+    })
 }
 
 /// Go's `os.ModeDir` and `os.ModeSymlink`.
@@ -115,9 +115,8 @@ async fn copy_out(
     Ok(())
 }
 
-/// Unpacks an archive so that its entry `name` becomes `target`, or `target/name` if the target is a folder.
-/// The archive comes from a container, so nothing in it is trusted: all writes go through a root beneath
-/// which every path is resolved.
+/// Extracts the archive entry `name` to `target`, or to `target/name` if `target` is a directory. The archive
+/// is untrusted, so every path is resolved beneath the destination.
 fn unpack(
     archive: impl Read,
     name: &str,
@@ -129,7 +128,7 @@ fn unpack(
     let into_dir = target.is_dir();
     if !into_dir && target.as_os_str().to_string_lossy().ends_with('/') && !target.exists() && !contents_only
     {
-        return Err(Error::invalid(format!("the destination folder {} does not exist", target.display())));
+        return Err(Error::invalid(format!("the destination directory {} does not exist", target.display())));
     }
     let parent = if into_dir {
         target.to_owned()
@@ -145,7 +144,7 @@ fn unpack(
         target.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default()
     };
     let root = gantry_linux::root::Root::open(&parent)
-        .map_err(|e| fail("open the folder of")(io::Error::other(e)))?;
+        .map_err(|e| fail("open the parent directory of")(io::Error::other(e)))?;
     let mut archive = tar::Archive::new(archive);
     let mut bytes = 0;
     for entry in archive.entries().map_err(fail("read the archive for"))? {
@@ -153,7 +152,7 @@ fn unpack(
         let inside = entry.path().map_err(fail("read the archive for"))?.into_owned();
         let escape = || {
             let shown = inside.display();
-            Error::Stream(format!("the archive has the path {shown:?}, which leaves its folder: refused"))
+            Error::Stream(format!("archive path {shown:?} escapes the destination directory"))
         };
         let rest = below_first(&inside).ok_or_else(escape)?;
         let base = if contents_only && into_dir { PathBuf::new() } else { PathBuf::from(&renamed) };
@@ -169,7 +168,8 @@ fn unpack(
     Ok(bytes)
 }
 
-/// The path below its first part, which is the name of the copied object, or `.`; `None` if it contains `..`.
+/// Strips the first path component (the copied entry's name or `.`). Returns `None` if the path contains
+/// `..`.
 fn below_first(inside: &Path) -> Option<PathBuf> {
     let mut rest = PathBuf::new();
     for (index, part) in inside.components().filter(|part| *part != Component::RootDir).enumerate() {
@@ -182,7 +182,7 @@ fn below_first(inside: &Path) -> Option<PathBuf> {
     Some(rest)
 }
 
-/// Counts what goes through it.
+/// A writer that counts the bytes written.
 struct CountingWriter<W>(W, u64);
 
 impl<W: io::Write> io::Write for CountingWriter<W> {
@@ -206,8 +206,7 @@ fn write_entry<R: Read>(
     use rustix::fs::{AtFlags, Gid, Mode, Uid};
     let header = entry.header();
     let mode = header.mode().unwrap_or(0o644) & 0o7777;
-    // Without -a the copy belongs to the user, and must not keep set-user-id bits that were meant for another
-    // owner.
+    // Without -a, ownership is not preserved, so setuid and setgid bits must be dropped.
     let mode = if ownership { mode } else { mode & 0o777 };
     let owner = (header.uid().unwrap_or(0) as u32, header.gid().unwrap_or(0) as u32);
     let kind = header.entry_type();
@@ -248,7 +247,7 @@ fn write_entry<R: Read>(
         root.symlink(target.as_os_str(), place).map_err(io::Error::other)?;
         return Ok(0);
     }
-    eprintln!("WARNING: {} is neither file, folder nor symbolic link: not copied", place.display());
+    eprintln!("WARNING: skipping {}: not a regular file, directory or symlink", place.display());
     Ok(0)
 }
 
@@ -305,11 +304,11 @@ async fn copy_in(
     Ok(())
 }
 
-/// Packs a file or folder of the host under `name`.
+/// Archives a host file or directory as `name` and returns the archive size in bytes.
 fn pack(to: impl io::Write, source: &Path, name: &str, follow: bool) -> Result<u64> {
     let operation = || format!("pack {}", source.display());
     let mut builder = tar::Builder::new(CountingWriter(to, 0));
-    // With -L, a link that the user names is followed. Links inside a folder stay links.
+    // -L follows only the source path itself. Symlinks inside a directory are preserved.
     builder.follow_symlinks(false);
     let resolved =
         if follow { source.canonicalize().map_err(Error::io(operation()))? } else { source.to_owned() };
@@ -376,7 +375,7 @@ mod tests {
         std::fs::create_dir(&inside).unwrap();
         assert!(unpack(&archive(&[("a/../../x", "evil")])[..], "a", false, &inside, false).is_err());
         std::os::unix::fs::symlink(dir.path(), inside.join("a")).unwrap();
-        // The link is absolute. Beneath the root it leads nowhere, and never to the real folder.
+        // The absolute symlink resolves beneath the destination, so it cannot reach the real directory.
         let _ = unpack(&archive(&[("a/x", "evil")])[..], "a", false, &inside, false);
         assert!(!dir.path().join("x").exists());
     }

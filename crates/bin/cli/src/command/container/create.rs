@@ -11,14 +11,14 @@ use clap::Args;
 use gantry_api::container::CreateBody;
 use gantry_api::container::CreateResponse;
 
-/// Arguments.
+/// Arguments of `gantry create`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
     settings: Settings,
 }
 
-/// Creates a container and prints its id.
+/// Creates a container and prints its ID.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let settings = arguments.settings;
     let request = settings.request(true).map_err(|e| e.with_status(125))?;
@@ -27,7 +27,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Creates a container, and pulls its image if `--pull` says so. Returns the id.
+/// Creates a container, pulling its image according to `--pull`, and returns its ID.
 pub async fn create(settings: &Settings, request: &CreateBody, context: &Context) -> Result<String> {
     let reserved = settings.cidfile.as_deref().map(reserve_id_file).transpose()?;
     match settings.pull.as_str() {
@@ -72,12 +72,13 @@ pub async fn create(settings: &Settings, request: &CreateBody, context: &Context
     Ok(id)
 }
 
-/// The file must not exist yet, because it may belong to another container.
+/// Creates the `--cidfile`, failing if it exists because it may belong to another container.
 fn reserve_id_file(path: &std::path::Path) -> Result<()> {
     std::fs::OpenOptions::new().write(true).create_new(true).open(path).map(drop).map_err(|source| {
         Error::Io {
             operation: format!(
-                "container ID file {}: make sure the other container isn't running, or delete the file",
+                "create the container ID file {} (make sure the other container isn't running, or delete \
+                 the file)",
                 path.display()
             ),
             source,

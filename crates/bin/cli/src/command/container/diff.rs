@@ -7,14 +7,14 @@ use crate::table;
 use clap::Args;
 use gantry_api::container::FilesystemChange;
 
-/// Arguments.
+/// Arguments of `gantry diff`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Container
+    /// Container name or ID
     container: String,
 }
 
-/// Prints what changed in a container's file system.
+/// Prints the changes to a container's filesystem.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let changes: Vec<FilesystemChange> = context.client.get(path(&arguments.container, "/changes")).await?;
     for change in changes {

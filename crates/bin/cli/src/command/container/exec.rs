@@ -11,7 +11,7 @@ use gantry_api::container::IdResponse;
 use gantry_api::exec::{ExecCreateBody, ExecInspect, ExecStartBody};
 use std::path::PathBuf;
 
-/// Arguments.
+/// Arguments of `gantry exec`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Detached mode: run command in the background
@@ -41,16 +41,18 @@ pub struct Arguments {
     /// Working directory inside the container
     #[arg(short, long, default_value_t)]
     workdir: String,
-    /// Container, then the command and its arguments
+    /// Container name or ID, followed by the command and its arguments
     #[arg(required = true, num_args = 2.., trailing_var_arg = true, value_name = "CONTAINER COMMAND [ARG...]")]
     container_and_command: Vec<String>,
 }
 
-/// Runs a command in a container. The exit status is the command's.
+/// Runs a command in a container and propagates its exit status.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let client = &context.client;
-    let (container, _) =
-        arguments.container_and_command.split_first().ok_or_else(|| Error::invalid("no container"))?;
+    let (container, _) = arguments
+        .container_and_command
+        .split_first()
+        .ok_or_else(|| Error::invalid("no container specified"))?;
     if arguments.tty && arguments.interactive && !arguments.detach && !crate::terminal::stdin_is_terminal() {
         return Err(Error::invalid("the input device is not a TTY"));
     }

@@ -8,13 +8,13 @@ use crate::error::Result;
 use clap::Args;
 use std::path::{Path, PathBuf};
 
-/// Arguments.
+/// Arguments of `gantry export`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Write to a file, instead of STDOUT
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Container
+    /// Container name or ID
     container: String,
 }
 
@@ -23,7 +23,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     export(&arguments.container, arguments.output.as_deref(), context).await
 }
 
-/// The same for the container that is named.
+/// Exports the filesystem of container `name` to `output`, or to standard output if `None`.
 pub async fn export(name: &str, output: Option<&Path>, context: &Context) -> Result<()> {
     to_file_or_stdout(context, Call::get(path(name, "/export")), output).await
 }

@@ -7,13 +7,13 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
 
-/// Arguments.
+/// Arguments of `gantry kill`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Signal to send to the container
     #[arg(short, long)]
     signal: Option<String>,
-    /// Containers
+    /// Container names or IDs
     #[arg(required = true, value_name = "CONTAINER")]
     containers: Vec<String>,
 }

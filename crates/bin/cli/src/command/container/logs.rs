@@ -8,7 +8,7 @@ use crate::units;
 use clap::Args;
 use gantry_api::container::ContainerInspect;
 
-/// Arguments.
+/// Arguments of `gantry logs`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Show extra details provided to logs
@@ -29,7 +29,7 @@ pub struct Arguments {
     /// Show logs before a timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m" for 42 minutes)
     #[arg(long)]
     until: Option<String>,
-    /// Container
+    /// Container name or ID
     container: String,
 }
 
@@ -51,7 +51,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     print(&context.client, call, container.config.tty).await
 }
 
-/// Prints a stream of output.
+/// Sends a logs request and prints the response, demultiplexing it unless `tty` is set.
 pub async fn print(client: &Client, call: Call, tty: bool) -> Result<()> {
     let response = client.send(call).await?;
     let reader = frames::reader(response);

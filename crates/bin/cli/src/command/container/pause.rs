@@ -7,10 +7,10 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
 
-/// Arguments.
+/// Arguments of `gantry pause`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Containers
+    /// Container names or IDs
     #[arg(required = true, value_name = "CONTAINER")]
     containers: Vec<String>,
 }

@@ -7,17 +7,17 @@ use crate::table;
 use clap::Args;
 use gantry_api::container::ContainerInspect;
 
-/// Arguments.
+/// Arguments of `gantry port`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Container
+    /// Container name or ID
     container: String,
-    /// Port of the container, with or without its protocol
+    /// Container port, with an optional protocol
     #[arg(value_name = "PRIVATE_PORT[/PROTO]")]
     port: Option<String>,
 }
 
-/// Prints where a container's ports are published.
+/// Prints a container's port mappings.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let container: ContainerInspect = context.client.get(path(&arguments.container, "/json")).await?;
     let wanted =

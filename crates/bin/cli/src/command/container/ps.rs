@@ -9,7 +9,7 @@ use clap::Args;
 use gantry_api::container::{ContainerSummary, Port};
 use jiff::Timestamp;
 
-/// Arguments.
+/// Arguments of `gantry ps`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Show all containers (default shows just running)
@@ -82,7 +82,7 @@ fn list(containers: &[ContainerSummary], arguments: &Arguments, size: bool, now:
     list
 }
 
-/// The fields of a container.
+/// Returns a container's table fields. `whole` disables truncation.
 pub fn row(container: &ContainerSummary, whole: bool, now: Timestamp) -> Vec<(&'static str, String)> {
     let cut = |text: &str, width| if whole { text.to_owned() } else { units::ellipsis(text, width) };
     let id = &container.id;
@@ -129,8 +129,8 @@ pub fn row(container: &ContainerSummary, whole: bool, now: Timestamp) -> Vec<(&'
     ]
 }
 
-/// `0.0.0.0:80-81->80-81/tcp, 90-91/udp`: as in Docker, neighbours are shown as one range if they are
-/// published under their own numbers or not at all.
+/// Formats ports, such as `0.0.0.0:80-81->80-81/tcp, 90-91/udp`. As in Docker, consecutive ports are
+/// collapsed into a range if they are unpublished or mapped to the same host port numbers.
 fn ports(ports: &[Port]) -> String {
     struct Range {
         ip: String,
@@ -159,7 +159,7 @@ fn ports(ports: &[Port]) -> String {
     }
     let span =
         |(first, last): (u16, u16)| if first == last { first.to_string() } else { format!("{first}-{last}") };
-    // Docker shows what is published first.
+    // Docker lists published ports first.
     ranges.sort_by_key(|range| (range.public.0 == 0, range.ip.contains(':'), range.private.0));
     let texts = ranges.iter().map(|range| {
         let ip = if range.ip.contains(':') { format!("[{}]", range.ip) } else { range.ip.clone() };

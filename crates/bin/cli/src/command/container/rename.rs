@@ -6,10 +6,10 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
 
-/// Arguments.
+/// Arguments of `gantry rename`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Container
+    /// Container name or ID
     container: String,
     /// New name
     new_name: String,

@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
 
-/// Arguments.
+/// Arguments of `gantry restart`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Signal to send to the container
@@ -16,7 +16,7 @@ pub struct Arguments {
     /// Seconds to wait before killing the container
     #[arg(short, long, visible_alias = "time", allow_hyphen_values = true)]
     timeout: Option<i64>,
-    /// Containers
+    /// Container names or IDs
     #[arg(required = true, value_name = "CONTAINER")]
     containers: Vec<String>,
 }

@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
 
-/// Arguments.
+/// Arguments of `gantry rm`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Force the removal of a running container (uses SIGKILL)
@@ -19,7 +19,7 @@ pub struct Arguments {
     /// Remove anonymous volumes associated with the container
     #[arg(short, long)]
     volumes: bool,
-    /// Containers
+    /// Container names or IDs
     #[arg(required = true, value_name = "CONTAINER")]
     containers: Vec<String>,
 }

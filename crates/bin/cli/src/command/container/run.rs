@@ -11,7 +11,7 @@ use clap::Args;
 use gantry_api::container::WaitResponse;
 use tokio::task::JoinHandle;
 
-/// Arguments.
+/// Arguments of `gantry run`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Run container in background and print container ID
@@ -27,8 +27,8 @@ pub struct Arguments {
     settings: Settings,
 }
 
-/// Runs a container. The exit status is the container's. It is 125 if the daemon failed, and 126 or 127 if
-/// the command could not be run or found.
+/// Runs a container and propagates its exit status. Exits with 125 on a daemon error, 126 if the command
+/// cannot be executed, and 127 if it is not found.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let settings = &arguments.settings;
     let attached = !arguments.detach;
@@ -65,7 +65,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     result
 }
 
-/// Starts a container with these streams, and waits for its end. The exit status is the container's.
+/// Starts a container with `streams` attached, waits for it, and propagates its exit status.
 pub async fn run_attached(id: &str, streams: Streams, is_removed: bool, context: &Context) -> Result<()> {
     let status_125 = |error: Error| error.with_status(125);
     let hijacked = attach(id, &streams, context).await.map_err(status_125)?;
@@ -87,7 +87,7 @@ pub async fn run_attached(id: &str, streams: Streams, is_removed: bool, context:
     Error::exit(status.status_code)
 }
 
-/// Attaches before the start, so that no output is missed.
+/// Attaches to a container. Call this before starting it so that no output is missed.
 pub async fn attach(id: &str, streams: &Streams, context: &Context) -> Result<Hijacked> {
     let query = Query::new()
         .set("stream", 1)
@@ -97,12 +97,13 @@ pub async fn attach(id: &str, streams: &Streams, context: &Context) -> Result<Hi
     context.client.hijack(Call::post(path(id, "/attach")).query(query)).await
 }
 
-/// Waits for the next exit, or for the removal, from now on. So a container that ends at once is not missed.
+/// Starts waiting for a container's next exit or removal. Call this before starting it so that an immediate
+/// exit is not missed.
 pub async fn wait(id: &str, removed: bool, context: &Context) -> Result<JoinHandle<Result<WaitResponse>>> {
     use http_body_util::BodyExt;
     let condition = if removed { "removed" } else { "next-exit" };
     let call = Call::post(path(id, "/wait")).query(Query::new().set("condition", condition));
-    // The head of the answer says that the daemon is watching. The body comes with the exit.
+    // The response headers confirm that the wait is registered. The body arrives on exit.
     let response = context.client.send(call).await?;
     Ok(gantry_task::spawn(async move {
         let operation = "wait for the container".to_owned();
@@ -116,12 +117,12 @@ pub async fn wait(id: &str, removed: bool, context: &Context) -> Result<JoinHand
 }
 
 impl Arguments {
-    /// The flags shared with `create`, to keep.
+    /// Consumes the arguments and returns the flags shared with `create`.
     pub fn into_settings(self) -> Settings {
         self.settings
     }
 
-    /// The flags shared with `create`.
+    /// Returns the flags shared with `create`.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }

@@ -94,7 +94,7 @@ pub struct Settings {
     /// Set custom DNS search domains
     #[arg(long)]
     dns_search: Vec<String>,
-    /// Skip image verification (nothing is signed: accepted, without effect)
+    /// Skip image verification (accepted for compatibility; has no effect)
     #[arg(long, hide = true, action = clap::ArgAction::Set, default_value = "true", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     disable_content_trust: bool,
     /// Container NIS domain name
@@ -295,19 +295,19 @@ pub struct Settings {
     /// Working directory inside the container
     #[arg(short, long, default_value_t)]
     workdir: String,
-    /// Image, then the command and its arguments
+    /// Image, followed by the command and its arguments
     #[arg(trailing_var_arg = true, required = true, value_name = "IMAGE [COMMAND] [ARG...]")]
     image_and_command: Vec<String>,
 }
 
 impl Settings {
-    /// The image's name.
+    /// Returns the image reference.
     pub fn image(&self) -> &str {
         self.image_and_command.first().map(String::as_str).unwrap_or_default()
     }
 
-    /// The request for these flags. `attached`: stdout and stderr are attached unless `--attach` says
-    /// otherwise.
+    /// Builds the create request. If `attached` is set, stdout and stderr are attached unless `--attach`
+    /// selects other streams.
     pub fn request(&self, attached: bool) -> Result<CreateBody> {
         if self.rm && !matches!(self.restart.as_str(), "no" | "") {
             return Err(Error::invalid("conflicting options: cannot specify both --restart and --rm"));
@@ -353,15 +353,14 @@ impl Settings {
             attach_stderr: attached && (!chosen || attaches("stderr")),
             tty: self.tty,
             open_stdin: self.interactive,
-            // Docker closes stdin together with the client that ran the container, and only then.
+            // As in Docker, stdin is closed on disconnect only if this client attaches to it.
             stdin_once: attach_stdin,
             env: environment::environment(&self.env, &self.env_file)?,
             cmd: (!command.is_empty()).then(|| command.to_vec()),
             healthcheck: self.health()?,
             image: self.image().to_owned(),
             working_dir: self.workdir.clone(),
-            // An empty entrypoint is sent as one empty word. In the API this means "none, not even the
-            // image's".
+            // An empty entrypoint is sent as `[""]`, which clears the image's entrypoint.
             entrypoint: self.entrypoint.as_ref().map(|e| vec![e.clone()]),
             labels: syntax::map(&labels),
             stop_signal: self.stop_signal.clone(),
@@ -492,7 +491,7 @@ impl Settings {
         if networks.is_empty() {
             networks.push(network::NetworkOption { target: "default".to_owned(), ..Default::default() });
         }
-        // The older flags mean the first network.
+        // The legacy flags apply to the first network.
         let first = &mut networks[0];
         first.aliases.extend(self.network_alias.iter().cloned());
         first.link_local.extend(self.link_local_ip.iter().cloned());
@@ -555,7 +554,7 @@ pub fn restart_policy(text: &str) -> Result<RestartPolicy> {
     })
 }
 
-/// `host:ip` or `host=ip`.
+/// Validates `host:ip` or `host=ip` and normalizes it to `host:ip`.
 fn extra_host(text: &str) -> Result<String> {
     let bad = || Error::invalid(format!("bad format for add-host: {text:?}"));
     let (host, ip) = text.split_once('=').or_else(|| text.split_once(':')).ok_or_else(bad)?;
@@ -566,7 +565,7 @@ fn extra_host(text: &str) -> Result<String> {
     Ok(format!("{host}:{bare}"))
 }
 
-/// A seccomp profile is a file of the client, so the daemon gets its content.
+/// Replaces a seccomp profile path with the file's contents, since the file is on the client.
 fn security_option(text: &str) -> Result<String> {
     let Some(path) = text.strip_prefix("seccomp=").or_else(|| text.strip_prefix("seccomp:")) else {
         return Ok(text.to_owned());
@@ -576,11 +575,11 @@ fn security_option(text: &str) -> Result<String> {
     }
     let profile = std::fs::read(path).map_err(Error::io(format!("open seccomp profile {path}")))?;
     let profile: serde_json::Value = serde_json::from_slice(&profile)
-        .map_err(|e| Error::invalid(format!("seccomp profile {path} is no JSON: {e}")))?;
+        .map_err(|e| Error::invalid(format!("seccomp profile {path} is not valid JSON: {e}")))?;
     Ok(format!("seccomp={profile}"))
 }
 
-/// With `systempaths=unconfined`, no path is masked or read-only.
+/// Returns an empty list of masked and read-only paths if `systempaths=unconfined` is set.
 fn unconfined(options: &[String]) -> Option<Vec<String>> {
     options.iter().any(|o| o == "systempaths=unconfined").then(Vec::new)
 }

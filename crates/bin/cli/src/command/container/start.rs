@@ -9,7 +9,7 @@ use crate::session::{self, SessionEnd, Streams};
 use clap::Args;
 use gantry_api::container::ContainerInspect;
 
-/// Arguments.
+/// Arguments of `gantry start`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Attach STDOUT/STDERR and forward signals
@@ -21,12 +21,12 @@ pub struct Arguments {
     /// Attach container's STDIN
     #[arg(short, long)]
     interactive: bool,
-    /// Containers
+    /// Container names or IDs
     #[arg(required = true, value_name = "CONTAINER")]
     containers: Vec<String>,
 }
 
-/// Starts each container, or a single one with the terminal joined to it.
+/// Starts the containers, or starts and attaches to a single container.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if !arguments.attach && !arguments.interactive {
         return each(&arguments.containers, async |name| {

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Arguments.
+/// Arguments of `gantry stats`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Show all containers (default shows just running)
@@ -24,12 +24,12 @@ pub struct Arguments {
     all: bool,
     #[command(flatten)]
     view: View,
-    /// Containers
+    /// Container names or IDs
     #[arg(value_name = "CONTAINER")]
     containers: Vec<String>,
 }
 
-/// How the use of resources is shown.
+/// Display options shared by `stats` and `compose stats`.
 #[derive(Debug, Args)]
 #[group(skip)]
 pub struct View {
@@ -46,7 +46,7 @@ pub struct View {
 
 type LatestSamples = Arc<Mutex<BTreeMap<String, Value>>>;
 
-/// Shows the containers' use of resources, once or repeatedly.
+/// Displays container resource usage, once or as a live stream.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let is_named = !arguments.containers.is_empty();
     let names = if is_named {
@@ -60,7 +60,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     show(&arguments.view, containers, is_named, context).await
 }
 
-/// Shows the use of these containers, each with the client of its node. With `ends`, it is over when all have ended.
+/// Displays statistics for `containers`, each paired with its node's client. If `ends` is set, returns once
+/// all streams have closed.
 pub async fn show(
     view: &View,
     containers: Vec<(Arc<Client>, String)>,
@@ -108,12 +109,12 @@ async fn follow(client: Arc<Client>, name: String, latest: LatestSamples) -> Res
     Ok(())
 }
 
-/// What a container uses beside what its quality class says; `None` if it has none.
+/// Returns a container's usage relative to its QoS class, or `None` if it has no class.
 pub fn qos_class_use(sample: &Value) -> Option<QosClassUsage> {
     QosClassUsage::deserialize(sample.get("gantry_class")?).ok()
 }
 
-/// The columns of classes are there only if a container has one.
+/// Builds the statistics table, adding QoS columns only if a container has a QoS class.
 fn list<'a>(samples: impl Iterator<Item = &'a Value> + Clone, whole: bool) -> List {
     let usual = [
         ("CONTAINER ID", "ID"),
@@ -136,9 +137,9 @@ fn list<'a>(samples: impl Iterator<Item = &'a Value> + Clone, whole: bool) -> Li
 }
 
 /// The columns of [`qos_class_fields`].
-pub const QOS_CLASS_COLUMNS: [(&str, &str); 2] = [("CLASS", "Class"), ("USED (PROMISED)", "ClassUse")];
+pub const QOS_CLASS_COLUMNS: [(&str, &str); 2] = [("CLASS", "Class"), ("USED (GUARANTEED)", "ClassUse")];
 
-/// The name of a class, and the use of it.
+/// Returns the table fields for a QoS class and its usage.
 pub fn qos_class_fields(used: Option<QosClassUsage>) -> [(&'static str, String); 2] {
     let used = used.unwrap_or_default();
     [("ClassUse", used.to_string()), ("Class", used.class.name)]
@@ -147,7 +148,7 @@ pub fn qos_class_fields(used: Option<QosClassUsage>) -> [(&'static str, String);
 fn row(sample: &Value, whole: bool) -> Vec<(&'static str, String)> {
     let id = sample.text("id");
     let id = if whole { id.to_owned() } else { units::short_id(id) };
-    // The container does not need the part of the page cache that can be dropped.
+    // Exclude reclaimable page cache from memory usage.
     let cache = ["total_inactive_file", "inactive_file"]
         .iter()
         .map(|name| sample.at("memory_stats.stats").int(name))

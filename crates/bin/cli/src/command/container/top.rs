@@ -8,10 +8,10 @@ use crate::table;
 use clap::Args;
 use gantry_api::container::TopResponse;
 
-/// Arguments.
+/// Arguments of `gantry top`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Container, then options of ps
+    /// Container name or ID, followed by options for ps
     #[arg(required = true, trailing_var_arg = true, value_name = "CONTAINER [ps OPTIONS]")]
     container_and_options: Vec<String>,
 }

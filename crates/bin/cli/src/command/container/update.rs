@@ -10,7 +10,7 @@ use clap::Args;
 use gantry_api::container::WarningsResponse;
 use serde_json::{Map, Value, json};
 
-/// Arguments.
+/// Arguments of `gantry update`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Block IO (relative weight), between 10 and 1000, or 0 to disable
@@ -55,7 +55,7 @@ pub struct Arguments {
     /// Restart policy to apply when a container exits
     #[arg(long)]
     restart: Option<String>,
-    /// Containers
+    /// Container names or IDs
     #[arg(required = true, value_name = "CONTAINER")]
     containers: Vec<String>,
 }

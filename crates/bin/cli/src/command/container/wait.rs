@@ -8,10 +8,10 @@ use crate::error::Result;
 use clap::Args;
 use gantry_api::container::WaitResponse;
 
-/// Arguments.
+/// Arguments of `gantry wait`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Containers
+    /// Container names or IDs
     #[arg(required = true, value_name = "CONTAINER")]
     containers: Vec<String>,
 }

@@ -16,7 +16,7 @@ pub struct Update {
     /// Description of the context
     #[arg(long)]
     description: Option<String>,
-    /// The daemon: host=ADDRESS,ca=FILE,cert=FILE,key=FILE,skip-tls-verify=BOOL, or from=CONTEXT
+    /// Set the daemon endpoint: host=ADDRESS,ca=FILE,cert=FILE,key=FILE,skip-tls-verify=BOOL, or from=CONTEXT
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
     docker: Vec<String>,
     /// Name of the context
@@ -26,7 +26,7 @@ pub struct Update {
 /// Arguments of `create`.
 #[derive(Debug, Args)]
 pub struct Create {
-    /// Copy this context [default without --docker: the current one]
+    /// Create the context from a named context [default without --docker: the current context]
     #[arg(long, value_name = "CONTEXT", conflicts_with = "docker")]
     from: Option<String>,
     #[command(flatten)]
@@ -46,7 +46,7 @@ pub fn create(Create { from, settings }: &Create, choice: &EndpointOptions) -> R
     Ok(())
 }
 
-/// Changes a context. `--docker` replaces all that it knew about the daemon.
+/// Updates a context. `--docker` replaces the entire endpoint configuration.
 pub fn update(settings: &Update, choice: &EndpointOptions) -> Result<()> {
     let mut entry = choice.store().read(&settings.context)?;
     settings.apply(&mut entry, choice)?;

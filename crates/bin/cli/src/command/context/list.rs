@@ -26,12 +26,12 @@ pub struct Inspect {
     /// Format output: 'json' or a Go template
     #[arg(short, long)]
     format: Option<String>,
-    /// Contexts [default: the current one]
+    /// Contexts to inspect [default: the current context]
     #[arg(value_name = "CONTEXT")]
     contexts: Vec<String>,
 }
 
-/// Lists the contexts. The current one is there even if it does not exist.
+/// Lists the contexts. The current context is always listed, even if it is missing from the store.
 pub fn run(arguments: &Arguments, choice: &EndpointOptions) -> Result<()> {
     let about_default = "Current DOCKER_HOST based configuration".to_owned();
     let mut all =
@@ -68,7 +68,7 @@ pub fn run(arguments: &Arguments, choice: &EndpointOptions) -> Result<()> {
     list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }
 
-/// Prints contexts, and the names of their files.
+/// Prints each context with its TLS file names and storage paths.
 pub fn inspect(mut arguments: Inspect, choice: &EndpointOptions) -> Result<()> {
     if arguments.contexts.is_empty() {
         arguments.contexts.push(choice.current());

@@ -1,7 +1,8 @@
-//! The managers that can serve the panel: those that the user has named, and those that the cluster tells.
+//! Dashboard failover across user-specified and discovered managers.
 //!
-//! Sessions and tokens go to whoever takes over. So a manager that nobody has named must prove who it is: by a certificate
-//! that passes the same check as that of the first one, or by a socket of the same owner on this machine.
+//! Sessions and tokens are sent to the manager that takes over, so a discovered manager must be
+//! authenticated. It needs either a certificate that passes the same verification as the primary's, or a
+//! local socket with the same owner.
 
 use crate::client::{Client, Hijacked};
 use crate::error::{Error, Result};
@@ -18,17 +19,17 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Between two looks at who the managers are.
+/// Interval between refreshes of the manager list.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
-/// A machine that is off refuses nothing. After this time the next one is tried.
+/// Timeout before trying the next manager. Connections to a powered-off host hang instead of being refused.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// All of them.
+/// The managers that can serve the dashboard.
 pub struct Managers {
     own: Arc<Client>,
     fallbacks: Vec<Arc<Client>>,
     learned: watch::Sender<Vec<Arc<Client>>>,
-    /// The one that answered last.
+    /// The manager that most recently accepted a connection.
     present: watch::Sender<Arc<Client>>,
 }
 
@@ -42,9 +43,9 @@ impl Managers {
         }
     }
 
-    /// Learns the other managers now, and again and again for as long as the process runs.
+    /// Discovers the other managers, then keeps refreshing the list in the background.
     pub async fn refresh_loop(self: &Arc<Self>) {
-        // Whoever may not see the nodes would only fill the audit log.
+        // Stop if the user cannot list nodes, to avoid filling the audit log with denials.
         let is_refused = |outcome| matches!(outcome, Ok(Err(Error::Daemon { status: 401 | 403, .. })));
         if is_refused(timeout(CONNECT_TIMEOUT, self.refresh()).await) {
             return;
@@ -73,7 +74,7 @@ impl Managers {
         Ok(())
     }
 
-    /// A client for an address that a node has told, if that is safe.
+    /// Returns a client for a node's advertised address, if the address can be trusted.
     async fn client(&self, node: &Node, address: &str) -> Option<Arc<Client>> {
         let host = self.own.host().another(address).ok()?;
         let client = Client::new(host).with_token(self.own.token().map(str::to_owned));
@@ -81,7 +82,7 @@ impl Managers {
             (Host::Tcp { tls: Some(tls), .. }, Host::Tcp { .. }) => {
                 tls.verify && address.starts_with("tcp://")
             }
-            // Most managers have the same path on machines of their own. In a playground they share this one.
+            // Socket paths usually refer to other hosts, but playground managers share this one.
             (Host::Unix(own), Host::Unix(other)) if own != other && has_same_owner(own, other) => {
                 let info: Value = client.get("/info").await.ok()?;
                 info["Swarm"].text("NodeID") == node.id.as_str()
@@ -91,7 +92,7 @@ impl Managers {
         is_safe.then(|| Arc::new(client))
     }
 
-    /// Each of them once, the present one first.
+    /// Returns the distinct managers in failover order, starting with the current one.
     fn in_order(&self) -> Vec<Arc<Client>> {
         let mut all = vec![Arc::clone(&self.present.borrow())];
         for client in [&self.own].into_iter().chain(&self.fallbacks).chain(self.learned.borrow().iter()) {
@@ -102,11 +103,11 @@ impl Managers {
         all
     }
 
-    /// Connects a browser with the first manager that answers.
+    /// Proxies a browser connection to the first reachable manager.
     pub async fn proxy(&self, mut browser: TcpStream) {
         let all = self.in_order();
         for manager in &all {
-            // ssh may be asking for a password.
+            // Do not time out SSH, which may be prompting for a password.
             let is_hurried = all.len() > 1 && !matches!(manager.host(), Host::Ssh(_));
             let mut dashboard =
                 match connect(manager, if is_hurried { CONNECT_TIMEOUT } else { Duration::MAX }).await {
@@ -118,7 +119,8 @@ impl Managers {
                 };
             self.present.send_replace(Arc::clone(manager));
             let mut present = self.present.subscribe();
-            // Nobody ends the connections to a machine that is off, and a browser opens only six.
+            // Close the connection on failover. Connections to a dead host would hang and exhaust the
+            // browser's limit of six.
             let is_replaced = async { present.wait_for(|now| now.host() != manager.host()).await.is_ok() };
             tokio::select! {
                 _ = tokio::io::copy_bidirectional(&mut browser, &mut dashboard.io) => {}
@@ -130,11 +132,12 @@ impl Managers {
 }
 
 async fn connect(manager: &Client, time_limit: Duration) -> Result<Hijacked> {
-    let silent = |_| super::io_error("wait for an answer", std::io::ErrorKind::TimedOut.into());
+    let silent = |_| super::io_error("get a response from the manager", std::io::ErrorKind::TimedOut.into());
     timeout(time_limit, manager.hijack(ConnectToDashboard {}.into())).await.map_err(silent)?
 }
 
-/// The folder counts, too: in one that is open to all, anybody could take the place of a socket that has gone.
+/// Returns whether the socket `other` and its directory have the same owner as `own`. The directory must not
+/// be writable by others, who could otherwise substitute their own socket.
 fn has_same_owner(own: &Path, other: &Path) -> bool {
     let look = |path: &Path| std::fs::metadata(path).ok();
     let (Some(own), Some(socket), Some(dir)) = (look(own), look(other), other.parent().and_then(look)) else {

@@ -1,4 +1,4 @@
-//! The Dockerfile of a source: its own, or one that fits its language.
+//! Finds a source tree's Dockerfile, or generates one for its language.
 
 mod languages;
 
@@ -6,39 +6,39 @@ use crate::error::{Error, Result};
 use gantry_dockerfile::ignore::Patterns;
 use std::path::Path;
 
-/// How a source becomes an image.
+/// Instructions for building an image from a source tree.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recipe {
-    /// What the source is, in a few words.
+    /// Short description of the detected project type.
     pub kind: String,
-    /// The Dockerfile.
+    /// Contents of the Dockerfile.
     pub dockerfile: String,
-    /// Whether it is the source's own.
+    /// Whether the Dockerfile came from the source tree instead of being generated.
     pub is_own: bool,
-    /// The port on which the program listens.
+    /// Port that the application listens on.
     pub port: u16,
 }
 
-/// The port of programs that are told one.
+/// Default value of the `PORT` environment variable.
 pub const PORT: u16 = 8080;
 
-/// The files of a source, as far as a recipe reads them.
+/// A read-only view of a source directory, used for language detection.
 pub struct Tree<'a>(pub &'a Path);
 
 impl Tree<'_> {
-    /// Whether there is a file or folder.
+    /// Returns whether the file or directory exists.
     pub fn has(&self, name: &str) -> bool {
         self.0.join(name).exists()
     }
 
-    /// The text of a file; empty if there is none.
+    /// Returns a file's contents, or an empty string if it cannot be read.
     pub fn read(&self, name: &str) -> String {
         std::fs::read(self.0.join(name))
             .map(|text| String::from_utf8_lossy(&text).into_owned())
             .unwrap_or_default()
     }
 
-    /// The names in a folder, sorted.
+    /// Returns the sorted entry names of a directory.
     pub fn list(&self, dir: &str) -> Vec<String> {
         let entries = std::fs::read_dir(self.0.join(dir)).into_iter().flatten().flatten();
         let mut names: Vec<String> =
@@ -47,7 +47,7 @@ impl Tree<'_> {
         names
     }
 
-    /// The command that a Procfile gives for requests, as Heroku's users write it.
+    /// Returns the `web` command from a Heroku-style Procfile.
     pub fn procfile(&self) -> Option<String> {
         let text = self.read("Procfile");
         let line = text.lines().find_map(|line| line.trim().strip_prefix("web:"));
@@ -56,7 +56,7 @@ impl Tree<'_> {
 }
 
 impl Recipe {
-    /// Finds the recipe of a source.
+    /// Determines how to build the source in `dir`.
     pub fn find(dir: &Path) -> Result<Recipe> {
         let tree = Tree(dir);
         for name in ["Dockerfile", "dockerfile"] {
@@ -64,7 +64,7 @@ impl Recipe {
                 let dockerfile = tree.read(name);
                 let port = exposed(&dockerfile).unwrap_or(PORT);
                 return Ok(Recipe {
-                    kind: "it has its own Dockerfile".to_owned(),
+                    kind: "using its own Dockerfile".to_owned(),
                     dockerfile,
                     is_own: true,
                     port,
@@ -74,7 +74,8 @@ impl Recipe {
         languages::recognise(&tree).ok_or_else(|| Error::Stream(unknown(dir)))
     }
 
-    /// Those of `.env` and `.git` that get into the image, because the source's own Dockerfile copies the whole folder.
+    /// Returns which of `.env` and `.git` would end up in the image because the source's Dockerfile copies
+    /// the whole context.
     pub fn copied_secrets(&self, dir: &Path) -> Vec<&'static str> {
         let tree = Tree(dir);
         let list = ["Dockerfile.dockerignore", ".dockerignore"].into_iter().find(|name| tree.has(name));
@@ -89,7 +90,7 @@ impl Recipe {
     }
 }
 
-/// Whether a line of a Dockerfile copies the whole context, and does not leave this name out.
+/// Returns whether a Dockerfile line copies the whole context without excluding `name`.
 fn copies_with_dir(line: &str, name: &str) -> bool {
     let words: Vec<&str> = line.split_whitespace().collect();
     let [instruction, sources @ .., _target] = words.as_slice() else { return false };
@@ -100,7 +101,7 @@ fn copies_with_dir(line: &str, name: &str) -> bool {
         && !sources.iter().any(spares)
 }
 
-/// The port that a Dockerfile exposes last, in its last stage.
+/// Returns the first port of the last `EXPOSE` instruction.
 fn exposed(dockerfile: &str) -> Option<u16> {
     let mut lines = dockerfile.lines().rev().filter_map(|line| {
         let (word, rest) = line.trim().split_once(char::is_whitespace)?;
@@ -109,7 +110,7 @@ fn exposed(dockerfile: &str) -> Option<u16> {
     lines.next()?.split_whitespace().next()?.split('/').next()?.parse().ok()
 }
 
-/// Endings of scripts, Debian's packages with their interpreters, and the commands of those.
+/// File extension, Debian package and interpreter command for each scripting language.
 const SCRIPTS: [(&str, &str, &str); 5] = [
     (".py", "python3", "python3"),
     (".rb", "ruby", "ruby"),
@@ -118,7 +119,8 @@ const SCRIPTS: [(&str, &str, &str); 5] = [
     (".sh", "bash", "bash"),
 ];
 
-/// What was looked for, and ten lines that would do. If the source has a script, they run it.
+/// Builds the error message for an unrecognized source: the files searched for, and a sample Dockerfile that
+/// runs the source's script if it has one.
 fn unknown(dir: &Path) -> String {
     let tree = Tree(dir);
     let files = tree.list(".");
@@ -130,19 +132,19 @@ fn unknown(dir: &Path) -> String {
     });
     let (package, command) = script.unwrap_or(("bash", "exec ./YOUR-PROGRAM".to_owned()));
     format!(
-        "nothing in {} says how to build it. Looked for:
+        "cannot determine how to build {}. Looked for:
   {}
-Put these lines into a file named Dockerfile there, and fit them to your program:
+Create a Dockerfile in that directory from this template and adapt it to your application:
 
   FROM debian:stable-slim
-  # The packages that the program needs.
+  # Packages that the application needs.
   RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates {package}
   WORKDIR /app
   COPY --exclude=**/.git --exclude=**/.env --chown=nobody . .
   USER nobody
   ENV PORT={PORT}
   EXPOSE {PORT}
-  # How it starts. It must stay in the foreground, and listen on 0.0.0.0:$PORT.
+  # Start command. It must stay in the foreground and listen on 0.0.0.0:$PORT.
   CMD {}",
         dir.display(),
         languages::MARKER_FILES.join("\n  "),
@@ -154,7 +156,7 @@ Put these lines into a file named Dockerfile there, and fit them to your program
 mod tests {
     use super::*;
 
-    /// A recipe for these files.
+    /// Detects the recipe for a directory containing `files`.
     fn found(files: &[(&str, &str)]) -> Result<Recipe> {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in files {
@@ -208,7 +210,7 @@ mod tests {
                     ),
                     ("yarn.lock", ""),
                 ],
-                "static pages that Node builds",
+                "static pages built with Node",
                 &["corepack enable", "yarn install --frozen-lockfile", "COPY --from=build /app/dist"],
             ),
             (

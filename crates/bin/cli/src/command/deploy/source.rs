@@ -1,4 +1,4 @@
-//! Where the source comes from: a folder, or a git repository that is cloned.
+//! Resolves a deployment source: a local directory or a Git repository to clone.
 
 use super::name_of;
 use crate::error::{Error, Result};
@@ -6,28 +6,28 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
-/// The file whose modification time is the end of a clone.
+/// Marker file whose modification time records when the clone finished.
 const STAMP: &str = ".git/gantry-cloned";
 
-/// A source on this machine.
+/// A source tree on the local filesystem.
 #[derive(Debug)]
 pub struct Source {
-    /// Its folder.
+    /// Root directory of the source.
     pub dir: PathBuf,
     /// Name of the application.
     pub name: String,
-    /// Where it comes from, for the list of releases.
+    /// Path or URL, with the commit if known, shown in the release history.
     pub origin: String,
 }
 
-/// Whether a text names a repository elsewhere.
+/// Returns whether `text` is a Git URL.
 fn is_remote(text: &str) -> bool {
     let schemes = ["https://", "http://", "ssh://", "git://", "file://", "git@"];
     schemes.iter().any(|scheme| text.starts_with(scheme))
 }
 
 impl Source {
-    /// Finds a folder, or clones a repository.
+    /// Resolves a local directory, or clones a repository.
     pub fn find(text: &str, name: Option<&str>) -> Result<Source> {
         let given = |dir: &Path| {
             let name = name.map_or_else(|| name_of(dir), str::to_owned);
@@ -49,7 +49,7 @@ impl Source {
         }
         let dir = std::fs::canonicalize(text).map_err(Error::io(format!("open the source {text}")))?;
         if !dir.is_dir() {
-            return Err(Error::invalid(format!("{text} is no folder")));
+            return Err(Error::invalid(format!("{text} is not a directory")));
         }
         let commit = said_by(Command::new("git").arg("-C").arg(&dir).args(["rev-parse", "--short", "HEAD"]));
         let shown = dir.display();
@@ -58,29 +58,31 @@ impl Source {
     }
 }
 
-/// A folder of the repository. It can't lead out of it.
+/// Resolves a subdirectory of the repository, rejecting paths that escape it.
 fn inside(dir: &Path, below: &str) -> Result<PathBuf> {
     let dir = std::fs::canonicalize(dir).map_err(Error::io("open the clone"))?;
     let found = std::fs::canonicalize(dir.join(below.trim_start_matches('/')));
-    let found = found.map_err(Error::io(format!("open the folder {below} of the repository")))?;
+    let found = found.map_err(Error::io(format!("open directory {below} in the repository")))?;
     if found.starts_with(&dir) {
         Ok(found)
     } else {
-        Err(Error::invalid(format!("the folder {below} is not in the repository")))
+        Err(Error::invalid(format!("directory {below} is not in the repository")))
     }
 }
 
-/// Folder for the sources of applications. They stay, because a Compose file may mount a folder of its source.
+/// Returns the directory that holds downloaded sources. They are kept because a Compose file may bind-mount
+/// parts of them.
 pub fn sources() -> PathBuf {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let home = || variable("HOME").unwrap_or_else(|| PathBuf::from("/root")).join(".local/share");
     variable("XDG_DATA_HOME").unwrap_or_else(home).join("gantry/sources")
 }
 
-/// Clones a repository beside the last clone, and puts it in its place.
+/// Clones a repository into a temporary directory, then replaces the previous checkout unless it was
+/// modified.
 fn clone(url: &str, branch: &str, name: &str) -> Result<PathBuf> {
     let all = sources();
-    let operation = || format!("make a folder for the source in {}", all.display());
+    let operation = || format!("create a source directory in {}", all.display());
     std::fs::create_dir_all(&all).map_err(Error::io(operation()))?;
     let fresh = tempfile::tempdir_in(&all).map_err(Error::io(operation()))?;
     let mut command = Command::new("git");
@@ -88,14 +90,14 @@ fn clone(url: &str, branch: &str, name: &str) -> Result<PathBuf> {
     if !branch.is_empty() {
         command.args(["--branch", branch]);
     }
-    // A question for a password would wait for ever in a script.
+    // A password prompt would hang a script.
     command.env("GIT_TERMINAL_PROMPT", "0").arg("--").arg(url).arg(fresh.path().join("source"));
     said_by(&mut command)?;
     std::fs::write(fresh.path().join("source").join(STAMP), "").map_err(Error::io(operation()))?;
     let mut place = all.join(name);
-    // A service may still keep its data there.
+    // A service may be storing data in the checkout.
     while has_changed(&place) {
-        eprintln!("WARNING: something has written to the checkout in {}, so that is kept", place.display());
+        eprintln!("WARNING: keeping the checkout in {} because it has been modified", place.display());
         place.as_mut_os_string().push(".next");
     }
     let old = fresh.path().join("old");
@@ -107,14 +109,14 @@ fn clone(url: &str, branch: &str, name: &str) -> Result<PathBuf> {
     Ok(place)
 }
 
-/// Whether there is a checkout that was modified since it was cloned.
+/// Returns whether the checkout exists and was modified after it was cloned.
 fn has_changed(checkout: &Path) -> bool {
     let cloned_at =
         [STAMP, ".git/index"].iter().find_map(|file| checkout.join(file).metadata().ok()?.modified().ok());
     cloned_at.is_some_and(|time| was_written(checkout, time))
 }
 
-/// Whether anything below a directory was modified after a time, or cannot be read.
+/// Returns whether anything under `dir` is unreadable or newer than `after`.
 fn was_written(dir: &Path, after: SystemTime) -> bool {
     let is_newer = |entry: std::fs::DirEntry| match entry.metadata() {
         _ if entry.file_name() == ".git" => false,
@@ -127,9 +129,9 @@ fn was_written(dir: &Path, after: SystemTime) -> bool {
     std::fs::read_dir(dir).map_or(true, |mut entries| entries.any(|entry| entry.map_or(true, is_newer)))
 }
 
-/// The output of a command of git.
+/// Runs a Git command and returns its trimmed standard output.
 pub fn said_by(command: &mut Command) -> Result<String> {
-    let output = command.output().map_err(Error::io("start git, which this needs"))?;
+    let output = command.output().map_err(Error::io("run git"))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(Error::Stream(text(&output.stderr))) }
 }

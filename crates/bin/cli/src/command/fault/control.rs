@@ -17,7 +17,7 @@ pub struct Stop {
     /// Stop all faults
     #[arg(short, long)]
     all: bool,
-    /// Names or ids
+    /// Fault names or IDs
     #[arg(value_name = "FAULT", required_unless_present = "all", conflicts_with = "all")]
     names: Vec<String>,
 }
@@ -25,12 +25,12 @@ pub struct Stop {
 /// Arguments of `rm`.
 #[derive(Debug, Args)]
 pub struct Remove {
-    /// Names or ids
+    /// Fault names or IDs
     #[arg(value_name = "FAULT", required = true)]
     names: Vec<String>,
 }
 
-/// Stops faults. Fails unless all nodes are known to have let go.
+/// Stops faults. Exits with an error unless every node confirms that they have stopped.
 pub async fn stop(arguments: Stop, context: &Context) -> Result<()> {
     let names = if arguments.all { vec![gantry_endpoints::faults::ALL.to_owned()] } else { arguments.names };
     let is_unsure = Cell::new(false);
@@ -49,7 +49,7 @@ pub async fn remove(arguments: Remove, context: &Context) -> Result<()> {
         .await
 }
 
-/// Prints the warnings of the answer.
+/// Sends a request and prints the warnings in the response.
 pub async fn ask(
     request: impl Endpoint<Body = (), Response = Json<Outcome>>,
     context: &Context,

@@ -10,35 +10,35 @@ use gantry_endpoints::faults::{CreateFault, GetFaultReport};
 use gantry_model::fault::{FaultEvent, FaultSpec, KEYS, Report, Settings};
 use std::time::Duration;
 
-/// How long the first victims may take to show in the record, and how often it is read.
+/// How long to wait for the first injection to appear in the report.
 const FIRST_INJECTION_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Arguments.
+/// Arguments of `gantry fault create`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  gantry fault create slow-db --target service=db --latency 600ms --jitter 50ms --for 10s --every 1m --duration 1h"
 )]
 pub struct Arguments {
-    /// Its name
+    /// Fault name
     name: String,
     /// Set a label on the fault
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Remove a fault of this name that is over, with its record
+    /// Replace a finished fault of the same name, discarding its record
     #[arg(long)]
     replace: bool,
-    /// Show what it does until it is over, and give its report; Ctrl-C stops it
+    /// Stream events until the fault ends, then print its report (Ctrl-C stops the fault)
     #[arg(short, long)]
     wait: bool,
-    /// Do not wait to see whom it hits first
+    /// Do not wait for the first injection
     #[arg(short, long, conflicts_with = "wait")]
     detach: bool,
     #[command(flatten)]
     flags: Flags,
 }
 
-/// A flag for each setting.
+/// Fault settings, with one generated flag per key.
 #[derive(Debug)]
 struct Flags(Settings);
 
@@ -93,13 +93,14 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     context.client.call(CreateFault { check: false, replace: arguments.replace, body: spec.clone() }).await?;
     table::line(&spec.name);
     if !arguments.detach && policy.schedule.after.is_zero() {
-        // The fault is there, whatever becomes of this. It may have cut off a node that has a part of the record.
+        // Best effort: the fault already exists, and may have partitioned a node that holds part of the
+        // report.
         let _ = tokio::time::timeout(FIRST_INJECTION_TIMEOUT, report_start(&spec.name, context)).await;
     }
     Ok(())
 }
 
-/// Says whom a new fault hits, or why nobody.
+/// Prints a new fault's first targets, or the reason that nothing was injected.
 async fn report_start(name: &str, context: &Context) -> Result<()> {
     loop {
         let Report { mut entries, .. } = context.client.call(GetFaultReport { name: name.into() }).await?;

@@ -1,4 +1,5 @@
-//! `gantry fault run`: a game day. The managers play the faults, so these end by themselves if this process is killed.
+//! `gantry fault run`: runs a game day from a file. The managers execute the faults, so they still expire if
+//! this process is killed.
 
 use super::{control, report};
 use crate::command::compose::project::ensure_cluster;
@@ -14,17 +15,17 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// How often the record is read.
+/// Polling interval for fault reports.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the last requests of probes may take. A leader that has died never says that they are counted.
+/// How long to wait for the final probe results. If the leader dies, the report is never marked complete.
 const PROBE_DRAIN_TIMEOUT: Duration = Duration::from_secs(35);
-/// A fault may cut off the manager that this client talks to. It has to be back so long after the last end.
+/// How long to keep retrying after the last fault ends, since a fault may partition the connected manager.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Arguments.
+/// Arguments of `gantry fault run`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Only check the file against the cluster, and list its faults
+    /// Validate the file against the cluster and list its faults without running them
     #[arg(long)]
     check: bool,
     /// Format the report: 'json' or a Go template
@@ -34,23 +35,23 @@ pub struct Arguments {
     file: PathBuf,
 }
 
-/// The file.
+/// The contents of a game day file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct GameDay {
-    /// What stands before the name of each fault; the file's name if there is none.
+    /// Prefix for fault names. Defaults to the file stem.
     name: Option<String>,
-    /// Settings of all faults that do not have their own.
+    /// Default settings, which each fault can override.
     #[serde(default)]
     defaults: Settings,
     faults: BTreeMap<String, Settings>,
 }
 
-/// Plays a file. Fails if an expectation was not met.
+/// Runs the faults in a file. Fails if an expectation was not met.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let faults = read(&arguments.file)?;
     ensure_cluster(context).await?;
-    // Nothing begins unless all can.
+    // Validate every fault before starting any.
     for spec in &faults {
         context.client.execute(CreateFault { check: true, replace: true, body: spec.clone() }.into()).await?;
     }
@@ -66,7 +67,7 @@ fn read(file: &Path) -> Result<Vec<FaultSpec>> {
     let wrong = |reason: String| Error::invalid(format!("{}: {reason}", file.display()));
     let day: GameDay = serde_saphyr::from_str(&text).map_err(|error| wrong(error.to_string()))?;
     if day.faults.is_empty() {
-        return Err(wrong("it has no fault".to_owned()));
+        return Err(wrong("no faults are defined".to_owned()));
     }
     let prefix =
         day.name.unwrap_or_else(|| file.file_stem().unwrap_or_default().to_string_lossy().into_owned());
@@ -82,7 +83,7 @@ fn read(file: &Path) -> Result<Vec<FaultSpec>> {
     Ok(faults.into_iter().map(|(_, spec)| spec).collect())
 }
 
-/// Creates faults, shows what they do, and gives their reports. An interruption or an error stops them.
+/// Creates the faults, streams their events and prints their reports. Stops the faults on interrupt or error.
 pub async fn play(
     faults: &[FaultSpec],
     replace: bool,
@@ -92,7 +93,7 @@ pub async fn play(
     let mut made = Vec::new();
     let work = async {
         for spec in faults {
-            // An interruption may come while the answer is on its way.
+            // Record the name first in case of an interrupt while the request is in flight.
             made.push(spec.name.clone());
             let created =
                 context.client.call(CreateFault { check: false, replace, body: spec.clone() }).await;
@@ -111,15 +112,15 @@ pub async fn play(
     for name in &made {
         match control::ask(StopFault { name: name.clone() }, context).await {
             Ok(_) => {
-                eprintln!("The fault {name} is stopped. `gantry fault report {name}` tells what it did.")
+                eprintln!("Stopped fault {name}. Run `gantry fault report {name}` to see its effects.")
             }
-            Err(error) => eprintln!("stop the fault {name}: {}", error.sentence()),
+            Err(error) => eprintln!("failed to stop fault {name}: {}", error.sentence()),
         }
     }
     Err(error)
 }
 
-/// Shows the records as they grow, until they are whole.
+/// Prints new report entries until all reports are complete.
 async fn follow(faults: &[FaultSpec], context: &Context) -> Result<Vec<Report>> {
     let names: Vec<String> = faults.iter().map(|spec| spec.name.clone()).collect();
     let longest =

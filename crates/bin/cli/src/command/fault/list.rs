@@ -33,10 +33,10 @@ pub struct Injections {
     /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
     #[arg(long)]
     format: Option<String>,
-    /// Only display the names of the victims
+    /// Only display the names of affected containers and nodes
     #[arg(short, long)]
     quiet: bool,
-    /// Only these faults
+    /// Faults to show [default: all]
     #[arg(value_name = "FAULT")]
     names: Vec<String>,
 }
@@ -98,18 +98,18 @@ pub async fn injections(arguments: Injections, context: &Context) -> Result<()> 
     list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }
 
-/// What a fault does.
+/// Describes a fault's effect.
 pub fn effect(settings: &Settings) -> String {
     Policy::from_settings(settings).map(|policy| policy.effect.to_string()).unwrap_or_default()
 }
 
-/// Whom it hits, and on which path.
+/// Describes a fault's target and, if set, its network peer.
 pub fn target(settings: &Settings) -> String {
     let terms = |key: &str| settings.0.get(key).map(|terms| terms.join(","));
     [terms("target"), terms("peer")].into_iter().flatten().collect::<Vec<_>>().join(" ↔ ")
 }
 
-/// Its rounds.
+/// Describes a fault's schedule.
 pub fn when(schedule: &Schedule) -> String {
     let [length, every, duration] =
         [schedule.length, schedule.every, schedule.duration].map(duration::format);

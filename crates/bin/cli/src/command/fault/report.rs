@@ -11,13 +11,13 @@ use gantry_model::duration;
 use gantry_model::fault::{Entry, FaultEvent, Report, RequestCounts};
 use std::time::Duration;
 
-/// Arguments.
+/// Arguments of `gantry fault report`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Format output: 'json' or a Go template
     #[arg(short, long)]
     format: Option<String>,
-    /// Names or ids
+    /// Fault names or IDs
     #[arg(value_name = "FAULT", required = true)]
     names: Vec<String>,
 }
@@ -28,7 +28,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     finish(&reports, arguments.format.as_deref(), |report| report.entries.iter().filter_map(line).collect())
 }
 
-/// The reports of faults.
+/// Fetches the reports of the named faults concurrently.
 pub async fn fetch(names: &[String], context: &Context) -> Result<Vec<Report>> {
     futures_util::future::try_join_all(
         names.iter().map(|name| context.client.call(GetFaultReport { name: name.clone() })),
@@ -36,7 +36,7 @@ pub async fn fetch(names: &[String], context: &Context) -> Result<Vec<Report>> {
     .await
 }
 
-/// Prints reports with the lines of their records, and fails if an expectation was not met.
+/// Prints the reports with the event rows produced by `lines`. Fails if an expectation was not met.
 pub fn finish(
     reports: &[Report],
     format: Option<&str>,
@@ -65,7 +65,7 @@ fn text(report: &Report, lines: &[Vec<String>]) -> String {
     let verdict = match report.unmet.as_slice() {
         [] if state.is_over() && spec.policy().is_ok_and(|policy| policy.expects()) => "PASSED\n".to_owned(),
         [] if state.is_over() => {
-            "DONE: it has no expectation (max-failed, max-answer-time, recovery)\n".to_owned()
+            "DONE: no expectations are set (max-failed, max-answer-time, recovery)\n".to_owned()
         }
         unmet => unmet.iter().map(|reason| format!("FAILED: {reason}\n")).collect(),
     };
@@ -82,15 +82,15 @@ fn text(report: &Report, lines: &[Vec<String>]) -> String {
     });
     let parts = [
         head,
-        titled(&["TIME", "NODE", "WHAT"], lines.iter().cloned()),
+        titled(&["TIME", "NODE", "EVENT"], lines.iter().cloned()),
         titled(&["REQUESTS TO", "WHEN", "COUNT", "FAILED", "MEAN", "SLOWEST"], requests),
-        titled(&["HEALTH OF", "DESIRED", "LOWEST", "LAST", "SHORT FOR"], health),
+        titled(&["HEALTH OF", "DESIRED", "LOWEST", "LAST", "DEGRADED FOR"], health),
         verdict,
     ];
     parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
 }
 
-/// A table; nothing if it has no row.
+/// Renders a table, or an empty string if there are no rows.
 fn titled(titles: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let all: Vec<Vec<String>> =
         [titles.iter().map(ToString::to_string).collect()].into_iter().chain(rows).collect();
@@ -108,7 +108,7 @@ fn requests(subject: &str, when: &str, tally: &RequestCounts) -> Vec<String> {
     ]
 }
 
-/// To a tenth of a millisecond, or to a millisecond from a second on.
+/// Formats seconds, rounded to 0.1 ms below one second and to 1 ms otherwise.
 fn seconds(seconds: f64) -> String {
     let step = if seconds < 1.0 { 100 } else { 1000 };
     duration::format(Duration::from_micros(
@@ -116,15 +116,17 @@ fn seconds(seconds: f64) -> String {
     ))
 }
 
-/// Time, node and sentence of an entry that people want to read.
+/// Returns the time, node and description of an entry, or `None` for bookkeeping entries.
 pub fn line(entry: &Entry) -> Option<Vec<String>> {
     let sentence = match &entry.what {
-        FaultEvent::Began { round, victim, detail } => format!("round {round}: {victim} gets {detail}"),
-        FaultEvent::Ended { victim, detail } => format!("{victim} is released: {detail}"),
-        FaultEvent::Failed { victim, detail } => format!("the fault fails on {victim}: {detail}"),
+        FaultEvent::Began { round, victim, detail } => {
+            format!("round {round}: injected into {victim}: {detail}")
+        }
+        FaultEvent::Ended { victim, detail } => format!("fault cleared on {victim}: {detail}"),
+        FaultEvent::Failed { victim, detail } => format!("fault injection failed on {victim}: {detail}"),
         FaultEvent::HeldBack { round, detail } => format!("round {round} is held back: {detail}"),
-        FaultEvent::Watching => format!("{} leads, and counts health and requests from now on", entry.node),
-        FaultEvent::ProbeFailed { subject, detail } => format!("a request to {subject} fails: {detail}"),
+        FaultEvent::Watching => format!("leader {} is now monitoring health and requests", entry.node),
+        FaultEvent::ProbeFailed { subject, detail } => format!("request to {subject} failed: {detail}"),
         FaultEvent::Stopped => "the fault is stopped".to_owned(),
         FaultEvent::Health { subject, healthy, desired } => {
             format!("{subject}: {healthy} of {desired} healthy")

@@ -9,7 +9,7 @@ use clap::Args;
 use gantry_api::image::HistoryEntry;
 use jiff::Timestamp;
 
-/// Arguments.
+/// Arguments of `gantry history`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
@@ -24,11 +24,11 @@ pub struct Arguments {
     /// Only show image IDs
     #[arg(short, long)]
     quiet: bool,
-    /// Image
+    /// Image reference
     image: String,
 }
 
-/// Prints the layers of an image and the commands that made them.
+/// Prints an image's layers and the commands that created them.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let path = format!("/images/{}/history", image_path(&arguments.image));
     let layers: Vec<HistoryEntry> = context.client.get(path).await?;

@@ -7,7 +7,7 @@ use crate::progress::{self, ProgressOutput};
 use clap::Args;
 use gantry_model::reference::Reference;
 
-/// Arguments.
+/// Arguments of `gantry import`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Apply Dockerfile instruction to the created image
@@ -27,7 +27,7 @@ pub struct Arguments {
     reference: Option<String>,
 }
 
-/// Makes an image of one layer from a tar archive.
+/// Creates a single-layer image from a tar archive.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let is_url = arguments.source.contains("://");
     let mut query = Query::new()

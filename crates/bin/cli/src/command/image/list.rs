@@ -9,7 +9,7 @@ use clap::Args;
 use gantry_api::image::{ImageManifest, ImageSummary, ManifestSize};
 use jiff::Timestamp;
 
-/// Arguments.
+/// Arguments of `gantry images`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Show all images (default hides intermediate images)
@@ -30,7 +30,7 @@ pub struct Arguments {
     /// Only show image IDs
     #[arg(short, long)]
     quiet: bool,
-    /// List the images for all platforms below each name
+    /// List multi-platform images as a tree
     #[arg(long, conflicts_with_all = ["digests", "format", "quiet"])]
     tree: bool,
     /// Repository, with or without a tag
@@ -92,7 +92,7 @@ fn list(images: &[ImageSummary], arguments: &Arguments, now: Timestamp) -> List 
     list
 }
 
-/// A row for each name, and below it one for each platform.
+/// Builds the `--tree` table: one row per image name, followed by one row per platform.
 fn tree(images: &[ImageSummary], whole_ids: bool) -> List {
     let mut list = List::new(
         &[
@@ -135,7 +135,7 @@ fn tree(images: &[ImageSummary], whole_ids: bool) -> List {
 
 const NONE: &str = "<none>";
 
-/// Repository, tag and digest of each name of an image.
+/// Returns the repository, tag and digest for each of an image's names.
 fn names(image: &ImageSummary, digests: bool) -> Vec<(String, String, String)> {
     let named = |name: &&String| !name.starts_with(NONE);
     let digest_of: Vec<(&str, &str)> =

@@ -7,7 +7,7 @@ use crate::progress::{self, ProgressOutput};
 use clap::Args;
 use std::path::PathBuf;
 
-/// Arguments.
+/// Arguments of `gantry load`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Read from tar archive file, instead of STDIN
@@ -21,7 +21,7 @@ pub struct Arguments {
     quiet: bool,
 }
 
-/// Loads images of an archive.
+/// Loads images from an archive.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let query = Query::new()
         .set("quiet", u8::from(arguments.quiet || !crate::terminal::stdout_is_terminal()))

@@ -8,7 +8,7 @@ use crate::table;
 use clap::Args;
 use gantry_model::reference::Reference;
 
-/// Arguments.
+/// Arguments of `gantry pull`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Download all tagged images in the repository
@@ -20,10 +20,10 @@ pub struct Arguments {
     /// Suppress verbose output
     #[arg(short, long)]
     quiet: bool,
-    /// Skip image verification (nothing is signed: accepted, without effect)
+    /// Skip image verification (accepted for compatibility; has no effect)
     #[arg(long, hide = true, action = clap::ArgAction::Set, default_value = "true", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     disable_content_trust: bool,
-    /// Image
+    /// Image reference
     #[arg(value_name = "NAME[:TAG|@DIGEST]")]
     image: String,
 }
@@ -58,7 +58,7 @@ fn has_tag(image: &str) -> bool {
     image.rsplit('/').next().is_some_and(|last| last.contains(':'))
 }
 
-/// The request that pulls an image.
+/// Builds the request to pull an image.
 pub fn call(context: &Context, image: &str, platform: Option<&str>) -> Result<Call> {
     let reference = Reference::parse(image).map_err(|e| Error::invalid(e.to_string()))?.with_default_tag();
     let query = Query::new()

@@ -10,7 +10,7 @@ use base64::Engine as _;
 use clap::Args;
 use gantry_model::reference::Reference;
 
-/// Arguments.
+/// Arguments of `gantry push`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Push all tags of an image to the repository
@@ -22,10 +22,10 @@ pub struct Arguments {
     /// Suppress verbose output
     #[arg(short, long)]
     quiet: bool,
-    /// Skip image signing (nothing is signed: accepted, without effect)
+    /// Skip image signing (accepted for compatibility; has no effect)
     #[arg(long, hide = true, action = clap::ArgAction::Set, default_value = "true", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     disable_content_trust: bool,
-    /// Image
+    /// Image reference
     #[arg(value_name = "NAME[:TAG]")]
     image: String,
 }
@@ -57,7 +57,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// The request that pushes an image. Without a tag it pushes all.
+/// Builds the request to push an image. All tags are pushed if `tag` is `None`.
 pub fn call(
     context: &Context,
     reference: &Reference,
@@ -65,7 +65,7 @@ pub fn call(
     platform: Option<&str>,
 ) -> Result<Call> {
     let name = reference.familiar_name();
-    // The API wants the header even from clients without credentials.
+    // The API requires the header even without credentials.
     let header = match context.config()?.header_for(&name)? {
         Some(header) => header,
         None => base64::engine::general_purpose::URL_SAFE.encode(

@@ -8,7 +8,7 @@ use crate::table;
 use clap::Args;
 use gantry_api::image::ImageDeleted;
 
-/// Arguments.
+/// Arguments of `gantry rmi`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Force removal of the image
@@ -17,7 +17,7 @@ pub struct Arguments {
     /// Do not delete untagged parents
     #[arg(long)]
     no_prune: bool,
-    /// Images
+    /// Image names or IDs
     #[arg(required = true, value_name = "IMAGE")]
     images: Vec<String>,
 }

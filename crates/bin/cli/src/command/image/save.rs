@@ -7,7 +7,7 @@ use crate::output_file::write_out;
 use clap::Args;
 use std::path::{Path, PathBuf};
 
-/// Arguments.
+/// Arguments of `gantry save`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Write to a file, instead of STDOUT
@@ -16,7 +16,7 @@ pub struct Arguments {
     /// Save only the given platform variant
     #[arg(long)]
     platform: Option<String>,
-    /// Images
+    /// Image names or IDs
     #[arg(required = true, value_name = "IMAGE")]
     images: Vec<String>,
 }
@@ -31,7 +31,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     to_file_or_stdout(context, Call::get("/images/get").query(query), arguments.output.as_deref()).await
 }
 
-/// Writes an answer to a file or to stdout, but never to a terminal.
+/// Sends a request and writes the response body to a file or stdout. Fails if that would write to a terminal.
 pub async fn to_file_or_stdout(context: &Context, call: Call, output: Option<&Path>) -> Result<()> {
     if output.is_none() && crate::terminal::stdout_is_terminal() {
         return Err(Error::invalid("cowardly refusing to save to a terminal. Use the -o flag or redirect"));

@@ -6,7 +6,7 @@ use crate::error::{Error, Result};
 use clap::Args;
 use gantry_model::reference::Reference;
 
-/// Arguments.
+/// Arguments of `gantry tag`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Existing image
@@ -17,7 +17,7 @@ pub struct Arguments {
     target: String,
 }
 
-/// Gives an image another name.
+/// Tags an image.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let target = Reference::parse(&arguments.target)
         .map_err(|e| Error::invalid(format!("{:?} is not a valid repository/tag: {e}", arguments.target)))?;

@@ -6,21 +6,21 @@ use crate::table;
 use clap::Args;
 use gantry_endpoints::images::VerifyImage;
 
-/// Arguments.
+/// Arguments of `gantry image verify`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Verify for this platform instead of the daemon's
     #[arg(long)]
     platform: Option<String>,
-    /// `json` prints the answer of the API
+    /// Format the output (`json` prints the API response)
     #[arg(long, value_parser = ["json"])]
     format: Option<String>,
-    /// Image
+    /// Image reference
     #[arg(value_name = "NAME[:TAG|@DIGEST]")]
     image: String,
 }
 
-/// Prints who has signed an image. Fails if the daemon would refuse it, or has no rule for it.
+/// Prints an image's signers. Fails if the daemon's policy rejects the image or has no rule for it.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let Arguments { platform, format, image } = arguments;
     let auth = context.config()?.header_for(&image)?;

@@ -11,7 +11,7 @@ use gantry_endpoints::jobs::{RemoveJob, StopJob};
 /// Arguments of `pause` and `resume`.
 #[derive(Debug, Args)]
 pub struct Names {
-    /// Jobs
+    /// Job names or IDs
     #[arg(required = true, value_name = "JOB")]
     pub jobs: Vec<String>,
 }
@@ -19,7 +19,7 @@ pub struct Names {
 /// Arguments of `rm`.
 #[derive(Debug, Args)]
 pub struct Remove {
-    /// Remove a job although others follow it
+    /// Remove a job even if other jobs depend on it
     #[arg(short, long)]
     force: bool,
     #[command(flatten)]
@@ -29,16 +29,16 @@ pub struct Remove {
 /// Arguments of `stop`.
 #[derive(Debug, Args)]
 pub struct Stop {
-    /// Do not wait until the containers have ended
+    /// Do not wait for the containers to exit
     #[arg(short, long)]
     detach: bool,
-    /// Job
+    /// Job name or ID
     job: String,
-    /// Number of a run [default: all open runs]
+    /// Run number [default: all active runs]
     run: Option<u64>,
 }
 
-/// Removes each job. One that others follow waits until these are gone, if they are named, too.
+/// Removes the jobs in repeated passes, so that dependents are removed before the jobs that they depend on.
 pub async fn remove(arguments: Remove, context: &Context) -> Result<()> {
     let remove = async |name: &str| {
         context.client.call(RemoveJob { id: name.into(), force: arguments.force }).await?;
@@ -63,7 +63,7 @@ pub async fn remove(arguments: Remove, context: &Context) -> Result<()> {
 pub async fn stop(arguments: Stop, context: &Context) -> Result<()> {
     let runs = context.client.call(StopJob { id: arguments.job.clone(), run: arguments.run }).await?;
     if runs.is_empty() {
-        eprintln!("job {} has no such run that is open", arguments.job);
+        eprintln!("job {} has no matching active run", arguments.job);
     }
     for stopped in runs {
         if !arguments.detach {

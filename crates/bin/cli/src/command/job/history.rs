@@ -34,7 +34,7 @@ const ATTEMPTS: [Column; 8] = [
     ("REASON", "Reason"),
 ];
 
-/// Arguments.
+/// Arguments of `gantry job history`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Filter by state (succeeded, failed, missed, skipped, …) or cause (schedule, dependency, request)
@@ -43,22 +43,22 @@ pub struct Arguments {
     /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
     #[arg(long)]
     format: Option<String>,
-    /// List a run with those of the jobs that have followed it
+    /// Show a run together with its downstream runs
     #[arg(long)]
     graph: bool,
-    /// Only so many of the newest runs
+    /// Show only the n most recent runs
     #[arg(short = 'n', long, conflicts_with_all = ["run", "graph"])]
     last: Option<usize>,
-    /// Only display the numbers of the runs
+    /// Only display run numbers
     #[arg(short, long, conflicts_with_all = ["run", "graph"])]
     quiet: bool,
-    /// Job
+    /// Job name or ID
     job: String,
-    /// Number of a run, or "last": list its attempts
+    /// Run whose attempts to list: a number or "last"
     run: Option<String>,
 }
 
-/// Lists the runs of a job, the newest first.
+/// Lists a job's runs, newest first.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let job = object(Kind::Job, &arguments.job, false, context).await?;
     let zone = job.text("Settings.Zone");
@@ -120,7 +120,7 @@ fn attempts(run: &Run, zone: &str) -> List {
             ("Reason", attempt.reason.clone()),
         ]);
     };
-    // A run that never had its turn has no shards, but a reason.
+    // A run that never started has no shards, but its reason still needs a row.
     for shard in run.shards.iter().chain(run.shards.is_empty().then_some(&Shard::default())) {
         let (state, reason) = match shard.done_in {
             Some(earlier) => ("succeeded", format!("in run {earlier}")),

@@ -11,7 +11,7 @@ use gantry_model::duration;
 use gantry_model::job::{Job, ResidentTrigger};
 use serde::Deserialize;
 
-/// Prints jobs as JSON, or in words with `--pretty`.
+/// Prints jobs as JSON, or in human-readable form with `--pretty`.
 pub async fn run(arguments: KindArgs, context: &Context) -> Result<()> {
     if !arguments.pretty {
         return inspect::typed(arguments, Kind::Job, context).await;
@@ -60,6 +60,6 @@ fn settings(job: &Job) -> Lines {
         None => {}
     }
     lines.add("History", format!("{} runs, for {}", spec.keep, duration::format(spec.keep_for)));
-    lines.add("Web hook", &spec.webhook);
+    lines.add("Webhook", &spec.webhook);
     lines
 }

@@ -11,10 +11,11 @@ use gantry_endpoints::jobs::ListJobs;
 use gantry_model::job::{Condition, Dependency, Job, JobSpec};
 use jiff::Timestamp;
 
-/// Arguments.
+/// Arguments of `gantry job ls`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Filter by id, name, label, state (idle, waiting, running, paused, stopped) or trouble (failing, stuck, late)
+    /// Filter by id, name, label, state (idle, waiting, running, paused, stopped) or trouble (failing, stuck,
+    /// late)
     #[arg(short, long)]
     filter: Vec<String>,
     /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
@@ -35,7 +36,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         ("STATE", "State"),
         ("LAST RUN", "Last"),
         ("NEXT RUN", "Next"),
-        ("TROUBLE", "Trouble"),
+        ("PROBLEM", "Trouble"),
     ];
     let mut list = List::new(&columns, "ID").with_fields(&[("ID", "ID")]);
     for job in &jobs {
@@ -52,7 +53,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }
 
-/// What starts the runs of a job.
+/// Describes a job's triggers.
 pub fn when(spec: &JobSpec) -> String {
     let named = |Dependency { job, on }: &Dependency| {
         if *on == Condition::Success { job.clone() } else { format!("{job}:{on}") }
@@ -65,14 +66,14 @@ pub fn when(spec: &JobSpec) -> String {
     }
 }
 
-/// How its last run has ended, and when.
+/// Describes the outcome and age of a job's last run.
 pub fn last(job: &Job) -> String {
     let told =
         job.last.as_ref().map(|run| format!("{} {}", run.state, units::ago(Timestamp::now(), run.ended_at)));
     told.unwrap_or_default().to_lowercase()
 }
 
-/// What is wrong with it.
+/// Describes a job's current problem, or returns an empty string if it has none.
 pub fn problem(job: &Job) -> String {
     job.trouble.as_ref().map(|trouble| format!("{}: {}", trouble.kind, trouble.detail)).unwrap_or_default()
 }

@@ -9,16 +9,16 @@ use clap::Args;
 use gantry_endpoints::jobs::JobRunLogs;
 use gantry_model::job::Run;
 
-/// Arguments.
+/// Arguments of `gantry job logs`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Follow the output until the run ends
     #[arg(short, long)]
     follow: bool,
-    /// Do not put shard, attempt and node before the lines
+    /// Do not prefix lines with the shard, attempt and node
     #[arg(long)]
     raw: bool,
-    /// Only the shard with this name, repeatable
+    /// Only show logs from this shard (repeatable)
     #[arg(long, value_name = "NAME")]
     shard: Vec<String>,
     /// Show logs since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m" for 42 minutes)
@@ -30,9 +30,9 @@ pub struct Arguments {
     /// Show timestamps
     #[arg(short, long)]
     timestamps: bool,
-    /// Job
+    /// Job name or ID
     job: String,
-    /// Number of a run
+    /// Run number
     #[arg(default_value = "last")]
     run: String,
 }
@@ -56,7 +56,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     print(&run, options, context).await
 }
 
-/// Copies the output of a run to that of this program.
+/// Streams a run's logs to standard output and standard error.
 pub async fn print(run: &Run, options: JobRunLogs, context: &Context) -> Result<()> {
     let (id, run) = (run.job.clone(), run.number.to_string());
     let request = JobRunLogs { id, run, stdout: true, stderr: true, ..options };

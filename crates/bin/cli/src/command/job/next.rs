@@ -10,30 +10,30 @@ use clap::Args;
 use gantry_endpoints::jobs::{NextJobTimes, PreviewSchedule};
 use jiff::Timestamp;
 
-/// Arguments.
+/// Arguments of `gantry job next`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// How many times to list
+    /// Number of run times to list
     #[arg(short = 'n', long, default_value_t = 10)]
     count: usize,
-    /// List the times after this one, such as 2027-03-27 [default: now]
+    /// List run times after this time (e.g., 2027-03-27) [default: now]
     #[arg(long, value_name = "TIME")]
     from: Option<String>,
     /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
     #[arg(long)]
     format: Option<String>,
-    /// Try this schedule instead of that of a job, repeatable
+    /// Preview this schedule instead of a job's (repeatable)
     #[arg(short, long, conflicts_with = "job")]
     schedule: Vec<String>,
-    /// Its time zone [default: UTC]
+    /// Time zone for --schedule [default: UTC]
     #[arg(long, visible_alias = "timezone", conflicts_with = "job")]
     zone: Option<String>,
-    /// Job
+    /// Job name or ID
     #[arg(required_unless_present = "schedule")]
     job: Option<String>,
 }
 
-/// Lists the coming times, with the nights marked on which clocks change.
+/// Lists upcoming run times, noting daylight saving time transitions.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let from = arguments.from.map(|text| units::parse_since(&text, Timestamp::now())).transpose()?;
     let count = Some(arguments.count);
@@ -57,7 +57,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
     list.print(&ListOptions { format: arguments.format.as_deref(), quiet: false })?;
     if times.len() < arguments.count {
-        eprintln!("no {}time will come", if times.is_empty() { "" } else { "later " });
+        eprintln!("no {}runs are scheduled", if times.is_empty() { "" } else { "further " });
     }
     Ok(())
 }

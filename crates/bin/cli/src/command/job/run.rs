@@ -10,32 +10,32 @@ use gantry_model::job::{Run, RunId, RunState};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How often a run is looked at.
+/// Polling interval for a run's status.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Arguments.
+/// Arguments of `gantry job run`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Do not run the jobs that follow this one
+    /// Do not run downstream jobs
     #[arg(long, conflicts_with = "failed")]
     no_downstream: bool,
-    /// Print the number of the run, and do not wait for it
+    /// Print the run number and exit without waiting
     #[arg(short, long)]
     detach: bool,
-    /// Go on from where a run has failed: repeat the shards and the following jobs that have not succeeded
+    /// Resume a failed run, retrying only the shards and downstream jobs that did not succeed
     #[arg(long)]
     failed: bool,
-    /// Do not print the output of the containers
+    /// Suppress container output
     #[arg(short, long)]
     quiet: bool,
-    /// Job
+    /// Job name or ID
     job: String,
-    /// With --failed: the number of the run [default: the last]
+    /// Run number to resume with --failed [default: the last run]
     #[arg(requires = "failed")]
     run: Option<u64>,
 }
 
-/// Starts a run, and follows it and the runs after it. Ends with the exit code of the first one that fails.
+/// Starts a run and follows it and its downstream runs. Exits with the code of the first failed run.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let request = RunJob {
         id: arguments.job.clone(),
@@ -51,13 +51,13 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     tokio::select! {
         result = follow_all(runs, arguments.quiet, context) => result,
         _ = tokio::signal::ctrl_c() => {
-            eprintln!("\nThe run goes on. `gantry job stop {}` ends it.", arguments.job);
+            eprintln!("\nThe run continues in the background. Use `gantry job stop {}` to stop it.", arguments.job);
             Err(Error::Exit(130))
         }
     }
 }
 
-/// Follows one run at a time. Those beside it go on meanwhile, and are shown afterwards.
+/// Follows runs one at a time. Concurrent runs keep executing and are displayed afterward.
 async fn follow_all(mut left: Vec<Run>, quiet: bool, context: &Context) -> Result<()> {
     let mut seen: BTreeSet<RunId> = left.iter().map(|run| run.id.clone()).collect();
     let (mut code, mut blocked) = (0, Vec::new());
@@ -89,7 +89,7 @@ async fn follow_all(mut left: Vec<Run>, quiet: bool, context: &Context) -> Resul
     Error::exit(code)
 }
 
-/// The runs that follow an ended one directly, once the managers have decided about them.
+/// Returns the direct downstream runs of a finished run, after waiting for the managers to evaluate them.
 async fn followers(run: &Run, context: &Context) -> Result<Vec<Run>> {
     loop {
         let mut runs = graph(run, context).await?;
@@ -101,7 +101,7 @@ async fn followers(run: &Run, context: &Context) -> Result<Vec<Run>> {
     }
 }
 
-/// Waits for the end of a run, and says what holds it up.
+/// Waits for a run to finish, printing the reason for any delay.
 pub async fn ended(run: &Run, context: &Context) -> Result<Run> {
     let (mut before, mut said) = (String::new(), String::new());
     loop {
@@ -109,7 +109,7 @@ pub async fn ended(run: &Run, context: &Context) -> Result<Run> {
         if now.state.has_ended() {
             return Ok(now);
         }
-        // What is over at the next look is not worth a word.
+        // Report a reason only if it persists across two polls.
         if now.reason == before && now.reason != said && !before.is_empty() && now.state != RunState::Stopping
         {
             eprintln!("{}: run {}: {before}", now.job, now.number);

@@ -1,4 +1,5 @@
-//! The flags that `job create` and `job update` have beside those of services. Each becomes a label, and the managers check it.
+//! Job-specific flags of `job create` and `job update`. Each is stored as a service label and validated by
+//! the managers.
 
 use crate::command::inspect::{Kind, object};
 use crate::context::Context;
@@ -11,58 +12,58 @@ use gantry_model::service::ServiceSpec;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Runs")]
 pub struct JobSettings {
-    /// When to run, repeatable: "30 2 * * *", "Mon..Fri 08:00", "@every 90s" or "2027-03-01 12:00"
+    /// Schedule (repeatable): "30 2 * * *", "Mon..Fri 08:00", "@every 90s" or "2027-03-01 12:00"
     #[arg(short, long)]
     schedule: Vec<String>,
     /// Time zone of the schedule, such as Europe/Berlin [default: UTC]
     #[arg(long, visible_alias = "timezone")]
     zone: Option<String>,
-    /// Run when each of these jobs has ended, repeatable
+    /// Run after all of these jobs have finished (repeatable)
     #[arg(long, value_name = "JOB[:success|failure|always]")]
     after: Vec<String>,
-    /// What happens to a run while an earlier one is open [default: skip]
+    /// Policy for a run that is due while another is active [default: skip]
     #[arg(long, value_name = "allow|skip|queue|replace")]
     overlap: Option<String>,
-    /// Which missed runs are made up for [default: last]
+    /// Which missed runs to catch up on [default: last]
     #[arg(long, value_name = "all|last|drop")]
     missed: Option<String>,
     /// How late a run may start [default: 24h; 10s with --missed drop]
     #[arg(long, value_name = "DURATION")]
     deadline: Option<String>,
-    /// How often a failed shard is tried again [default: 0]
+    /// Number of times to retry a failed shard [default: 0]
     #[arg(long, value_name = "N")]
     retries: Option<String>,
-    /// Pause before the first retry; it doubles, up to an hour [default: 10s]
+    /// Delay before the first retry, doubling up to 1h [default: 10s]
     #[arg(long, value_name = "DURATION")]
     backoff: Option<String>,
-    /// Time limit of each attempt
+    /// Timeout for each attempt
     #[arg(long, value_name = "DURATION")]
     timeout: Option<String>,
-    /// From -1000 to 1000; a job takes the reserved room of those with less [default: 0]
+    /// Priority (-1000 to 1000); a job preempts the reserved resources of lower-priority jobs [default: 0]
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     priority: Option<String>,
-    /// Split each run: a number, or names with parameters ("north=db1,south=db2")
+    /// Split each run into shards: a count, or names with parameters ("north=db1,south=db2")
     #[arg(long)]
     shards: Option<String>,
-    /// How many shards run at a time [default: all]
+    /// Maximum number of shards to run concurrently [default: all]
     #[arg(long, value_name = "N")]
     parallel: Option<String>,
-    /// Start the shards of a lost node elsewhere [default: true]
+    /// Reschedule shards when their node fails [default: true]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     failover: Option<String>,
-    /// Never run a shard twice at a time, even if a node is cut off
+    /// Never run two instances of a shard at once, even during a network partition
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     singleton: Option<String>,
-    /// Keep --replicas containers warm, and tell them to run
+    /// Keep --replicas containers warm and trigger runs over stdin or HTTP
     #[arg(long, value_name = "stdin|http:PORT/PATH")]
     resident: Option<String>,
-    /// How many runs to keep with their logs [default: 20]
+    /// Number of runs to retain, with their logs [default: 20]
     #[arg(long, value_name = "N")]
     keep: Option<String>,
-    /// For how long to keep them [default: 90d]
+    /// Retention period for runs [default: 90d]
     #[arg(long, value_name = "DURATION")]
     keep_for: Option<String>,
-    /// Tell this address about each run that fails or is missed
+    /// URL to notify when a run fails or is missed
     #[arg(long, value_name = "URL")]
     webhook: Option<String>,
 }
@@ -99,17 +100,18 @@ impl JobSettings {
             }
         }
         if !gantry_model::job::is_job(spec) {
-            // It runs on request only.
+            // An empty schedule marks an on-demand job.
             spec.labels.insert(format!("{PREFIX}schedule"), String::new());
         }
-        // The managers only warn, because the services of a stack come in any order.
+        // Reject unknown dependencies here. The managers only warn, because a stack's services are created in
+        // any order.
         let job = JobSpec::from_service(spec)
             .map_err(|error| Error::invalid(error.to_string()))?
             .filter(|_| !self.after.is_empty());
         for leader in job.iter().flat_map(|job| &job.after).filter(|leader| leader.job != spec.name) {
             object(Kind::Job, &leader.job, false, context).await.map_err(|error| {
                 match error.is_not_found() {
-                    true => Error::invalid(format!("--after: there is no job {}", leader.job)),
+                    true => Error::invalid(format!("--after: no such job: {}", leader.job)),
                     false => error,
                 }
             })?;
@@ -118,13 +120,13 @@ impl JobSettings {
     }
 }
 
-/// Names the flag where an error names its label.
+/// Rewrites job label names in an error message as the corresponding flags.
 pub fn with_flags(error: Error) -> Error {
     let (sentence, label) = (error.sentence(), format!("label {PREFIX}"));
     if sentence.contains(&label) { Error::invalid(sentence.replace(&label, "--")) } else { error }
 }
 
-/// Fits the help of a service's flag to jobs.
+/// Adapts a service flag's help text and visibility for job commands.
 pub fn for_jobs(flag: Arg) -> Arg {
     let of_services = ["update_", "rollback_", "restart_", "publish", "endpoint_", "max_concurrent", "mode"];
     match flag.get_id().as_str() {

@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
 
-/// Arguments.
+/// Arguments of `gantry job update`.
 #[derive(Debug, Args)]
 #[group(skip)]
 pub struct Arguments {
@@ -17,9 +17,9 @@ pub struct Arguments {
     service: update::Arguments,
 }
 
-/// Changes a job. Containers that run for it are left alone.
+/// Updates a job without affecting its running containers.
 pub async fn run(Arguments { settings, service }: Arguments, context: &Context) -> Result<()> {
-    // A slip must not make a job of a web server.
+    // Check that the target is a job, so that a typo cannot convert a regular service into one.
     object(Kind::Job, &service.service, false, context).await?;
     update::update(&service, async |spec| settings.apply(spec, context).await, context)
         .await

@@ -8,7 +8,7 @@ use crate::syntax::network::NetworkOption;
 use clap::Args;
 use serde_json::json;
 
-/// Arguments.
+/// Arguments of `gantry network connect`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Add network-scoped alias for the container
@@ -32,9 +32,9 @@ pub struct Arguments {
     /// Add a link-local address for the container
     #[arg(long)]
     link_local_ip: Vec<String>,
-    /// Network
+    /// Network name or ID
     network: String,
-    /// Container
+    /// Container name or ID
     container: String,
 }
 

@@ -9,7 +9,7 @@ use gantry_api::network::NetworkCreateResponse;
 use gantry_model::network::{ConfigFrom, Ipam, IpamConfig, NetworkSpec};
 use std::net::IpAddr;
 
-/// Arguments.
+/// Arguments of `gantry network create`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Enable manual container attachment
@@ -63,16 +63,16 @@ pub struct Arguments {
     /// Subnet in CIDR format that represents a network segment
     #[arg(long)]
     subnet: Vec<String>,
-    /// Network
+    /// Network name
     #[arg(value_name = "NETWORK")]
     name: String,
 }
 
-/// Creates a network and prints its id.
+/// Creates a network and prints its ID.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let spec = spec(&arguments)?;
     let mut body = serde_json::to_value(&spec)
-        .map_err(|source| Error::Answer { operation: "write the request".into(), source })?;
+        .map_err(|source| Error::Answer { operation: "encode the request".into(), source })?;
     body["CheckDuplicate"] = serde_json::Value::Bool(true);
     let answer: NetworkCreateResponse =
         context.client.json(Call::post("/networks/create").json(&body)).await?;

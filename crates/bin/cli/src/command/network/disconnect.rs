@@ -6,15 +6,15 @@ use crate::error::Result;
 use clap::Args;
 use serde_json::json;
 
-/// Arguments.
+/// Arguments of `gantry network disconnect`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Force the container to disconnect from a network
     #[arg(short, long)]
     force: bool,
-    /// Network
+    /// Network name or ID
     network: String,
-    /// Container
+    /// Container name or ID
     container: String,
 }
 

@@ -8,7 +8,7 @@ use crate::units;
 use clap::Args;
 use gantry_api::network::NetworkInspect;
 
-/// Arguments.
+/// Arguments of `gantry network ls`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Provide filter values (e.g. "driver=bridge")

@@ -6,13 +6,13 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
 
-/// Arguments.
+/// Arguments of `gantry network rm`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Do not error if the network does not exist
     #[arg(short, long)]
     force: bool,
-    /// Networks
+    /// Network names or IDs
     #[arg(required = true, value_name = "NETWORK")]
     networks: Vec<String>,
 }

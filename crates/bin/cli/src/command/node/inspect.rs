@@ -9,7 +9,7 @@ use crate::table;
 use crate::units;
 use serde_json::Value;
 
-/// Prints nodes as JSON, or in words with `--pretty`.
+/// Prints nodes as JSON, or in human-readable form with `--pretty`.
 pub async fn run(arguments: KindArgs, context: &Context) -> Result<()> {
     if !arguments.pretty {
         return inspect::typed(arguments, Kind::Node, context).await;
@@ -46,7 +46,7 @@ fn pretty(node: &Value) -> String {
         line(" Leader", if node.flag("ManagerStatus.Leader") { "Yes" } else { "No" }.to_owned());
     }
     let paths = node.list("GantryPaths");
-    line("Data paths", if paths.is_empty() { "No trouble found".to_owned() } else { String::new() });
+    line("Data paths", if paths.is_empty() { "No problems found".to_owned() } else { String::new() });
     for path in paths {
         line(&format!(" To {}", path.text("Peer")), path.text("Detail").to_owned());
     }

@@ -8,7 +8,7 @@ use crate::table::{List, ListOptions};
 use clap::Args;
 use serde_json::Value;
 
-/// Arguments.
+/// Arguments of `gantry node ls`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Filter output based on conditions provided
@@ -22,7 +22,7 @@ pub struct Arguments {
     quiet: bool,
 }
 
-/// Lists nodes, and the broken data paths between them.
+/// Lists nodes and warns about broken data paths between them.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let query = Query::new().filters(&arguments.filter)?;
     let nodes = context.client.json(Call::get("/nodes").query(query)).await?;
@@ -43,7 +43,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 fn list(nodes: &Value, own: &str) -> List {
     let mut list = List::new(
         &[
-            // The star that marks the own node is as wide as the gap in the other lines.
+            // The current node is marked with an asterisk; other rows are padded to the same width.
             ("ID", "_marked"),
             ("HOSTNAME", "Hostname"),
             ("STATUS", "Status"),
@@ -90,7 +90,7 @@ fn list(nodes: &Value, own: &str) -> List {
     list
 }
 
-/// Whether a node takes tasks, and whether that is because of a maintenance window.
+/// Formats a node's effective availability, noting when a maintenance window overrides it.
 pub fn availability(node: &Value) -> String {
     match (node.text("Spec.Availability"), node.text("GantryMaintenance.Availability")) {
         ("active", planned @ ("pause" | "drain")) | ("pause", planned @ "drain") => {
@@ -100,7 +100,7 @@ pub fn availability(node: &Value) -> String {
     }
 }
 
-/// The word with a capital first letter.
+/// Capitalizes the first letter of `text`.
 pub fn capital(text: &str) -> String {
     let mut chars = text.chars();
     chars.next().map(|first| first.to_uppercase().chain(chars).collect()).unwrap_or_default()

@@ -7,17 +7,17 @@ use crate::error::Result;
 use crate::json::JsonPath;
 use clap::Args;
 
-/// Arguments.
+/// Arguments of `gantry node ps`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
     view: tasks::View,
-    /// Nodes; the own node when none is given
+    /// Node names or IDs [default: the current node]
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
 }
 
-/// Lists the tasks of nodes.
+/// Lists the tasks on the given nodes.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let names = if arguments.nodes.is_empty() { vec!["self".to_owned()] } else { arguments.nodes };
     let mut filters = Vec::new();

@@ -6,13 +6,13 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
 
-/// Arguments.
+/// Arguments of `gantry node rm`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Force remove a node from the swarm
     #[arg(short, long)]
     force: bool,
-    /// Nodes
+    /// Node names or IDs
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
 }

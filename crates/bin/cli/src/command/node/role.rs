@@ -7,15 +7,15 @@ use crate::error::Result;
 use clap::Args;
 use gantry_model::node::NodeRole;
 
-/// Arguments.
+/// Arguments of `gantry node promote` and `gantry node demote`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Nodes
+    /// Node names or IDs
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
 }
 
-/// Gives each node a role.
+/// Sets the role of each node.
 pub async fn run(arguments: Arguments, role: NodeRole, context: &Context) -> Result<()> {
     each(&arguments.nodes, async |name| {
         let had = std::cell::Cell::new(false);

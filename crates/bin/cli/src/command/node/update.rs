@@ -14,7 +14,7 @@ use gantry_resources::volume::Volume;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Arguments.
+/// Arguments of `gantry node update`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Availability of the node ("active", "pause", "drain")
@@ -26,22 +26,22 @@ pub struct Arguments {
     /// Remove a node label if exists
     #[arg(long)]
     label_rm: Vec<String>,
-    /// Before a drain, move the node's volumes and their services to other nodes
+    /// Move the node's volumes and their services to other nodes before draining
     #[arg(long)]
     move_volumes: bool,
     /// Role of the node ("worker", "manager")
     #[arg(long)]
     role: Option<String>,
-    /// Node
+    /// Node name or ID
     node: String,
 }
 
-/// Changes a node.
+/// Updates a node.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let is_drain = arguments.availability.as_deref() == Some("drain");
     if arguments.move_volumes {
         if !is_drain {
-            return Err(Error::invalid("--move-volumes needs --availability drain"));
+            return Err(Error::invalid("--move-volumes requires --availability drain"));
         }
         let tasks = live_tasks(&arguments.node, context).await?;
         let pinned: BTreeSet<&str> = tasks
@@ -51,14 +51,16 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             .collect();
         if !pinned.is_empty() {
             return Err(Error::invalid(format!(
-                "node {} was not drained, because these services have host paths on it, which cannot move: {}. Stop them with `gantry compose stop`, or copy the paths and name another node in deploy.placement.constraints",
+                "node {} was not drained because these services use host paths, which cannot be moved: {}; \
+                 stop them with `gantry compose stop`, or copy the paths to another node and select it in \
+                 deploy.placement.constraints",
                 arguments.node,
                 Vec::from_iter(pinned).join(", ")
             )));
         }
         mv::evacuate(&arguments.node, context).await?;
     }
-    // This is only for a warning, and the user may not be allowed to read volumes.
+    // Ignore errors: the result is only used for a warning, and the user may lack permission to read volumes.
     let bound = if is_drain {
         bound_services(std::slice::from_ref(&arguments.node), context).await.unwrap_or_default()
     } else {
@@ -68,12 +70,14 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     table::line(&arguments.node);
     if !bound.is_empty() {
         eprintln!(
-            "WARNING: these services have volumes on {}. They stop (jobs and services with `restart: no` run until they exit), and wait until it is active again:",
+            "WARNING: these services have volumes on {}. They will be stopped until the node is active \
+             again (jobs and services with `restart: no` run until they exit):",
             arguments.node
         );
         bound.iter().for_each(|service| eprintln!("  {service}"));
         eprintln!(
-            "To run them elsewhere, repeat the command with --move-volumes, or use `gantry volume move VOLUME NODE`. Host paths must be copied by hand."
+            "To run them elsewhere, repeat the command with --move-volumes, or use `gantry volume move \
+             VOLUME NODE`. Host paths must be copied by hand."
         );
     }
     Ok(())
@@ -84,7 +88,8 @@ async fn live_tasks(node: &str, context: &Context) -> Result<Vec<Value>> {
     context.client.json(Call::get("/tasks").query(query)).await
 }
 
-/// Returns the services and jobs that cannot leave some nodes, each with its volumes and host paths.
+/// Returns the services and jobs pinned to `nodes`, each formatted with the volumes and host paths that pin
+/// it.
 pub async fn bound_services(nodes: &[String], context: &Context) -> Result<BTreeSet<String>> {
     let mut ids = BTreeSet::new();
     for node in nodes {
@@ -143,7 +148,7 @@ fn apply(arguments: &Arguments, spec: &mut NodeSpec) -> Result<()> {
     Ok(())
 }
 
-/// Reads a node's specification, changes it, and writes it back with the version that was read.
+/// Applies `operation` to a node's spec and saves it, failing if the node was modified concurrently.
 pub async fn change(
     node: &str,
     context: &Context,

@@ -9,27 +9,27 @@ use clap::Args;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// Arguments.
+/// Arguments of `gantry plugin create`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Compress the files on their way to the daemon (accepted, without effect)
+    /// Compress the context using gzip (ignored)
     #[arg(long, hide = true)]
     compress: bool,
     /// Name of the new plugin
     plugin: String,
-    /// Folder with config.json and rootfs
+    /// Directory containing config.json and rootfs
     #[arg(value_name = "PLUGIN-DATA-DIR")]
     dir: PathBuf,
 }
 
-/// Sends the folder.
+/// Uploads the directory as a tar archive to create the plugin.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let Arguments { plugin, dir, .. } = arguments;
     for path in ["config.json", "rootfs"].map(|name| dir.join(name)) {
         path.metadata().map_err(Error::io(format!("read {}", path.display())))?;
     }
     let (archive, writer) =
-        pipe(move |to| pack(&dir, to).map_err(Error::io(format!("pack {}", dir.display()))));
+        pipe(move |to| pack(&dir, to).map_err(Error::io(format!("archive {}", dir.display()))));
     let call = Call::post("/plugins/create").query(Query::new().set("name", &plugin));
     let sent = context.client.execute(call.stream(archive, "application/x-tar")).await;
     writer.end().await.and(sent).map(|()| table::line(&plugin))

@@ -17,15 +17,15 @@ pub struct Install {
     /// Local name for the plugin
     #[arg(long)]
     alias: Option<String>,
-    /// Do not enable the plugin
+    /// Do not enable the plugin on install
     #[arg(long)]
     disable: bool,
-    /// Grant all permissions that the plugin asks for
+    /// Grant all permissions necessary to run the plugin
     #[arg(long)]
     grant_all_permissions: bool,
-    /// Plugin
+    /// Plugin to install
     plugin: String,
-    /// Settings
+    /// Initial plugin settings
     #[arg(value_name = "KEY=VALUE")]
     settings: Vec<String>,
 }
@@ -33,15 +33,15 @@ pub struct Install {
 /// Arguments of `upgrade`.
 #[derive(Debug, Args)]
 pub struct Upgrade {
-    /// Grant all permissions that the plugin asks for
+    /// Grant all permissions necessary to run the plugin
     #[arg(long)]
     grant_all_permissions: bool,
-    /// Do not ask if the remote plugin has another name than before
+    /// Do not check if specified remote plugin matches existing plugin image
     #[arg(long)]
     skip_remote_check: bool,
-    /// Plugin
+    /// Plugin to upgrade
     plugin: String,
-    /// Where the new version is [default: where the plugin came from]
+    /// Reference of the new version [default: the reference the plugin was installed from]
     remote: Option<String>,
 }
 
@@ -49,7 +49,7 @@ fn parse(name: &str) -> Result<Reference> {
     Reference::parse(name).map_err(|error| Error::invalid(error.to_string()))
 }
 
-/// Installs a plug-in. If it can't be set up or enabled, it is removed again.
+/// Installs a plugin, removing it again if it cannot be configured or enabled.
 pub async fn install(arguments: Install, context: &Context) -> Result<()> {
     let remote = parse(&arguments.plugin)?;
     let own = || format!("{}:{}", remote.familiar_name(), remote.tag().unwrap_or("latest"));
@@ -61,7 +61,7 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
         if arguments.disable { Ok(()) } else { enable(&name, 0, context).await }
     };
     if let Err(error) = set_up.await {
-        // The first error says what is wrong.
+        // Report the original error rather than a cleanup failure.
         let _ = context.client.execute(Call::delete(path(&name, ""))).await;
         return Err(error);
     }
@@ -69,7 +69,7 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Upgrades a plug-in.
+/// Upgrades a plugin.
 pub async fn upgrade(arguments: Upgrade, context: &Context) -> Result<()> {
     let plugin: Value = context.client.get(path(&arguments.plugin, "/json")).await?;
     let name = plugin.text("Name");
@@ -80,7 +80,7 @@ pub async fn upgrade(arguments: Upgrade, context: &Context) -> Result<()> {
         && !arguments.skip_remote_check
         && !confirmed("Plugin images do not match, are you sure?")?
     {
-        return Err(Error::invalid("the upgrade was cancelled"));
+        return Err(Error::invalid("the upgrade was canceled"));
     }
     let remote = remote.familiar();
     download(&path(name, "/upgrade"), Query::new(), &remote, arguments.grant_all_permissions, context)
@@ -89,20 +89,22 @@ pub async fn upgrade(arguments: Upgrade, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Lets the user grant what a plug-in asks for, and lets the daemon fetch it.
+/// Prompts the user to grant the plugin's privileges, then has the daemon pull it.
 async fn download(path: &str, query: Query, remote: &str, grant_all: bool, context: &Context) -> Result<()> {
     let ask = Call::get("/plugins/privileges").query(Query::new().set("remote", remote));
     let privileges: Vec<Value> = context.client.json(signed_in(ask, remote, context)?).await?;
     if !grant_all && !privileges.is_empty() {
         table::line(&format!("Plugin {remote:?} is requesting the following privileges:"));
         for privilege in &privileges {
-            // A plug-in must not hide a line with control characters.
+            // Escape control characters so that a plugin cannot hide a privilege from the prompt.
             let values = privilege.list("Value").iter().filter_map(Value::as_str);
             let values: Vec<String> = values.map(|value| value.escape_debug().to_string()).collect();
             table::line(&format!(" - {}: [{}]", privilege.text("Name"), values.join(" ")));
         }
         if !confirmed("Do you grant the above permissions?")? {
-            return Err(Error::invalid(format!("the permissions of plugin {remote} were not granted")));
+            return Err(Error::invalid(format!(
+                "the permissions requested by plugin {remote} were not granted"
+            )));
         }
     }
     let call = Call::post(path).query(query.set("remote", remote)).json(&privileges);

@@ -8,10 +8,10 @@ use crate::table::{List, ListOptions};
 use clap::Args;
 use serde_json::Value;
 
-/// So many characters of a description are shown.
+/// Length in characters at which descriptions are truncated.
 const MAX_DESCRIPTION_LEN: usize = 45;
 
-/// Arguments.
+/// Arguments of `gantry plugin ls`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Provide filter values (e.g. "enabled=true", "capability=volumedriver")
@@ -28,7 +28,7 @@ pub struct Arguments {
     quiet: bool,
 }
 
-/// Lists plug-ins.
+/// Lists plugins.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let query = Query::new().filters(&arguments.filter)?;
     let plugins: Vec<Value> = context.client.json(Call::get("/plugins").query(query)).await?;

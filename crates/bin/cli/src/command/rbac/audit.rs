@@ -13,38 +13,39 @@ use jiff::{SignedDuration, Timestamp};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How often the nodes are asked for more.
+/// Interval between polls with `--follow`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How far back they are asked each time. A line has the time at which its request began, by its own node's clock.
+/// How far back each poll reaches. Entries can appear late because they carry the request's start time on the
+/// logging node's clock.
 const OVERLAP: SignedDuration = SignedDuration::from_secs(60);
-/// The most lines of one answer.
+/// Maximum number of entries requested per poll.
 const MAX_LINES: usize = 100_000;
 
-/// Arguments.
+/// Arguments of `gantry audit`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Only lines with user=, verb=, kind=, name=, node= or outcome= (done, failed, refused, begun)
+    /// Filter entries by user, verb, kind, name, node or outcome ("done", "failed", "refused", "begun")
     #[arg(long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
-    /// Only what this user has done
+    /// Only show requests by this user
     #[arg(short, long)]
     user: Option<String>,
-    /// Only what was refused
+    /// Only show denied requests
     #[arg(long)]
     refused: bool,
-    /// Only lines since this time: 2027-01-02T13:23:37Z, 42m or 7d
+    /// Show entries since a timestamp (e.g. 2027-01-02T13:23:37Z) or relative time (e.g. 42m, 7d)
     #[arg(long)]
     since: Option<String>,
-    /// Only lines until this time
+    /// Show entries until a timestamp or relative time
     #[arg(long, conflicts_with = "follow")]
     until: Option<String>,
-    /// So many of the newest lines
+    /// Number of entries to show from the end of the log
     #[arg(short = 'n', long, default_value_t = 100, value_name = "COUNT")]
     tail: usize,
-    /// Print new lines as they come. A request that takes long has a second one at its end
+    /// Follow the log (long-running requests appear again when they complete)
     #[arg(short, long)]
     follow: bool,
-    /// Only the log of the node that answers
+    /// Only show entries from the connected node
     #[arg(long)]
     local: bool,
     /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
@@ -56,7 +57,7 @@ pub struct Arguments {
 pub async fn run(mut arguments: Arguments, context: &Context) -> Result<()> {
     arguments.filter.extend(arguments.user.iter().map(|user| format!("user={user}")));
     arguments.filter.extend(arguments.refused.then(|| "outcome=refused".to_owned()));
-    // Durations elsewhere are Go's, which have no days.
+    // Convert days to hours, because Go durations have no day unit.
     let days = arguments.since.as_deref().and_then(|since| since.strip_suffix('d')?.parse::<u32>().ok());
     arguments.since = days.map(|days| format!("{}h", u64::from(days) * 24)).or(arguments.since);
     if let Some(format) = &arguments.format {
@@ -78,7 +79,7 @@ pub async fn run(mut arguments: Arguments, context: &Context) -> Result<()> {
         };
         let excerpt = context.client.call(request).await?;
         let news = excerpt.warnings.into_iter().filter(|warning| warned.insert(warning.clone()));
-        news.for_each(|warning| eprintln!("WARNING: lines are missing: {warning}"));
+        news.for_each(|warning| eprintln!("WARNING: some entries are missing: {warning}"));
         Result::<_>::Ok(excerpt.lines)
     };
     let lately = || Some((Timestamp::now() - OVERLAP).to_string());
@@ -111,7 +112,7 @@ fn list(lines: &[AuditEntry]) -> List {
         ("NODE", "Node"),
         ("USER", "User"),
         ("FROM", "From"),
-        ("ACT", "_Act"),
+        ("ACTION", "_Act"),
         ("OUTCOME", "Outcome"),
         ("REQUEST", "_Request"),
     ];
@@ -129,7 +130,7 @@ fn list(lines: &[AuditEntry]) -> List {
     for line in lines {
         let mut row = serde_json::json!(line).as_object().cloned().unwrap_or_default();
         let operation = [&line.verb, &line.kind, &line.name, &line.detail].map(String::as_str).join(" ");
-        // Ids would fill the screen.
+        // Truncate full IDs to keep the table narrow.
         let parts = line
             .request
             .split('/')

@@ -1,6 +1,8 @@
-//! `gantry login --cluster --provider NAME`: a browser logs in at a provider, and comes back to a port of this machine (RFC 8252).
+//! `gantry login --cluster --provider NAME`: browser login at an identity provider with a loopback redirect
+//! (RFC 8252).
 //!
-//! A browser on another machine finds nothing at that port. Its user then pastes the address at which it has ended.
+//! A browser on another machine cannot reach the loopback port, so the user can paste the redirect URL
+//! instead.
 
 use super::login::{check_host, keep};
 use crate::command::dashboard;
@@ -14,31 +16,32 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
-/// The usual port. Some providers allow only one.
+/// Preferred callback port. Some providers require a fixed port in the redirect URI.
 const PORT: u16 = 9322;
-/// How long the managers wait for the end of a log-in.
+/// How long the managers wait for a login to complete.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// The longest head of a browser's request. It has the cookies of all programs on this machine.
+/// Maximum size in bytes of the callback's request headers, which include the cookies of every local web
+/// application.
 const MAX_HEAD_SIZE: u64 = 64 << 10;
 
-/// The parameters with which a browser has come back.
+/// Query parameters of the callback URL.
 type Parameters = BTreeMap<String, String>;
 
-/// Logs in at a provider.
+/// Logs in through an identity provider.
 pub async fn log_in(provider: &str, context: &Context) -> Result<()> {
     check_host(context)?;
     let listener = match TcpListener::bind(("127.0.0.1", PORT)).await {
         Err(_) => TcpListener::bind(("127.0.0.1", 0)).await,
         usual => usual,
     };
-    let listener = listener.map_err(Error::io("listen for the browser"))?;
-    let own = listener.local_addr().map_err(Error::io("look at the own port"))?;
+    let listener = listener.map_err(Error::io("listen for the login callback"))?;
+    let own = listener.local_addr().map_err(Error::io("get the callback address"))?;
     let body = ProviderLogin { provider: provider.to_owned(), redirect: format!("http://{own}/callback") };
     let begun = context.client.call(BeginLogin { body }).await?;
     let (url, state) = (begun.url.as_str(), begun.state.as_str());
-    println!("Log in at this address:\n\n    {url}\n");
+    println!("Open this URL to log in:\n\n    {url}\n");
     println!(
-        "A browser on another machine ends at a page that it can't load. Paste the address of that page here."
+        "If your browser is on another machine, the final page will fail to load. Paste that page's URL here."
     );
     let _page = dashboard::open(url);
     let (found, mut returns) = mpsc::channel(1);
@@ -46,9 +49,12 @@ pub async fn log_in(provider: &str, context: &Context) -> Result<()> {
     read_pasted(state.to_owned(), found);
     let back = tokio::time::timeout(LOGIN_TIMEOUT, returns.recv()).await.ok().flatten();
     let back =
-        back.ok_or_else(|| Error::Stream(format!("nobody has come back from {provider} in ten minutes")))?;
+        back.ok_or_else(|| Error::Stream(format!("login with {provider} timed out after 10 minutes")))?;
     if let Some(reason) = back.get("error").map(|code| back.get("error_description").unwrap_or(code)) {
-        return Err(Error::Stream(format!("the provider {provider} has refused: {}", reason.escape_debug())));
+        return Err(Error::Stream(format!(
+            "provider {provider} denied the login: {}",
+            reason.escape_debug()
+        )));
     }
     let part = |name: &str| back.get(name).map_or("", String::as_str);
     let body = LoginCallback {
@@ -60,7 +66,8 @@ pub async fn log_in(provider: &str, context: &Context) -> Result<()> {
     keep(&context.client.call(FinishLogin { body }).await?, context)
 }
 
-/// The parameters of an address that ends this log-in. Any page and any user of this machine can send others.
+/// Parses a callback URL's parameters if its `state` matches. The check is needed because any web page or
+/// local user can reach the port.
 fn parameters(address: &str, state: &str) -> Option<Parameters> {
     let query = address.trim().split_once('?')?.1.split('#').next()?;
     let decoded = |value: &str| percent_decode_str(&value.replace('+', " ")).decode_utf8_lossy().into_owned();
@@ -69,7 +76,7 @@ fn parameters(address: &str, state: &str) -> Option<Parameters> {
     (all.get("state")? == state).then_some(all)
 }
 
-/// Browsers open connections on which they send nothing, so none waits for another.
+/// Serves callback connections concurrently, because browsers open speculative connections that stay idle.
 async fn listen(listener: TcpListener, state: String, found: mpsc::Sender<Parameters>) {
     while let Ok((browser, _)) = listener.accept().await {
         let (state, found) = (state.clone(), found.clone());
@@ -83,16 +90,16 @@ async fn answer(mut browser: TcpStream, state: &str) -> Option<Parameters> {
     while !lines.next_line().await.ok()??.is_empty() {}
     let back = parameters(first.split(' ').nth(1)?, state);
     let (status, text) = match back {
-        Some(_) => ("200 OK", "You can close this page. The terminal says how the log-in has ended.\n"),
-        None => ("404 Not Found", "This is not the log-in that the terminal waits for.\n"),
+        Some(_) => ("200 OK", "You can close this page. See the terminal for the login result.\n"),
+        None => ("404 Not Found", "This request does not match the pending login.\n"),
     };
     let head = format!("HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}", text.len());
-    // The log-in does not depend on the page.
+    // The login proceeds even if the response cannot be sent.
     drop(browser.write_all(format!("{head}\r\nConnection: close\r\n\r\n{text}").as_bytes()).await);
     back
 }
 
-/// A read of stdin can't be cancelled, so it has a thread for which nobody waits.
+/// Reads pasted callback URLs on a detached thread, because reads from stdin cannot be canceled.
 fn read_pasted(state: String, found: mpsc::Sender<Parameters>) {
     std::thread::spawn(move || {
         for line in
@@ -101,7 +108,8 @@ fn read_pasted(state: String, found: mpsc::Sender<Parameters>) {
             match parameters(&line, &state) {
                 Some(back) => return drop(found.blocking_send(back)),
                 None => eprintln!(
-                    "That is not the address of this log-in. It begins with http://127.0.0.1, and has state="
+                    "That URL does not match this login. Expected one that starts with http://127.0.0.1 \
+                     and contains state="
                 ),
             }
         }

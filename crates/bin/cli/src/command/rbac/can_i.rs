@@ -7,25 +7,25 @@ use clap::Args;
 use gantry_endpoints::auth::ReviewAccess;
 use gantry_rbac::{Kind, Verb};
 
-/// Arguments.
+/// Arguments of `gantry can-i`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// read, logs, operate, exec, use, create, update or delete
+    /// Action to check: read, logs, operate, exec, use, create, update or delete
     verb: Verb,
-    /// container, service, volume, privileged, …; `gantry role table` lists all
+    /// Object kind, such as container, service, volume or privileged (see `gantry role table`)
     kind: Kind,
-    /// The thing. Without a name, the question is about all things of the kind, or about listing and creating them
+    /// Object name (omit to check all objects of the kind, or listing and creating them)
     name: Option<String>,
-    /// Ask about a thing with this label, which need not exist
+    /// Check against a hypothetical object with this label
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Ask for this user
+    /// Check the permissions of this user
     #[arg(long = "as", value_name = "USER")]
     user: Option<String>,
-    /// Ask for the clients of this socket
+    /// Check the permissions of this scoped socket
     #[arg(long, value_name = "SOCKET", conflicts_with = "user")]
     as_socket: Option<String>,
-    /// Print nothing; the exit status is the answer
+    /// Suppress output and only set the exit status
     #[arg(short, long)]
     quiet: bool,
 }

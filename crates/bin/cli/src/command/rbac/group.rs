@@ -12,18 +12,18 @@ use gantry_rbac::Grant;
 use gantry_rbac::api::RecordView;
 use gantry_rbac::record::Group;
 
-/// Management of groups.
+/// Subcommands of `gantry group`.
 #[derive(Debug, Subcommand)]
 pub enum Groups {
-    /// Create a group. `user update --group-add` gives it members
+    /// Create a group (add members with `user update --group-add`)
     #[command(after_help = GRANTS_HELP)]
     Create {
-        /// Its name
+        /// Group name
         name: String,
-        /// What its members may do
+        /// Grant permissions to the group's members
         #[arg(long, value_name = "GRANT", visible_alias = "role")]
         grant: Vec<Grant>,
-        /// Whoever is in this group at a provider is a member
+        /// Include the members of an identity provider's group
         #[arg(long, value_name = "PROVIDER:GROUP")]
         claim: Vec<String>,
     },
@@ -32,21 +32,21 @@ pub enum Groups {
     /// List groups
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Remove one or more groups; their members stay users
+    /// Remove one or more groups without removing their users
     #[command(visible_alias = "remove")]
     Rm(Names),
-    /// Change a group
+    /// Update a group
     #[command(after_help = GRANTS_HELP)]
     Update {
-        /// The group
+        /// Group name
         name: String,
-        /// Its grants
+        /// Grants to add or revoke
         #[command(flatten)]
         grants: GrantChanges,
-        /// Make the members of a provider's group its members
+        /// Include the members of an identity provider's group
         #[arg(long, value_name = "PROVIDER:GROUP")]
         claim_add: Vec<String>,
-        /// Take that back
+        /// Stop including the members of an identity provider's group
         #[arg(long, value_name = "PROVIDER:GROUP")]
         claim_rm: Vec<String>,
     },

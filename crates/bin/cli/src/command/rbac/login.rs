@@ -1,4 +1,4 @@
-//! `gantry login --cluster` and `gantry logout --cluster`: a session at the daemon itself.
+//! `gantry login --cluster` and `gantry logout --cluster`: authentication to the daemon.
 
 use super::token::id_of;
 use crate::command::prompt;
@@ -9,26 +9,26 @@ use crate::{sessions, table};
 use gantry_endpoints::auth::{PasswordLogin, RemoveToken};
 use gantry_rbac::api::{IssuedToken, Login};
 
-/// Reads a password: a line of stdin, or what is typed in a terminal.
+/// Reads a password from stdin or prompts for it on the terminal.
 pub fn password(question: &str, from_stdin: bool) -> Result<String> {
     let password = match from_stdin {
         true => prompt::line("")?,
         false if crate::terminal::stdin_is_terminal() => prompt::secret(question)?,
         false => {
             return Err(Error::invalid(
-                "there is no terminal in which to ask for the password: use --password-stdin",
+                "cannot prompt for a password without a terminal: use --password-stdin",
             ));
         }
     };
     if password.is_empty() { Err(Error::invalid("the password must not be empty")) } else { Ok(password) }
 }
 
-/// Refuses a daemon that could be anybody.
+/// Rejects TCP connections that do not verify the daemon's certificate.
 pub fn check_host(context: &Context) -> Result<()> {
     match context.client.host() {
         host @ Host::Tcp { tls, .. } if !tls.as_ref().is_some_and(|tls| tls.verify) => {
             Err(Error::invalid(format!(
-                "nobody has checked that {host} is the daemon, so it gets no password: use --tlsverify, and --tlscacert"
+                "refusing to send credentials to unverified host {host}: use --tlsverify and --tlscacert"
             )))
         }
         _ => Ok(()),
@@ -41,27 +41,27 @@ pub async fn with_password(user: Option<String>, from_stdin: bool, context: &Con
     let user = match user {
         Some(user) => user,
         None if !from_stdin && crate::terminal::stdin_is_terminal() => {
-            prompt::line(&format!("User at {}: ", context.client.host()))?
+            prompt::line(&format!("Username for {}: ", context.client.host()))?
         }
         None => {
-            return Err(Error::invalid("there is no terminal in which to ask for the user: use --username"));
+            return Err(Error::invalid("cannot prompt for a username without a terminal: use --username"));
         }
     };
     let login = Login { user, password: password("Password: ", from_stdin)? };
     keep(&context.client.call(PasswordLogin { body: login }).await?, context)
 }
 
-/// Keeps a new session for the following commands.
+/// Saves a new session token for subsequent commands.
 pub fn keep(issued: &IssuedToken, context: &Context) -> Result<()> {
     sessions::set(&context.config_dir, context.client.host(), Some(&issued.token))?;
     table::line(&format!("Logged in as {} until {:.0}", issued.record.user, issued.record.expires_at));
     if sessions::of_variable().is_some() {
-        eprintln!("WARNING: {} is set, and goes before this session", sessions::TOKEN_VARIABLE);
+        eprintln!("WARNING: {} is set and takes precedence over this session", sessions::TOKEN_VARIABLE);
     }
     Ok(())
 }
 
-/// Ends the session at the daemon, and forgets it.
+/// Revokes the session on the daemon and deletes the saved token.
 pub async fn out(context: &Context) -> Result<()> {
     let host = context.client.host();
     let Some(token) = sessions::get(&context.config_dir, host) else {
@@ -72,12 +72,11 @@ pub async fn out(context: &Context) -> Result<()> {
     let ended = context.client.with_token(Some(token.clone())).call(request).await;
     sessions::set(&context.config_dir, host, None)?;
     match ended {
-        // It has ended already.
+        // 401 means that the session has already expired or been revoked.
         Ok(()) | Err(Error::Daemon { status: 401, .. }) => table::line(&format!("Logged out of {host}")),
         Err(error) => {
-            return Err(
-                error.about(&format!("the session {} is forgotten here, but not ended", id_of(&token)))
-            );
+            return Err(error
+                .about(&format!("session {} was removed locally but could not be revoked", id_of(&token))));
         }
     }
     Ok(())

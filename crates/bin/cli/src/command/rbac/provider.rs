@@ -15,26 +15,27 @@ use gantry_rbac::api::RecordView;
 use gantry_rbac::record::Provider;
 use std::path::{Path, PathBuf};
 
-/// The end of the help of `create`.
+/// Help footer of `gantry provider create`.
 const REDIRECTS_HELP: &str = "The provider must allow these redirect URIs:
   http://127.0.0.1:9322/callback     for `gantry login --cluster --provider NAME`
   http://localhost:9321/callback     for `gantry dashboard`
-  https://HOST:PORT/callback         for each address at which managers serve the panel
+  https://HOST:PORT/callback         for each address on which managers serve the dashboard
 
-Its users have no rights at first: gantry group create NAME --claim PROVIDER:GROUP --grant GRANT";
+The provider's users start with no permissions. To grant some, run:
+  gantry group create NAME --claim PROVIDER:GROUP --grant GRANT";
 
-/// Management of providers.
+/// Subcommands of `gantry provider`.
 #[derive(Debug, Subcommand)]
 pub enum Providers {
-    /// Let the users of a provider log in. A manager checks that it answers
+    /// Add an identity provider, after checking that a manager can reach it
     #[command(after_help = REDIRECTS_HELP, mut_arg("client_id", |argument| argument.required(true)))]
     Create {
-        /// Its name here
+        /// Provider name
         name: String,
-        /// The address below which it has /.well-known/openid-configuration
+        /// Issuer URL, under which /.well-known/openid-configuration is served
         #[arg(long, value_name = "URL")]
         issuer: String,
-        /// The rest
+        /// Provider settings
         #[command(flatten)]
         details: Details,
     },
@@ -43,41 +44,41 @@ pub enum Providers {
     /// List providers
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Remove one or more providers, with their users and the tokens of these
+    /// Remove one or more providers, including their users and those users' tokens
     #[command(visible_alias = "remove")]
     Rm(Names),
-    /// Change a provider; its issuer stays
+    /// Update a provider (the issuer cannot be changed)
     Update {
-        /// The provider
+        /// Provider name
         name: String,
-        /// The rest
+        /// Provider settings
         #[command(flatten)]
         details: Details,
     },
 }
 
-/// What can be changed.
+/// Provider settings shared by `create` and `update`.
 #[derive(Debug, Args)]
 pub struct Details {
-    /// The id that Gantry has there
+    /// Client ID registered for Gantry at the provider
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
-    /// Take Gantry's secret there from stdin. A public client has none
+    /// Read the client secret from stdin (omit for a public client)
     #[arg(long)]
     client_secret_stdin: bool,
-    /// Take it from a file
+    /// Read the client secret from a file
     #[arg(long, value_name = "FILE", conflicts_with = "client_secret_stdin")]
     client_secret_file: Option<PathBuf>,
-    /// The scopes to ask for beside openid [default: those of profile, email and groups that it has]
+    /// Scopes to request in addition to openid [default: profile, email and groups, if supported]
     #[arg(long, value_name = "SCOPE", value_delimiter = ',')]
     scope: Vec<String>,
-    /// The claim with the name of a new user [default: preferred_username]
+    /// Claim that provides a new user's name [default: preferred_username]
     #[arg(long, value_name = "CLAIM")]
     name_claim: Option<String>,
-    /// The claim with a user's groups; a.b for one in another [default: groups]
+    /// Claim that lists a user's groups; use a.b for a nested claim [default: groups]
     #[arg(long, value_name = "CLAIM")]
     groups_claim: Option<String>,
-    /// Trust this authority for its certificate, too
+    /// Additional CA certificate to trust when connecting to the provider
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
 }
@@ -92,7 +93,7 @@ impl Details {
             None => self.client_secret_stdin.then(|| prompt::secret("")).transpose()?,
         };
         if secret.as_ref().is_some_and(String::is_empty) {
-            return Err(Error::invalid("the client's secret must not be empty"));
+            return Err(Error::invalid("the client secret must not be empty"));
         }
         for (given, field) in [
             (self.client_id, &mut provider.client_id),

@@ -12,18 +12,18 @@ use gantry_rbac::api::RecordView;
 use gantry_rbac::record::Role;
 use gantry_rbac::{Grant, role};
 
-/// Management of roles.
+/// Subcommands of `gantry role`.
 #[derive(Debug, Subcommand)]
 pub enum Roles {
-    /// Create a role: grants under a name
+    /// Create a role (a named set of grants)
     #[command(after_help = GRANTS_HELP)]
     Create {
-        /// Its name
+        /// Role name
         name: String,
-        /// What it allows: verbs, and no roles
+        /// Add a grant (must use verbs, not other roles)
         #[arg(long, value_name = "GRANT", required = true)]
         grant: Vec<Grant>,
-        /// What it is for
+        /// Role description
         #[arg(long, default_value = "", hide_default_value = true)]
         description: String,
     },
@@ -32,20 +32,20 @@ pub enum Roles {
     /// List roles
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Remove one or more roles that nobody has
+    /// Remove one or more unused roles
     #[command(visible_alias = "remove")]
     Rm(Names),
-    /// Print all verbs and kinds, and which built-in role has each right
+    /// Show all verbs and kinds, and the permissions of each built-in role
     Table,
-    /// Change a role, for all who have it
+    /// Update a role, affecting everyone it is assigned to
     #[command(after_help = GRANTS_HELP)]
     Update {
-        /// The role
+        /// Role name
         name: String,
-        /// Its grants
+        /// Grants to add or revoke
         #[command(flatten)]
         grants: GrantChanges,
-        /// What it is for
+        /// Role description
         #[arg(long)]
         description: Option<String>,
     },

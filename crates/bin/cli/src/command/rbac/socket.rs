@@ -15,15 +15,15 @@ use gantry_rbac::record::{ROOT, Socket};
 use std::io::IsTerminal;
 use std::path::Path;
 
-/// Management of scoped sockets.
+/// Subcommands of `gantry socket`.
 #[derive(Debug, Subcommand)]
 pub enum Sockets {
-    /// Create a socket of the API with few rights, on every node, and print its path
+    /// Create an API socket with restricted permissions on every node and print its path
     #[command(after_help = GRANTS_HELP)]
     Create {
-        /// Its name [default: a random one]
+        /// Socket name [default: random]
         name: Option<String>,
-        /// What its clients may do
+        /// Restrict the socket's clients to this grant
         #[arg(long, value_name = "GRANT", required = true)]
         only: Vec<Grant>,
     },
@@ -32,18 +32,18 @@ pub enum Sockets {
     /// List sockets
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Remove one or more sockets; their clients are cut off
+    /// Remove one or more sockets and disconnect their clients
     #[command(visible_alias = "remove")]
     Rm(Names),
-    /// Change what the clients of a socket may do
+    /// Update the permissions of a socket
     #[command(after_help = GRANTS_HELP)]
     Update {
-        /// The socket
+        /// Socket name
         name: String,
-        /// Give a grant
+        /// Add a grant
         #[arg(long, value_name = "GRANT")]
         only_add: Vec<Grant>,
-        /// Take a grant back
+        /// Revoke a grant
         #[arg(long, value_name = "GRANT")]
         only_rm: Vec<Grant>,
     },
@@ -83,7 +83,7 @@ async fn create(socket: Socket, context: &Context) -> Result<()> {
     table::line(&path);
     if let Some(dir) = Path::new(&path).parent().filter(|_| std::io::stdout().is_terminal()) {
         eprintln!(
-            "\nGive a container its folder, which stays while the daemon restarts:\n  -v {}:/run/api:ro -e DOCKER_HOST=unix:///run/api/docker.sock",
+            "\nTo use the socket in a container, mount its directory, which persists across daemon restarts:\n  -v {}:/run/api:ro -e DOCKER_HOST=unix:///run/api/docker.sock",
             dir.display()
         );
     }

@@ -14,52 +14,52 @@ use gantry_rbac::api::{NewToken, RecordView, TOKEN_PREFIX};
 use gantry_rbac::record::Token;
 use jiff::Timestamp;
 
-/// Management of tokens and sessions.
+/// Subcommands of `gantry token`.
 #[derive(Debug, Subcommand)]
 pub enum Tokens {
-    /// Create a token, and print it. Nobody can read it again
+    /// Create a token and print it (it cannot be retrieved later)
     #[command(after_help = GRANTS_HELP)]
     Create {
-        /// Whose it is [default: yours]
+        /// User who owns the token [default: the current user]
         #[arg(short, long)]
         user: Option<String>,
-        /// How long it is good: 15m, 12h, 90d
+        /// Token lifetime (e.g. 15m, 12h, 90d)
         #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = lifetime, visible_alias = "ttl")]
         expires: u64,
-        /// It has only those of its user's rights that such a grant gives, too
+        /// Restrict the token to this grant, within the user's own permissions
         #[arg(long, value_name = "GRANT")]
         only: Vec<Grant>,
-        /// What it is for
+        /// Token description
         #[arg(long, default_value = "", hide_default_value = true)]
         description: String,
     },
-    /// List tokens and sessions: your own, or as an administrator all
+    /// List your tokens and sessions (administrators see those of all users)
     #[command(visible_alias = "list")]
     Ls {
-        /// Only those of this user
+        /// Only show this user's tokens and sessions
         #[arg(short, long)]
         user: Option<String>,
-        /// The form
+        /// Output options
         #[command(flatten)]
         listing: Listing,
     },
-    /// End one or more tokens or sessions, also where they are in use
+    /// Revoke one or more tokens or sessions, even if they are in use
     #[command(visible_aliases = ["remove", "revoke"])]
     Rm {
-        /// End all of this user
+        /// Revoke all of this user's tokens and sessions
         #[arg(short, long, conflicts_with = "ids")]
         user: Option<String>,
-        /// Ids
+        /// Token or session IDs
         #[arg(value_name = "ID", required_unless_present = "user")]
         ids: Vec<String>,
     },
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("expected a second or more, such as 15m, 12h or 90d")]
+#[error("expected a duration of at least one second, such as 15m, 12h or 90d")]
 struct InvalidLifetime;
 
-/// Reads a duration, which may be in days, as seconds.
+/// Parses a Go duration or a number of days (`90d`) into seconds.
 fn lifetime(text: &str) -> Result<u64, InvalidLifetime> {
     let days = text.strip_suffix('d').and_then(|days| days.parse::<u64>().ok()?.checked_mul(24 * 60 * 60));
     let seconds = days.or_else(|| Some(gantry_model::duration::parse(text).ok()?.as_secs()));
@@ -89,9 +89,9 @@ impl Tokens {
                     .map(|shown| shown.record.name)
                     .collect();
                 if ids.is_empty() {
-                    return Err(Error::invalid(format!("{user} has no token or session that you can see")));
+                    return Err(Error::invalid(format!("{user} has no tokens or sessions visible to you")));
                 }
-                // The own one must not end before the others.
+                // Revoke the current token last, since it authenticates the other requests.
                 let (own, others): (Vec<_>, Vec<_>) =
                     ids.into_iter().partition(|id| context.client.token().map(id_of) == Some(id));
                 call_each(&[others, own].concat(), |name| RemoveToken { name }, context).await
@@ -104,7 +104,7 @@ impl Tokens {
     }
 }
 
-/// The id in the text of a token. The rest must not get into a path, and so into logs.
+/// Extracts the ID from a token. The secret part must stay out of request paths, which are logged.
 pub fn id_of(text: &str) -> &str {
     text.strip_prefix(TOKEN_PREFIX).and_then(|rest| rest.split('_').next()).unwrap_or(text)
 }

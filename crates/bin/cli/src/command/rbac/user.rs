@@ -15,10 +15,10 @@ use gantry_rbac::Grant;
 use gantry_rbac::api::{NewPassword, NewUser, RecordView};
 use gantry_rbac::record::User;
 
-/// Management of users.
+/// Subcommands of `gantry user`.
 #[derive(Debug, Subcommand)]
 pub enum Users {
-    /// Create a user. The first one must be an administrator, and from then on clients must say who they are
+    /// Create a user (the first user must be an administrator, and turns on authentication)
     #[command(after_help = GRANTS_HELP)]
     Create(Create),
     /// Display detailed information on one or more users
@@ -26,20 +26,20 @@ pub enum Users {
     /// List users
     #[command(visible_alias = "list")]
     Ls(Listing),
-    /// Set a password; the user's sessions end
+    /// Set a user's password and revoke their sessions
     #[command(visible_alias = "password")]
     Passwd(Passwd),
     /// Remove one or more users, with their tokens and sockets
     #[command(visible_alias = "remove")]
     Rm {
-        /// Also the last one: then whoever reaches the API is root again
+        /// Allow removing the last user, which gives every API client root access again
         #[arg(short, long)]
         force: bool,
-        /// The users
+        /// Usernames
         #[command(flatten)]
         names: Names,
     },
-    /// Change the grants or groups of a user, or disable it
+    /// Change a user's grants or groups, or disable the user
     #[command(after_help = GRANTS_HELP)]
     Update(Update),
 }
@@ -47,18 +47,18 @@ pub enum Users {
 /// Arguments of `create`.
 #[derive(Debug, Args)]
 pub struct Create {
-    /// Its name; also the common name of its certificates, and its account on the nodes
+    /// Username, also matched against certificate common names and Unix accounts on the nodes
     name: String,
-    /// What it may do
+    /// Grant permissions to the user
     #[arg(long, value_name = "GRANT", visible_alias = "role")]
     grant: Vec<Grant>,
-    /// A group whose grants it has, too
+    /// Add the user to a group
     #[arg(long)]
     group: Vec<String>,
-    /// Take the password from stdin; in a terminal it is asked for
+    /// Read the password from stdin instead of prompting
     #[arg(long)]
     password_stdin: bool,
-    /// It has no password, and comes with a token or a certificate
+    /// Do not set a password; the user authenticates with a token or certificate
     #[arg(long, conflicts_with = "password_stdin")]
     no_password: bool,
 }
@@ -66,20 +66,20 @@ pub struct Create {
 /// Arguments of `update`.
 #[derive(Debug, Args)]
 pub struct Update {
-    /// The user
+    /// User to update
     name: String,
     #[command(flatten)]
     grants: GrantChanges,
-    /// Add it to a group
+    /// Add the user to a group
     #[arg(long, value_name = "GROUP")]
     group_add: Vec<String>,
-    /// Take it out of a group
+    /// Remove the user from a group
     #[arg(long, value_name = "GROUP")]
     group_rm: Vec<String>,
-    /// Take all rights away for now, also from its tokens and sockets
+    /// Disable the user, including their tokens and sockets
     #[arg(long)]
     disable: bool,
-    /// Give them back
+    /// Re-enable a disabled user
     #[arg(long, conflicts_with = "disable")]
     enable: bool,
 }
@@ -87,9 +87,9 @@ pub struct Update {
 /// Arguments of `passwd`.
 #[derive(Debug, Args)]
 pub struct Passwd {
-    /// The user [default: you]
+    /// Username [default: the current user]
     name: Option<String>,
-    /// Take the password from stdin. For your own one, the present password comes first, on a line of its own
+    /// Read the password from stdin (to change your own, give the current password on the first line)
     #[arg(long)]
     password_stdin: bool,
     /// Remove the password
@@ -122,11 +122,11 @@ impl Users {
     }
 }
 
-/// Reads a new password. One that is typed can't be seen, so it is asked for twice.
+/// Reads a new password, asking for confirmation if it is typed interactively.
 fn new_password(from_stdin: bool) -> Result<String> {
     let password = login::password("New password: ", from_stdin)?;
-    if !from_stdin && prompt::secret("Once more: ")? != password {
-        return Err(Error::invalid("the two passwords differ"));
+    if !from_stdin && prompt::secret("Confirm password: ")? != password {
+        return Err(Error::invalid("the passwords do not match"));
     }
     Ok(password)
 }
@@ -145,13 +145,16 @@ impl Create {
         super::create(&self.name, CreateUser { body: NewUser { user, password } }, context).await?;
         if !has_password && !self.no_password {
             eprintln!(
-                "{0} has no password, because there is no terminal to ask in: gantry user passwd {0} --password-stdin",
+                "{0} has no password because stdin is not a terminal. To set one, run: gantry user passwd \
+                 {0} --password-stdin",
                 self.name
             );
         }
         if !before.has_users {
             eprintln!(
-                "This is the first user. From now on only root at a node's socket is root. Certificates and other accounts need a user of their name, and an open registry of a daemon needs a log-in, also to pull."
+                "This is the first user, so access control is now enabled. Only root on a node's local \
+                 socket keeps root access. Client certificates and other Unix accounts need a user of the \
+                 same name, and a daemon's open registry now requires a login, even for pulls."
             );
         }
         Ok(())
@@ -174,7 +177,7 @@ impl Passwd {
         let review = ReviewAccess { verb: "update".into(), kind: "rights".into(), ..ReviewAccess::default() };
         let any = context.client.call(review).await?;
         let current = match name == own.name && !any.allowed {
-            true => login::password("Present password: ", self.password_stdin)?,
+            true => login::password("Current password: ", self.password_stdin)?,
             false => String::new(),
         };
         let password = if self.remove { String::new() } else { new_password(self.password_stdin)? };
@@ -184,7 +187,7 @@ impl Passwd {
             .await?;
         table::line(&name);
         if name == own.name && own.by.starts_with("session") && !self.remove {
-            eprintln!("Your sessions have ended. Log in again: gantry login --cluster");
+            eprintln!("Your sessions have been revoked. Log in again: gantry login --cluster");
         }
         Ok(())
     }
@@ -195,7 +198,7 @@ fn list(users: &[RecordView<User>]) -> List {
         ("NAME", "Name"),
         ("GRANTS", "Grants"),
         ("GROUPS", "Groups"),
-        ("LOGS IN BY", "Login"),
+        ("LOGIN METHOD", "Login"),
         ("STATE", "State"),
         ("CREATED", "Created"),
     ];

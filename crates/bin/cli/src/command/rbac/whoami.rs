@@ -9,7 +9,7 @@ use clap::Args;
 use gantry_endpoints::auth::GetIdentity;
 use gantry_rbac::record::ROOT;
 
-/// Arguments.
+/// Arguments of `gantry whoami`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Format output: 'json' or a Go template
@@ -17,7 +17,7 @@ pub struct Arguments {
     format: Option<String>,
 }
 
-/// Prints who the daemon takes this client for.
+/// Prints the identity that the daemon has authenticated this client as.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let own = context.client.call(GetIdentity {}).await?;
     if let Some(format) = arguments.format {

@@ -1,4 +1,4 @@
-//! Waiting for a service: the progress of its tasks, until all of them run and have kept running.
+//! Waits for a service to converge, showing progress until all tasks are running and stable.
 
 use crate::client::{Call, Query, segment};
 use crate::command::node::list::availability;
@@ -12,22 +12,22 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How often the managers are asked.
+/// Interval between service status polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long tasks must keep running if the service does not specify it.
+/// How long tasks must stay running when the service has no monitor period.
 const DEFAULT_MONITOR: Duration = Duration::from_secs(5);
-/// More bars than this are only counted.
+/// Maximum number of per-task progress bars. Larger services show only the overall count.
 const MAX_BARS: usize = 20;
 
-/// The states a task goes through, in their order.
+/// Task states in lifecycle order.
 const STATES: [&str; 8] =
     ["new", "pending", "assigned", "accepted", "preparing", "ready", "starting", "running"];
 
-/// What is known at one moment.
+/// A snapshot of a service's convergence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Progress {
     wanted: usize,
-    /// State and error by slot (or node, of a global service).
+    /// Task state and error, keyed by slot (by node ID for a global service).
     slots: BTreeMap<String, (String, String)>,
     job: bool,
 }
@@ -44,7 +44,7 @@ impl Progress {
     }
 }
 
-/// Waits until the service has converged. An interruption leaves the service as it is.
+/// Waits until the service has converged. Ctrl-C stops waiting without affecting the service.
 pub async fn wait(id: &str, quiet: bool, context: &Context) -> Result<()> {
     tokio::select! {
         result = follow(id, quiet, context) => result,
@@ -55,10 +55,10 @@ pub async fn wait(id: &str, quiet: bool, context: &Context) -> Result<()> {
     }
 }
 
-/// Waits until published ports and names lead to the tasks that run now.
+/// Waits until published ports and names route to the currently running tasks.
 pub async fn settled(context: &Context) -> Result<()> {
     match context.client.call(WaitUntilSettled {}).await {
-        // Other engines can't tell.
+        // Other engines do not have this endpoint.
         Err(error) if error.is_not_found() => Ok(()),
         other => other,
     }
@@ -95,7 +95,8 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
     }
 }
 
-/// Whether a task that was scaled away still runs with a volume. Users scale to zero before they copy one.
+/// Returns whether a task that is shutting down still uses a volume. Users rely on scaling to zero before
+/// copying a volume.
 async fn is_stopping_writer(service: &Value, context: &Context) -> Result<bool> {
     let query = Query::new().filters(&[format!("service={}", service.text("ID"))])?;
     let tasks: Value = context.client.json(Call::get("/tasks").query(query)).await?;
@@ -105,7 +106,7 @@ async fn is_stopping_writer(service: &Value, context: &Context) -> Result<bool> 
         if STATES.contains(&task.text("Status.State"))
             && !task.list("Status.ContainerStatus.GantryVolumes").is_empty()
         {
-            // A node that is down would never report the end.
+            // A node that is down would never report that the task stopped.
             let node = context.client.get::<Value>(format!("/nodes/{}", segment(task.text("NodeID")))).await;
             if node.is_ok_and(|node| node.text("Status.State") == "ready") {
                 return Ok(true);
@@ -115,7 +116,8 @@ async fn is_stopping_writer(service: &Value, context: &Context) -> Result<bool> 
     Ok(false)
 }
 
-/// An update has already watched its tasks itself, and a complete job stays complete.
+/// Returns how long tasks must stay running. No wait is needed for jobs, or after an update, which has its
+/// own monitor period.
 fn monitor(service: &Value, update: &Update, progress: &Progress) -> Duration {
     if progress.job || progress.wanted == 0 || matches!(update, Update::Ended { .. }) {
         return Duration::ZERO;
@@ -182,13 +184,13 @@ async fn read(service: &Value, context: &Context) -> Result<Progress> {
     Ok(progress(service, tasks.list(""), &up))
 }
 
-/// Whether a service is a job without containers between its runs. Then there is nothing to wait for.
+/// Returns whether a service is a job with no containers between runs, and thus nothing to wait for.
 pub fn is_transient(service: &Value) -> bool {
     super::update::read_spec(service).is_ok_and(|spec| gantry_model::job::is_transient(&spec))
 }
 
-/// Whether a task has the present specification of its service. If an update does not change the template, the tasks stay
-/// and have an older version.
+/// Returns whether a task matches its service's current spec. Tasks keep an older spec version if an update
+/// leaves the task template unchanged.
 pub fn is_current(task: &Value, service: &Value) -> bool {
     task.int("GantrySpecVersion") == service.int("GantrySpecVersion")
         || (!task.at("Spec").is_null() && task.at("Spec") == service.at("Spec.TaskTemplate"))
@@ -220,11 +222,11 @@ fn progress(service: &Value, tasks: &[Value], up: &[String]) -> Progress {
         }
     }
     let replicas = mode.at("Replicated.Replicas").as_u64();
-    // The scaler may want another number than the user.
+    // The autoscaler's replica count overrides the one in the spec.
     let replicas = replicas.map(|own| service.at("GantryScale.Replicas").as_u64().unwrap_or(own));
     let is_stopped = super::update::read_spec(service).is_ok_and(|spec| spec.is_stopped());
     let wanted = match (mode.at("ReplicatedJob.TotalCompletions").as_u64(), replicas) {
-        // A global service waits for the nodes that accept its tasks. Constraints may exclude some.
+        // Constraints may exclude nodes from a global service, so count only nodes that have a task.
         _ if global && !newest.is_empty() => newest.len(),
         _ if global => usize::from(!up.is_empty()),
         (Some(total), _) => total as usize,
@@ -234,10 +236,10 @@ fn progress(service: &Value, tasks: &[Value], up: &[String]) -> Progress {
     };
     let state = |(slot, task): (String, &Value)| {
         let state = task.text("Status.State");
-        // A task with the previous specification does not count, even if it runs well.
+        // A running task with an outdated spec does not count as converged.
         let outdated = !current(task) && state == "running";
         let state = if outdated { "outdated" } else { state };
-        // The failure of the previous task says more than the state of the new one.
+        // The previous task's error is more informative than the state of its replacement.
         let before =
             failed.get(&slot).filter(|_| state != "running").map_or("", |task| task.text("Status.Err"));
         let error =
@@ -247,7 +249,7 @@ fn progress(service: &Value, tasks: &[Value], up: &[String]) -> Progress {
     Progress { wanted, slots: newest.into_iter().map(state).collect(), job }
 }
 
-/// The user's view: bars on a terminal, and a line for each change elsewhere.
+/// Progress display: bars on a terminal, otherwise one line per change.
 struct View {
     quiet: bool,
     bars: Option<MultiProgress>,

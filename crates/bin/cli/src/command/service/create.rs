@@ -15,12 +15,12 @@ use gantry_model::service::{
 use serde_json::Value;
 use std::path::PathBuf;
 
-/// Arguments.
+/// Arguments of `gantry service create`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
     settings: Settings,
-    /// Reserve generic resources of the node, such as GPUs ("gpu=1")
+    /// Reserve generic node resources, such as GPUs ("gpu=1")
     #[arg(long, value_name = "KIND=NUMBER")]
     generic_resource: Vec<String>,
     /// Add Linux capabilities
@@ -89,17 +89,17 @@ pub struct Arguments {
     /// Ulimit options
     #[arg(long)]
     ulimit: Vec<String>,
-    /// Image, then the command and its arguments
+    /// Image, optionally followed by a command and its arguments
     #[arg(required = true, trailing_var_arg = true, value_name = "IMAGE [COMMAND] [ARG...]")]
     image_and_command: Vec<String>,
 }
 
-/// Creates a service, prints its id, and waits until it runs.
+/// Creates a service, prints its ID and waits for it to converge.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     create(spec(&arguments)?, &arguments, context).await
 }
 
-/// The same with a specification that was made from the arguments.
+/// Creates a service like [`run`], from a spec that the caller has already built.
 pub async fn create(mut spec: ServiceSpec, arguments: &Arguments, context: &Context) -> Result<()> {
     if let Some(container) = &mut spec.task_template.container_spec {
         container.secrets = files::secrets(&arguments.secret, context).await?;
@@ -138,7 +138,7 @@ fn mode(text: &str) -> Result<ServiceMode> {
     })
 }
 
-/// Docker stores hosts as lines of /etc/hosts: `ip name`.
+/// Converts `name:ip` to the `/etc/hosts` format that the API uses: `ip name`.
 pub fn host_line(text: &str) -> Result<String> {
     let pair = text
         .split_once(':')
@@ -148,7 +148,7 @@ pub fn host_line(text: &str) -> Result<String> {
         .ok_or_else(|| Error::invalid(format!("bad format for --host: {text:?}")))
 }
 
-/// `spread=node.labels.zone`.
+/// Parses a placement preference such as `spread=node.labels.zone`.
 pub fn preference(text: &str) -> Result<PlacementPreference> {
     match text.split_once('=') {
         Some(("spread", descriptor)) if !descriptor.is_empty() => {
@@ -161,7 +161,7 @@ pub fn preference(text: &str) -> Result<PlacementPreference> {
     }
 }
 
-/// A network of a service.
+/// Parses a `--network` value into a network attachment.
 pub fn attachment(text: &str) -> Result<NetworkAttachmentConfig> {
     let option = network::parse(text)?;
     Ok(NetworkAttachmentConfig {
@@ -172,7 +172,8 @@ pub fn attachment(text: &str) -> Result<NetworkAttachmentConfig> {
     })
 }
 
-/// Changes the generic resources that each task reserves. An added one replaces that of its kind.
+/// Updates the generic resources that each task reserves. An added resource replaces any existing one of the
+/// same kind.
 pub fn reserve(spec: &mut ServiceSpec, add: &[String], remove: &[String]) -> Result<()> {
     if add.is_empty() && remove.is_empty() {
         return Ok(());
@@ -194,7 +195,7 @@ fn all<T>(texts: &[String], parse: impl Fn(&str) -> Result<T>) -> Result<Vec<T>>
     texts.iter().map(|text| parse(text)).collect()
 }
 
-/// What the arguments ask for.
+/// Builds a service spec from the arguments.
 pub fn spec(arguments: &Arguments) -> Result<ServiceSpec> {
     let dns = DnsConfig {
         nameservers: arguments.dns.clone(),

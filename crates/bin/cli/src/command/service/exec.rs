@@ -1,4 +1,4 @@
-//! `gantry service exec`: runs a command in a container of a service, on any node.
+//! `gantry service exec`: runs a command in a service's container on any node.
 
 use crate::command::compose::containers::{self, Container};
 use crate::command::container::exec;
@@ -6,19 +6,19 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use clap::Args;
 
-/// Arguments.
+/// Arguments of `gantry service exec`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// The number of the container, if the service has several [default: the first that runs]
+    /// Index of the container if the service has multiple replicas [default: the first running one]
     #[arg(long)]
     index: Option<usize>,
-    /// There is a terminal and input anyway. People are used to say so
+    /// Keep STDIN open (the default; accepted for compatibility)
     #[arg(short, long, hide = true)]
     interactive: bool,
-    /// As above
+    /// Allocate a pseudo-TTY (the default; accepted for compatibility)
     #[arg(short, long, hide = true, conflicts_with = "no_tty")]
     tty: bool,
-    /// Use no terminal
+    /// Disable pseudo-TTY allocation
     #[arg(short = 'T', long)]
     no_tty: bool,
     /// Run the command in the background
@@ -33,18 +33,19 @@ pub struct Arguments {
     /// Run the command as this user
     #[arg(short, long)]
     user: Option<String>,
-    /// Run the command in this folder of the container
+    /// Working directory inside the container
     #[arg(short, long)]
     workdir: Option<String>,
-    /// Service, then the command and its arguments
+    /// Service, followed by the command and its arguments
     #[arg(required = true, num_args = 2.., trailing_var_arg = true, value_name = "SERVICE COMMAND [ARG...]")]
     service_and_command: Vec<String>,
 }
 
 impl Arguments {
-    /// The service, and which of its containers.
+    /// Returns the service name and the requested container index.
     pub fn target(&self) -> Result<(&str, Option<usize>)> {
-        let service = self.service_and_command.first().ok_or_else(|| Error::invalid("no service"))?;
+        let service =
+            self.service_and_command.first().ok_or_else(|| Error::invalid("no service specified"))?;
         Ok((service, self.index))
     }
 }
@@ -53,7 +54,7 @@ impl Arguments {
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let (service, index) = arguments.target()?;
     let found = containers::running(service, context).await;
-    // `service ps` names the containers like this.
+    // Also accept `SERVICE.NUMBER`, the name that `service ps` shows.
     let running = match (found, service.rsplit_once('.')) {
         (Err(error), Some((name, number))) if error.is_not_found() && number.parse::<i64>().is_ok() => {
             let mut running = containers::running(name, context).await?;
@@ -66,7 +67,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     run_in(arguments, container).await
 }
 
-/// Runs the command in this container. With a terminal on both sides it is interactive.
+/// Runs the command in `container`, allocating a TTY if stdin and stdout are terminals.
 pub async fn run_in(arguments: Arguments, container: Container) -> Result<()> {
     let command = arguments.service_and_command.get(1..).unwrap_or_default();
     let has_terminal = crate::terminal::stdin_is_terminal() && crate::terminal::stdout_is_terminal();

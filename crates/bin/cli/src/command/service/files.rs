@@ -1,4 +1,4 @@
-//! `--secret` and `--config` of services: names are looked up, because the API needs ids.
+//! Parses a service's `--secret` and `--config` flags, resolving names to the IDs that the API requires.
 
 use crate::client::{Call, Query};
 use crate::context::Context;
@@ -9,7 +9,8 @@ use gantry_model::id::{ConfigId, SecretId};
 use gantry_model::service::{ConfigReference, FileTarget, SecretReference};
 use serde_json::Value;
 
-/// `name`, or `source=name,target=file,uid=1,gid=1,mode=0400`. A secret's target is below /run/secrets.
+/// Parses `name` or `source=name,target=file,uid=1,gid=1,mode=0400`. A secret's target is relative to
+/// `/run/secrets`.
 fn parse(text: &str, config: bool) -> Result<(String, FileTarget)> {
     let mut target = FileTarget { uid: "0".into(), gid: "0".into(), mode: 0o444, ..FileTarget::default() };
     let mut source = String::new();
@@ -57,7 +58,7 @@ async fn id_of(path: &str, kind: &str, name: &str, context: &Context) -> Result<
     Ok((found.text("ID").to_owned(), found.text("Spec.Name").to_owned()))
 }
 
-/// Secrets with their ids.
+/// Resolves `--secret` values to secret references.
 pub async fn secrets(texts: &[String], context: &Context) -> Result<Vec<SecretReference>> {
     let mut out = Vec::new();
     for text in texts {
@@ -69,7 +70,7 @@ pub async fn secrets(texts: &[String], context: &Context) -> Result<Vec<SecretRe
     Ok(out)
 }
 
-/// Configs with their ids.
+/// Resolves `--config` values to config references.
 pub async fn configs(texts: &[String], context: &Context) -> Result<Vec<ConfigReference>> {
     let mut out = Vec::new();
     for text in texts {

@@ -7,7 +7,7 @@ use clap::Args;
 use gantry_endpoints::applications::ListRoutes;
 use jiff::Timestamp;
 
-/// Arguments.
+/// Arguments of `gantry service hosts`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
@@ -15,7 +15,7 @@ pub struct Arguments {
     format: Option<String>,
 }
 
-/// Lists the host names for which services answer.
+/// Lists the hostnames routed to services.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let rows = context.client.call(ListRoutes {}).await?;
     let columns = [
@@ -24,7 +24,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         ("PORT", "Port"),
         ("TASKS", "Tasks"),
         ("CERTIFICATE", "Certificate"),
-        ("TROUBLE", "Trouble"),
+        ("PROBLEM", "Trouble"),
     ];
     let mut list = List::new(&columns, "Host");
     for row in rows {

@@ -10,7 +10,7 @@ use crate::units;
 use serde_json::Value;
 use std::time::Duration;
 
-/// Prints services as JSON, or in words with `--pretty`.
+/// Prints services as JSON, or in human-readable form with `--pretty`.
 pub async fn run(arguments: KindArgs, context: &Context) -> Result<()> {
     if !arguments.pretty {
         return inspect::typed(arguments, Kind::Service, context).await;
@@ -23,7 +23,7 @@ pub async fn run(arguments: KindArgs, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// The names of the service's networks. If a network is gone, its id is shown.
+/// Returns the names of the service's networks, falling back to the ID if a network no longer exists.
 async fn network_names(service: &Value, context: &Context) -> Vec<String> {
     let mut names = Vec::new();
     for network in service.list("Spec.TaskTemplate.Networks") {
@@ -34,7 +34,7 @@ async fn network_names(service: &Value, context: &Context) -> Vec<String> {
     names
 }
 
-/// Lines with a label and a value. Lines without a value are left out.
+/// A builder for aligned `label: value` lines that skips empty values.
 #[derive(Default)]
 pub(crate) struct Lines(pub String);
 

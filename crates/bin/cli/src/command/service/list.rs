@@ -9,7 +9,7 @@ use crate::units;
 use clap::Args;
 use serde_json::Value;
 
-/// Arguments.
+/// Arguments of `gantry service ls`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Filter output based on conditions provided
@@ -54,7 +54,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     list.print(&ListOptions { format: format.as_deref(), quiet: arguments.quiet })
 }
 
-/// The word of a service's mode.
+/// Returns the display name of a service's mode.
 pub fn mode(service: &Value) -> &'static str {
     let has = |key: &str| !service.at("Spec.Mode").at(key).is_null();
     match () {
@@ -83,7 +83,7 @@ fn replicas(service: &Value) -> String {
     text
 }
 
-/// An image's name without the digest that was resolved for it.
+/// Strips the pinned digest from a tagged image reference.
 pub fn image(text: &str) -> String {
     match text.split_once('@') {
         Some((name, _)) if name.rsplit('/').next().is_some_and(|last| last.contains(':')) => name.to_owned(),
@@ -91,13 +91,14 @@ pub fn image(text: &str) -> String {
     }
 }
 
-/// `*:8080->80/tcp`; host ports belong to tasks.
+/// Formats routing mesh ports as `*:8080->80/tcp`. Host-mode ports are omitted because they are shown per
+/// task.
 pub fn ports(ports: &[Value]) -> String {
     let published = ports.iter().filter(|p| p.text("PublishMode") != "host" && p.int("PublishedPort") > 0);
     published.map(port).collect::<Vec<_>>().join(", ")
 }
 
-/// `*:8080->80/tcp`, or with the one address at which the port answers.
+/// Formats a port as `*:8080->80/tcp`, with the host IP in place of `*` if one is set.
 pub fn port(port: &Value) -> String {
     let at = match port.text("GantryHostIP") {
         "" => "*".to_owned(),

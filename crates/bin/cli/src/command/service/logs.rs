@@ -1,4 +1,4 @@
-//! `gantry service logs`: lines of all tasks, each with its task and node.
+//! `gantry service logs`: the logs of all tasks, with each line prefixed by its task and node.
 
 use crate::client::{Call, Query, frames, segment};
 use crate::command::inspect::{Kind, object};
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::task::{self, Poll};
 use tokio::io::AsyncWrite;
 
-/// Arguments.
+/// Arguments of `gantry service logs`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Show extra details provided to logs
@@ -96,7 +96,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     result.map_err(Error::printing("read the log"))
 }
 
-/// The prefixes for the lines of each task.
+/// Per-task log line prefixes.
 struct Labels {
     by_task: Mutex<HashMap<String, String>>,
     names: Names,
@@ -135,7 +135,7 @@ impl Labels {
         label.clone()
     }
 
-    /// `[time ]key=value,key=value message` becomes `[time ]web.1.abc@node    | message`.
+    /// Rewrites `[time ]key=value,key=value message` as `[time ]web.1.abc@node    | message`.
     fn line(&self, line: &str) -> String {
         let (time, rest) = match line.split_once(' ') {
             Some((time, rest)) if self.timestamps => (format!("{time} "), rest),
@@ -155,7 +155,7 @@ impl Labels {
     }
 }
 
-/// A writer that waits for whole lines, and changes each.
+/// A line-buffered writer that transforms each line.
 pub struct Lines {
     to: Box<dyn io::Write + Send>,
     change: Box<dyn Fn(&str) -> String + Send>,
@@ -163,7 +163,7 @@ pub struct Lines {
 }
 
 impl Lines {
-    /// A writer that has not got anything yet.
+    /// Creates a writer that passes each line through `change` and writes it to `to`.
     pub fn new(to: Box<dyn io::Write + Send>, change: impl Fn(&str) -> String + Send + 'static) -> Lines {
         Lines { to, change: Box::new(change), rest: Vec::new() }
     }

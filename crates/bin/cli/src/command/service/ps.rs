@@ -8,17 +8,17 @@ use crate::json::JsonPath;
 use clap::Args;
 use serde_json::Value;
 
-/// Arguments.
+/// Arguments of `gantry service ps`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
     view: tasks::View,
-    /// Services
+    /// Service names or IDs
     #[arg(required = true, value_name = "SERVICE")]
     services: Vec<String>,
 }
 
-/// Why a service has as many tasks as it has, if the managers decide it.
+/// Explains the replica count of an autoscaled service.
 fn why_scaled(service: &Value) -> Option<String> {
     let scale = service.get("GantryScale")?;
     let name = service["Spec"].text("Name");

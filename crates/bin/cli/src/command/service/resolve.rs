@@ -1,4 +1,4 @@
-//! Pins a service's image to the digest that its registry has now, so that every node runs the same image.
+//! Pins a service's image to its current registry digest so that every node runs the same image.
 
 use crate::client::{Call, image_path};
 use crate::command::inspect::{Kind, object};
@@ -12,9 +12,11 @@ use gantry_model::reference::Reference;
 use gantry_model::service::ServiceSpec;
 use serde_json::Value;
 
-/// Asks the registry through the daemon, and writes digest and platforms into the template. A registry that
-/// does not answer is no error: the nodes may have the image, or reach a registry that this node cannot.
-/// A job may not run before the night, so it gets this manager's image then, which the nodes can fetch.
+/// Queries the registry through the daemon and records the digest and platforms in the task template.
+///
+/// An unreachable registry is not an error, because the nodes may already have the image or be able to reach
+/// the registry. In that case a job, which may not run until much later, is pinned to the manager's local
+/// image, which the nodes can fetch.
 pub async fn pin(spec: &mut ServiceSpec, context: &Context) -> Result<()> {
     let (is_job, template) = (is_job(spec), &mut spec.task_template);
     let Some(container) = template.container_spec.as_mut() else { return Ok(()) };
@@ -30,7 +32,8 @@ pub async fn pin(spec: &mut ServiceSpec, context: &Context) -> Result<()> {
             return Ok(());
         }
         eprintln!(
-            "image {0} could not be accessed on a registry to record its digest. Each node will access {0} independently, possibly leading to different nodes running different versions of the image.",
+            "image {0} could not be accessed on a registry to record its digest. Each node will access {0} \
+             independently, possibly leading to different nodes running different versions of the image.",
             container.image
         );
         return Ok(());

@@ -6,10 +6,10 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
 
-/// Arguments.
+/// Arguments of `gantry service rm`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Services
+    /// Service names or IDs
     #[arg(required = true, value_name = "SERVICE")]
     services: Vec<String>,
 }

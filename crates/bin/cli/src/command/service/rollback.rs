@@ -10,7 +10,7 @@ use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
 
-/// Arguments.
+/// Arguments of `gantry service rollback`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Exit immediately instead of waiting for the service to converge
@@ -19,11 +19,11 @@ pub struct Arguments {
     /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
-    /// Service
+    /// Service name or ID
     service: String,
 }
 
-/// Returns to the specification before the last change.
+/// Rolls a service back to its previous spec.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let service = object(Kind::Service, &arguments.service, false, context).await?;
     let query = Query::new().set("version", service.int("Version.Index")).set("rollback", "previous");

@@ -11,13 +11,13 @@ use crate::table;
 use clap::Args;
 use gantry_model::service::ServiceMode;
 
-/// Arguments.
+/// Arguments of `gantry service scale`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Exit immediately instead of waiting for the service to converge
     #[arg(short, long)]
     detach: bool,
-    /// Services with their new number of tasks
+    /// Services and their desired replica counts
     #[arg(required = true, value_name = "SERVICE=REPLICAS")]
     scales: Vec<String>,
 }
@@ -29,7 +29,7 @@ fn parse(text: &str) -> Result<(&str, u64)> {
     Ok((name, count.parse().map_err(|_| bad())?))
 }
 
-/// Changes how many tasks services have.
+/// Sets the replica count of each service.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let wanted = arguments.scales.iter().map(|text| parse(text)).collect::<Result<Vec<_>>>()?;
     let mut failed = 0;

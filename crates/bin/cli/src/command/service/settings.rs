@@ -1,5 +1,4 @@
-//! The settings of a service that `create` and `update` share. Each flag changes one part of the
-//! specification.
+//! Flags shared by `service create` and `service update`. Each flag sets one field of the spec.
 
 use crate::error::{Error, Result};
 use crate::syntax;
@@ -175,7 +174,7 @@ fn duration(text: &Option<String>) -> Result<Option<i64>> {
     text.as_deref().map(parse_duration).transpose()
 }
 
-/// One of the API's words; `None` if the flag is not given.
+/// Parses an optional flag value as an API enum.
 fn word<T: FromStr<Err = UnknownVariant>>(text: &Option<String>) -> Result<Option<T>> {
     text.as_deref()
         .map(str::parse)
@@ -184,7 +183,7 @@ fn word<T: FromStr<Err = UnknownVariant>>(text: &Option<String>) -> Result<Optio
 }
 
 impl Settings {
-    /// Changes a specification by the given flags. Everything else stays.
+    /// Applies the given flags to `spec`, leaving other fields unchanged.
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         let task = &mut spec.task_template;
         self.apply_container(task.container_spec.get_or_insert_default())?;
@@ -346,7 +345,7 @@ impl Settings {
     }
 }
 
-/// Flags of an update or a rollback.
+/// The values of the `--update-*` or `--rollback-*` flags.
 struct Rollout<'a> {
     parallelism: Option<u64>,
     delay: &'a Option<String>,

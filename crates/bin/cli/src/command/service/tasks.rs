@@ -19,7 +19,7 @@ use serde_json::Value;
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// How tasks are shown.
+/// Display options for task lists.
 #[derive(Debug, Args)]
 #[group(skip)]
 pub struct View {
@@ -40,17 +40,17 @@ pub struct View {
     quiet: bool,
 }
 
-/// Names of services and nodes by their ids.
+/// Service and node names, keyed by ID.
 #[derive(Debug, Default)]
 pub struct Names {
     services: HashMap<String, String>,
     nodes: HashMap<String, String>,
-    /// The ports of the routing mesh, if they are to be shown.
+    /// Formatted routing mesh ports by service ID. Empty if they are not displayed.
     meshed: HashMap<String, Vec<String>>,
 }
 
 impl Names {
-    /// Asks for all names.
+    /// Fetches the names of all services and nodes.
     pub async fn read(context: &Context) -> Result<Names> {
         let map = |list: &Value, path: &str| -> HashMap<String, String> {
             list.list("")
@@ -65,7 +65,7 @@ impl Names {
         })
     }
 
-    /// Tasks then also show the ports at which all nodes answer for their services.
+    /// Adds the services' routing mesh ports so that they are shown with their tasks.
     pub fn with_mesh(mut self, services: &[Value]) -> Names {
         let ports = |service: &Value| {
             service
@@ -80,7 +80,7 @@ impl Names {
         self
     }
 
-    /// `web.3`, or for a global service the node instead of the slot.
+    /// Returns a task's name, such as `web.3`. Global services use the node ID instead of the slot.
     pub fn task(&self, task: &Value) -> String {
         let service = task.text("ServiceID");
         let service = self.services.get(service).map_or(service, String::as_str);
@@ -90,18 +90,18 @@ impl Names {
         }
     }
 
-    /// A node's host name.
+    /// Returns a node's hostname, or its ID if the node is unknown.
     pub fn node(&self, id: &str) -> String {
         self.nodes.get(id).cloned().unwrap_or_else(|| id.to_owned())
     }
 }
 
-/// Prints the tasks that the filters select.
+/// Prints the tasks that match the filters.
 pub async fn print(view: &View, filters: Vec<String>, context: &Context) -> Result<()> {
     print_with(view, filters, &[], context).await
 }
 
-/// As [`print`], with the published ports of these services.
+/// Prints tasks like [`print()`], including the published ports of `services`.
 pub async fn print_with(
     view: &View,
     mut filters: Vec<String>,
@@ -114,16 +114,17 @@ pub async fn print_with(
     let names = if view.no_resolve { Names::default() } else { Names::read(context).await? };
     let names = names.with_mesh(services);
     let format = context.format(view.format.as_deref(), "tasksFormat")?;
-    // Ids alone are input for other commands, which need them in full.
+    // Quiet output is passed to other commands, which need full IDs.
     let whole = view.no_trunc || (view.quiet && format.is_none());
     let uses = if view.quiet { HashMap::new() } else { qos_class_uses(&tasks, context).await };
     list(&tasks, &names, &uses, whole, Timestamp::now())
         .print(&ListOptions { format: format.as_deref(), quiet: view.quiet })
 }
 
-/// What the tasks with a quality class use of it, by their ids. Their nodes measure that for a second.
+/// Returns the QoS usage of each task that has a QoS class, keyed by task ID. Nodes sample the usage for one
+/// second.
 async fn qos_class_uses(tasks: &Value, context: &Context) -> HashMap<String, QosClassUsage> {
-    /// So many are measured at a time, and a node may take so long.
+    /// Maximum number of concurrent stats requests, and the timeout for each.
     const STATS_CONCURRENCY_AND_TIMEOUT: (usize, Duration) = (64, Duration::from_secs(5));
     let with_class = tasks
         .list("")
@@ -140,7 +141,7 @@ async fn qos_class_uses(tasks: &Value, context: &Context) -> HashMap<String, Qos
                 .and_then(Result::ok),
             _ => None,
         };
-        // Without a measurement only the name is shown.
+        // If there is no sample, show only the class name.
         let named = QosClassUsage {
             class: QosClass { name: class.name, ..QosClass::default() },
             ..QosClassUsage::default()
@@ -170,7 +171,7 @@ fn list(
     let columns = [&usual[..], if uses.is_empty() { &[] } else { &stats::QOS_CLASS_COLUMNS }].concat();
     let mut list = List::new(&columns, "ID").with_fields(&[("NAME", "Name")]);
     let mut sorted: Vec<&Value> = tasks.list("").iter().collect();
-    // The newest task of a slot comes first, and its history below it.
+    // Within a slot, list the newest task first, followed by its predecessors.
     sorted.sort_by(|a, b| {
         let place = |task: &Value| (task.text("ServiceID").to_owned(), task.int("Slot"), slot_node(task));
         place(a).cmp(&place(b)).then_with(|| b.text("CreatedAt").cmp(a.text("CreatedAt")))
@@ -189,7 +190,8 @@ fn list(
     list
 }
 
-/// Tasks of a global service are grouped by node. Those of a replicated service move between nodes.
+/// Returns the node ID by which a global task is grouped, or an empty string for replicated tasks, whose
+/// slots can move between nodes.
 fn slot_node(task: &Value) -> String {
     if task.int("Slot") == 0 { task.text("NodeID").to_owned() } else { String::new() }
 }

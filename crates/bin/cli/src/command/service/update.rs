@@ -13,7 +13,7 @@ use clap::Args;
 use gantry_model::service::{ContainerSpec, NetworkAttachmentConfig, PortConfig, ServiceSpec};
 use serde_json::Value;
 
-/// Arguments.
+/// Arguments of `gantry service update`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
@@ -72,10 +72,10 @@ pub struct Arguments {
     /// Force update even if no changes require it
     #[arg(long)]
     force: bool,
-    /// Reserve generic resources of the node, such as GPUs ("gpu=1")
+    /// Reserve generic node resources, such as GPUs ("gpu=1")
     #[arg(long, value_name = "KIND=NUMBER")]
     generic_resource_add: Vec<String>,
-    /// Reserve no more generic resources of a kind
+    /// Remove a generic resource reservation
     #[arg(long, value_name = "KIND")]
     generic_resource_rm: Vec<String>,
     /// Add an additional supplementary user group to the container
@@ -144,16 +144,16 @@ pub struct Arguments {
     /// Remove a ulimit option
     #[arg(long)]
     ulimit_rm: Vec<String>,
-    /// Service
+    /// Service name or ID
     pub service: String,
 }
 
-/// Changes a service, and waits until the change is complete.
+/// Updates a service and waits for it to converge.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     update(&arguments, async |_| Ok(()), context).await
 }
 
-/// The same, with more changes than the arguments have.
+/// Updates a service like [`run`], calling `more` to make additional changes to the spec.
 pub async fn update(
     arguments: &Arguments,
     more: impl AsyncFnOnce(&mut ServiceSpec) -> Result<()>,
@@ -197,13 +197,13 @@ pub async fn update(
     converge::wait(current.text("ID"), arguments.settings.quiet, context).await
 }
 
-/// The specification of a service as it was read.
+/// Deserializes the spec from a service inspect response.
 pub fn read_spec(service: &serde_json::Value) -> Result<ServiceSpec> {
     serde_json::from_value(service.at("Spec").clone())
-        .map_err(|source| Error::Answer { operation: "read the service's specification".into(), source })
+        .map_err(|source| Error::Answer { operation: "read the service spec".into(), source })
 }
 
-/// Writes a specification back.
+/// Sends a service update and prints the daemon's warnings.
 pub async fn send(
     id: &str,
     spec: &ServiceSpec,
@@ -219,13 +219,13 @@ pub async fn send(
     Ok(())
 }
 
-/// Removes `remove` from a list, and adds `add` at its end, once.
+/// Removes `remove` from a list and appends `add`, dropping existing copies of the added items.
 fn change(list: &mut Vec<String>, add: &[String], remove: &[String]) {
     list.retain(|item| !remove.contains(item) && !add.contains(item));
     list.extend_from_slice(add);
 }
 
-/// As [`change`], but the part before `=` identifies an item.
+/// Updates a list of `key=value` items like [`change`], matching by key.
 fn change_pairs(list: &mut Vec<String>, add: Vec<String>, remove: &[String]) {
     let name = |text: &str| text.split('=').next().unwrap_or_default().to_owned();
     list.retain(|item| {
@@ -291,7 +291,7 @@ fn apply_container(arguments: &Arguments, container: &mut ContainerSpec) -> Resu
     change(&mut dns.nameservers, &arguments.dns_add, &arguments.dns_rm);
     change(&mut dns.options, &arguments.dns_option_add, &arguments.dns_option_rm);
     change(&mut dns.search, &arguments.dns_search_add, &arguments.dns_search_rm);
-    // Other clients write an empty one. Without it, the tasks would be replaced.
+    // Preserve an empty DNS config written by another client. Dropping it would replace the tasks.
     container.dns_config = Some(dns).filter(|dns| before.is_some() || *dns != Default::default());
     Ok(())
 }
@@ -306,7 +306,8 @@ fn change_ports(ports: &mut Vec<PortConfig>, add: &[String], remove: &[String]) 
     }
     for text in add {
         for added in port::service_ports(text)? {
-            // One target may be published at several ports. The same publication again is an update.
+            // A target port may be published more than once, so replace an entry only if its published port
+            // matches too.
             let same = |port: &PortConfig| {
                 port.target_port == added.target_port
                     && port.protocol == added.protocol
@@ -319,7 +320,7 @@ fn change_ports(ports: &mut Vec<PortConfig>, add: &[String], remove: &[String]) 
     Ok(())
 }
 
-/// Networks are stored by id, but users name them by name.
+/// Applies `--network-add` and `--network-rm`, resolving names to the IDs stored in the spec.
 async fn change_networks(
     arguments: &Arguments,
     networks: &mut Vec<NetworkAttachmentConfig>,

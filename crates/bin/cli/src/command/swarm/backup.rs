@@ -8,28 +8,26 @@ use crate::error::Result;
 use clap::Args;
 use gantry_endpoints::cluster::{BackUpStore, InspectStore};
 
-/// Arguments.
+/// Arguments of `gantry swarm backup`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// A file, "-" for standard output, or s3://BUCKET/KEY
+    /// Destination: a file, "-" for STDOUT, or s3://BUCKET/KEY
     destination: String,
-    /// Do not remind of the store key
+    /// Suppress the reminder to save the store key
     #[arg(short, long)]
     quiet: bool,
 }
 
-/// Saves the cluster's state.
+/// Backs up the cluster state.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let (place, client) = (BackupLocation::parse(&arguments.destination)?, &context.client);
     place.write(frames::reader(client.send(BackUpStore {}.into()).await?)).await?;
     let store = client.call(InspectStore {}).await?;
     if !store.managers.iter().any(|manager| manager.leader) {
-        eprintln!(
-            "WARNING: this manager reaches no leader. The backup holds what it knows, which may be old."
-        );
+        eprintln!("WARNING: this manager cannot reach a leader, so the backup may be out of date.");
     }
     if !arguments.quiet {
-        eprintln!("The backup is sealed. {STORE_KEY_HINT} it.");
+        eprintln!("The backup is encrypted. {STORE_KEY_HINT} the backup.");
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use clap::Args;
 use gantry_model::swarm::SwarmSpec;
 use serde_json::{Value, json};
 
-/// Arguments.
+/// Arguments of `gantry swarm init`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Advertised address (format: "<ip|interface>[:port]")
@@ -39,7 +39,7 @@ pub struct Arguments {
     /// Listen address (format: "<ip|interface>[:port]")
     #[arg(long, default_value = "0.0.0.0:2377")]
     listen_addr: String,
-    /// Where the state is kept: "embedded" (default), or etcd://HOST:PORT,…[/PREFIX]
+    /// State store: "embedded" (default) or etcd://HOST:PORT,…[/PREFIX]
     #[arg(long)]
     store: Option<String>,
     #[command(flatten)]
@@ -48,7 +48,7 @@ pub struct Arguments {
     settings: Settings,
 }
 
-/// Makes this node the first manager of a new cluster.
+/// Initializes a cluster with this node as its first manager.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let mut spec = SwarmSpec { name: "default".to_owned(), ..SwarmSpec::default() };
     arguments.settings.apply(&mut spec)?;
@@ -74,7 +74,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     table::line("To add a worker to this swarm, run the following command:\n");
     table::line(&format!("    {}\n", join_token::command(context, "Worker").await?));
     table::line(
-        "To add a manager to this swarm, run 'gantry swarm join-token manager' and follow the instructions.\n",
+        "To add a manager to this swarm, run 'gantry swarm join-token manager' and follow the \
+         instructions.\n",
     );
     if is_etcd {
         table::line(&format!("{STORE_KEY_HINT} the state in etcd.\n"));

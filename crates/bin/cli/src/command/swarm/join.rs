@@ -8,7 +8,7 @@ use crate::table;
 use clap::Args;
 use serde_json::{Value, json};
 
-/// Arguments.
+/// Arguments of `gantry swarm join`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Advertised address (format: "<ip|interface>[:port]")
@@ -31,7 +31,7 @@ pub struct Arguments {
     remote: String,
 }
 
-/// Makes this node a member of a cluster.
+/// Joins this node to a cluster.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let body = json!({
         "JoinToken": arguments.token,

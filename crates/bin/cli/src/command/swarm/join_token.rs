@@ -8,7 +8,7 @@ use crate::table;
 use clap::Args;
 use serde_json::Value;
 
-/// Arguments.
+/// Arguments of `gantry swarm join-token`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Only display token
@@ -17,12 +17,12 @@ pub struct Arguments {
     /// Rotate join token
     #[arg(long)]
     rotate: bool,
-    /// Role
+    /// Role of the nodes that join with the token
     #[arg(value_name = "worker|manager")]
     role: String,
 }
 
-/// Prints the token with which nodes join. May change it first.
+/// Prints a join token, optionally rotating it first.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let (role, field) = match arguments.role.as_str() {
         "worker" => ("worker", "Worker"),
@@ -48,7 +48,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// The command with which a node joins.
+/// Returns the `swarm join` command line for a role. `field` is `Worker` or `Manager`.
 pub async fn command(context: &Context, field: &str) -> Result<String> {
     let swarm: Value = context.client.get("/swarm").await?;
     let info: Value = context.client.get("/info").await?;

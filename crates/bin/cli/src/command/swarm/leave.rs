@@ -6,7 +6,7 @@ use crate::error::Result;
 use crate::table;
 use clap::Args;
 
-/// Arguments.
+/// Arguments of `gantry swarm leave`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Force this node to leave the swarm, ignoring warnings
@@ -14,7 +14,7 @@ pub struct Arguments {
     force: bool,
 }
 
-/// Takes this node out of its cluster.
+/// Removes this node from its cluster.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     context.client.post("/swarm/leave", Query::new().flag("force", arguments.force)).await?;
     table::line("Node left the swarm.");

@@ -10,10 +10,10 @@ use clap::Args;
 use gantry_endpoints::cluster::RepairStore;
 use gantry_model::store::{Recovery, RepairRequest};
 
-/// Arguments.
+/// Arguments of `gantry swarm repair`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Go on in another store: "embedded", or etcd://HOST:PORT,…[/PREFIX]
+    /// Recover into a different store: "embedded" or etcd://HOST:PORT,…[/PREFIX]
     #[arg(long)]
     store: Option<String>,
     #[command(flatten)]
@@ -22,10 +22,10 @@ pub struct Arguments {
     consent: Confirmation,
 }
 
-/// Whether to go on after the plan.
+/// Confirmation flags shared by `repair` and `restore`.
 #[derive(Debug, Args)]
 pub struct Confirmation {
-    /// Only say what would happen, and what may be lost
+    /// Show the plan and possible data loss without making changes
     #[arg(long)]
     dry_run: bool,
     /// Do not prompt for confirmation
@@ -34,7 +34,8 @@ pub struct Confirmation {
 }
 
 impl Confirmation {
-    /// Shows the plan of a repair or a restore, asks, and carries it out. `call` gets whether it is only for the plan.
+    /// Prints a repair or restore plan, prompts for confirmation and executes it. `call` builds the request
+    /// and receives `true` for the dry run.
     pub async fn carry_out(&self, context: &Context, done: &str, call: impl Fn(bool) -> Call) -> Result<()> {
         let plan: Recovery = context.client.json(call(true)).await?;
         plan.notes.iter().for_each(|note| table::line(note));
@@ -43,15 +44,15 @@ impl Confirmation {
             return Ok(());
         }
         if !self.force && !prompt::confirmed("Are you sure you want to continue?")? {
-            return Err(Error::invalid("nothing was changed; --force goes on without a question"));
+            return Err(Error::invalid("nothing was changed; use --force to skip the confirmation prompt"));
         }
         context.client.execute(call(false)).await.map_err(in_doubt)?;
-        table::line(&format!("\nThe swarm is {done}. This manager leads it."));
+        table::line(&format!("\nThe swarm is {done}. This manager is now the leader."));
         Ok(())
     }
 }
 
-/// Lets a cluster that can't write any more go on from what this manager knows.
+/// Recovers a cluster that can no longer commit writes, using this manager's copy of the state.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let store = arguments.access.to_option(arguments.store.as_deref())?;
     let call = |dry_run| RepairStore { body: RepairRequest { store: store.clone(), dry_run } }.into();

@@ -14,38 +14,40 @@ use std::io::Cursor;
 use std::path::PathBuf;
 use tokio::io::AsyncReadExt;
 
-/// Arguments.
+/// Arguments of `gantry swarm restore`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// A backup (a file, "-" for standard input, or s3://BUCKET/KEY), or the etcd of a swarm without managers (etcd://…)
+    /// Backup to restore (a file, "-" for STDIN, or s3://BUCKET/KEY), or the etcd:// URL of a swarm that has
+    /// lost all managers
     source: String,
-    /// File with the output of `gantry swarm store key`; a manager of the same swarm needs none
+    /// File containing the output of `gantry swarm store key` (not needed on a manager of the same swarm)
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// Go on in this store: "embedded", or etcd://HOST:PORT,…[/PREFIX]
+    /// Store to restore into: "embedded" or etcd://HOST:PORT,…[/PREFIX]
     #[arg(long)]
     store: Option<String>,
     #[command(flatten)]
     access: Access,
-    /// Advertised address of a node outside the swarm (format: "<ip|interface>[:port]")
+    /// Advertised address, if this node is not in the swarm (format: "<ip|interface>[:port]")
     #[arg(long, default_value_t)]
     advertise_addr: String,
-    /// Its address or interface for data path traffic (format: "<ip|interface>")
+    /// Address or interface for data path traffic, if this node is not in the swarm (format:
+    /// "<ip|interface>")
     #[arg(long, default_value_t)]
     data_path_addr: String,
-    /// Its listen address (format: "<ip|interface>[:port]")
+    /// Listen address, if this node is not in the swarm (format: "<ip|interface>[:port]")
     #[arg(long, default_value = "0.0.0.0:2377")]
     listen_addr: String,
     #[command(flatten)]
     consent: Confirmation,
 }
 
-/// Lets a cluster go on with the state of a backup.
+/// Restores the cluster state from a backup or from etcd.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let Arguments { source, access, .. } = &arguments;
     let is_etcd = source.starts_with("etcd://") || source.starts_with("etcds://");
     let (from, store, backup) = match arguments.store.as_deref() {
-        // The certificates are those of the source then.
+        // The target is embedded, so the etcd credentials apply only to the source.
         Some(url @ "embedded") if is_etcd => (
             Some(access.to(source)?),
             Some(StoreSpec { url: url.into(), ..StoreSpec::default() }),
@@ -72,7 +74,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     arguments.consent.carry_out(context, "restored", call).await
 }
 
-/// The whole backup. It is sent twice: for the plan, and for the restore.
+/// Reads the whole backup into memory, because it is sent twice: for the dry run and for the restore.
 async fn read(source: &str) -> Result<Vec<u8>> {
     let (place, mut backup) = (BackupLocation::parse(source)?, Vec::new());
     place

@@ -1,4 +1,4 @@
-//! The settings of a cluster that `init` and `update` share.
+//! Cluster settings shared by `swarm init` and `swarm update`.
 
 use crate::error::Result;
 use crate::units::parse_duration;
@@ -30,7 +30,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Changes a specification; true if any flag was given.
+    /// Applies the flags to `spec` and returns whether any flag was given.
     pub fn apply(&self, spec: &mut SwarmSpec) -> Result<bool> {
         let mut given = false;
         if let Some(on) = self.autolock {

@@ -1,4 +1,4 @@
-//! `gantry swarm store …`, and the flags that let managers into an etcd.
+//! `gantry swarm store …` and the shared etcd credential flags.
 
 use crate::client::frames;
 use crate::context::Context;
@@ -11,57 +11,57 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use tokio::io::AsyncReadExt;
 
-/// The cluster's store.
+/// Subcommands of `gantry swarm store`.
 #[derive(Debug, Subcommand)]
 pub enum Store {
-    /// Show where the swarm's state is kept, and what each manager has of it
+    /// Show the state store and each manager's replication status
     Inspect {
         /// Format the output with "json" or a Go template
         #[arg(short, long)]
         format: Option<String>,
     },
-    /// Print the key that opens backups and the state in etcd
+    /// Print the key that decrypts backups and the state in etcd
     Key,
-    /// Move the swarm's state to another store, while its services run
+    /// Move the swarm state to another store without stopping services
     Move {
-        /// "embedded", or etcd://HOST:PORT,…[/PREFIX]
+        /// Destination store: "embedded" or etcd://HOST:PORT,…[/PREFIX]
         store: String,
         /// Only check that every manager can use the store
         #[arg(long)]
         dry_run: bool,
-        /// What lets managers into it
+        /// Credentials for the destination store
         #[command(flatten)]
         access: Access,
     },
 }
 
-/// What lets managers into an etcd. The files are read here, and the managers keep their contents.
+/// Credentials that managers use for etcd. The client reads the files, and the managers store their contents.
 #[derive(Debug, Args)]
 pub struct Access {
     /// Trust only etcd certificates signed by this CA
     #[arg(long, value_name = "FILE")]
     store_cacert: Option<PathBuf>,
-    /// TLS certificate of the managers for etcd
+    /// TLS client certificate that managers present to etcd
     #[arg(long, value_name = "FILE", requires = "store_key")]
     store_cert: Option<PathBuf>,
-    /// Private key of that certificate
+    /// Private key for --store-cert
     #[arg(long, value_name = "FILE", requires = "store_cert")]
     store_key: Option<PathBuf>,
-    /// User of the managers in etcd
+    /// Username that managers use for etcd
     #[arg(long, value_name = "NAME", requires = "store_password_file")]
     store_user: Option<String>,
-    /// File with the password of that user
+    /// File containing the password for --store-user
     #[arg(long, value_name = "FILE", requires = "store_user")]
     store_password_file: Option<PathBuf>,
 }
 
-/// The text of a file.
+/// Reads a file into a string.
 pub fn text_of(path: &Path) -> Result<String> {
     std::fs::read_to_string(path).map_err(Error::io(format!("read {}", path.display())))
 }
 
 impl Access {
-    /// A store as the API takes it.
+    /// Builds the store spec for `url`, reading the credential files.
     pub fn to(&self, url: &str) -> Result<StoreSpec> {
         let read = |path: &Option<PathBuf>| path.as_deref().map_or(Ok(String::new()), text_of);
         Ok(StoreSpec {
@@ -74,29 +74,28 @@ impl Access {
         })
     }
 
-    /// The same for the flag `--store`, if it is given.
+    /// Builds the store spec for an optional `--store` value. Credentials without a store are an error.
     pub fn to_option(&self, url: Option<&str>) -> Result<Option<StoreSpec>> {
         let is_given = self.store_cacert.is_some() || self.store_cert.is_some() || self.store_user.is_some();
         match url {
             Some(url) => self.to(url).map(Some),
             None if is_given => {
-                Err(Error::invalid("certificates and users are for an etcd: name it with --store"))
+                Err(Error::invalid("etcd credentials require an etcd URL: specify it with --store"))
             }
             None => Ok(None),
         }
     }
 }
 
-/// A daemon that dies before its answer may have changed the store, or not.
+/// Annotates a connection error to say that the store may or may not have been changed.
 pub fn in_doubt(error: Error) -> Error {
     let Error::Http { source, .. } = error else { return error };
-    let operation = "the outcome is not known, and `gantry swarm store inspect` says which store the swarm has: the daemon did not answer";
+    let operation = "the outcome is unknown (run `gantry swarm store inspect` to see which store is in use): the daemon did not respond";
     Error::Http { operation: operation.into(), source }
 }
 
-/// Tells people to keep the store key.
-pub const STORE_KEY_HINT: &str = "Keep the output of `gantry swarm store key` in a password manager. If all managers are lost,\n\
-nothing else opens";
+/// Reminder to save the store key. Callers complete the sentence with the data that the key decrypts.
+pub const STORE_KEY_HINT: &str = "Keep the output of `gantry swarm store key` in a password manager. If all managers are lost,\nthis key is the only way to decrypt";
 
 impl Store {
     /// Runs the command.
@@ -123,7 +122,7 @@ impl Store {
                     table::line(&format!("Every manager can use {store}. Nothing was moved."));
                     return Ok(());
                 }
-                table::line("The state has moved. Every manager has read it back and found it the same.\n");
+                table::line("The state was moved and verified by every manager.\n");
                 show(&now);
                 if !now.prefix.is_empty() {
                     table::line(&format!("\n{STORE_KEY_HINT} the state in etcd."));

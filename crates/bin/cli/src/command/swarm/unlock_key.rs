@@ -8,7 +8,7 @@ use crate::table;
 use clap::Args;
 use serde_json::Value;
 
-/// Arguments.
+/// Arguments of `gantry swarm unlock-key`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Only display token
@@ -19,7 +19,7 @@ pub struct Arguments {
     rotate: bool,
 }
 
-/// Prints the key that unlocks managers. May change it first.
+/// Prints the manager unlock key, optionally rotating it first.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if arguments.rotate {
         let swarm: Value = context.client.get("/swarm").await?;
@@ -47,7 +47,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
 }
 
-/// Prints the key with what it is for.
+/// Prints the unlock key with usage instructions.
 pub fn explain(key: &str) {
     table::line(&format!(
         "To unlock a swarm manager after it restarts, run the `gantry swarm unlock`\ncommand and provide the following key:\n\n    {key}\n\nRemember to store this key in a password manager, since without it you\nwill not be able to restart the manager."

@@ -10,18 +10,18 @@ use clap::Args;
 use gantry_model::swarm::SwarmSpec;
 use serde_json::Value;
 
-/// Arguments.
+/// Arguments of `gantry swarm update`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     #[command(flatten)]
     settings: Settings,
 }
 
-/// Changes the settings of the cluster.
+/// Updates the cluster settings.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let swarm: Value = context.client.get("/swarm").await?;
     let mut spec: SwarmSpec = serde_json::from_value(swarm.at("Spec").clone())
-        .map_err(|source| Error::Answer { operation: "read the swarm's specification".into(), source })?;
+        .map_err(|source| Error::Answer { operation: "read the swarm spec".into(), source })?;
     let was_locked = spec.encryption_config.auto_lock_managers;
     if !arguments.settings.apply(&mut spec)? {
         return Err(Error::invalid("you must provide one or more flags when using this command"));

@@ -12,7 +12,7 @@ use gantry_endpoints::node::PreviewGc;
 use jiff::Timestamp;
 use serde_json::Value;
 
-/// Arguments.
+/// Arguments of `gantry system df`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
@@ -23,7 +23,7 @@ pub struct Arguments {
     verbose: bool,
 }
 
-/// Prints what takes how much space.
+/// Prints disk usage by object type.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let usage = context.client.json(Call::get("/system/df").query(Query::new())).await?;
     if !arguments.verbose || arguments.format.is_some() {
@@ -41,7 +41,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if arguments.format.is_none() { print_gc_plan(context).await } else { Ok(()) }
 }
 
-/// Prints what could go, what stays, and why. Docker's daemon does not tell.
+/// Prints a garbage collection preview. Prints nothing if the daemon, like dockerd, does not provide one.
 async fn print_gc_plan(context: &Context) -> Result<()> {
     let Ok(report) = context.client.call(PreviewGc { all: false }).await else { return Ok(()) };
     table::line(&format!("\n{}", gc::disk(&report)));
@@ -116,7 +116,7 @@ fn summary(usage: &Value) -> List {
     list
 }
 
-/// How long ago an image or container was made.
+/// Formats the age of an image or container.
 fn created(object: &Value) -> String {
     units::ago(Timestamp::now(), Timestamp::from_second(object.int("Created")).ok())
 }
@@ -199,7 +199,7 @@ fn volumes(usage: &Value) -> List {
     list
 }
 
-/// The parts of the build cache.
+/// Builds the table of build cache records.
 pub fn build_cache(usage: &Value) -> List {
     let columns = [
         ("CACHE ID", "ID"),

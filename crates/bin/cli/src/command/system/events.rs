@@ -11,7 +11,7 @@ use clap::Args;
 use jiff::Timestamp;
 use serde_json::Value;
 
-/// Arguments.
+/// Arguments of `gantry events`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Filter output based on conditions provided
@@ -46,14 +46,14 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     follow(query, print, context).await
 }
 
-/// The events that are asked for.
+/// Builds the query for `GET /events`.
 pub fn query(since: Option<&str>, until: Option<&str>, filters: &[String]) -> Result<Query> {
     let now = Timestamp::now();
     let time = |text: Option<&str>| text.map(|text| units::parse_since(text, now)).transpose();
     Query::new().option("since", time(since)?).option("until", time(until)?).filters(filters)
 }
 
-/// Hands on each event until there are no more.
+/// Calls `to` for each event until the stream ends.
 pub async fn follow(query: Query, mut to: impl FnMut(&Value) -> Result<()>, context: &Context) -> Result<()> {
     let response = context.client.send(Call::get("/events").query(query)).await?;
     let mut documents = Documents::new(response.into_body());
@@ -63,7 +63,7 @@ pub async fn follow(query: Query, mut to: impl FnMut(&Value) -> Result<()>, cont
     Ok(())
 }
 
-/// `2024-01-01T00:00:00.000000000Z container start ID (image=x, name=y)`.
+/// Formats an event as `2024-01-01T00:00:00.000000000Z container start ID (image=x, name=y)`.
 fn line(event: &Value) -> String {
     let time =
         time(event).map(|t| format!("{}.{:09}Z", t.strftime("%Y-%m-%dT%H:%M:%S"), t.subsec_nanosecond()));
@@ -72,7 +72,7 @@ fn line(event: &Value) -> String {
     sentence(&time.unwrap_or_default(), event, attributes)
 }
 
-/// When an event happened.
+/// Returns an event's timestamp.
 pub fn time(event: &Value) -> Option<Timestamp> {
     match event.int("timeNano") {
         0 => Timestamp::from_second(event.int("time")),
@@ -81,7 +81,7 @@ pub fn time(event: &Value) -> Option<Timestamp> {
     .ok()
 }
 
-/// `TIME container start ID (image=x, name=y)`, whatever the attributes hold.
+/// Formats an event as `TIME container start ID (image=x, name=y)`, replacing control characters with spaces.
 pub fn sentence<'a>(
     time: &str,
     event: &Value,

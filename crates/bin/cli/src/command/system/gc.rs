@@ -9,16 +9,16 @@ use gantry_endpoints::node::{GcDecision, GcEntry, GcReport, PreviewGc, RunGc};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 
-/// Arguments.
+/// Arguments of `gantry system gc`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Remove all that could go, as if the disk were full
+    /// Remove everything that is reclaimable, as if the disk were full
     #[arg(short, long)]
     all: bool,
-    /// Only say what would be removed
+    /// Only show what would be removed
     #[arg(long)]
     dry_run: bool,
-    /// List everything with its fate and the reason, and remove nothing
+    /// Show why each object would be kept or removed, without removing anything
     #[arg(long)]
     explain: bool,
     /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
@@ -26,7 +26,7 @@ pub struct Arguments {
     format: Option<String>,
 }
 
-/// Collects now, by the daemon's rules.
+/// Runs or previews garbage collection under the daemon's policy.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let is_forecast = arguments.dry_run || arguments.explain;
     let (client, all) = (&context.client, arguments.all);
@@ -43,8 +43,11 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
     let verb = if is_forecast { "Would reclaim" } else { "Reclaimed" };
     let (gone, more) = (bytes(&report, GcDecision::Remove), bytes(&report, GcDecision::Removable));
-    let hint =
-        if more > 0 { format!(" {} more could go: add --all.", units::size(more)) } else { String::new() };
+    let hint = if more > 0 {
+        format!(" Use --all to reclaim another {}.", units::size(more))
+    } else {
+        String::new()
+    };
     table::line(&format!("{verb} {}.{hint}\n{}", units::size(gone), disk(&report)));
     Ok(())
 }
@@ -53,15 +56,15 @@ fn bytes(report: &GcReport, fate: GcDecision) -> i64 {
     report.things.iter().filter(|thing| thing.fate == fate).map(|thing| thing.size.cast_signed()).sum()
 }
 
-/// A line for each thing. `going` is the word for those that go.
+/// Builds a table with one row per object. `going` is the label for objects selected for removal.
 fn each<'a>(things: impl Iterator<Item = &'a GcEntry>, going: &str) -> List {
     let columns = [
         ("TYPE", "Type"),
         ("NAME", "Name"),
         ("SIZE", "Size"),
         ("LAST USED", "LastUsed"),
-        ("FATE", "Fate"),
-        ("WHY", "Why"),
+        ("DECISION", "Fate"),
+        ("REASON", "Why"),
     ];
     let mut list = List::new(&columns, "ID").with_fields(&[("ID", "ID")]);
     for thing in things {
@@ -79,7 +82,7 @@ fn each<'a>(things: impl Iterator<Item = &'a GcEntry>, going: &str) -> List {
     list
 }
 
-/// A line for each fate, kind and reason; the largest first.
+/// Builds a table with one row per decision, kind and reason, sorted by decision and then by descending size.
 pub fn summary(report: &GcReport) -> List {
     let mut groups: BTreeMap<(GcDecision, &str, &str), (usize, i64)> = BTreeMap::new();
     for thing in &report.things {
@@ -88,7 +91,8 @@ pub fn summary(report: &GcReport) -> List {
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
     groups.sort_by_key(|((fate, ..), (_, size))| (*fate, -size));
-    let columns = [("FATE", "Fate"), ("TYPE", "Type"), ("COUNT", "Count"), ("SIZE", "Size"), ("WHY", "Why")];
+    let columns =
+        [("DECISION", "Fate"), ("TYPE", "Type"), ("COUNT", "Count"), ("SIZE", "Size"), ("REASON", "Why")];
     let mut list = List::new(&columns, "Type");
     for ((fate, kind, reason), (count, size)) in groups {
         list.push([
@@ -102,14 +106,14 @@ pub fn summary(report: &GcReport) -> List {
     list
 }
 
-/// How full the disk is, and when the daemon acts.
+/// Describes disk usage and the garbage collection thresholds.
 pub fn disk(report: &GcReport) -> String {
     let (used, size) = (report.disk_used.cast_signed(), report.disk_size.cast_signed());
     let rule = match report.enabled {
         true => {
-            format!("Above {}% the daemon makes room, down to {}%.", report.high, report.low)
+            format!("Garbage collection starts above {}% and stops at {}%.", report.high, report.low)
         }
-        false => "The daemon collects nothing by itself.".to_owned(),
+        false => "Automatic garbage collection is disabled.".to_owned(),
     };
     format!(
         "The disk is {}% full: {} of {}. {rule}",

@@ -9,7 +9,7 @@ use crate::units;
 use clap::Args;
 use serde_json::Value;
 
-/// Arguments.
+/// Arguments of `gantry info`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Format output: 'json' or a Go template
@@ -17,13 +17,13 @@ pub struct Arguments {
     format: Option<String>,
 }
 
-/// Prints what the daemon says of itself.
+/// Prints system-wide information about the daemon.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let info = context.client.get("/info").await?;
     if let Some(format) = arguments.format.as_deref() {
         let mut whole = info;
         if let Value::Object(fields) = &mut whole {
-            // Each plug-in is a program to start, and scripts ask for single fields all the time.
+            // Listing plugins spawns one process each, so skip it for scripts that query other fields.
             let is_wanted = format == "json" || format.contains("ClientInfo") || format.contains("json .}");
             let plugins = if is_wanted { crate::plugin::all(&context.config_dir) } else { Vec::new() };
             let client = serde_json::json!({"Version": env!("CARGO_PKG_VERSION"), "Context": context.name, "Plugins": plugins});

@@ -11,13 +11,13 @@ use clap::Args;
 use serde_json::Value;
 use std::io::{Read, stdin};
 
-/// Arguments.
+/// Arguments of `gantry login`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Log in at the daemon itself, as a user of the cluster
+    /// Log in to the daemon as a cluster user instead of to a registry
     #[arg(long, conflicts_with_all = ["server", "password"])]
     cluster: bool,
-    /// With --cluster: log in at this provider of OpenID Connect, in a browser
+    /// Log in with a browser through this OpenID Connect provider (requires --cluster)
     #[arg(long, value_name = "NAME", requires = "cluster", conflicts_with_all = ["username", "password_stdin"])]
     provider: Option<String>,
     /// Password or Personal Access Token (PAT)
@@ -29,7 +29,7 @@ pub struct Arguments {
     /// Username
     #[arg(short, long)]
     username: Option<String>,
-    /// Registry; Docker Hub when none is given
+    /// Registry server [default: Docker Hub]
     #[arg(value_name = "SERVER")]
     server: Option<String>,
 }
@@ -65,7 +65,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     };
     if let CredentialLocation::File(path) = config.store(&server, &keep)? {
         eprintln!(
-            "WARNING! Your credentials are stored unencrypted in '{}' (readable by you alone).",
+            "WARNING! Your credentials are stored unencrypted in '{}' (readable only by you).",
             path.display()
         );
         eprintln!("Configure a credential helper to remove this warning.");
@@ -90,7 +90,8 @@ fn ask(arguments: &Arguments, server: &str) -> Result<Credentials> {
         None if crate::terminal::stdin_is_terminal() => prompt::line(&format!("Username for {server}: "))?,
         None => {
             return Err(Error::invalid(
-                "cannot perform an interactive login from a non TTY device: give --username and --password-stdin",
+                "cannot perform an interactive login from a non TTY device: use --username and \
+                 --password-stdin",
             ));
         }
     };

@@ -6,18 +6,18 @@ use crate::error::Result;
 use crate::table;
 use clap::Args;
 
-/// Arguments.
+/// Arguments of `gantry logout`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// End the session at the daemon itself
+    /// Log out from the daemon instead of from a registry
     #[arg(long, conflicts_with = "server")]
     cluster: bool,
-    /// Registry; Docker Hub when none is given
+    /// Registry server [default: Docker Hub]
     #[arg(value_name = "SERVER")]
     server: Option<String>,
 }
 
-/// Forgets the credentials of a registry.
+/// Removes a registry's stored credentials, or ends the cluster session.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if arguments.cluster {
         return crate::command::rbac::login::out(context).await;

@@ -9,7 +9,7 @@ use crate::table;
 use clap::Args;
 use serde_json::{Value, json};
 
-/// Arguments.
+/// Arguments of `gantry version`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Format output: 'json' or a Go template
@@ -17,7 +17,7 @@ pub struct Arguments {
     format: Option<String>,
 }
 
-/// Prints the versions of both sides. The client's is printed even if no daemon answers.
+/// Prints the client and server versions. The client version is printed even if the daemon is unreachable.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let server = context.client.get::<Value>("/version").await;
     let spoken = context.client.version().await.unwrap_or(API_VERSION).to_owned();
@@ -32,8 +32,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let both = json!({"Client": client, "Server": server.as_ref().ok()});
     match arguments.format.as_deref() {
         Some(format) => {
-            // A template may use only what exists: without a daemon, `{{.Server.Version}}` fails with the
-            // connection error.
+            // If the template needs `.Server`, report the connection error rather than a template error.
             if let (Err(_), true) = (&server, format.contains(".Server")) {
                 return server.map(drop);
             }
@@ -55,7 +54,7 @@ fn arch() -> &'static str {
     }
 }
 
-/// A field of a component in words.
+/// Returns the display label for a component detail key.
 fn words(key: &str) -> &str {
     match key {
         "ApiVersion" => "API version",

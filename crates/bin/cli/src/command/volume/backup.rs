@@ -7,18 +7,18 @@ use crate::error::Result;
 use clap::Args;
 use gantry_endpoints::node::BackUpVolume;
 
-/// Arguments.
+/// Arguments of `gantry volume backup`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Volume
+    /// Volume to back up
     #[arg(value_name = "VOLUME")]
     volume: String,
-    /// A file, "-" for STDOUT, or s3://BUCKET/KEY
+    /// Destination: a file, "-" for STDOUT, or s3://BUCKET/KEY
     #[arg(value_name = "DEST")]
     destination: String,
 }
 
-/// Writes the backup of a volume, whole or not at all.
+/// Backs up a volume. A failed backup leaves no partial file or object.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let (name, place) = (&arguments.volume, BackupLocation::parse(&arguments.destination)?);
     let filters = Query::new().filters(&[format!("volume={name}"), "status=running".to_owned()])?;
@@ -26,9 +26,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         context.client.json(Call::get("/containers/json").query(filters)).await?;
     let backup = context.client.send(BackUpVolume { name: name.clone() }.into()).await?;
     if !running.is_empty() {
-        eprintln!(
-            "WARNING: running containers use {name}. Stop or pause them, if its files must be of one moment."
-        );
+        eprintln!("WARNING: running containers use {name}. Stop or pause them for a consistent backup.");
     }
     place.write(frames::reader(backup)).await
 }

@@ -13,15 +13,15 @@ use gantry_resources::volume::Volume;
 use gantry_resources::{RawResource, Resource};
 use serde_json::{Value, json};
 
-/// Arguments.
+/// Arguments of `gantry volume bind`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
-    /// The volume, as `gantry volume ls --cluster` names it
+    /// Volume name, as shown by `gantry volume ls --cluster`
     volume: String,
-    /// The node
+    /// Node to bind the volume to
     node: String,
 }
 
@@ -34,7 +34,7 @@ pub async fn run(Arguments { force, volume, node }: Arguments, context: &Context
             format!("use {} on node {node}, or an EMPTY directory if it is missing there", host.path)
         }
         None => match context.on_node(id).client.get::<Value>(format!("/volumes/{}", segment(name))).await {
-            Ok(_) => format!("use the volume {name} that node {node} has now"),
+            Ok(_) => format!("use the existing volume {name} on node {node}"),
             Err(error) if error.is_not_found() => format!("start with an EMPTY volume {name} on node {node}"),
             Err(error) => return Err(error),
         },

@@ -8,7 +8,7 @@ use clap::Args;
 use gantry_api::volume::VolumeInfo;
 use gantry_model::volume::VolumeSpec;
 
-/// Arguments.
+/// Arguments of `gantry volume create`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Specify volume driver name
@@ -23,7 +23,7 @@ pub struct Arguments {
     /// Set driver specific options
     #[arg(short, long)]
     opt: Vec<String>,
-    /// Volume
+    /// Volume name
     #[arg(value_name = "VOLUME")]
     volume: Option<String>,
 }

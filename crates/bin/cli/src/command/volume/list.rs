@@ -15,10 +15,10 @@ use gantry_resources::volume::Volume;
 use serde_json::Value;
 use std::collections::HashMap;
 
-/// Arguments.
+/// Arguments of `gantry volume ls`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// List the volumes of services in the whole cluster, with their nodes
+    /// List service volumes across the cluster, with their nodes
     #[arg(long)]
     cluster: bool,
     /// Provide filter values (e.g. "dangling=true")
@@ -83,7 +83,7 @@ async fn bound_volumes(filters: &[String], context: &Context) -> Result<List> {
     Ok(list)
 }
 
-/// The volumes of a node.
+/// Fetches the node's volumes that match the filters.
 pub async fn read(filters: &[String], context: &Context) -> Result<Vec<VolumeInfo>> {
     let query = Query::new().filters(filters)?;
     let answer: VolumeList = context.client.json(Call::get("/volumes").query(query)).await?;
@@ -119,7 +119,7 @@ pub fn print(
             ("Labels", table::labels(&volume.labels.unwrap_or_default())),
             ("Size", "N/A".to_owned()),
             ("Links", "N/A".to_owned()),
-            // Fields of cluster volumes, which scripts may use.
+            // Docker's cluster volume fields, which scripts may reference in templates.
             ("Availability", "N/A".to_owned()),
             ("Group", "N/A".to_owned()),
             ("Status", "N/A".to_owned()),

@@ -18,27 +18,27 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the daemon or the leader may be away while the command waits.
+/// How long to keep polling while the daemon or the leader is unavailable.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the leader may take to undo a move.
+/// How long to wait for the leader to roll back a canceled move.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Arguments.
+/// Arguments of `gantry volume move`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Cancel the volume's move, or dismiss one that has failed
+    /// Cancel a move in progress, or dismiss a failed one
     #[arg(long, conflicts_with_all = ["detach", "node"])]
     cancel: bool,
     /// Exit immediately instead of waiting for the move
     #[arg(short, long)]
     detach: bool,
-    /// The volume, as `gantry volume ls --cluster` names it
+    /// Volume name, as shown by `gantry volume ls --cluster`
     volume: String,
-    /// The node. Without one, Gantry chooses a node that can run the volume's services
+    /// Destination node [default: a node that can run the volume's services]
     node: Option<String>,
 }
 
-/// Moves a volume and its services to another node, or cancels that.
+/// Moves a volume and its services to another node, or cancels a move.
 pub async fn run(Arguments { cancel, detach, volume, node }: Arguments, context: &Context) -> Result<()> {
     if cancel {
         return cancel_move(&volume, context).await;
@@ -55,14 +55,14 @@ pub async fn run(Arguments { cancel, detach, volume, node }: Arguments, context:
     follow(&volume, context).await
 }
 
-/// Moves all volumes off a node, one group after the other. Fails unless all have left.
+/// Moves all volumes off a node, one group at a time. Fails if any volume remains.
 pub async fn evacuate(node: &str, context: &Context) -> Result<()> {
     let found = object(Kind::Node, node, false, context).await?;
     let mut tried = BTreeSet::new();
     loop {
         let mut records = resource::list(Volume::KIND, &[], context).await?;
         records.retain(|it| it.spec.text("NodeID") == found.text("ID") && !it.spec.flag("Provisional"));
-        // Host paths cannot move, and no running service has one here.
+        // Host paths cannot be moved. The caller has checked that no running service uses one on this node.
         records.retain(|it| Volume::host_path(&it.metadata.name).is_none());
         let left: Vec<String> = records.into_iter().map(|record| record.metadata.name).collect();
         if left.is_empty() {
@@ -70,12 +70,14 @@ pub async fn evacuate(node: &str, context: &Context) -> Result<()> {
         }
         let Some(volume) = left.iter().find(|volume| !tried.contains(*volume)) else {
             return Err(Error::invalid(format!(
-                "node {node} was not drained, because these volumes are still on it: {}. `gantry resource rm volume NAME` removes a record whose data is gone. To drain the node anyway, leave out --move-volumes",
+                "node {node} was not drained because these volumes are still on it: {}; if a volume's data \
+                 no longer exists, run `gantry resource rm volume NAME`; to drain anyway, omit \
+                 --move-volumes",
                 left.join(", ")
             )));
         };
         tried.insert(volume.clone());
-        // A volume that cannot move by itself may still move with a later one.
+        // A volume that cannot be moved on its own may still be moved as part of a later group.
         match start(volume, "", context).await {
             Ok(()) => follow(volume, context)
                 .await
@@ -85,14 +87,14 @@ pub async fn evacuate(node: &str, context: &Context) -> Result<()> {
     }
 }
 
-/// Returns all moves, each with its name.
+/// Returns the name and status of every volume move.
 pub async fn list(context: &Context) -> Result<Vec<(String, VolumeMoveStatus)>> {
     let moves = resource::list(VolumeMove::KIND, &[], context).await?;
     moves.into_iter().map(|it| Ok((it.metadata.name.clone(), status(it)?))).collect()
 }
 
 fn status(resource: RawResource) -> Result<VolumeMoveStatus> {
-    let operation = format!("read the move of volume {}", resource.metadata.name);
+    let operation = format!("read the move status of volume {}", resource.metadata.name);
     serde_json::from_value(resource.status).map_err(|source| Error::Answer { operation, source })
 }
 
@@ -113,13 +115,13 @@ async fn hostname(id: &str, context: &Context) -> String {
     node.map_or_else(|_| id.to_owned(), |node| node.text("Description.Hostname").to_owned())
 }
 
-/// Reads a move. It goes on while the managers elect a leader, or the daemon restarts.
+/// Fetches a move's status, retrying during leader elections and daemon restarts.
 async fn poll(volume: &str, context: &Context) -> Result<VolumeMoveStatus> {
     let begun = Instant::now();
     loop {
         match inspect(volume, context).await {
             Err(error) if error.is_not_found() => {
-                return Err(Error::invalid(format!("the move of volume {volume} was cancelled")));
+                return Err(Error::invalid(format!("the move of volume {volume} was canceled")));
             }
             Err(Error::Connect { .. } | Error::Http { .. } | Error::Daemon { status: 500.., .. })
                 if begun.elapsed() < OUTAGE_TIMEOUT => {}
@@ -129,7 +131,7 @@ async fn poll(volume: &str, context: &Context) -> Result<VolumeMoveStatus> {
     }
 }
 
-/// Shows a move until it ends. Succeeds only if its services run on the target.
+/// Displays a move's progress until it ends. Succeeds only if the services are running on the target node.
 async fn follow(volume: &str, context: &Context) -> Result<()> {
     let mut status = poll(volume, context).await?;
     let (source, target) =
@@ -137,7 +139,7 @@ async fn follow(volume: &str, context: &Context) -> Result<()> {
     table::line(&format!("Moving {} from {source} to {target}", status.records.join(", ")));
     if !status.services.is_empty() {
         table::line(&format!(
-            "These services follow, and those that run restart there: {}",
+            "These services will move too, and restart if they are running: {}",
             status.services.join(", ")
         ));
     }
@@ -152,7 +154,10 @@ async fn follow(volume: &str, context: &Context) -> Result<()> {
     }
     view.finish();
     if status.phase != MovePhase::Succeeded {
-        return Err(Error::Stream(format!("move volume {volume} to node {target}: {}", status.message)));
+        return Err(Error::Stream(format!(
+            "failed to move volume {volume} to node {target}: {}",
+            status.message
+        )));
     }
     if !status.message.is_empty() {
         eprintln!("WARNING: {}", status.message);
@@ -164,7 +169,7 @@ fn describe(phase: MovePhase) -> &'static str {
     match phase {
         MovePhase::New | MovePhase::Copying => "Copying",
         MovePhase::Stopping => "Stopping the services",
-        MovePhase::Syncing => "Copying the rest",
+        MovePhase::Syncing => "Copying remaining changes",
         MovePhase::Publishing | MovePhase::Starting => "Starting the services",
         MovePhase::Cleaning => "Removing the old copy",
         MovePhase::Succeeded => "Moved",
@@ -173,7 +178,7 @@ fn describe(phase: MovePhase) -> &'static str {
 }
 
 async fn cancel_move(volume: &str, context: &Context) -> Result<()> {
-    // The move may be named after another of its volumes.
+    // A move can cover several volumes and may be named after a different one.
     let moves = list(context).await?;
     let name =
         moves.iter().find(|(_, status)| status.is_moving(volume)).map_or(volume, |(name, _)| name.as_str());
@@ -181,7 +186,8 @@ async fn cancel_move(volume: &str, context: &Context) -> Result<()> {
     let was_active = phase.is_active();
     if matches!(phase, MovePhase::Starting | MovePhase::Cleaning) {
         return Err(Error::invalid(format!(
-            "cancel the move of volume {volume}: its services already use the new node. Move it back afterwards"
+            "cannot cancel the move of volume {volume}: its services already use the new node; move it \
+             back afterward"
         )));
     }
     context.client.call(RemoveResource { kind: VolumeMove::KIND.into(), name: name.to_owned() }).await?;
@@ -191,7 +197,7 @@ async fn cancel_move(volume: &str, context: &Context) -> Result<()> {
             Ok(status) if status.phase.is_active() => tokio::time::sleep(POLL_INTERVAL).await,
             Ok(status) if status.phase == MovePhase::Succeeded && was_active => {
                 return Err(Error::invalid(format!(
-                    "cancel the move of volume {volume}: it has succeeded meanwhile"
+                    "cannot cancel the move of volume {volume}: it has already succeeded"
                 )));
             }
             Err(error) if !error.is_not_found() => return Err(error),
@@ -202,6 +208,7 @@ async fn cancel_move(volume: &str, context: &Context) -> Result<()> {
         }
     }
     Err(Error::invalid(format!(
-        "the move of volume {volume} has not ended yet: the new node may have the only copy. See `gantry volume ls --cluster`"
+        "the move of volume {volume} is still in progress and the new node may have the only copy; see \
+         `gantry volume ls --cluster`"
     )))
 }

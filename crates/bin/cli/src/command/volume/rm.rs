@@ -6,13 +6,13 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
 
-/// Arguments.
+/// Arguments of `gantry volume rm`.
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Force the removal of one or more volumes
     #[arg(short, long)]
     force: bool,
-    /// Volumes
+    /// Volume names
     #[arg(required = true, value_name = "VOLUME")]
     volumes: Vec<String>,
 }

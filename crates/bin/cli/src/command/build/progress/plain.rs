@@ -1,7 +1,7 @@
-//! Plain progress: lines that begin with the number of their step, for files and for other programs.
+//! Plain progress output for logs and scripts, with each line prefixed by its step number.
 //!
-//! Steps that run at the same time take turns, so that their lines do not mix. One of them has the word until it ends, or until
-//! another one has waited for [`SWITCH_INTERVAL`].
+//! Output from concurrent steps is buffered so that it does not interleave. One step is active until it
+//! completes or another step has waited for [`SWITCH_INTERVAL`].
 
 use super::record::{Record, StepState, is_cancelled, progress, seconds, shown};
 use gantry_model::build::{Event, Transfer};
@@ -10,12 +10,13 @@ use jiff::{SignedDuration, Timestamp};
 use std::collections::HashMap;
 use std::fmt::Write;
 
-/// How long a step with news waits while another one has the word, and how often a transfer tells how far it is.
+/// How long buffered output waits before its step becomes active. Also the interval between transfer progress
+/// lines.
 const SWITCH_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
-/// A shorter time is not worth telling.
+/// Durations below this many seconds are omitted.
 const MIN_REPORTED_SECS: f64 = 0.01;
 
-/// What was written so far, and what waits.
+/// State of the plain renderer: the active step and the other steps' buffered output.
 #[derive(Default)]
 pub struct Plain {
     speaker: Option<Digest>,
@@ -25,7 +26,7 @@ pub struct Plain {
     told: HashMap<(Digest, String), Timestamp>,
 }
 
-/// Lines of a step that has not got the word yet.
+/// Buffered lines of an inactive step.
 struct PendingLines {
     step: Digest,
     since: Timestamp,
@@ -33,7 +34,8 @@ struct PendingLines {
 }
 
 impl Plain {
-    /// The text to write after an event, which `record` has taken already. `lines` are those that became whole by it.
+    /// Returns the text to print for an event already applied to `record`. `lines` are the output lines that
+    /// the event completed.
     pub fn render(&mut self, record: &Record, event: &Event, lines: &[String], now: Timestamp) -> String {
         let digest = match event {
             Event::Step(step) => step.digest,
@@ -67,7 +69,7 @@ impl Plain {
         text + &self.tick(record, now)
     }
 
-    /// The text to write when some time has passed.
+    /// Returns the buffered output that is due at `now`.
     pub fn tick(&mut self, record: &Record, now: Timestamp) -> String {
         let mut text = String::new();
         if let Some(speaker) = self.speaker
@@ -75,7 +77,7 @@ impl Plain {
         {
             self.switch_to(record, speaker, &mut text);
         }
-        // The step that has waited longest stands first.
+        // The first entry has waited longest.
         if let Some(next) = self.waiting.first()
             && (self.speaker.is_none() || now.duration_since(next.since) >= SWITCH_INTERVAL)
         {
@@ -110,7 +112,7 @@ impl Plain {
         }
     }
 
-    /// A transfer tells when it ends, and from time to time before that.
+    /// Returns a progress line if the transfer has completed or an update is due.
     fn transfer(&mut self, transfer: &Transfer, now: Timestamp) -> Option<String> {
         let key = (transfer.step, transfer.id.clone());
         let told = self.told.entry(key).or_insert(transfer.started);
@@ -131,7 +133,7 @@ impl Plain {
     }
 }
 
-/// The last line of a step.
+/// Returns a step's final status line.
 fn result(known: &StepState) -> String {
     let step = &known.step;
     match (&step.error, step.started.zip(step.completed)) {
@@ -148,7 +150,7 @@ mod tests {
     use super::super::fixtures::{at, cached, done, failed, output, started, transfer, waiting};
     use super::*;
 
-    /// What is written if each event comes at its time.
+    /// Replays timed events and returns the rendered output.
     fn written(events: &[(f64, Event)]) -> String {
         let (mut record, mut plain) = (Record::default(), Plain::default());
         let mut text = String::new();

@@ -1,4 +1,4 @@
-//! What is known of a running build: its steps, their transfers, and the last lines of their output.
+//! State of a running build: its steps, their transfers and their recent output.
 
 use gantry_model::build::{Event, Output, Step, Transfer, Warning};
 use gantry_model::digest::Digest;
@@ -6,39 +6,39 @@ use jiff::Timestamp;
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
 
-/// Lines of output that are kept of each step, to show them if it fails.
+/// Number of output lines retained per step, for display on failure.
 const MAX_STEP_LINES: usize = 100;
-/// A line without an end is cut here.
+/// Length in bytes after which an unterminated line is flushed.
 const MAX_LINE_LEN: usize = 64 << 10;
 
-/// All that was told.
+/// Build state accumulated from progress events.
 #[derive(Default)]
 pub struct Record {
     steps: HashMap<Digest, StepState>,
     begun: Vec<Digest>,
-    /// Problems of the Dockerfile.
+    /// Dockerfile warnings received so far.
     pub warnings: Vec<Warning>,
 }
 
-/// A step.
+/// Accumulated state of one build step.
 pub struct StepState {
-    /// Its last state.
+    /// Most recently reported status.
     pub step: Step,
-    /// Its place among the steps that have begun, from 1; 0 for one that waits.
+    /// 1-based position in start order, or 0 if the step has not started.
     pub number: usize,
-    /// Its transfers, in the order in which they began.
+    /// The step's transfers, in start order.
     pub transfers: Vec<Transfer>,
-    /// Its last lines.
+    /// Most recent output lines.
     pub lines: VecDeque<Line>,
     partial: Vec<u8>,
 }
 
-/// A line of output. As text it has its time in front.
+/// A line of step output, displayed with its elapsed time as a prefix.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Line {
-    /// Seconds from the step's start.
+    /// Seconds since the step started.
     pub time: f64,
-    /// The text.
+    /// Contents without the line terminator.
     pub text: String,
 }
 
@@ -54,7 +54,7 @@ impl fmt::Display for Line {
 }
 
 impl Record {
-    /// Takes an event. The result is the lines of output that have become whole.
+    /// Applies an event and returns the output lines that it completes.
     pub fn take(&mut self, event: &Event) -> Vec<Line> {
         match event {
             Event::Step(step) => self.step(step),
@@ -96,17 +96,17 @@ impl Record {
         }
     }
 
-    /// A step.
+    /// Returns the step with the given digest.
     pub fn get(&self, step: &Digest) -> Option<&StepState> {
         self.steps.get(step)
     }
 
-    /// The steps that have begun, in this order.
+    /// Returns the started steps in start order.
     pub fn begun(&self) -> impl Iterator<Item = &StepState> {
         self.begun.iter().filter_map(|digest| self.steps.get(digest))
     }
 
-    /// How many steps have ended, and how many there are.
+    /// Returns the number of completed steps and the total number of steps.
     pub fn count(&self) -> (usize, usize) {
         (self.steps.values().filter(|known| known.step.completed.is_some()).count(), self.steps.len())
     }
@@ -148,23 +148,23 @@ impl StepState {
         line
     }
 
-    /// Why the step failed, unless only the build was stopped.
+    /// Returns the step's error, unless it was caused by cancellation.
     pub fn failure(&self) -> Option<&str> {
         self.step.error.as_deref().filter(|error| !is_cancelled(error))
     }
 }
 
-/// Whether a step ended because somebody stopped the build. BuildKit's clients know this by the end of the text, too.
+/// Returns whether a step error indicates cancellation. BuildKit clients match the same suffix.
 pub fn is_cancelled(error: &str) -> bool {
     error.ends_with("context canceled")
 }
 
-/// The time between two moments; 0 if the clock went back.
+/// Returns the seconds elapsed between two timestamps, or 0 if the clock went backward.
 pub fn seconds(from: Timestamp, to: Timestamp) -> f64 {
     to.duration_since(from).as_secs_f64().max(0.0)
 }
 
-/// `36B`, `1.25kB`, `30.43MB`: bytes of a transfer.
+/// Formats a byte count, such as `36B`, `1.25kB` or `30.43MB`.
 pub fn amount(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["kB", "MB", "GB", "TB", "PB"];
     if bytes < 1000 {
@@ -179,7 +179,7 @@ pub fn amount(bytes: u64) -> String {
     format!("{value:.2}{}", UNITS[unit])
 }
 
-/// What a transfer has moved: `1.05MB / 2.10MB`, or nothing.
+/// Formats transfer progress, such as `1.05MB / 2.10MB`. Returns an empty string if both counts are 0.
 pub fn progress(transfer: &Transfer) -> String {
     match (transfer.current, transfer.total) {
         (0, 0) => String::new(),
@@ -188,7 +188,7 @@ pub fn progress(transfer: &Transfer) -> String {
     }
 }
 
-/// A text of the daemon on one line, without characters that control the terminal.
+/// Replaces control characters with spaces so that text from the daemon is safe to print on one line.
 pub fn shown(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

@@ -4,39 +4,39 @@ use super::record::{Record, StepState, is_cancelled, progress, seconds, shown};
 use jiff::Timestamp;
 use std::fmt::Write;
 
-/// Lines of output that are shown below a running step.
+/// Number of output lines shown below a running step.
 const TAIL_LINES: usize = 6;
-/// Below this time a step took none.
+/// Durations below this many seconds are shown as zero.
 const MIN_REPORTED_SECS: f64 = 0.05;
-/// The time stands at the right edge, with a space before it.
+/// Width of the right-aligned duration column, including a leading space.
 const TIME_WIDTH: usize = 8;
 
-/// Rows and columns of a terminal.
+/// Terminal dimensions.
 #[derive(Debug, Clone, Copy)]
 pub struct Size {
-    /// Rows.
+    /// Height in rows.
     pub rows: usize,
-    /// Columns.
+    /// Width in columns.
     pub columns: usize,
 }
 
 /// How much of a build is drawn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Extent {
-    /// What fits on the screen, since it will be drawn again.
+    /// Only the rows that fit on the screen, for frames that will be redrawn.
     Screen,
-    /// Everything, because this is the last time.
+    /// All rows, for the final frame.
     Whole,
 }
 
-/// A row of the picture.
+/// One row of a frame.
 #[derive(Debug, PartialEq)]
 pub struct Row {
     text: String,
     tone: RowStyle,
 }
 
-/// What a row says beside its text. The numbers are those of ECMA-48, SGR.
+/// Row color. The discriminants are ECMA-48 SGR codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RowStyle {
     Plain,
@@ -46,7 +46,7 @@ enum RowStyle {
     Output = 2,
 }
 
-/// The picture of a build at a moment. `begun` is when it began.
+/// Lays out the frame at `now` for a build that started at `begun`.
 pub fn picture(record: &Record, begun: Timestamp, now: Timestamp, size: Size, extent: Extent) -> Vec<Row> {
     let (ended, all) = record.count();
     let is_finished =
@@ -57,7 +57,7 @@ pub fn picture(record: &Record, begun: Timestamp, now: Timestamp, size: Size, ex
         if is_finished { " FINISHED" } else { "" }
     );
     let mut rows = vec![Row { text: cut(&head, size.columns), tone: RowStyle::Plain }];
-    // The cursor stands below the last row.
+    // Reserve one row for the header and one for the cursor.
     let room = if extent == Extent::Whole { usize::MAX } else { size.rows.saturating_sub(2) };
     let is_running = |known: &StepState| known.step.completed.is_none();
     let mut blocks: Vec<_> = record.begun().map(|known| (known, block(known, now, size.columns))).collect();
@@ -67,7 +67,7 @@ pub fn picture(record: &Record, begun: Timestamp, now: Timestamp, size: Size, ex
         .filter(|(known, _)| is_running(known))
         .map(|(known, _)| known.lines.len().min(TAIL_LINES));
     let wanted = written.sum::<usize>().min(room / 2);
-    // Steps that have ended make room for those that run, and for their output; the oldest go first.
+    // Drop completed steps, oldest first, to fit the running steps and their output.
     blocks.retain(|(known, rows)| {
         let stays = is_running(known) || height.saturating_add(wanted) <= room;
         if !stays {
@@ -89,7 +89,7 @@ pub fn picture(record: &Record, begun: Timestamp, now: Timestamp, size: Size, ex
     rows
 }
 
-/// The rows of a step and its transfers.
+/// Returns the rows for a step and its transfers.
 fn block(known: &StepState, now: Timestamp, columns: usize) -> Vec<Row> {
     let step = &known.step;
     let (word, tone) = match (&step.error, step.completed) {
@@ -116,7 +116,8 @@ fn output(known: &StepState, count: usize, columns: usize) -> Vec<Row> {
     lines.map(|line| row(printed(&line.text))).collect()
 }
 
-/// A text at the left, and a time at the right edge. What a transfer has moved is shown if there is room.
+/// Formats a row with left-aligned text and a right-aligned duration. Transfer progress is included if it
+/// fits.
 fn timed(text: &str, moved: &str, taken: f64, columns: usize) -> String {
     let taken = if taken < MIN_REPORTED_SECS { 0.0 } else { taken };
     let width = columns.saturating_sub(TIME_WIDTH + 1);
@@ -132,7 +133,7 @@ fn cut(text: &str, columns: usize) -> String {
     text.chars().take(columns).collect()
 }
 
-/// A line of output as a terminal would leave it: without colours, and with what was written last over the same place.
+/// Strips escape sequences from an output line and discards text overwritten by a carriage return.
 fn printed(line: &str) -> String {
     let mut text = String::new();
     let mut characters = line.chars();
@@ -150,23 +151,23 @@ fn printed(line: &str) -> String {
     text
 }
 
-/// Draws pictures over each other.
+/// Redraws frames in place on a terminal.
 pub struct Renderer {
     is_coloured: bool,
     widths: Vec<usize>,
 }
 
 impl Renderer {
-    /// A painter that has drawn nothing yet.
+    /// Creates a renderer with no previous frame.
     pub fn new(is_coloured: bool) -> Renderer {
         Renderer { is_coloured, widths: Vec::new() }
     }
 
-    /// What to write so that the terminal shows this picture in place of the last one. The cursor is hidden only in between: the
-    /// text is written at once, so it never stays hidden.
+    /// Returns the terminal output that replaces the previous frame with `picture`. The cursor is hidden and
+    /// restored within the same string, so it is never left hidden.
     pub fn paint(&mut self, picture: &[Row], columns: usize) -> String {
         let mut text = "\u{1b}[?25l".to_owned();
-        // If the terminal has become narrower, the rows of the last picture are wrapped.
+        // Rows of the previous frame wrap if the terminal has been narrowed.
         let up: usize = self.widths.iter().map(|width| width.div_ceil(columns.max(1)).max(1)).sum();
         if up > 0 {
             let _ = write!(text, "\u{1b}[{up}A\r");

@@ -1,4 +1,4 @@
-//! Progress for programs: each line is a message of BuildKit's status stream in JSON, as `--progress rawjson` has it.
+//! `--progress rawjson`: prints one BuildKit status message per line as JSON.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -6,7 +6,7 @@ use gantry_model::build::{Event, Output, Step, Transfer, Warning};
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-/// The line for an event.
+/// Serializes an event as a JSON line.
 pub fn line(event: &Event, now: Timestamp) -> String {
     let (list, mut entry) = match event {
         Event::Step(step) => ("vertexes", vertex(step)),
@@ -14,7 +14,7 @@ pub fn line(event: &Event, now: Timestamp) -> String {
         Event::Output(output) => ("logs", log(output)),
         Event::Warning(warning) => ("warnings", problem(warning)),
     };
-    // What is empty is left out, except for the number of bytes.
+    // Omit empty fields, except for the byte count.
     if let Value::Object(fields) = &mut entry {
         let is_empty = |value: &Value| *value == json!("") || *value == json!([]) || *value == json!(false);
         fields.retain(|_, value| !value.is_null() && !is_empty(value));

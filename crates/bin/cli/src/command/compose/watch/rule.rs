@@ -1,4 +1,4 @@
-//! A rule of `develop.watch`: which files count, and what has changed since the last look.
+//! `develop.watch` rules: file selection and change detection.
 
 use crate::error::{Error, Result};
 use gantry_compose::model::{Action, Hook, Watch};
@@ -9,30 +9,30 @@ use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// What editors and version control leave beside the files.
+/// Editor temporary files and version control metadata.
 const ALWAYS_IGNORED: [&str; 6] = [".git", "**/*~", "**/.#*", "**/*.swp", "**/*.swx", "**/4913"];
 
-/// One rule of a service.
+/// One `develop.watch` rule and its scan state.
 pub struct Rule {
-    /// The service's key.
+    /// Compose key of the service.
     pub service: String,
-    /// The file or folder on this machine.
+    /// Local file or directory to watch.
     pub path: String,
-    /// What a change does.
+    /// Action to take on a change.
     pub action: Action,
-    /// Where the files are in the container.
+    /// Destination path in the container.
     pub target: String,
-    /// What runs after a copy.
+    /// Command to run after syncing, for `sync+exec`.
     pub exec: Hook,
     /// Whether all files are copied at the start.
     pub initial_sync: bool,
     ignored: Patterns,
     included: Patterns,
-    /// The files of the last look, by their path below `path`; empty for `path` itself.
+    /// Files seen by the last scan, keyed by path relative to `path`. The empty key is `path` itself.
     known: BTreeMap<String, FileStamp>,
 }
 
-/// What shows that a file was written again.
+/// File metadata compared to detect modifications.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct FileStamp {
     changed: (i64, i64),
@@ -40,17 +40,17 @@ struct FileStamp {
     inode: u64,
 }
 
-/// The files that differ from the last look.
+/// Files that changed since the previous scan.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Changes {
     /// New and changed files.
     pub written: Vec<String>,
-    /// Files that are gone.
+    /// Deleted files.
     pub removed: Vec<String>,
 }
 
 impl Changes {
-    /// Whether there are none.
+    /// Returns whether nothing changed.
     pub fn is_empty(&self) -> bool {
         self.written.is_empty() && self.removed.is_empty()
     }
@@ -61,13 +61,13 @@ impl fmt::Display for Changes {
         let all: Vec<&String> = self.written.iter().chain(&self.removed).collect();
         match all.as_slice() {
             [one] if !one.is_empty() => write!(f, "{one} has changed"),
-            [_] => f.write_str("it has changed"),
+            [_] => f.write_str("the watched file has changed"),
             many => write!(f, "{} files have changed", many.len()),
         }
     }
 }
 
-/// The rules of all services.
+/// Returns the watch rules of all services.
 pub fn rules(project: &Project) -> Result<Vec<Rule>> {
     let mut rules = Vec::new();
     for (key, service) in &project.services {
@@ -83,19 +83,19 @@ fn rule(key: &str, service: &Service, watch: &Watch) -> Result<Rule> {
     let copies = matches!(watch.action, Action::Sync | Action::SyncRestart | Action::SyncExec);
     if copies && watch.target.is_empty() {
         return Err(Error::invalid(format!(
-            "{key}: the action {} needs a target in the container",
+            "{key}: action {} requires a target path in the container",
             watch.action
         )));
     }
     if watch.action == Action::Rebuild && service.build.is_none() {
-        return Err(Error::invalid(format!("{key}: the action rebuild needs a build")));
+        return Err(Error::invalid(format!("{key}: action rebuild requires a build section")));
     }
     let patterns = |texts: Vec<String>| {
         Patterns::new(texts).map_err(|error| Error::invalid(format!("{key}: develop.watch: {error}")))
     };
     let mut ignored = ALWAYS_IGNORED.map(str::to_owned).to_vec();
     ignored.extend(watch.ignore.iter().cloned());
-    // What does not go into the image does not change it.
+    // Files excluded by `.dockerignore` cannot affect the image.
     let context = service.build.as_ref().map(|build| build.context.as_str());
     if context.is_some_and(|context| context.trim_end_matches('/') == watch.path.trim_end_matches('/'))
         && let Ok(text) = std::fs::read(Path::new(&watch.path).join(".dockerignore"))
@@ -117,12 +117,12 @@ fn rule(key: &str, service: &Service, watch: &Watch) -> Result<Rule> {
 }
 
 impl Rule {
-    /// Takes all present files as known, and returns them.
+    /// Performs the initial scan and returns all files as written.
     pub fn begin(&mut self) -> Changes {
         self.poll()
     }
 
-    /// Compares the files with the last look.
+    /// Rescans and returns the changes since the previous scan.
     pub fn poll(&mut self) -> Changes {
         let mut found = BTreeMap::new();
         self.scan("", &mut found);
@@ -133,7 +133,7 @@ impl Rule {
         Changes { written, removed }
     }
 
-    /// Adds the files below a path. What disappears meanwhile is missing.
+    /// Recursively collects the files under `inside`, skipping any that disappear during the scan.
     fn scan(&self, inside: &str, found: &mut BTreeMap<String, FileStamp>) {
         let path = if inside.is_empty() { self.path.clone() } else { format!("{}/{inside}", self.path) };
         let Ok(metadata) = std::fs::symlink_metadata(&path) else { return };

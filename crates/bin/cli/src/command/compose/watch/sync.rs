@@ -1,4 +1,4 @@
-//! Carries files into the containers of a service.
+//! Syncs changed files into a service's containers.
 
 use super::rule::{Changes, Rule};
 use crate::client::{Call, Query, segment};
@@ -10,13 +10,13 @@ use http::Method;
 use std::io::Cursor;
 use std::path::Path;
 
-/// Where a file of the rule is in the container.
+/// Returns the container path of a watched file.
 fn target_path(rule: &Rule, name: &str) -> String {
     let target = rule.target.trim_end_matches('/');
     if name.is_empty() { target.to_owned() } else { format!("{target}/{name}") }
 }
 
-/// Copies what was written, and removes what is gone.
+/// Copies modified files into the service's containers and removes deleted ones.
 pub async fn sync_changes(project: &str, rule: &Rule, changes: &Changes, context: &Context) -> Result<()> {
     let archive = pack(rule, &changes.written)?;
     for container in of_application(project, &rule.service, context).await? {
@@ -36,7 +36,7 @@ pub async fn sync_changes(project: &str, rule: &Rule, changes: &Changes, context
     Ok(())
 }
 
-/// The files as an archive from the container's root.
+/// Archives the files with paths relative to the container's root.
 fn pack(rule: &Rule, names: &[String]) -> Result<Vec<u8>> {
     let mut archive = tar::Builder::new(Vec::new());
     archive.follow_symlinks(false);
@@ -45,7 +45,7 @@ fn pack(rule: &Rule, names: &[String]) -> Result<Vec<u8>> {
         let source = if name.is_empty() { Path::new(&rule.path).to_owned() } else { source };
         let inside = target_path(rule, name).trim_start_matches('/').to_owned();
         match archive.append_path_with_name(&source, inside) {
-            // It was removed since the look. The next look sees that.
+            // Deleted since the scan. The next scan reports the removal.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             packed => packed.map_err(Error::io(format!("copy {}", source.display())))?,
         }
@@ -53,7 +53,7 @@ fn pack(rule: &Rule, names: &[String]) -> Result<Vec<u8>> {
     archive.into_inner().map_err(Error::io("copy files"))
 }
 
-/// Restarts the containers themselves, so that they keep the files that were copied.
+/// Restarts the containers in place so that they keep the synced files.
 pub async fn restart(project: &str, rule: &Rule, context: &Context) -> Result<()> {
     for container in of_application(project, &rule.service, context).await? {
         container
@@ -65,7 +65,7 @@ pub async fn restart(project: &str, rule: &Rule, context: &Context) -> Result<()
     Ok(())
 }
 
-/// Runs the rule's program in the containers.
+/// Runs the rule's `exec` command in each container.
 pub async fn execute(project: &str, rule: &Rule, context: &Context) -> Result<()> {
     for container in of_application(project, &rule.service, context).await? {
         let mut words = Vec::new();

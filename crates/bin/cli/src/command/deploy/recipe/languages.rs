@@ -1,34 +1,35 @@
-//! The languages that are recognised. Each function looks for its own files, and writes a Dockerfile whose slow steps come
-//! before the source, so that they are found in the cache.
+//! Language detection. Each detector checks for its marker files and generates a Dockerfile that runs slow
+//! steps before copying the source, so that they stay cached.
 
 use super::{PORT, Recipe, Tree};
 use serde_json::Value;
 use std::fmt::Write as _;
 
-/// What a source is recognised by, in this order.
+/// Marker files in detection order, as listed when detection fails.
 pub const MARKER_FILES: [&str; 9] = [
     "Dockerfile",
-    "package.json (Node), with a script start or build, a main file or a Procfile",
+    "package.json (Node), with a start or build script, a main file or a Procfile",
     "go.mod (Go)",
     "Cargo.toml (Rust)",
     "pom.xml, build.gradle (Java)",
-    "requirements.txt, pyproject.toml, manage.py (Python), with app.py, main.py, server.py, one other program or a Procfile",
+    "requirements.txt, pyproject.toml, manage.py (Python), with app.py, main.py, server.py, a single other \
+     script or a Procfile",
     "composer.json, index.php (PHP)",
     "index.html, public/index.html (static pages)",
     "a Compose file",
 ];
 
-/// The recipe of the first language that fits.
+/// Returns the recipe for the first matching language.
 pub fn recognise(tree: &Tree<'_>) -> Option<Recipe> {
     [node_server, go, rust, java, python, php, node, pages].into_iter().find_map(|language| language(tree))
 }
 
-/// The whole source. The history and the secrets of whoever develops it stay outside.
+/// Copies the source tree, excluding Git history and the developer's `.env` files.
 const COPY_SOURCE: &str = "COPY --exclude=**/.git --exclude=**/.env . .";
-/// The source of pages, which everybody can read.
+/// `COPY` prefix for publicly served files, which excludes every `.env*` file.
 const COPY_STATIC_SITE: &str = "COPY --exclude=**/.git --exclude=**/.env*";
 
-/// The same without a folder that tools make on the user's machine.
+/// Returns [`COPY_SOURCE`] with a locally generated directory excluded as well.
 fn source_without(dir: &str) -> String {
     format!("COPY --exclude=**/.git --exclude=**/.env --exclude={dir} . .")
 }
@@ -37,35 +38,36 @@ fn recipe(kind: &str, port: u16, dockerfile: String) -> Recipe {
     Recipe { kind: kind.to_owned(), dockerfile, is_own: false, port }
 }
 
-/// The last lines: where the program listens, and how it starts. A Procfile goes before what was guessed.
+/// Returns the final `ENV`, `EXPOSE` and `CMD` lines. A Procfile takes precedence over `command`.
 fn start(tree: &Tree<'_>, command: &[&str]) -> String {
     let command = match tree.procfile() {
         Some(line) => line,
-        // Only a shell fills the variable in. `--publish` may give it another value.
+        // Use the shell form so that `$PORT`, which `--publish` can change, is expanded at run time.
         None if command.iter().any(|word| word.contains("$PORT")) => format!("exec {}", command.join(" ")),
         None => serde_json::to_string(command).unwrap_or_default().replace("\",\"", "\", \""),
     };
     format!("ENV PORT={PORT}\nEXPOSE {PORT}\nCMD {command}\n")
 }
 
-/// The first number in a text such as `>=20.1` or `v18`.
+/// Returns the major version in a string such as `>=20.1` or `v18`.
 fn major(text: &str) -> Option<&str> {
     let begin = text.find(|letter: char| letter.is_ascii_digit())?;
     text[begin..].split(|letter: char| !letter.is_ascii_digit()).next()
 }
 
-/// The `package.json` of a source.
+/// Parses the source's `package.json`, if present.
 fn package(tree: &Tree<'_>) -> Option<Value> {
     tree.has("package.json").then(|| serde_json::from_str(&tree.read("package.json")).unwrap_or_default())
 }
 
-/// Whether a package has a script that starts its server. The servers of these tools are for development only.
+/// Returns whether the package has a `start` script other than a development server.
 fn has_start(package: &Value) -> bool {
     let tool = package["scripts"]["start"].as_str().and_then(|script| script.split_whitespace().next());
     tool.is_some_and(|tool| !["react-scripts", "vite", "parcel"].contains(&tool))
 }
 
-/// Sources in other languages have a `package.json`, too, for their styles and scripts. Those start nothing.
+/// Matches only packages that start a server, since projects in other languages often have a `package.json`
+/// for frontend assets.
 fn node_server(tree: &Tree<'_>) -> Option<Recipe> {
     package(tree).filter(has_start).and_then(|_| node(tree))
 }
@@ -89,7 +91,7 @@ fn node(tree: &Tree<'_>) -> Option<Recipe> {
     }
     let scripts = &package["scripts"];
     let install = format!("RUN --mount=type=cache,target=/root/.npm {install}");
-    // The packages of the user's machine may be for another system.
+    // Local packages may have been built for another platform.
     let source = source_without("**/node_modules");
     let has_hooks =
         ["preinstall", "install", "postinstall", "prepare"].iter().any(|hook| scripts[hook].is_string());
@@ -97,7 +99,7 @@ fn node(tree: &Tree<'_>) -> Option<Recipe> {
         || tree.has("pnpm-workspace.yaml")
         || tree.read("package.json").contains("\"file:");
     if has_hooks || has_parts {
-        // Such an installation reads the source.
+        // Lifecycle scripts and local packages need the source at install time.
         let _ = writeln!(text, "{source}\n{install}");
     } else {
         let settings = if tree.has(".npmrc") { ".npmrc " } else { "" };
@@ -113,13 +115,13 @@ fn node(tree: &Tree<'_>) -> Option<Recipe> {
     } else if let Some(main) = main {
         text.push_str(&start(tree, &["node", main]));
     } else if scripts["build"].is_string() {
-        // Create React App writes to build, everybody else to dist.
+        // Create React App writes to `build`; other tools write to `dist`.
         let has = |name: &str| {
             ["dependencies", "devDependencies"].iter().any(|list| !package[list][name].is_null())
         };
         let output = if has("react-scripts") { "build" } else { "dist" };
         let _ = write!(text, "\nFROM nginx:alpine\nCOPY --from=build /app/{output} /usr/share/nginx/html\n");
-        return Some(recipe("static pages that Node builds", 80, text));
+        return Some(recipe("static pages built with Node", 80, text));
     } else {
         return None;
     }
@@ -192,7 +194,7 @@ fn java(tree: &Tree<'_>) -> Option<Recipe> {
     } else {
         return None;
     };
-    // An archive of an older version would be taken for the new one.
+    // Exclude stale JARs, which could be mistaken for the new build.
     let source = source_without(jars);
     let text = format!(
         "FROM {image} AS build
@@ -216,7 +218,7 @@ fn python(tree: &Tree<'_>) -> Option<Recipe> {
     }
     let wanted = format!("{}{}", tree.read("requirements.txt"), tree.read("pyproject.toml")).to_lowercase();
     let module = ["app", "main", "server", "wsgi"].into_iter().find(|name| tree.has(&format!("{name}.py")));
-    // A single program has any name.
+    // If there is only one script, it is the entry point regardless of its name.
     let programs = tree.list(".").into_iter().filter_map(|name| name.strip_suffix(".py").map(str::to_owned));
     let programs: Vec<String> =
         programs.filter(|name| !["setup", "conftest", "manage"].contains(&name.as_str())).collect();
@@ -241,10 +243,11 @@ fn python(tree: &Tree<'_>) -> Option<Recipe> {
     let source = source_without(".venv");
     let version = tree.read(".python-version");
     let version = if version.trim().is_empty() { "3".to_owned() } else { version.trim().to_owned() };
-    // The packages come first, so that a change of the source does not install them again.
+    // Install dependencies first so that source changes do not invalidate that layer.
     let install = if tree.has("requirements.txt") {
         format!(
-            "COPY requirements.txt .\nRUN --mount=type=cache,target=/root/.cache/pip pip install -r requirements.txt{server}\n{source}\n"
+            "COPY requirements.txt .\nRUN --mount=type=cache,target=/root/.cache/pip pip install -r \
+             requirements.txt{server}\n{source}\n"
         )
     } else if tree.has("pyproject.toml") {
         format!("{source}\nRUN --mount=type=cache,target=/root/.cache/pip pip install .{server}\n")
@@ -263,10 +266,10 @@ fn php(tree: &Tree<'_>) -> Option<Recipe> {
     if !tree.has("composer.json") && !tree.has("index.php") && !is_public {
         return None;
     }
-    // Frameworks lead all paths to index.php with mod_rewrite, and write caches into their folders.
+    // Frameworks route requests to index.php through mod_rewrite and write caches into their own directories.
     let mut text = "FROM php:8-apache\nRUN a2enmod rewrite\nWORKDIR /var/www/html\n".to_owned();
     if tree.has("composer.json") {
-        // Composer unpacks with one of them, and PHP's image has neither.
+        // Composer needs git or unzip, and the PHP image has neither.
         text.push_str("RUN apt-get update && apt-get install -y --no-install-recommends git unzip\n");
         text.push_str("COPY --from=composer:2 /usr/bin/composer /usr/bin/composer\n");
     }
