@@ -1,14 +1,24 @@
-//! The node daemon: it reads the settings, opens the parts, connects them, and shuts them down.
+//! The node daemon. This crate loads the settings, starts and wires together the subsystems, and shuts them
+//! down.
 //!
-//! | module | what it does |
-//! |---|---|
-//! | [`settings`] | flags and daemon.json |
-//! | [`start`] | opens the parts, serves until SIGTERM or SIGINT, and closes them |
-//! | [`registry`] | runs Gantry's registry, inside the daemon or as `gantry registry` |
-//! | [`rootless`] | the namespaces of a daemon without root, and their pause process |
-//! | [`systemd`] | socket activation, readiness, the watchdog, and the cgroup of helper processes |
-//! | [`lock`] | keeps a second daemon out of the data directory |
-//! | `logging`, `memory`, `signatures` | the log, returning memory when idle, and events for refused pulls |
+//! [`main`] implements `gantry daemon`: it parses [`settings::Settings`] and passes them to [`start::run`].
+//! The other top-level functions are entry points for the helper processes that the daemon spawns.
+//!
+//! # Modules
+//!
+//! - [`settings`]: command-line flags and `daemon.json`.
+//! - [`start`]: startup, serving until SIGTERM or SIGINT, and shutdown.
+//! - [`registry`]: the built-in registry, embedded in the daemon or run as `gantry registry`.
+//! - [`rootless`]: the namespaces of a rootless daemon and their pause process.
+//! - [`systemd`]: socket activation, readiness, the watchdog and the cgroup for helper processes.
+//! - [`lock`]: the exclusive lock on the data directory.
+//! - `logging`, `memory`, `signatures`: log setup, releasing idle memory and reporting rejected pulls.
+//!
+//! # Invariants
+//!
+//! - Only one daemon uses a data directory at a time.
+//! - The API is served only after the engine and cluster state have been loaded.
+//! - Containers keep running when the daemon exits.
 
 pub mod lock;
 mod logging;
@@ -26,30 +36,29 @@ use gantry_model::error::chain;
 use settings::Invocation;
 use std::process::ExitCode;
 
-/// `gantry resolver ARGS…`: the process that the daemon starts for DNS. It also answers while the daemon is
-/// not running.
+/// Runs `gantry resolver`, the DNS server that the daemon spawns. It keeps serving while the daemon is down.
 pub fn resolver(args: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
     gantry_network::resolver::main(args)
 }
 
-/// `gantry forwarder ARGS…`: the process that a daemon without root starts for published ports.
+/// Runs `gantry forwarder`, which forwards published ports for a rootless daemon.
 pub fn forwarder(args: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
     gantry_network::forwarder::main(args)
 }
 
-/// `gantry injector`: the process that the daemon starts to hold a fault.
+/// Runs `gantry injector`, which the daemon spawns to keep an injected fault active.
 pub fn injector() -> ExitCode {
     gantry_injector::main()
 }
 
-/// `gantry router ARGS…`: the process that the daemon starts for the front door. It also answers while the daemon is
-/// not running.
+/// Runs `gantry router`, the reverse proxy for the HTTP ingress. It keeps serving while the daemon is down.
 pub fn router(args: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
     logging::init("info", settings::LogFormat::Text);
     gantry_router::main(args)
 }
 
-/// `gantry daemon ARGS…`: runs until it is told to end. Exit code 2 for wrong flags, 1 for anything else.
+/// Runs `gantry daemon` until SIGTERM or SIGINT. The exit code is 2 for invalid settings and 1 for other
+/// errors.
 pub fn main(args: &[String]) -> ExitCode {
     let settings = match settings::of_command_line(args) {
         Ok(Invocation::Validate(settings)) => return validate(&settings),
@@ -82,7 +91,7 @@ fn exit_code(outcome: Result<(), impl std::error::Error + 'static>) -> ExitCode 
     }
 }
 
-/// `gantry daemon --validate`: reports the errors and warnings that a start with these settings would give.
+/// Reports the errors and warnings that starting with `settings` would produce (`--validate`).
 fn validate(settings: &settings::Settings) -> ExitCode {
     if let Err(error) = start::check(settings) {
         eprintln!("gantry daemon: {}", chain(&error));

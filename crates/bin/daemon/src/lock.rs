@@ -1,48 +1,53 @@
-//! The lock of a data folder. Only one daemon may use a folder at a time. The kernel drops the file lock when
-//! the daemon dies.
+//! The exclusive lock that limits a data directory to one daemon. The kernel releases it if the daemon
+//! crashes.
 
 use rustix::fs::{Mode, OFlags};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-/// Why the data folder cannot be locked.
+/// An error from locking the data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
-    /// Another daemon uses the folder.
-    #[error("another gantry (process {holder}) uses the data folder {}: stop it, or give another folder", dir.display())]
+    /// Another process holds the lock.
+    #[error("another gantry (process {holder}) is using the data directory {}: stop it or use a different directory", dir.display())]
     Taken {
-        /// The folder.
+        /// The locked data directory.
         dir: PathBuf,
-        /// The process id that the other daemon wrote to the file.
+        /// The PID recorded in the lock file.
         holder: String,
     },
-    /// The file system refused an operation.
-    #[error("{operation} {}", path.display())]
+    /// A file system operation failed.
+    #[error("failed to {operation} {}", path.display())]
     Io {
-        /// The failed action.
+        /// The failed operation.
         operation: &'static str,
-        /// The file or folder.
+        /// The affected file or directory.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
 }
 
-/// The lock, which is held while the daemon runs.
+/// A guard that holds the data directory lock until it is dropped.
 #[derive(Debug)]
 pub struct DataLock {
     _file: OwnedFd,
 }
 
 impl DataLock {
-    /// Creates the folder if necessary, and locks it.
+    /// Creates the directory if necessary and locks it.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`LockError::Taken`] if another process holds the lock, or [`LockError::Io`] if the directory
+    /// or lock file cannot be created, locked or written.
     pub fn claim(dir: &Path) -> Result<Self, LockError> {
         let io = |operation: &'static str, path: &Path| {
             let path = path.to_owned();
             move |source: std::io::Error| LockError::Io { operation, path, source }
         };
-        std::fs::create_dir_all(dir).map_err(io("make the data folder", dir))?;
+        std::fs::create_dir_all(dir).map_err(io("create the data directory", dir))?;
         let path = dir.join("daemon.lock");
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC | OFlags::NOFOLLOW;
         let file = rustix::fs::open(&path, flags, Mode::from_raw_mode(0o600))
@@ -56,7 +61,7 @@ impl DataLock {
             Err(error) => return Err(io("lock", &path)(error)),
         }
         let pid = format!("{}\n", std::process::id());
-        std::fs::write(&path, pid).map_err(io("write the process id to", &path))?;
+        std::fs::write(&path, pid).map_err(io("write the PID to", &path))?;
         Ok(Self { _file: file })
     }
 }

@@ -1,5 +1,5 @@
-//! Returns memory to the kernel after the start, after clients have disconnected, and after tasks have started: the allocator keeps the memory of a
-//! burst of requests, and the kernel keeps the code that was needed for it.
+//! Returns memory to the kernel after bursts of activity such as startup, client requests and task launches.
+//! Otherwise the allocator would retain the freed heap and the code pages would stay resident.
 
 use gantry_linux::process;
 use gantry_task::idle::{wait_for_work_ended, work_ended};
@@ -7,15 +7,16 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// If more work ends within this time, the memory will probably be used again.
+/// Idle time before the first trim. Memory is likely to be reused if more work follows sooner.
 const DEBOUNCE_DELAY: Duration = Duration::from_secs(1);
-/// Threads for blocking work end after 10 s without work. Only then is their memory free.
+/// Idle time before the second trim. Blocking threads free their memory only when they exit, after 10 s of
+/// idling.
 const IDLE_THREAD_DELAY: Duration = Duration::from_secs(11);
-/// The longest wait while work goes on.
+/// Maximum time to postpone a trim under continuous load.
 const MAX_DELAY: Duration = Duration::from_secs(10);
 
-/// Releases memory after work has ended. Stops at once on `stop`, because the daemon waits for
-/// this task.
+/// Releases memory whenever the daemon becomes idle. Returns immediately on `stop`, because shutdown waits
+/// for this task.
 pub async fn release_when_idle(stop: CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
@@ -24,18 +25,18 @@ pub async fn release_when_idle(stop: CancellationToken) {
 }
 
 async fn release_after_work() {
-    // The start was a burst, too.
+    // Treat startup as the first burst.
     work_ended();
     loop {
         wait_for_work_ended().await;
         for quiet in [DEBOUNCE_DELAY, IDLE_THREAD_DELAY] {
             let since = Instant::now();
             while since.elapsed() < MAX_DELAY && timeout(quiet, wait_for_work_ended()).await.is_ok() {}
-            // This looks at every free block, so it must not run on a thread that serves others.
+            // Trimming walks every free block, so keep it off the async worker threads.
             let _ = gantry_task::spawn_blocking(process::trim_heap).await;
         }
         if let Err(error) = process::release_code_pages() {
-            tracing::debug!(%error, "return the memory of code");
+            tracing::debug!(%error, "failed to release code pages");
         }
     }
 }

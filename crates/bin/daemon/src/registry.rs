@@ -1,4 +1,4 @@
-//! Gantry's own registry: as a part of the daemon, or as its own process (`gantry registry`).
+//! Runs the built-in registry, either inside the daemon or standalone as `gantry registry`.
 
 use crate::lock::{DataLock, LockError};
 use crate::settings::embedded_registry;
@@ -25,54 +25,54 @@ mod gc;
 pub(crate) use events::forward_events;
 use gantry_auth::registry::RegistryAuthorizer;
 
-/// The default data folder of `gantry registry`.
+/// The default data directory of `gantry registry`.
 const DEFAULT_DATA_DIR: &str = "/var/lib/gantry-registry";
 
-/// Why the registry cannot run.
+/// An error from starting the registry.
 #[derive(Debug, thiserror::Error)]
 pub enum RegistryError {
-    /// Another registry uses the folder.
+    /// The data directory cannot be locked, for example because another registry is using it.
     #[error(transparent)]
     Lock(#[from] LockError),
     /// The storage cannot be opened.
-    #[error("open the registry in {place}")]
+    #[error("failed to open the registry in {place}")]
     Storage {
-        /// The folder or the bucket.
+        /// The data directory or S3 bucket.
         place: String,
-        /// The cause.
+        /// The underlying storage error.
         #[source]
         source: Problem,
     },
-    /// The ways to other registries are not valid.
+    /// The settings for connecting to other registries are invalid.
     #[error(transparent)]
     Reach(#[from] Box<SettingsError>),
-    /// The address cannot be used.
-    #[error("serve the registry on {address}")]
+    /// The listen address cannot be bound.
+    #[error("failed to serve the registry on {address}")]
     Address {
-        /// The address.
+        /// The listen address.
         address: SocketAddr,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// The certificate cannot be used.
-    #[error("set up TLS for the registry")]
+    /// The TLS certificate or key cannot be loaded.
+    #[error("failed to set up TLS for the registry")]
     Tls(#[from] TlsError),
-    /// The users cannot be read.
+    /// The htpasswd file cannot be read.
     #[error(transparent)]
     Users(#[from] HtpasswdError),
-    /// The configuration for tokens is invalid.
+    /// The token authentication settings are invalid.
     #[error(transparent)]
     Tokens(#[from] TokenError),
-    /// A background thread died.
+    /// The task that opens the storage panicked or was canceled.
     #[error("opening the registry was interrupted")]
     Interrupted(#[source] tokio::task::JoinError),
-    /// Signals or threads cannot be set up.
-    #[error("{operation}")]
+    /// Setting up signal handlers, threads or control files failed.
+    #[error("failed to {operation}")]
     System {
-        /// The failed action.
+        /// The failed operation.
         operation: &'static str,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
@@ -80,7 +80,7 @@ pub enum RegistryError {
 
 /// A running registry.
 pub struct RunningRegistry {
-    /// Its content.
+    /// The registry being served.
     pub registry: Arc<Registry>,
     stop: CancellationToken,
     task: tokio::task::JoinHandle<()>,
@@ -88,7 +88,12 @@ pub struct RunningRegistry {
 }
 
 impl RunningRegistry {
-    /// Opens the folder, and starts to serve it.
+    /// Opens the registry in `path` and starts serving it on `address`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the TLS, authentication or remote registry settings are invalid, the directory is locked, the
+    /// address or control socket cannot be bound, or the storage cannot be opened.
     pub async fn start(
         path: PathBuf,
         address: SocketAddr,
@@ -101,7 +106,7 @@ impl RunningRegistry {
             && !matches!(http_ingress.access.method, AuthMethod::Open)
             && !address.ip().is_loopback()
         {
-            tracing::warn!(%address, "the registry has no TLS: passwords and tokens travel in clear unless something in front of it encrypts");
+            tracing::warn!(%address, "the registry has no TLS: passwords and tokens are sent in cleartext unless a proxy terminates TLS");
         }
         let lock = DataLock::claim(&path)?;
         let listener = tokio::net::TcpListener::bind(address).await;
@@ -120,41 +125,41 @@ impl RunningRegistry {
         let registry = gantry_task::spawn_blocking(move || open(&dir, setup)).await;
         let registry = registry.map_err(RegistryError::Interrupted)??;
         gc::record_storage(&path, told.storage.as_ref()).map_err(|source| RegistryError::System {
-            operation: "note the storage in the registry's folder",
+            operation: "record the storage location in the registry directory",
             source,
         })?;
         let stop = CancellationToken::new();
         let ending = stop.clone();
         gc::listen(Arc::clone(&registry), &path, told.untagged, stop.clone()).map_err(|source| {
-            RegistryError::System { operation: "listen for orders in the registry's folder", source }
+            RegistryError::System { operation: "listen on the registry control socket", source }
         })?;
         let tls = http_ingress.tls.is_some();
         let served = Arc::clone(&registry);
         let task = gantry_task::spawn(async move {
             if let Err(error) = served.serve(listener, http_ingress, ending).await {
-                tracing::error!(%address, %error, "the registry ended");
+                tracing::error!(%address, %error, "the registry stopped unexpectedly");
             }
         });
         tracing::info!(%address, tls, "registry is ready");
         Ok(Self { registry, stop, task, _lock: lock })
     }
 
-    /// Stops the registry. Running transfers get `grace` to finish.
+    /// Stops the registry, waiting up to `grace` for transfers to finish.
     pub async fn end(mut self, grace: Duration) {
         self.stop.cancel();
         if tokio::time::timeout(grace, &mut self.task).await.is_err() {
-            tracing::debug!("transfers with the registry are cut off");
+            tracing::debug!("grace period expired; aborting registry transfers");
         }
     }
 }
 
-/// Opens a registry. Blocks.
+/// Opens the registry's storage. This function blocks.
 fn open(dir: &Path, setup: RegistryConfig) -> Result<Arc<Registry>, RegistryError> {
     let place = setup.bucket.as_ref().map_or_else(|| dir.display().to_string(), ToString::to_string);
     Registry::open_with(dir, setup).map_err(|source| RegistryError::Storage { place, source })
 }
 
-/// The registry's TLS and authentication.
+/// Builds the registry's TLS and authentication options.
 fn security_config(
     told: &EmbeddedRegistrySettings,
     authorizer: Option<Arc<RegistryAuthorizer>>,
@@ -178,16 +183,16 @@ fn security_config(
 fn command() -> clap::Command {
     clap::Command::new("gantry registry")
         .override_usage("gantry registry [OPTIONS]\n       gantry registry gc [OPTIONS]")
-        .about("Serve an OCI registry, by default at 127.0.0.1:5000. `gantry registry gc` collects its garbage now")
+        .about("Serve an OCI registry, by default on 127.0.0.1:5000. Use `gantry registry gc` to run garbage collection")
         .arg(option("data", "DIR", "Directory for images; with --storage, only for partial uploads [default: /var/lib/gantry-registry]"))
         .args(embedded_registry::flags(""))
-        .arg(option("insecure-registry", "HOST", "Allow HTTP or an invalid certificate for another registry, repeatable").id("insecure-registries"))
-        .arg(option("certs-dir", "DIR", "Has a directory HOST[:PORT] with the CAs of each other registry [default: /etc/gantry/certs.d]"))
+        .arg(option("insecure-registry", "HOST", "Allow plain HTTP or an unverified certificate for a remote registry, repeatable").id("insecure-registries"))
+        .arg(option("certs-dir", "DIR", "Directory with a HOST[:PORT] subdirectory of CA certificates for each remote registry [default: /etc/gantry/certs.d]"))
         .arg(switch("debug", "Enable debug logging").short('D'))
         .after_help("Without --htpasswd or --auth-token-*, every client may push, pull and delete.")
 }
 
-/// The command line of `gantry registry`.
+/// The parsed arguments of `gantry registry`.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Invocation {
     registry: EmbeddedRegistrySettings,
@@ -210,7 +215,8 @@ fn parse(args: &[String]) -> Result<Invocation, SettingsError> {
     Ok(parsed)
 }
 
-/// `gantry registry ARGS…`: runs until it is told to end. Exit code 2 for wrong flags, 1 for anything else.
+/// Runs `gantry registry` until SIGTERM or SIGINT. The exit code is 2 for invalid flags and 1 for other
+/// errors.
 pub fn main(args: &[String]) -> ExitCode {
     if args.first().is_some_and(|word| word == "gc") {
         return gc::main(&args[1..]);
@@ -235,7 +241,7 @@ fn run(told: &EmbeddedRegistrySettings, reach: &RegistryAccess, data: PathBuf) -
         .enable_all()
         .thread_name("gantry-registry")
         .build()
-        .map_err(system("start the threads of the registry"))?;
+        .map_err(system("start the async runtime"))?;
     let address = told.listen.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 5000)));
     let result = runtime.block_on(async {
         let mut term = signal(SignalKind::terminate()).map_err(system("listen for signals"))?;
@@ -244,7 +250,7 @@ fn run(told: &EmbeddedRegistrySettings, reach: &RegistryAccess, data: PathBuf) -
         tokio::select! {
             _ = term.recv() => {}
             _ = interrupt.recv() => {}
-            // It ends by itself only if its listener fails. The log says why.
+            // The task exits only if the listener fails, and has already logged the cause.
             _ = &mut registry.task => return Ok(()),
         }
         registry.end(gantry_registry::SHUTDOWN_TIMEOUT).await;

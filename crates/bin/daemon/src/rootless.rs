@@ -1,7 +1,8 @@
-//! The daemon of an ordinary user: it becomes root of a user namespace, with a mount namespace of its own.
+//! Rootless mode: the daemon runs as root inside a user namespace, with its own mount namespace.
 //!
-//! Both belong to the [`pause`], so the next daemon finds them, with the containers in them. The daemon stays in the host's
-//! network, where it reaches registries and binds ports. Bridges and rules are in another namespace, which pasta connects.
+//! The [`pause`] process holds both namespaces, so a restarted daemon can rejoin them and find its
+//! containers. The daemon stays in the host's network namespace to reach registries and bind ports. Bridges
+//! and firewall rules live in a separate network namespace, which pasta connects to the host.
 
 pub mod pause;
 
@@ -14,27 +15,27 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Why the daemon can't do without root.
+/// An error from setting up rootless mode.
 #[derive(Debug, thiserror::Error)]
 pub enum RootlessError {
-    /// The user has no subordinate ids.
+    /// The user has no subordinate ID ranges.
     #[error(transparent)]
     Ids(#[from] gantry_engine::Error),
-    /// A program is missing.
+    /// A required executable is missing. Contains its name and Debian package.
     #[error("{0} is not in PATH (Debian package {1})")]
     Missing(&'static str, &'static str),
-    /// A program has failed.
+    /// A helper process failed. Contains its name and error message.
     #[error("{0}: {1}")]
     Program(&'static str, String),
-    /// Somebody else could put namespaces there.
-    #[error("use {}: it must belong to this user, and be closed to others", .0.display())]
+    /// The state directory is insecure: another user could substitute their own namespaces.
+    #[error("cannot use {}: it must be owned by the current user and not be writable by others", .0.display())]
     Foreign(PathBuf),
-    /// The kernel or a file refused.
-    #[error("{operation}")]
+    /// A system call or file operation failed.
+    #[error("failed to {operation}")]
     System {
-        /// The failed action.
+        /// The failed operation.
         operation: String,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
@@ -46,27 +47,28 @@ fn failed<E: Into<io::Error>>(operation: impl Into<String>) -> impl FnOnce(E) ->
     move |source| RootlessError::System { operation: operation.into(), source: source.into() }
 }
 
-/// The keeper's folder.
+/// The state directory of the pause process.
 #[derive(Debug, Clone)]
 pub struct PauseDir(PathBuf);
 
 impl PauseDir {
-    /// That of a daemon with this run folder.
+    /// Returns the pause directory under `run_root`.
     pub fn new(run_root: &Path) -> Self {
         Self(run_root.join("rootless"))
     }
 
-    /// Where the node's network namespace is mounted.
+    /// Returns the mount point of the node's network namespace.
     pub fn netns(&self) -> PathBuf {
         self.0.join("netns")
     }
 
-    /// The file with the keeper's id and start time. The keeper ends without it.
+    /// Returns the file that holds the pause process's PID and start time. The process exits when the file is
+    /// removed.
     fn pid_file(&self) -> PathBuf {
         self.0.join("keeper")
     }
 
-    /// pasta writes its id there when it is ready.
+    /// Returns the PID file that pasta writes once it is ready.
     fn pasta(&self) -> PathBuf {
         self.0.join("pasta.pid")
     }
@@ -75,17 +77,20 @@ impl PauseDir {
         self.0.join("pasta.log")
     }
 
-    /// Why containers can't reach anything outside now.
+    /// Returns a warning if pasta is not running, which leaves containers without outbound connectivity.
     pub fn network_problem(&self) -> Option<String> {
         let is_ready = self.pasta().metadata().is_ok_and(|file| file.len() > 0);
         (!is_ready).then(|| {
-            format!("pasta does not run, so containers reach nothing outside: see {}", self.log().display())
+            format!(
+                "pasta is not running, so containers have no outbound connectivity: see {}",
+                self.log().display()
+            )
         })
     }
 
-    /// Lets the keeper end.
+    /// Makes the pause process exit by removing its PID file.
     pub fn stop_pause_process(&self) {
-        // Otherwise it stays for the next daemon.
+        // If this fails, the next daemon reuses the pause process.
         let _ = std::fs::remove_file(self.pid_file());
     }
 
@@ -94,15 +99,15 @@ impl PauseDir {
         let (pid, started) = note.split_once(' ')?;
         let pid = pid.parse().ok()?;
         let pidfd = process::pidfd(pid).ok()?;
-        // A keeper that has ended has no mount namespace, also before it is reaped.
+        // A zombie has no mount namespace, so this also detects an exited but unreaped process.
         let is_it = process::start_time(pid) == started.parse().ok()
             && namespace::inode(pid, Namespaces::MOUNT).is_ok();
         is_it.then_some((pid, pidfd))
     }
 
-    /// Makes it, and keeps other daemons out until the file is dropped.
+    /// Creates the directory and locks it until the returned file is dropped.
     fn lock(&self) -> Result<std::fs::File> {
-        let operation = || format!("make the folder {}", self.0.display());
+        let operation = || format!("create the directory {}", self.0.display());
         std::fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
@@ -117,7 +122,13 @@ impl PauseDir {
         Ok(dir)
     }
 
-    /// Moves this process into the namespaces, which are made if there are none. It must have one thread.
+    /// Joins the pause process's user and mount namespaces, starting it if necessary. The calling process
+    /// must be single-threaded.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be created or is insecure, the user has no subordinate IDs, `pasta`,
+    /// `newuidmap` or `newgidmap` is missing, or the namespaces cannot be set up or joined.
     pub fn enter(&self) -> Result<()> {
         let _alone = self.lock()?;
         let pause_process = match self.pause_process() {
@@ -126,8 +137,9 @@ impl PauseDir {
         };
         let here = std::env::current_dir();
         namespace::join(pause_process, Namespaces::USER | Namespaces::MOUNT)
-            .map_err(failed("join the keeper's namespaces"))?;
-        // The kernel has made `/` the working folder. The old one matters only for relative paths, which then fail.
+            .map_err(failed("join the namespaces of the pause process"))?;
+        // Joining a mount namespace resets the working directory to `/`. Failing to restore it only affects
+        // relative paths.
         let _ = here.and_then(std::env::set_current_dir);
         Ok(())
     }
@@ -135,7 +147,7 @@ impl PauseDir {
     fn start_pause_process(&self) -> Result<OwnedFd> {
         let [uids, gids] = own_ids()?;
         in_path("pasta").ok_or(RootlessError::Missing("pasta", "passt"))?;
-        let operation = "start the keeper of the namespaces";
+        let operation = "start the pause process";
         let mut command = Command::new(std::env::current_exe().map_err(failed(operation))?);
         command.arg("keeper").arg(std::path::absolute(&self.0).map_err(failed(operation))?).current_dir("/");
         let mut child = command
@@ -151,7 +163,7 @@ impl PauseDir {
             reports.read_line(&mut line).map_err(failed(operation))?;
             match line.trim() {
                 pause::DONE => Ok(()),
-                "" => Err(RootlessError::Program("keeper", "it ended without a word".to_owned())),
+                "" => Err(RootlessError::Program("keeper", "exited unexpectedly".to_owned())),
                 reason => Err(RootlessError::Program("keeper", reason.to_owned())),
             }
         };
@@ -165,7 +177,7 @@ impl PauseDir {
     }
 }
 
-/// The user is root inside, and the subordinate ids follow.
+/// Returns the UID and GID mappings: the user maps to 0, followed by the subordinate ranges.
 fn own_ids() -> Result<[Vec<namespace::IdRange>; 2]> {
     let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
     let ranges = |own: u32, file| {
@@ -188,7 +200,7 @@ fn map(program: &'static str, pid: i32, ranges: &[namespace::IdRange]) -> Result
     }
 }
 
-/// The topmost cgroup above this process that belongs to its user. Only version 2 can be delegated safely.
+/// Returns the topmost user-owned cgroup that contains this process. Only cgroup v2 supports safe delegation.
 pub fn delegated_cgroup() -> Option<String> {
     let text = std::fs::read_to_string("/proc/self/cgroup").ok()?;
     let own = Path::new(text.lines().find_map(|line| line.strip_prefix("0::/"))?);
@@ -199,7 +211,7 @@ pub fn delegated_cgroup() -> Option<String> {
     Some(own.ancestors().take_while(is_ours).last()?.to_str()?.to_owned())
 }
 
-/// Finds a program in PATH. Also looks in /usr/sbin, which a service's PATH often lacks.
+/// Finds an executable in `PATH` or `/usr/sbin`, which a service's `PATH` often lacks.
 pub(crate) fn in_path(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);

@@ -1,5 +1,4 @@
-//! The daemon's settings: flags of `gantry daemon` override the keys of daemon.json, which override the
-//! defaults.
+//! Daemon settings. Flags take precedence over `daemon.json`, which takes precedence over the defaults.
 
 mod defaults;
 mod dockerd;
@@ -32,103 +31,109 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-/// Parent cgroup of containers, unless a setting names another.
+/// Default parent cgroup for containers.
 const CGROUP_PARENT: &str = "gantry";
 
-/// Why the settings are refused.
+/// An error in the daemon's flags or configuration file.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
-    /// The command line is invalid, or asks for the help or the version.
+    /// The command line is invalid, or `--help` or `--version` was given.
     #[error(transparent)]
     Usage(#[from] clap::Error),
-    /// There is no such setting.
+    /// The setting name is not recognized.
     #[error("unknown setting {0}")]
     UnknownSetting(String),
-    /// The registry's storage is not an address in S3.
-    #[error("invalid --storage (of the daemon: --registry-storage)")]
+    /// The registry storage setting is not a valid S3 URL.
+    #[error("invalid --storage (daemon flag: --registry-storage)")]
     RegistryStorage(#[source] gantry_s3::AddressError),
-    /// Flags of the registry do not go together.
-    #[error("{0} (of the daemon: --registry-…)")]
+    /// The registry flags conflict with each other.
+    #[error("{0} (daemon flags: --registry-…)")]
     RegistryFlags(&'static str),
-    /// An invalid value.
+    /// A setting has an invalid value.
     #[error("invalid value {value:?} for {name}: expected {expected}")]
     BadValue {
-        /// Flag or key.
+        /// Name of the flag or `daemon.json` key.
         name: String,
         /// The given value.
         value: String,
-        /// What is expected.
+        /// Description of the accepted values.
         expected: &'static str,
     },
     /// A file cannot be read.
-    #[error("read {what} {}", path.display())]
+    #[error("failed to read {what} {}", path.display())]
     ReadFile {
-        /// What kind of file it is.
+        /// The file's purpose, such as `configuration file`.
         what: &'static str,
-        /// The file.
+        /// Path of the file.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
     /// The configuration file is not a JSON object.
-    #[error("parse configuration file {}", path.display())]
+    #[error("failed to parse configuration file {}", path.display())]
     ParseFile {
-        /// The file.
+        /// Path of the configuration file.
         path: PathBuf,
-        /// The cause.
+        /// The underlying JSON error.
         #[source]
         source: serde_json::Error,
     },
     /// The configuration file has an unknown key.
     #[error("unknown key {key:?} in configuration file {}", path.display())]
     UnknownKey {
-        /// The file.
+        /// Path of the configuration file.
         path: PathBuf,
-        /// The key.
+        /// The unrecognized key.
         key: String,
     },
-    /// The API would be served on TCP without certificates. Everybody who can connect would be root.
+    /// The API would be served over TCP without TLS, giving root access to anyone who can connect.
     #[error(
-        "refusing to serve the API on {0} without TLS: give --tlsverify with --tlscacert, --tlscert and --tlskey, or use a unix socket"
+        "refusing to serve the API on {0} without TLS: set --tlsverify, --tlscacert, --tlscert and \
+         --tlskey, or use a Unix socket"
     )]
     TcpWithoutTls(String),
-    /// A TLS file is missing.
+    /// TLS is enabled, but the CA, certificate or key is not set.
     #[error("--tlsverify needs --tlscacert, --tlscert and --tlskey")]
     IncompleteTls,
-    /// Rules of alerts that can't be used.
+    /// The alert rules file is unreadable or invalid.
     #[error(transparent)]
     AlertRules(#[from] RulesError),
-    /// The rules for signed images can't be used.
+    /// The image signature policy is unreadable or invalid.
     #[error(transparent)]
     Signatures(gantry_images::signature::PolicyError),
-    /// A proxy that can't be used.
-    #[error("use the proxy that flags or environment name")]
+    /// A proxy setting is invalid.
+    #[error("invalid proxy in the daemon settings or environment")]
     Proxy(#[source] gantry_http_client::ProxyError),
-    /// The panel would be served to other machines without TLS, or only one of the two files is given.
+    /// The dashboard would listen on a non-loopback address without TLS, or only one of its certificate and
+    /// key is set.
     #[error(
-        "the dashboard needs --dashboard-tls-cert and --dashboard-tls-key, unless it listens on a loopback address only"
+        "the dashboard needs --dashboard-tls-cert and --dashboard-tls-key, unless it listens on a loopback \
+         address only"
     )]
     DashboardWithoutTls,
-    /// Only one of the two files is given.
+    /// Only one of the registry's TLS certificate and key is set.
     #[error(
-        "the registry needs both a certificate and its key: give --tls-cert and --tls-key (of the daemon: --registry-tls-…)"
+        "the registry needs both a certificate and its key: set --tls-cert and --tls-key (daemon flags: \
+         --registry-tls-…)"
     )]
     IncompleteRegistryTls,
-    /// Some of the settings for verifying tokens are missing.
+    /// The registry's token authentication settings are incomplete.
     #[error(
-        "tokens of the registry need all of --auth-token-realm, -service, -issuer and -certificate (of the daemon: --registry-auth-token-…)"
+        "registry token authentication requires all of --auth-token-realm, -service, -issuer and \
+         -certificate (daemon flags: --registry-auth-token-…)"
     )]
     IncompleteToken,
-    /// There are two ways of authentication.
+    /// Both htpasswd and token authentication are configured for the registry.
     #[error(
-        "the registry verifies either passwords or tokens: give --htpasswd or --auth-token-… (of the daemon: --registry-…)"
+        "the registry supports either passwords or tokens, not both: set --htpasswd or --auth-token-… \
+         (daemon flags: --registry-…)"
     )]
     TwoWaysIn,
-    /// There is no cgroup to which processes could be handed over.
+    /// `--handover` was given without `--delegated-cgroup`.
     #[error("--handover needs --delegated-cgroup")]
     NoDelegation,
-    /// The default runtime is not among the runtimes.
+    /// The default runtime is neither built in nor registered.
     #[error("default runtime {0:?} is not configured: add it with --add-runtime {0}=/path/to/it")]
     NoSuchRuntime(String),
 }
@@ -137,7 +142,7 @@ impl SettingsError {
     /// Prints the error, the help or the version. Returns the exit code, which is 2 for an error.
     pub fn report(&self, program: &str) -> ExitCode {
         match self {
-            // Nobody can be told if the output is closed.
+            // A failure to print cannot be reported anywhere.
             Self::Usage(usage) => drop(usage.print()),
             _ => eprintln!("{program}: {}", gantry_model::error::chain(self)),
         }
@@ -148,124 +153,123 @@ impl SettingsError {
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// For machines.
+    /// One JSON object per line.
     Json,
 }
 
-/// A pool for the subnets of new networks.
+/// An address pool from which the subnets of new networks are allocated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pool {
-    /// The range in CIDR form.
+    /// The pool's address range in CIDR notation.
     pub base: String,
-    /// Length of the subnets' prefixes.
+    /// Prefix length of each allocated subnet.
     pub size: u8,
 }
 
-/// All settings of the daemon.
+/// The daemon's complete configuration.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Settings {
-    /// Folder for durable state.
+    /// Directory for persistent state.
     pub data_root: PathBuf,
-    /// Folder for state that ends with a reboot.
+    /// Directory for runtime state that does not survive a reboot.
     pub run_root: PathBuf,
-    /// Addresses of the API.
+    /// Addresses on which the API listens.
     pub hosts: Vec<Host>,
-    /// Certificates for TCP.
+    /// TLS files for TCP listeners, or `None` if TLS is disabled.
     pub tls: Option<TlsFiles>,
-    /// The configured ways to registries.
+    /// Settings for connecting to remote registries.
     pub registries: RegistryAccess,
-    /// Additional runtimes: the executable of each name.
+    /// Executables of additional OCI runtimes, keyed by runtime name.
     pub runtimes: BTreeMap<String, PathBuf>,
     /// Name of the default runtime.
     pub default_runtime: String,
-    /// The `gantry-runtime` executable. If it is not set, the daemon looks beside its own executable, then in
-    /// PATH.
+    /// Path of `gantry-runtime`. If `None`, the daemon tries `GANTRY_RUNTIME`, its own directory and `PATH`.
     pub runtime_path: Option<PathBuf>,
     /// Parent cgroup of all containers.
     pub cgroup_parent: String,
-    /// The cgroup that the service manager has set aside for all that outlives the daemon.
+    /// Cgroup delegated by the service manager for processes that outlive the daemon.
     pub delegated_cgroup: Option<String>,
-    /// `error`, `warn`, `info`, `debug`, `trace`.
+    /// Log level: `error`, `warn`, `info`, `debug` or `trace`.
     pub log_level: String,
     /// Format of log lines.
     pub log_format: LogFormat,
-    /// Host name in the cluster; `None`: the machine's.
+    /// The node's hostname in the cluster, or `None` for the system hostname.
     pub node_name: Option<String>,
-    /// Default for the address at which other nodes reach this one.
+    /// Default address advertised to other nodes.
     pub default_addr: Option<IpAddr>,
-    /// Gantry's own registry.
+    /// Settings of the built-in registry.
     pub own_registry: EmbeddedRegistrySettings,
-    /// File for the process id.
+    /// Path of the PID file, if any.
     pub pidfile: Option<PathBuf>,
-    /// Labels of the daemon, `key=value`.
+    /// Daemon labels in `key=value` form.
     pub labels: Vec<String>,
-    /// DNS servers of containers.
+    /// Default DNS servers for containers.
     pub dns: Vec<IpAddr>,
-    /// DNS options of containers.
+    /// Default DNS resolver options for containers.
     pub dns_opts: Vec<String>,
-    /// DNS search domains of containers.
+    /// Default DNS search domains for containers.
     pub dns_search: Vec<String>,
-    /// MTU of bridge networks; `None`: that of the uplink.
+    /// MTU of bridge networks, or `None` to use the uplink's MTU.
     pub mtu: Option<u32>,
-    /// Pools for subnets; empty: the built-in ones.
+    /// Address pools for new networks. If empty, the built-in pools are used.
     pub default_address_pools: Vec<Pool>,
-    /// Address and prefix of the default bridge, `172.17.0.1/16`.
+    /// Address and prefix length of the default bridge, such as `172.17.0.1/16`.
     pub bip: Option<String>,
-    /// Default log driver of containers.
+    /// Default log driver for containers.
     pub log_driver: Option<String>,
-    /// Options of the log driver.
+    /// Default log driver options.
     pub log_opts: BTreeMap<String, String>,
     /// Whether containers get an init process by default.
     pub init: bool,
     /// Static executable for `--init`.
     pub init_path: Option<PathBuf>,
-    /// The executable of criu.
+    /// Path or name of the CRIU executable.
     pub criu: PathBuf,
-    /// Seconds between stop signal and SIGKILL.
+    /// Default number of seconds between the stop signal and SIGKILL.
     pub stop_timeout: Option<u64>,
-    /// Size of /dev/shm in bytes.
+    /// Default size of `/dev/shm` in bytes.
     pub default_shm_size: Option<u64>,
-    /// Folders of files that describe devices (CDI); `None`: the engine's default.
+    /// Directories of CDI device specs, or `None` for the engine's default.
     pub device_dirs: Option<Vec<PathBuf>>,
-    /// What can be switched off.
+    /// Feature toggles.
     pub features: Features,
-    /// Where plug-ins are found, and which of them decide about requests.
+    /// Plugin discovery, timeout and authorization settings.
     pub plugins: PluginSettings,
-    /// Where everybody may read the figures of this node.
+    /// Address of the unauthenticated Prometheus endpoint, or `None` to disable it.
     pub metrics_addr: Option<SocketAddr>,
-    /// Default resource limits, `name=soft[:hard]`.
+    /// Default ulimits in `name=soft[:hard]` form.
     pub default_ulimits: Vec<String>,
-    /// Where logs and traces are sent as OTLP.
+    /// URL of the OTLP collector that receives logs and traces.
     pub otlp_endpoint: Option<String>,
-    /// Web hooks that are told about alerts.
+    /// Webhook URLs that receive alert notifications.
     pub alert_webhooks: Vec<String>,
-    /// File with changes of the rules of alerts.
+    /// File that overrides the built-in alert rules.
     pub alert_rules: Option<PathBuf>,
-    /// Where a manager writes the events of jobs.
+    /// Destination to which a manager writes job events.
     pub job_trace: Option<gantry_monitoring::job_trace::Target>,
-    /// The panel's address, and who may log in there.
+    /// The dashboard's listen address, TLS and login settings.
     pub dashboard: DashboardSettings,
-    /// The front door.
+    /// HTTP ingress and ACME settings.
     pub http_ingress: HttpIngressSettings,
-    /// What is collected, and when.
+    /// Garbage collection policy.
     pub gc: GcSettings,
-    /// More defaults for containers and networks.
+    /// Additional defaults for containers and networks.
     pub defaults: Defaults,
-    /// What tasks can reserve, and what keeps containers apart.
+    /// Reservable node resources and container isolation settings.
     pub isolation: Isolation,
-    /// Group that may use the unix socket, by name or number; `None`: `docker`, if that group exists.
+    /// Name or GID of the group that may use the Unix socket. `None` selects `docker` if that group exists.
     pub group: Option<String>,
-    /// Settings without effect, and why.
+    /// Warnings about settings that have no effect.
     pub warnings: Vec<String>,
     /// Name of the nftables table.
     pub nft_table: Option<String>,
-    /// UDP port of VXLAN.
+    /// UDP port for VXLAN traffic.
     pub vxlan_port: Option<u16>,
-    /// Heartbeat interval of the cluster in milliseconds, from which the time for elections follows (for
-    /// tests and playgrounds).
+    /// Cluster heartbeat interval in milliseconds, which also determines the election timeout. Intended for
+    /// tests and playgrounds.
     pub cluster_heartbeat_ms: Option<u64>,
 }
 
@@ -326,34 +330,45 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Returns the directory of the daemon's own registry.
+    /// Returns the data directory of the built-in registry.
     pub fn registry_dir(&self) -> PathBuf {
         self.data_root.join("registry")
     }
 }
 
-/// What the command line requests.
+/// The action selected by the command line.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Invocation {
-    /// Check the settings, and report those without effect.
+    /// Validate the settings and report any that have no effect.
     Validate(Box<Settings>),
-    /// Stop all containers, while no daemon runs.
+    /// Stop all containers. The daemon must not be running.
     Halt(Box<Settings>),
-    /// Move the processes that a daemon has left into this delegated cgroup.
+    /// Move a stopped daemon's helper processes into this delegated cgroup.
     HandOver(String),
     /// Run the daemon.
     Run(Box<Settings>),
 }
 
-/// The name of a setting in daemon.json (or its flag without dashes), and its value as text.
+/// A setting's `daemon.json` key (or flag name without leading dashes) and its value as a string.
 pub(crate) type Pair = (String, String);
 
-/// Parses the command line, and reads the configuration file that it names, or this user's usual one.
+/// Parses the command line and reads the file given by `--config-file`, or else the user's default
+/// configuration file.
+///
+/// # Errors
+///
+/// Fails if a flag or key is unknown, a value is invalid, settings conflict, or a referenced file cannot be
+/// read or parsed. `--help` and `--version` return [`SettingsError::Usage`].
 pub fn of_command_line(args: &[String]) -> Result<Invocation, SettingsError> {
     read_with(args, Some(file::usual()))
 }
 
-/// Parses the command line, and reads the configuration file only if it names one.
+/// Parses the command line, reading a configuration file only if `--config-file` is given.
+///
+/// # Errors
+///
+/// Fails if a flag or key is unknown, a value is invalid, settings conflict, or a referenced file cannot be
+/// read or parsed. `--help` and `--version` return [`SettingsError::Usage`].
 pub fn read(args: &[String]) -> Result<Invocation, SettingsError> {
     read_with(args, None)
 }
@@ -393,7 +408,7 @@ struct Tls {
     key: Option<PathBuf>,
 }
 
-/// Stores one setting.
+/// Parses and applies one setting.
 fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Result<(), SettingsError> {
     let text = || value.to_owned();
     match name {
@@ -457,9 +472,9 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
         "nft-table" => settings.nft_table = Some(text()),
         "vxlan-port" => settings.vxlan_port = Some(number(name, value, "a port")?),
         "cluster-heartbeat-ms" => settings.cluster_heartbeat_ms = Some(number(name, value, "milliseconds")?),
-        // This key is accepted, but its parts arrive as separate settings.
+        // The fields of this object have already been flattened into separate settings.
         "proxies" => {}
-        // The value may have a password.
+        // Omit the value from the error because it may contain a password.
         "job-trace" => {
             let expected = gantry_monitoring::job_trace::InvalidTarget::EXPECTED;
             settings.job_trace = Some(value.parse().map_err(|_| bad(name, "…", expected))?);
@@ -494,7 +509,7 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
     Ok(())
 }
 
-/// Checks conditions that involve several settings.
+/// Fills in dependent defaults and validates combinations of settings.
 fn finish(settings: &mut Settings, tls: Tls) -> Result<(), SettingsError> {
     if settings.hosts.is_empty() {
         settings.hosts.push(Host::Unix(settings.usual_socket()));

@@ -1,12 +1,20 @@
-//! Start and stop of the daemon, in a fixed order.
+//! Daemon startup and shutdown.
 //!
-//! Start: settings · log · lock of the data folder · registry (other nodes may already pull) · images ·
-//! networks · engine (finds its containers again) · cluster · builder · sockets (last, so that the first answer is
-//! correct) · pidfile · word to systemd.
+//! After settings and logging are initialized, startup proceeds in this order:
 //!
-//! Stop (SIGTERM, SIGINT): no new connections · running requests get five seconds to end · registry · builds · cluster
-//! (the node's tasks keep running) · engine (its records are already durable; monitors and containers keep
-//! running) · networks · socket files and pidfile.
+//! 1. Lock the data directory.
+//! 2. Start the registry, so that other nodes can pull early.
+//! 3. Open the image store, the networks and the engine, which reattaches to its containers.
+//! 4. Open the cluster and the builder.
+//! 5. Open the API sockets. They come last so that the first response is accurate.
+//! 6. Write the PID file and notify systemd.
+//!
+//! On SIGTERM or SIGINT:
+//!
+//! 1. Stop accepting connections and give in-flight requests five seconds to finish.
+//! 2. Stop the registry, builds and the cluster. The node's tasks keep running.
+//! 3. Close the engine, whose state is already on disk. Monitors and containers keep running.
+//! 4. Close the networks, and remove the socket files and PID file.
 
 mod addresses;
 mod api;
@@ -43,29 +51,29 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How long running requests may take when the daemon stops.
+/// How long in-flight requests may continue during shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(5);
-/// Clients from the cluster that wait until the API is served.
+/// Maximum number of API connections from the cluster that can be queued before the API is served.
 const CLIENT_BACKLOG: usize = 16;
 
-/// Why the daemon cannot run.
+/// An error from starting or halting the daemon.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The settings are invalid.
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    /// No container could be created with the default log.
-    #[error("use the settings log-driver and log-opts")]
+    /// The default log settings are invalid, so no container could be created with them.
+    #[error("invalid log-driver or log-opts setting")]
     LogDefaults(#[source] gantry_engine::Error),
-    /// Another daemon uses the data folder.
+    /// The data directory cannot be locked, for example because another daemon is using it.
     #[error(transparent)]
     Lock(#[from] LockError),
-    /// The data folder has a format that this program does not know.
-    #[error("read {}", path.display())]
+    /// The data directory has an unsupported format version.
+    #[error("failed to read {}", path.display())]
     Format {
-        /// The file that says so.
+        /// Path of the format version file.
         path: PathBuf,
-        /// The cause.
+        /// The underlying format error.
         #[source]
         source: gantry_model::format::FormatError,
     },
@@ -73,88 +81,88 @@ pub enum StartError {
     #[error(transparent)]
     Listen(#[from] ListenError),
     /// The engine cannot be opened.
-    #[error("open the containers beneath {}", path.display())]
+    #[error("failed to load the containers in {}", path.display())]
     Engine {
-        /// Data folder.
+        /// The data directory.
         path: PathBuf,
-        /// The cause.
+        /// The underlying engine error.
         #[source]
         source: gantry_engine::Error,
     },
-    /// The namespaces of a daemon without root cannot be entered.
-    #[error("run without root")]
+    /// The rootless namespaces cannot be set up or joined.
+    #[error("failed to start in rootless mode")]
     Rootless(#[from] RootlessError),
-    /// There are no ids for containers.
-    #[error("use --userns-remap")]
+    /// The subordinate IDs for `--userns-remap` cannot be determined.
+    #[error("failed to apply --userns-remap")]
     Remap(#[source] gantry_engine::Error),
     /// The image store cannot be opened.
-    #[error("open the images beneath {}", path.display())]
+    #[error("failed to open the image store in {}", path.display())]
     Images {
-        /// Data folder.
+        /// The data directory.
         path: PathBuf,
-        /// The cause.
+        /// The underlying image store error.
         #[source]
         source: gantry_images::Error,
     },
     /// The builder cannot be opened.
-    #[error("open the build cache beneath {}", path.display())]
+    #[error("failed to open the build cache in {}", path.display())]
     Builder {
-        /// Its folder.
+        /// The builder's directory.
         path: PathBuf,
-        /// The cause.
+        /// The underlying builder error.
         #[source]
         source: gantry_builder::Error,
     },
     /// The network layer cannot be opened.
-    #[error("open the networks of this node")]
+    #[error("failed to configure the node's networks")]
     Networks(#[source] gantry_network::NetworkError),
-    /// What is owed to plug-ins cannot be read.
+    /// The record of pending plugin calls cannot be read.
     #[error(transparent)]
     Plugins(#[from] gantry_plugin::Error),
     /// The registry cannot be started.
     #[error(transparent)]
     Registry(#[from] RegistryError),
-    /// The panel cannot be served.
+    /// The dashboard cannot be served.
     #[error(transparent)]
     Dashboard(#[from] DashboardError),
     /// The cluster cannot be opened.
-    #[error("take this node's part in its cluster up again")]
+    #[error("failed to restore this node's cluster membership")]
     Cluster(#[source] gantry_cluster::Error),
-    /// The cgroup for what outlives the daemon cannot be used.
-    #[error("use the cgroup of --delegated-cgroup")]
+    /// The delegated cgroup cannot be set up.
+    #[error("failed to set up --delegated-cgroup")]
     Delegation(#[source] gantry_linux::cgroup::CgroupError),
-    /// Some containers go on although the machine goes down.
-    #[error("stop all containers: {0} of them did not end")]
+    /// `--halt` failed to stop this many containers.
+    #[error("failed to stop all containers: {0} still running")]
     Halt(usize),
-    /// A background thread died.
+    /// A blocking task panicked or was canceled.
     #[error("{operation} was interrupted")]
     Interrupted {
-        /// The failed action.
+        /// The interrupted operation.
         operation: &'static str,
-        /// The cause.
+        /// The task's join error.
         #[source]
         source: tokio::task::JoinError,
     },
     /// `gantry-runtime` was not found.
-    #[error("gantry-runtime was not found beside {} nor in PATH: install it there or give --runtime-path", .0.display())]
+    #[error("gantry-runtime was not found next to {} or in PATH: install it there or set --runtime-path", .0.display())]
     NoRuntime(PathBuf),
-    /// A file of the daemon itself cannot be used.
-    #[error("{operation} {}", path.display())]
+    /// An operation on one of the daemon's own files failed.
+    #[error("failed to {operation} {}", path.display())]
     File {
-        /// The failed action.
+        /// The failed operation.
         operation: &'static str,
-        /// The file.
+        /// The affected path.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// Signals or threads cannot be set up.
-    #[error("{operation}")]
+    /// Process setup failed, such as installing signal handlers or starting threads.
+    #[error("failed to {operation}")]
     System {
-        /// The failed action.
+        /// The failed operation.
         operation: &'static str,
-        /// The cause.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
@@ -165,11 +173,16 @@ fn file(operation: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> 
     move |source| StartError::File { operation, path, source }
 }
 
-/// Runs until SIGTERM or SIGINT.
+/// Runs the daemon until SIGTERM or SIGINT.
+///
+/// # Errors
+///
+/// Fails if the settings are invalid, the data directory is locked or has an unsupported format, rootless
+/// setup fails, a subsystem cannot load its state, or a listener cannot be bound.
 pub fn run(settings: Settings) -> Result<(), StartError> {
-    // This comes first: nothing else may take their numbers, and no child may inherit them.
+    // Claim the activated sockets first, before their file descriptors can be reused or inherited by a child.
     let activated = systemd::sockets()
-        .map_err(|source| StartError::System { operation: "take the sockets of systemd", source })?;
+        .map_err(|source| StartError::System { operation: "inherit the sockets from systemd", source })?;
     if let Some(dir) = settings.rootless() {
         dir.enter()?;
     }
@@ -180,12 +193,12 @@ fn on_threads(work: impl Future<Output = Result<(), StartError>>) -> Result<(), 
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("gantry")
-        // Each plug-in that hangs may hold 256.
+        // Each unresponsive plugin can tie up 256 threads.
         .max_blocking_threads(2048)
         .build()
-        .map_err(|source| StartError::System { operation: "start the threads of the daemon", source })?;
+        .map_err(|source| StartError::System { operation: "start the async runtime", source })?;
     let result = runtime.block_on(work);
-    // Blocking work without a caller (such as a cancelled unpack) must not delay the exit.
+    // Abandoned blocking work, such as a canceled unpack, must not delay the exit.
     runtime.shutdown_timeout(Duration::from_secs(2));
     result
 }
@@ -196,7 +209,8 @@ async fn serve(settings: Settings, activated: Vec<OwnedFd>) -> Result<(), StartE
     }
     let lock = DataLock::claim(&settings.data_root)?;
     format::claim(&settings.data_root)?;
-    std::fs::create_dir_all(&settings.run_root).map_err(file("make the run folder", &settings.run_root))?;
+    std::fs::create_dir_all(&settings.run_root)
+        .map_err(file("create the runtime directory", &settings.run_root))?;
     let helper_cgroup = settings.delegated_cgroup.as_deref().map(HelperCgroup::open).transpose();
     let helper_cgroup = helper_cgroup.map_err(StartError::Delegation)?;
     let authorizer = Arc::new(RegistryAuthorizer::new(&settings.data_root));
@@ -233,7 +247,7 @@ async fn serve(settings: Settings, activated: Vec<OwnedFd>) -> Result<(), StartE
     let hosts: Vec<String> = settings.hosts.iter().map(ToString::to_string).collect();
     tracing::info!(version = env!("CARGO_PKG_VERSION"), api = %hosts.join(" "), "daemon is ready");
     serve_until_shutdown(&settings, &daemon, listeners, metrics, helper_cgroup).await?;
-    tracing::info!("daemon ends; containers live on");
+    tracing::info!("daemon is shutting down; containers keep running");
     if let Some(registry) = registry {
         registry.end(SHUTDOWN_GRACE_PERIOD).await;
     }
@@ -243,7 +257,12 @@ async fn serve(settings: Settings, activated: Vec<OwnedFd>) -> Result<(), StartE
     Ok(())
 }
 
-/// Checks the settings like a start, but opens nothing.
+/// Validates the settings as startup would, without opening any state.
+///
+/// # Errors
+///
+/// Fails if `gantry-runtime` cannot be found, or if the log, ulimit, user remapping, network, proxy or
+/// signature policy settings are invalid.
 pub fn check(settings: &Settings) -> Result<(), StartError> {
     configs::engine_config(settings, "")?;
     configs::network_config(settings)?;
@@ -251,7 +270,7 @@ pub fn check(settings: &Settings) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Runs work that waits for disks or the kernel, in a thread that may block.
+/// Runs `work` on the blocking thread pool.
 async fn blocking<T: Send + 'static>(
     operation: &'static str,
     work: impl FnOnce() -> T + Send + 'static,
@@ -265,7 +284,7 @@ async fn close(settings: &Settings, daemon: &Daemon) {
     daemon.engine.close().await;
     let networks = Arc::clone(&daemon.networks);
     if let Err(error) = blocking("closing the networks", move || networks.shutdown()).await {
-        tracing::warn!(error = gantry_model::error::chain(&error), "close the networks");
+        tracing::warn!(error = gantry_model::error::chain(&error), "failed to close the networks");
     }
     let counts = daemon.engine.containers.counts();
     if let Some(dir) = settings.rootless().filter(|_| counts.running + counts.paused == 0) {
@@ -309,7 +328,7 @@ async fn serve_until_shutdown(
         let served = served.with_graceful_shutdown(stop.clone().cancelled_owned());
         tasks.spawn(boxed(async move {
             if let Err(error) = served.await {
-                tracing::warn!(%error, "serve the figures of this node");
+                tracing::warn!(%error, "failed to serve metrics");
             }
         }));
     }
@@ -323,19 +342,19 @@ async fn serve_until_shutdown(
         tokio::select! {
             _ = term.recv() => break,
             _ = interrupt.recv() => break,
-            _ = hangup.recv() => tracing::info!("SIGHUP: settings are read at start only; restart the daemon, containers live on"),
+            _ = hangup.recv() => tracing::info!("ignoring SIGHUP: restart the daemon to apply new settings; containers keep running"),
         }
     }
     manager.notify("STOPPING=1");
     stop.cancel();
     tasks.close();
     if tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, tasks.wait()).await.is_err() {
-        tracing::debug!("requests still run; they are cut off");
+        tracing::debug!("grace period expired; aborting in-flight requests");
     }
     Ok(())
 }
 
-/// Everything that runs until `stop`, apart from the listeners.
+/// Returns the background tasks, other than listeners, that run until `stop` is canceled.
 fn background_tasks(
     settings: &Settings,
     daemon: &Arc<Daemon>,
@@ -370,7 +389,7 @@ fn background_tasks(
     tasks
 }
 
-/// Adds the controllers that need more than the `cluster` crate has.
+/// Registers the controllers that have dependencies outside the `cluster` crate.
 fn register_controllers(settings: &Settings, daemon: &Daemon) {
     let (controllers, faults) = (daemon.cluster.controllers(), Arc::clone(&daemon.faults));
     controllers.register(DeploymentController::new);
@@ -390,7 +409,7 @@ fn register_controllers(settings: &Settings, daemon: &Daemon) {
     }
 }
 
-/// Adds the cluster's events to those of the node.
+/// Forwards cluster events to the node's event stream.
 async fn forward_events(daemon: Arc<Daemon>, stop: CancellationToken) {
     use tokio::sync::broadcast::error::RecvError;
     let mut events = daemon.cluster.subscribe();
@@ -408,27 +427,26 @@ async fn forward_events(daemon: Arc<Daemon>, stop: CancellationToken) {
                 "swarm".clone_into(&mut local.scope);
                 daemon.engine.publish(local);
             }
-            Err(RecvError::Lagged(lost)) => tracing::warn!(lost, "events of the cluster came too fast"),
+            Err(RecvError::Lagged(lost)) => tracing::warn!(lost, "dropped cluster events"),
             Err(RecvError::Closed) => return,
         }
     }
 }
 
-/// Writes a small file, so that a crash leaves all of it or what was there before.
+/// Atomically replaces a small file.
 fn replace(path: &Path, text: &str) -> Result<(), StartError> {
     let fresh = path.with_extension("new");
     std::fs::write(&fresh, text).map_err(file("write", &fresh))?;
     std::fs::File::open(&fresh).and_then(|file| file.sync_all()).map_err(file("flush", &fresh))?;
-    std::fs::rename(&fresh, path).map_err(file("rename into place", path))
+    std::fs::rename(&fresh, path).map_err(file("rename the temporary file to", path))
 }
 
-/// The file with the process id. It is removed at the end.
+/// A PID file that is removed when dropped.
 struct Pidfile(PathBuf);
 
 impl Pidfile {
     fn write(path: &Path) -> Result<Self, StartError> {
-        std::fs::write(path, format!("{}\n", std::process::id()))
-            .map_err(file("write the process id to", path))?;
+        std::fs::write(path, format!("{}\n", std::process::id())).map_err(file("write the PID to", path))?;
         Ok(Self(path.to_owned()))
     }
 }

@@ -1,5 +1,5 @@
-//! What the daemon owes to systemd: it takes its sockets (sd_listen_fds(3)), and says when it is ready and that it still
-//! works (sd_notify(3)). Without systemd none of this does anything.
+//! systemd integration: socket activation (sd_listen_fds(3)), and readiness and watchdog notifications
+//! (sd_notify(3)). Without systemd, these are no-ops.
 
 mod helpers;
 
@@ -16,18 +16,23 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 
-/// The number of the first socket.
+/// The first activated file descriptor (`SD_LISTEN_FDS_START`).
 const FIRST_SOCKET: i32 = 3;
-/// The daemon is examined so often within the watchdog's time, so one slow answer does not end it.
+/// Health checks per watchdog period, so that one slow check does not get the daemon killed.
 const CHECKS_PER_WATCHDOG_PERIOD: u32 = 4;
 
-/// The number in a variable, if another variable says that it is meant for this process.
+/// Returns the number in the environment variable `name` if the variable `addressee` holds this process's
+/// PID.
 fn own_number(name: &str, addressee: &str) -> Option<u64> {
     let number = |name: &str| std::env::var(name).ok()?.parse::<u64>().ok();
     number(name).filter(|_| number(addressee) == Some(std::process::id().into()))
 }
 
-/// Takes the sockets with which this process was started. Call it once, before any file is opened.
+/// Takes ownership of the sockets passed by socket activation. Call it once, before opening any file.
+///
+/// # Errors
+///
+/// Fails if a file descriptor announced in `LISTEN_FDS` is not open or cannot be marked close-on-exec.
 pub fn sockets() -> io::Result<Vec<OwnedFd>> {
     let count = own_number("LISTEN_FDS", "LISTEN_PID").unwrap_or(0);
     let take = |(number, _)| {
@@ -38,7 +43,7 @@ pub fn sockets() -> io::Result<Vec<OwnedFd>> {
     (FIRST_SOCKET..).zip(0..count).map(take).collect()
 }
 
-/// The service manager that has started the daemon, if there is one.
+/// A handle for notifying the service manager, if any, that started the daemon.
 #[derive(Debug, Clone)]
 pub struct ServiceManager {
     address: Option<SocketAddr>,
@@ -46,7 +51,7 @@ pub struct ServiceManager {
 }
 
 impl ServiceManager {
-    /// The one that the environment names.
+    /// Reads the notification socket and watchdog period from the environment.
     pub fn of_this_process() -> Self {
         let address = std::env::var("NOTIFY_SOCKET").ok().and_then(|name| match name.strip_prefix('@') {
             Some(name) => SocketAddr::from_abstract_name(name).ok(),
@@ -55,7 +60,7 @@ impl ServiceManager {
         Self { address, watchdog: own_number("WATCHDOG_USEC", "WATCHDOG_PID").map(Duration::from_micros) }
     }
 
-    /// Sends a message.
+    /// Sends an sd_notify(3) message such as `READY=1`. Failures are logged.
     pub fn notify(&self, message: &str) {
         let Some(address) = &self.address else { return };
         let sent = UnixDatagram::unbound().and_then(|socket| {
@@ -63,11 +68,11 @@ impl ServiceManager {
             socket.send_to_addr(message.as_bytes(), address)
         });
         if let Err(error) = sent {
-            tracing::warn!(%error, told = message, "send a message to systemd");
+            tracing::warn!(%error, told = message, "failed to notify systemd");
         }
     }
 
-    /// Feeds the watchdog as long as the daemon works.
+    /// Pings the watchdog after each successful health check, until `stop` is canceled.
     pub async fn run_watchdog(self, daemon: Arc<Daemon>, stop: CancellationToken) {
         stop.run_until_cancelled(self.feed_watchdog(|| health_check(Arc::clone(&daemon)))).await;
     }
@@ -77,15 +82,15 @@ impl ServiceManager {
         loop {
             match examine().await {
                 Ok(()) => self.notify("WATCHDOG=1"),
-                Err(error) => tracing::warn!(%error, "ask the daemon whether it works"),
+                Err(error) => tracing::warn!(%error, "watchdog health check failed"),
             }
             tokio::time::sleep(time / CHECKS_PER_WATCHDOG_PERIOD).await;
         }
     }
 }
 
-/// Ends well only if the API answers, a thread for blocking work is to be had, and nobody holds the records of containers,
-/// images or networks for ever. The cluster is not asked: a restart would not bring other managers back.
+/// Checks that the API responds, a blocking thread is available, and the container, image and network stores
+/// are not deadlocked. The cluster is not checked because a restart would not bring back other managers.
 async fn health_check(daemon: Arc<Daemon>) -> io::Result<()> {
     let (mut client, served) = UnixStream::pair()?;
     daemon.dashboard.clients.send(served).await.map_err(|_| io::ErrorKind::ConnectionRefused)?;
@@ -93,7 +98,10 @@ async fn health_check(daemon: Arc<Daemon>) -> io::Result<()> {
     let mut answer = String::new();
     client.read_to_string(&mut answer).await?;
     if !answer.starts_with("HTTP/1.1 200") {
-        return Err(io::Error::other(format!("it answers {:?}", answer.lines().next().unwrap_or_default())));
+        return Err(io::Error::other(format!(
+            "unexpected ping response {:?}",
+            answer.lines().next().unwrap_or_default()
+        )));
     }
     let read_all =
         move || drop((daemon.engine.containers.each().count(), daemon.images.list(), daemon.networks.list()));

@@ -1,4 +1,4 @@
-//! The news of the node's own registry, as events of the type `repository`.
+//! Publishes the built-in registry's activity as `repository` events.
 
 use gantry_engine::{Engine, Event};
 use gantry_registry::{Registry, RegistryEvent};
@@ -6,13 +6,13 @@ use std::sync::Arc;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
-/// Publishes them until the daemon stops.
+/// Forwards registry events to the engine until `stop` is canceled.
 pub(crate) async fn forward_events(registry: Arc<Registry>, engine: Engine, stop: CancellationToken) {
     let mut news = registry.subscribe();
     while let Some(next) = stop.run_until_cancelled(news.recv()).await {
         match next {
             Ok(news) => engine.publish(event(news)),
-            Err(RecvError::Lagged(lost)) => tracing::warn!(lost, "events of the registry are lost"),
+            Err(RecvError::Lagged(lost)) => tracing::warn!(lost, "dropped registry events"),
             Err(RecvError::Closed) => return,
         }
     }

@@ -1,8 +1,8 @@
-//! `gantry registry gc`: runs a garbage collection now. The registry that serves the folder does it; if there
-//! is none, this process does it in the folder itself.
+//! `gantry registry gc`: runs garbage collection on demand. If a registry is serving the directory, the
+//! request is sent to it. Otherwise this process operates on the directory directly.
 //!
-//! A running registry listens on a socket in its folder, which only its owner can reach. It reads one line of
-//! JSON, and writes one when the work is done.
+//! A running registry listens on a control socket with mode 0600 in its directory. It reads a one-line JSON
+//! request and writes a one-line response when the collection has finished.
 
 use crate::lock::{DataLock, LockError};
 use crate::settings::flags::{self, option};
@@ -24,13 +24,13 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
 
 const SOCKET: &str = "control.sock";
-/// The file with the address of the bucket that the folder was last served with.
+/// Name of the file that records the S3 bucket last used with the directory.
 const STORAGE_FILE: &str = "storage";
-/// The longest request. It is a short line that arrives at once.
+/// Maximum size of a request line in bytes.
 const MAX_REQUEST_SIZE: u64 = 4096;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The options of a collection. Missing ones have the value with which the registry was started.
+/// Garbage collection options. `None` selects the registry's own setting.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct GcRequest {
     grace: Option<Duration>,
@@ -58,12 +58,13 @@ impl From<GcReport> for GcResponse {
     }
 }
 
-/// Paths of sockets have a short limit, so the path starts with the folder's descriptor.
+/// Returns the control socket's path through `/proc/self/fd`, to stay within the length limit for socket
+/// paths.
 fn socket_in(dir: &std::fs::File) -> PathBuf {
     format!("/proc/self/fd/{}/{SOCKET}", dir.as_raw_fd()).into()
 }
 
-/// Accepts requests until the registry stops. No other process serves the folder.
+/// Serves the control socket until `stop` is canceled. The caller must hold the directory lock.
 pub(super) fn listen(
     registry: Arc<Registry>,
     dir: &Path,
@@ -87,7 +88,7 @@ pub(super) fn listen(
             match accepted {
                 Ok((stream, _)) => serve(&registry, retention, stream).await,
                 Err(error) => {
-                    tracing::warn!(%error, "accept an order for the registry");
+                    tracing::warn!(%error, "failed to accept a connection on the registry control socket");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
             }
@@ -104,15 +105,15 @@ async fn serve(registry: &Arc<Registry>, retention: Option<Retention>, mut strea
         return;
     }
     let answer = match serde_json::from_str::<GcRequest>(&line) {
-        Err(error) => GcResponse::Failed(format!("the order is not valid: {error}")),
+        Err(error) => GcResponse::Failed(format!("invalid request: {error}")),
         Ok(order) => {
             let registry = Arc::clone(registry);
             let work = gantry_task::spawn_blocking(move || order.execute(&registry, retention));
-            work.await.unwrap_or_else(|_| GcResponse::Failed("the collection was interrupted".to_owned()))
+            work.await.unwrap_or_else(|_| GcResponse::Failed("garbage collection was interrupted".to_owned()))
         }
     };
     let text = serde_json::to_string(&answer).unwrap_or_default() + "\n";
-    // The collection counts even if its caller is gone.
+    // The work is already done, so ignore a client that has disconnected.
     let _ = tokio::time::timeout(REQUEST_TIMEOUT, stream.write_all(text.as_bytes())).await;
 }
 
@@ -127,14 +128,14 @@ impl GcRequest {
     }
 }
 
-/// Why a collection did not run.
+/// An error that prevented garbage collection from running.
 #[derive(Debug, thiserror::Error)]
 enum GcError {
-    #[error("open the registry's folder {}", .0.display())]
+    #[error("failed to open the registry directory {}", .0.display())]
     Dir(PathBuf, #[source] std::io::Error),
-    #[error("ask the registry that serves {}", .0.display())]
+    #[error("failed to contact the registry that serves {}", .0.display())]
     Ask(PathBuf, #[source] std::io::Error),
-    #[error("understand the registry that serves {}", .0.display())]
+    #[error("invalid response from the registry that serves {}", .0.display())]
     Response(PathBuf, #[source] serde_json::Error),
     #[error(transparent)]
     Lock(#[from] LockError),
@@ -142,8 +143,8 @@ enum GcError {
     Open(#[from] super::RegistryError),
 }
 
-/// Asks the running registry to do it. If there is none, does it here, and prevents one from starting
-/// meanwhile.
+/// Sends the request to the running registry. If there is none, collects in this process while holding the
+/// directory lock.
 fn collect(dir: &Path, order: GcRequest) -> Result<GcResponse, GcError> {
     let shown = || dir.to_path_buf();
     let opened = std::fs::File::open(dir).map_err(|error| GcError::Dir(shown(), error))?;
@@ -182,15 +183,15 @@ fn collect_here(dir: &Path, order: GcRequest) -> Result<GcResponse, GcError> {
         let _inside = runtime.enter();
         super::open(dir, RegistryConfig { bucket, ..RegistryConfig::default() })?
     };
-    // No push can be running, so the grace period can be zero.
+    // No push can be in progress, so the grace period defaults to zero.
     let answer = GcRequest { grace: Some(order.grace.unwrap_or_default()), ..order }.execute(&registry, None);
-    // Otherwise the lease on a bucket lapses.
+    // If closing fails, the bucket lease expires on its own.
     let _released = registry.close();
     runtime.shutdown_background();
     Ok(answer)
 }
 
-/// Notes in a registry's folder where its images are, for a collection while it does not run.
+/// Records the storage location in the registry directory, for offline garbage collection.
 pub(super) fn record_storage(dir: &Path, bucket: Option<&Address>) -> std::io::Result<()> {
     let (path, draft) = (dir.join(STORAGE_FILE), dir.join("tmp").join(STORAGE_FILE));
     match bucket {
@@ -206,11 +207,11 @@ fn command() -> clap::Command {
     clap::Command::new("gantry registry gc")
         .override_usage("gantry registry gc [OPTIONS]")
         .about("Remove unreferenced content from a registry, whether it is running or not. A running registry also does this every hour")
-        .arg(option("data", "DIR", "The registry's directory, also for one on S3; that of a daemon is <data-root>/registry [default: /var/lib/gantry-registry]"))
+        .arg(option("data", "DIR", "Registry data directory, also with S3 storage; a daemon uses <data-root>/registry [default: /var/lib/gantry-registry]"))
         .arg(option("keep-untagged", "AGE", "Remove an untagged image after this time, such as 30d, 12h or 0s"))
-        .arg(option("keep-last", "NUMBER", "Keep this many untagged images per repository, whatever their age"))
-        .arg(option("grace", "AGE", "Keep what was pushed within this time [default: 6h, or 0s if the registry is not running]"))
-        .after_help("Without --keep-untagged and --keep-last, the registry's own settings apply. If it has none, untagged images stay.")
+        .arg(option("keep-last", "NUMBER", "Keep this many untagged images per repository, regardless of age"))
+        .arg(option("grace", "AGE", "Keep content pushed within this period [default: 6h, or 0s if the registry is not running]"))
+        .after_help("Without --keep-untagged and --keep-last, the registry's own settings apply. If it has none, untagged images are kept.")
 }
 
 fn parse(args: &[String]) -> Result<(PathBuf, GcRequest), SettingsError> {
@@ -227,7 +228,7 @@ fn parse(args: &[String]) -> Result<(PathBuf, GcRequest), SettingsError> {
     Ok((data, order))
 }
 
-/// `gantry registry gc ARGS…`.
+/// Runs `gantry registry gc`.
 pub(super) fn main(args: &[String]) -> ExitCode {
     let (dir, order) = match parse(args) {
         Ok(parsed) => parsed,
@@ -237,13 +238,13 @@ pub(super) fn main(args: &[String]) -> ExitCode {
         Ok(GcResponse::Done { manifests, blobs, bytes, spared, repositories, uploads }) => {
             let size = human_size(bytes);
             println!(
-                "Removed {manifests} manifests, {blobs} blobs ({size}), {repositories} empty repositories"
+                "Removed {manifests} manifest(s), {blobs} blob(s) ({size}), {repositories} empty repo(s)"
             );
             if uploads > 0 {
-                println!("Removed {uploads} abandoned uploads from the bucket");
+                println!("Removed {uploads} abandoned upload(s) from the bucket");
             }
             if spared > 0 {
-                println!("{spared} blobs stay for pushes that may be under way (--grace)");
+                println!("Kept {spared} blob(s) that may belong to pushes in progress (--grace)");
             }
             ExitCode::SUCCESS
         }
@@ -287,7 +288,7 @@ mod tests {
         content.put(b"again").unwrap();
         stop.cancel();
         drop(registry);
-        // A registry that dies leaves its socket behind.
+        // A stopped registry leaves its socket file behind, so wait until connections fail.
         while std::os::unix::net::UnixStream::connect(path.join(SOCKET)).is_ok() {
             tokio::task::yield_now().await;
         }

@@ -1,10 +1,10 @@
-//! The keeper: the process that holds the namespaces of a daemon without root, and keeps pasta running.
+//! The pause process (`gantry keeper`), which holds a rootless daemon's namespaces and supervises pasta.
 //!
 //! ```text
-//! daemon                         keeper
-//!   │ ◄──────────────── done ──── │ has its user and mount namespaces
-//!   │ ids mapped: done ─────────► │ makes the node's network namespace, starts pasta, writes its note
-//!   │ ◄──────────────── done ──── │ stays until the note is gone
+//! daemon                    pause process
+//!   │ ◄──────────────── done ──── │ has created its user and mount namespaces
+//!   │ IDs mapped: done ─────────► │ creates the network namespace and PID file, starts pasta
+//!   │ ◄──────────────── done ──── │ runs until the PID file is removed
 //! ```
 
 use super::{PauseDir, Result, RootlessError, failed};
@@ -18,22 +18,22 @@ use std::io::{self, Write};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
-/// The line by which each side says that its step is done. Any other line is an error.
+/// The handshake line that signals a completed step. Any other line is an error message.
 pub(super) const DONE: &str = "done";
-/// How often it looks at its note and at pasta.
+/// Interval between checks of the PID file and of pasta.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long pasta may take to start.
 const PASTA_START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The node gets an address of its own, so containers reach the host at its addresses. They don't reach its loopback link,
-/// and pasta leads no port in either direction.
+/// Arguments for pasta. The namespace gets its own address so that containers can reach the host's addresses.
+/// The host's loopback interface is unreachable, and no ports are forwarded in either direction.
 const PASTA_ARGS: &str = "--foreground --quiet --config-net --no-map-gw --ns-ifname uplink --mtu 1500 \
                      --address 10.0.2.100 --netmask 24 --gateway 10.0.2.2 -t none -u none -T none -U none";
 
-/// `gantry keeper DIR`.
+/// Runs `gantry keeper DIR`.
 pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
     let Some(dir) = args.next().map(|path| PauseDir(path.into())) else {
-        eprintln!("usage: gantry keeper DIR (the daemon starts it)");
+        eprintln!("usage: gantry keeper DIR (internal; started by the daemon)");
         return ExitCode::from(2);
     };
     match begin(&dir) {
@@ -50,20 +50,20 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 fn report(line: &str) {
-    // The daemon may be gone.
+    // The daemon may have exited.
     let _ = writeln!(io::stdout(), "{line}");
 }
 
 fn begin(dir: &PauseDir) -> Result<Option<Child>> {
-    // Signals to the daemon's terminal must not end it.
-    rustix::process::setsid().map_err(failed("make a session"))?;
-    let operation = "make a user namespace (the host may forbid it by user.max_user_namespaces or AppArmor)";
+    // Detach from the daemon's terminal so that its signals do not kill this process.
+    rustix::process::setsid().map_err(failed("create a session"))?;
+    let operation = "create a user namespace (check user.max_user_namespaces and AppArmor restrictions)";
     namespace::unshare(Namespaces::USER | Namespaces::MOUNT).map_err(failed(operation))?;
     report(DONE);
     if io::stdin().lines().next().and_then(io::Result::ok).as_deref() != Some(DONE) {
-        return Err(RootlessError::Program("daemon", "it has mapped no ids".to_owned()));
+        return Err(RootlessError::Program("daemon", "did not set up the ID mappings".to_owned()));
     }
-    make_network(dir).map_err(failed("make the node's network namespace"))?;
+    make_network(dir).map_err(failed("create the node's network namespace"))?;
     let pid = std::process::id().cast_signed();
     let note = format!("{pid} {}", process::start_time(pid).unwrap_or_default());
     std::fs::write(dir.pid_file(), note).map_err(failed(format!("write {}", dir.pid_file().display())))?;
@@ -71,14 +71,14 @@ fn begin(dir: &PauseDir) -> Result<Option<Child>> {
 }
 
 fn make_network(dir: &PauseDir) -> io::Result<()> {
-    // This also ends the pasta of a keeper that was killed.
+    // This also stops any pasta left over from a killed pause process.
     netns::delete(&dir.netns()).map_err(io::Error::other)?;
     let loopback = || Socket::route()?.request(change(1, Change { up: Some(true), ..Change::default() }));
     let (_, up) = NetNs::create(&dir.netns(), loopback).map_err(io::Error::other)?;
     up.map(drop).map_err(io::Error::other)
 }
 
-/// Starts pasta and waits until it is ready. It fails while the host has no route, and says so in its log.
+/// Starts pasta and waits until it is ready. If the host has no route, pasta logs an error and exits.
 fn start_pasta(dir: &PauseDir) -> Option<Child> {
     let _none = std::fs::remove_file(dir.pasta());
     let mut command = Command::new(super::in_path("pasta")?);
@@ -103,7 +103,7 @@ fn keep(dir: &PauseDir, mut pasta: Option<Child>) {
         std::thread::sleep(POLL_INTERVAL);
     }
     if let Some(mut pasta) = pasta {
-        // It may have ended by itself.
+        // pasta may have exited already.
         let _ = pasta.kill().and_then(|()| pasta.wait());
     }
 }

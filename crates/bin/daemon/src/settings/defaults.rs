@@ -1,39 +1,39 @@
-//! Defaults for containers and networks that Docker also has a setting for.
+//! Docker-compatible default settings for containers and networks.
 
 use super::{SettingsError, bad, flag, pair};
 use gantry_model::container::{CgroupNamespace, IpcMode, Seccomp, SecurityOptions};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Defaults of containers and networks.
+/// Default settings for containers and networks.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Defaults {
-    /// Security options, which those of a container override.
+    /// Default security options, which a container can override.
     pub security: SecurityOptions,
     /// Default IPC mode: private or shareable.
     pub ipc: Option<IpcMode>,
-    /// Which control groups containers see.
+    /// Default cgroup namespace mode: private or host.
     pub cgroup_namespace: Option<CgroupNamespace>,
-    /// The addresses of `host-gateway` in /etc/hosts, one in each family.
+    /// Addresses that `host-gateway` resolves to in `/etc/hosts`, at most one per IP family.
     pub host_gateways: Vec<IpAddr>,
-    /// Whether containers in the default network are connected to nothing (`--bridge none`).
+    /// Whether the default bridge is disabled (`--bridge none`), leaving its containers without connectivity.
     pub bridge_is_off: bool,
-    /// Options of the default bridge.
+    /// Driver options of the default bridge network.
     pub bridge: BTreeMap<String, String>,
-    /// The part of the default bridge network's subnet from which containers get addresses.
+    /// IPv4 range for container addresses on the default bridge (`--fixed-cidr`).
     pub bridge_range: Option<String>,
-    /// Whether the default bridge network has IPv6 addresses, too.
+    /// Whether IPv6 is enabled on the default bridge network.
     pub bridge_ipv6: bool,
-    /// Its IPv6 address and prefix.
+    /// IPv6 address and prefix length of the default bridge (`--bip6`).
     pub bridge_address6: Option<String>,
-    /// The part of its IPv6 subnet from which containers get addresses.
+    /// IPv6 range for container addresses on the default bridge (`--fixed-cidr-v6`).
     pub bridge_range6: Option<String>,
-    /// Options of new networks, by driver.
+    /// Default options for new networks, keyed by driver.
     pub networks: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 impl Defaults {
-    /// Stores one setting. Returns false if the name is unknown here.
+    /// Applies one setting. Returns `false` if `name` does not belong to this group.
     pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         let text = || (!value.is_empty()).then(|| value.to_owned());
         match name {
@@ -85,7 +85,7 @@ impl Defaults {
     }
 }
 
-/// Parses the seccomp setting, whose profile may be a file.
+/// Parses `builtin`, `unconfined` or the path of a seccomp profile.
 fn seccomp(value: &str) -> Result<Seccomp, SettingsError> {
     match value {
         "" | "builtin" => Ok(Seccomp::Default),

@@ -1,25 +1,26 @@
-//! Settings of dockerd (28.5) that Gantry does not have, so that an existing daemon.json can be used
-//! unchanged. A value is accepted if it requests what Gantry does anyway. For others, a warning says what
-//! Gantry does instead.
+//! Accepts the dockerd 28.5 settings that Gantry does not implement, so that an existing `daemon.json` works
+//! unchanged. Values that match Gantry's behavior are accepted silently. Other values produce a warning that
+//! explains the difference.
 
 use super::flags::{option, switch};
 use clap::Arg;
 
-/// A key of daemon.json, the values that request what Gantry does anyway (`*` means all), and what Gantry
-/// does instead of other values.
+/// A `daemon.json` key, the values accepted silently (`*` for any), and the explanation given for other
+/// values.
 type Row = (&'static str, &'static [&'static str], &'static str);
 
-const NO_CONTAINERD: &str = "there is no containerd";
-const THROUGH_BRIDGE: &str = "containers leave the default network through its bridge";
-const RAFT: &str = "elections go by --cluster-heartbeat-ms";
-const REALTIME: &str = "real-time slices are for containers (--cpu-rt-runtime), the parent cgroup has none";
+const NO_CONTAINERD: &str = "Gantry does not use containerd";
+const THROUGH_BRIDGE: &str = "the default network always uses its bridge as the gateway";
+const RAFT: &str = "election timing is derived from --cluster-heartbeat-ms";
+const REALTIME: &str =
+    "real-time CPU budgets are set per container (--cpu-rt-runtime), not on the parent cgroup";
 
 const ROWS: &[Row] = &[
-    ("allow-direct-routing", &["false"], "containers' own addresses are reached from this machine only"),
+    ("allow-direct-routing", &["false"], "container addresses are reachable only from this host"),
     ("allow-nondistributable-artifacts", &["*"], ""),
-    ("api-cors-header", &[], "the API sends no CORS headers: put a reverse proxy before it"),
-    ("bridge", &[], "the default network keeps its own bridge"),
-    ("builder", &[], "the build cache is collected by age and size, as the key gc says"),
+    ("api-cors-header", &[], "the API does not send CORS headers; use a reverse proxy to add them"),
+    ("bridge", &[], "the default network always uses its own bridge"),
+    ("builder", &[], "the build cache is pruned by age and size according to the gc setting"),
     ("containerd", &[], NO_CONTAINERD),
     ("containerd-namespace", &["moby"], NO_CONTAINERD),
     ("containerd-plugin-namespace", &["plugins.moby"], NO_CONTAINERD),
@@ -28,48 +29,52 @@ const ROWS: &[Row] = &[
     ("cri-containerd", &["false"], NO_CONTAINERD),
     ("default-gateway", &[], THROUGH_BRIDGE),
     ("default-gateway-v6", &[], THROUGH_BRIDGE),
-    ("default-init", &["docker-init"], "name the init by its whole path with init-path"),
+    ("default-init", &["docker-init"], "set init-path to the full path of the init executable"),
     ("deprecated-key-path", &["*"], ""),
     (
         "exec-opts",
         &["native.cgroupdriver=cgroupfs"],
-        "Gantry makes containers' cgroups itself, beneath cgroup-parent",
+        "Gantry manages container cgroups directly, under cgroup-parent",
     ),
     ("experimental", &["false"], "there are no experimental features"),
-    ("ip-forward", &["true"], "forwarding is switched on: containers' networks need it"),
+    ("ip-forward", &["true"], "IP forwarding is always enabled because container networks require it"),
     ("ip-forward-no-drop", &["*"], ""),
     ("ip6tables", &["*"], ""),
-    ("iptables", &["true"], "containers' networks need their rules, which are made in a table of their own"),
-    ("live-restore", &["true"], "containers always live on while the daemon is away"),
-    ("max-concurrent-downloads", &["3"], "Gantry decides how many layers are loaded at a time"),
-    ("max-concurrent-uploads", &["5"], "Gantry decides how many layers are sent at a time"),
     (
-        "max-download-attempts",
-        &["5"],
-        "a download is tried again as long as the registry's answers give hope",
+        "iptables",
+        &["true"],
+        "container networks require firewall rules, which Gantry keeps in a separate nftables table",
     ),
-    ("network-control-plane-mtu", &["0", "1500"], "managers speak over TCP, whose packets fit by themselves"),
-    ("network-diagnostic-port", &["0"], "there is no such server: `gantry doctor` looks at networks"),
+    ("live-restore", &["true"], "containers always keep running while the daemon is down"),
+    ("max-concurrent-downloads", &["3"], "download concurrency is not configurable"),
+    ("max-concurrent-uploads", &["5"], "upload concurrency is not configurable"),
+    ("max-download-attempts", &["5"], "downloads are retried automatically on transient registry errors"),
+    ("network-control-plane-mtu", &["0", "1500"], "the control plane uses TCP, which adapts to the path MTU"),
+    (
+        "network-diagnostic-port",
+        &["0"],
+        "there is no diagnostic server; use `gantry doctor` to check networks",
+    ),
     ("raw-logs", &["*"], ""),
-    ("resolv-conf", &["/etc/resolv.conf"], "containers follow the node's /etc/resolv.conf"),
+    ("resolv-conf", &["/etc/resolv.conf"], "containers use the node's /etc/resolv.conf"),
     ("restart", &["*"], ""),
-    ("rootless", &["false"], "the daemon does without root when an ordinary user starts it"),
+    ("rootless", &["false"], "rootless mode is enabled automatically when a non-root user starts the daemon"),
     ("shutdown-timeout", &[], "containers are not stopped with the daemon"),
-    ("storage-driver", &["overlay2", "overlayfs"], "layers are folders that overlayfs joins"),
+    ("storage-driver", &["overlay2", "overlayfs"], "Gantry always uses overlayfs"),
     (
         "storage-opts",
         &["overlay2.override_kernel_check=true"],
-        "each container gets its own size, by --storage-opt",
+        "size limits are set per container with --storage-opt",
     ),
     ("swarm-raft-election-tick", &["0", "10"], RAFT),
     ("swarm-raft-heartbeat-tick", &["0", "1"], RAFT),
     ("userland-proxy", &["*"], ""),
     ("userland-proxy-path", &["*"], ""),
-    ("features", &["containerd-snapshotter=true"], "there is no such feature to switch on"),
+    ("features", &["containerd-snapshotter=true"], "this feature is not supported"),
 ];
 
-/// The warning for a setting, if there is one. The outer `None` means that dockerd has no such setting, or
-/// that Gantry itself has it.
+/// Checks a dockerd-only setting. Returns `None` if `name` is not one, `Some(None)` if the value is accepted
+/// silently, and otherwise the warning.
 pub(super) fn otherwise(name: &str, value: &str) -> Option<Option<String>> {
     let (_, fine, instead) = ROWS.iter().find(|(key, ..)| *key == name)?;
     let asks_for_nothing = value.is_empty() || (name == "features" && value.ends_with("=false"));
@@ -77,10 +82,10 @@ pub(super) fn otherwise(name: &str, value: &str) -> Option<Option<String>> {
     Some((!served).then(|| format!("{name}={value} has no effect: {instead}")))
 }
 
-/// Returns dockerd's flags for these settings. They are accepted, but not listed in the help.
+/// Returns dockerd's flags for these settings, hidden from the help.
 pub(super) fn flags() -> impl Iterator<Item = Arg> {
     let flag = |key: &'static str| match key {
-        // The first two are among Gantry's own flags. The third exists only in daemon.json.
+        // Gantry defines `bridge` and `features` itself, and `builder` exists only in daemon.json.
         "bridge" | "features" | "builder" => None,
         "allow-direct-routing"
         | "cri-containerd"

@@ -1,4 +1,4 @@
-//! The settings of Gantry's own registry: its address, its storage, other registries, and who may use it.
+//! Settings of the built-in registry: listen address, storage, caching, replication and authentication.
 
 use super::flags::{option, switch};
 use super::{SettingsError, age, bad, flag, number};
@@ -9,57 +9,57 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How long a cache keeps an image after its last pull, unless a setting says it.
+/// Default time for which a pull-through cache keeps an image after its last pull.
 const DEFAULT_CACHE_TTL: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// The settings from the daemon's flags `--registry-…`, or from the flags of `gantry registry`.
+/// Registry settings, from the daemon's `--registry-…` flags or the flags of `gantry registry`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EmbeddedRegistrySettings {
-    /// The address to listen at; `None`: there is no registry.
+    /// Listen address. If `None`, the daemon does not run a registry.
     pub listen: Option<SocketAddr>,
-    /// Its certificate, with the intermediate certificates.
+    /// Path of the TLS certificate, including any intermediates.
     pub tls_cert: Option<PathBuf>,
-    /// The certificate's key.
+    /// Path of the TLS private key.
     pub tls_key: Option<PathBuf>,
-    /// File with users and bcrypt hashes of their passwords.
+    /// Path of an htpasswd file with bcrypt password hashes.
     pub htpasswd: Option<PathBuf>,
-    /// Whether everybody may pull without a password.
+    /// Whether pulls are allowed without authentication.
     pub anonymous_pull: bool,
-    /// The token server.
+    /// Token authentication settings.
     pub token: TokenIssuer,
-    /// Which images without a tag are kept; `None`: all.
+    /// Retention policy for untagged images, or `None` to keep them all.
     pub untagged: Option<Retention>,
-    /// The bucket that has its images; `None`: its folder has them.
+    /// S3 location for images, or `None` to store them in the data directory.
     pub storage: Option<Address>,
-    /// Whether blobs pass through the registry, although clients could fetch them from the bucket.
+    /// Whether to proxy blobs instead of redirecting clients to the bucket.
     pub no_redirect: bool,
-    /// Whether it only serves pulls.
+    /// Whether the registry only serves pulls.
     pub read_only: bool,
-    /// The registry that it is a cache of.
+    /// The upstream registry, if this registry is a pull-through cache.
     pub cache_of: Option<Remote>,
-    /// How long that cache keeps an image after its last pull.
+    /// How long the cache keeps an image after its last pull. `None` means 30 days.
     pub keep_unused: Option<Duration>,
-    /// The registries that it copies to.
+    /// Registries to replicate to.
     pub replicas: Vec<Remote>,
-    /// The file with its credentials for other registries.
+    /// Path of a `config.json` with credentials for the upstream or replica registries.
     pub remote_auth: Option<PathBuf>,
 }
 
 /// The token server whose tokens the registry accepts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TokenIssuer {
-    /// Address of the token server.
+    /// URL of the token server.
     pub realm: Option<String>,
     /// Name of this registry at the token server.
     pub service: Option<String>,
-    /// The issuer that the tokens must name.
+    /// Required issuer of the tokens.
     pub issuer: Option<String>,
     /// PEM file with the certificates (or public keys) of the signer.
     pub certificate: Option<PathBuf>,
 }
 
 impl EmbeddedRegistrySettings {
-    /// Stores one setting. Returns false if the name is unknown here.
+    /// Applies one setting. Returns `false` if `name` does not belong to this group.
     pub(crate) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         let text = || Some(value.to_owned());
         match name {
@@ -95,7 +95,7 @@ impl EmbeddedRegistrySettings {
         Ok(true)
     }
 
-    /// Refuses incomplete settings.
+    /// Rejects incomplete or conflicting settings.
     pub(crate) fn check(&self) -> Result<(), SettingsError> {
         let token = &self.token;
         let given = [
@@ -121,19 +121,19 @@ impl EmbeddedRegistrySettings {
             > 1
         {
             return Err(SettingsError::RegistryFlags(
-                "--read-only, --cache-of and --replicate-to exclude each other",
+                "--read-only, --cache-of and --replicate-to are mutually exclusive",
             ));
         }
         match (&self.cache_of, self.keep_unused, self.untagged) {
             (None, Some(_), _) => Err(SettingsError::RegistryFlags("--keep-unused needs --cache-of")),
             (Some(_), _, Some(_)) => Err(SettingsError::RegistryFlags(
-                "a cache takes --keep-unused, not --keep-untagged or --keep-last",
+                "a pull-through cache uses --keep-unused, not --keep-untagged or --keep-last",
             )),
             _ => Ok(()),
         }
     }
 
-    /// What the registry is for.
+    /// Returns the registry's role: origin, read-only or pull-through cache.
     pub fn role(&self) -> Role {
         match self.cache_of.clone() {
             Some(upstream) => Role::Cache { upstream, keep: self.keep_unused.unwrap_or(DEFAULT_CACHE_TTL) },
@@ -143,54 +143,77 @@ impl EmbeddedRegistrySettings {
     }
 }
 
-/// Returns the flags for these settings, each with a prefix.
+/// Returns the flags for these settings, with `prefix` prepended to each name.
 pub(crate) fn flags(prefix: &str) -> Vec<Arg> {
     let option = |name, value, help| option(&format!("{prefix}{name}"), value, help);
     let switch = |name, help| switch(&format!("{prefix}{name}"), help);
     vec![
-        option("listen", "ADDRESS", "Serve the registry at this address"),
+        option("listen", "ADDRESS", "Address on which to serve the registry"),
         option(
             "storage",
             "s3://BUCKET/PREFIX",
-            "Store images in S3. Credentials are found as by the AWS tools; ?endpoint=URL&region=NAME&ca=FILE names another server",
+            "Store the registry's images in S3, using the standard AWS credential sources. Append \
+             ?endpoint=URL&region=NAME&ca=FILE for an S3-compatible server",
         ),
-        switch("no-redirect", "Serve blobs through the registry, instead of redirecting to signed S3 URLs"),
+        switch("no-redirect", "Serve blobs through the registry instead of redirecting to presigned S3 URLs"),
         switch(
             "read-only",
-            "Serve only pulls. Any number of such registries can share a bucket with one that writes",
+            "Make the registry read-only. Any number of read-only registries can share a bucket with one \
+             writable registry",
         ),
-        option("cache-of", "HOST[/PATH]", "Act as a pull-through cache of that registry"),
-        option("keep-unused", "AGE", "How long the cache keeps an image after its last pull [default: 30d]"),
+        option(
+            "cache-of",
+            "HOST[/PATH]",
+            "Run the registry as a pull-through cache of this upstream registry",
+        ),
+        option(
+            "keep-unused",
+            "AGE",
+            "How long a pull-through cache keeps an image after its last pull [default: 30d]",
+        ),
         option(
             "replicate-to",
             "HOST[/PATH]",
-            "Replicate all images, pushes and deletions to that registry, repeatable",
+            "Remote registry to which all images, pushes and deletions are replicated, repeatable",
         ),
         option(
             "remote-auth",
             "FILE",
-            "Credentials for those registries: a config.json as `docker login` writes it",
+            "Credentials for upstream and replica registries, in the config.json format written by `docker \
+             login`",
         ),
-        option("tls-cert", "FILE", "TLS certificate with its intermediates, reloaded on change"),
-        option("tls-key", "FILE", "TLS key"),
-        option("htpasswd", "FILE", "Users in the format of htpasswd -B, reloaded on change"),
-        switch("anonymous-pull", "Allow pulls without authentication"),
+        option("tls-cert", "FILE", "Path to the registry's TLS certificate chain, reloaded on change"),
+        option("tls-key", "FILE", "Path to the registry's TLS key"),
+        option(
+            "htpasswd",
+            "FILE",
+            "Path to an htpasswd file of registry users (htpasswd -B), reloaded on change",
+        ),
+        switch("anonymous-pull", "Allow pulls from the registry without authentication"),
         option(
             "keep-untagged",
             "AGE",
-            "Remove an untagged image after this time, such as 30d or 12h [default: never]",
+            "Remove untagged images from the registry after this time, such as 30d or 12h [default: never]",
         ),
-        option("keep-last", "NUMBER", "Keep this many untagged images per repository, whatever their age"),
-        option("auth-token-realm", "URL", "Token server that clients are sent to"),
-        option("auth-token-service", "NAME", "Name of this registry at the token server"),
-        option("auth-token-issuer", "NAME", "Issuer of the tokens"),
-        option("auth-token-certificate", "FILE", "Certificates or public keys of the issuer"),
+        option(
+            "keep-last",
+            "NUMBER",
+            "Number of untagged images that the registry keeps per repository, regardless of age",
+        ),
+        option("auth-token-realm", "URL", "URL of the token server that authenticates registry clients"),
+        option("auth-token-service", "NAME", "Service name that identifies the registry to the token server"),
+        option("auth-token-issuer", "NAME", "Required issuer of registry tokens"),
+        option(
+            "auth-token-certificate",
+            "FILE",
+            "Path to the certificates or public keys used to verify registry tokens",
+        ),
     ]
 }
 
 fn remote(name: &str, value: &str) -> Result<Remote, SettingsError> {
-    let expected = "HOST[:PORT][/PATH], with a dot or a port; --insecure-registry allows http, --remote-auth has credentials";
-    // A password is not for messages.
+    let expected = "HOST[:PORT][/PATH], where the host has a dot or a port; use --insecure-registry for HTTP and --remote-auth for credentials";
+    // Strip any credentials so that they do not appear in the error.
     Remote::parse(value).ok_or_else(|| bad(name, value.rsplit('@').next().unwrap_or_default(), expected))
 }
 

@@ -1,13 +1,13 @@
-//! dockerd's switches (`--feature`, `features` in daemon.json) for what Gantry has, too.
+//! The dockerd feature toggles (`--feature`, or `features` in `daemon.json`) that Gantry supports.
 
 use super::{SettingsError, flag};
 
-/// All are on by default.
+/// Feature toggles, all enabled by default.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Features {
-    /// Containers can get the devices that vendors describe.
+    /// Whether containers can request Container Device Interface (CDI) devices.
     pub cdi: bool,
-    /// Clients are advised to build with BuildKit's protocol.
+    /// Whether the daemon advertises BuildKit as the recommended builder.
     pub buildkit: bool,
 }
 
@@ -18,7 +18,7 @@ impl Default for Features {
 }
 
 impl Features {
-    /// Stores `NAME` or `NAME=BOOL`. Returns false if the name is unknown here.
+    /// Applies `NAME` or `NAME=BOOL`. Returns `false` if the feature is unknown.
     pub(super) fn apply(&mut self, feature: &str) -> Result<bool, SettingsError> {
         let (name, value) = feature.split_once('=').unwrap_or((feature, "true"));
         let switch = match name {

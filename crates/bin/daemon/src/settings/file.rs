@@ -1,13 +1,13 @@
-//! daemon.json: the same settings as the flags, with Docker's keys.
+//! Parser for `daemon.json`, which holds the same settings as the flags under Docker's key names.
 
 use super::{Pair, SettingsError};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 
-/// The file that the package's units name. It may be missing.
+/// The optional configuration file that the packaged systemd units refer to.
 const SYSTEM_CONFIG_PATH: &str = "/etc/gantry/daemon.json";
 
-/// The file that is read if no flag names one. It may be missing, too.
+/// Returns the path of the current user's default configuration file, which is optional.
 pub(super) fn usual() -> PathBuf {
     if rustix::process::geteuid().is_root() {
         return SYSTEM_CONFIG_PATH.into();
@@ -16,11 +16,11 @@ pub(super) fn usual() -> PathBuf {
     super::isolation::dir("XDG_CONFIG_HOME").unwrap_or_else(home).join("gantry/daemon.json")
 }
 
-/// Keys of the file that differ from the name of the flag.
+/// Alternative `daemon.json` keys and the settings that they map to.
 const RENAMED: [(&str, &str); 1] = [("host-gateway-ip", "host-gateway-ips")];
 
-/// Keys that Gantry used up to commit 1108bca9, with their current names. An upgrade must not require an edit
-/// of daemon.json, or the node could not return to the previous release.
+/// Keys that Gantry used up to commit 1108bca9, with their current names. Upgrades must not require editing
+/// `daemon.json`, because that would prevent a rollback.
 const LEGACY_KEYS: [(&str, &str); 7] = [
     ("front-access-log", "http-ingress-access-log"),
     ("front-listen", "http-ingress-listen"),
@@ -31,8 +31,8 @@ const LEGACY_KEYS: [(&str, &str); 7] = [
     ("panel-tls-key", "dashboard-tls-key"),
 ];
 
-/// Reads the file as pairs of key and text. Lists and maps become several pairs. Adds a warning for each
-/// value that has no effect.
+/// Reads the file as key-value pairs, flattening arrays and objects. Adds a warning for each value that has
+/// no effect.
 pub(super) fn read(path: &Path, warnings: &mut Vec<String>) -> Result<Vec<Pair>, SettingsError> {
     let text = match std::fs::read(path) {
         Err(error)
@@ -69,11 +69,10 @@ pub(super) fn read(path: &Path, warnings: &mut Vec<String>) -> Result<Vec<Pair>,
 fn flatten(key: &str, value: &Value, pairs: &mut Vec<Pair>, warnings: &mut Vec<String>) {
     match (key, value) {
         (_, Value::Null) => {}
-        // Clients and tools also write values that are not set. For Go, these are the same as a missing
-        // value.
+        // Some tools write zero values for unset keys. Treat them as missing, as Go does.
         (_, Value::String(text)) if text.is_empty() => {}
         ("mtu", Value::Number(number)) if number.as_i64() == Some(0) => {}
-        // No folders are not the usual ones.
+        // An empty list means no directories rather than the defaults.
         ("cdi-spec-dirs", value) if is_empty(value) => pairs.push((key.to_owned(), String::new())),
         ("builder", value) => pairs.push((key.to_owned(), value.to_string())),
         ("default-network-opts", Value::Object(drivers)) => {
@@ -108,7 +107,7 @@ fn flatten(key: &str, value: &Value, pairs: &mut Vec<Pair>, warnings: &mut Vec<S
                 match given("path") {
                     Some(path) => pairs.push((key.to_owned(), format!("{name}={}", scalar(path)))),
                     None => warnings.push(format!(
-                        "runtime {name} can't be used: it has no path, and {} is containerd's",
+                        "runtime {name} cannot be used: it has no path, and {} requires containerd",
                         runtime
                     )),
                 }
@@ -116,7 +115,9 @@ fn flatten(key: &str, value: &Value, pairs: &mut Vec<Pair>, warnings: &mut Vec<S
                     .into_iter()
                     .filter(|field| given("path").and(given(field)).is_some());
                 warnings.extend(unused.map(|field| {
-                    format!("{field} of runtime {name} has no effect: it is called with Gantry's arguments")
+                    format!(
+                        "{field} of runtime {name} has no effect: Gantry supplies the runtime's arguments"
+                    )
                 }));
             }
         }

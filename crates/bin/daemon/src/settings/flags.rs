@@ -1,11 +1,11 @@
 //! The flags of `gantry daemon`.
 //!
-//! Each flag has the id of its key in daemon.json, so flags and keys are applied by the same code.
+//! Each flag's clap ID is its `daemon.json` key, so the same code applies flags and keys.
 
 use super::{Pair, SettingsError, dockerd, embedded_registry};
 use clap::{Arg, ArgAction, Command};
 
-/// Returns a flag with a value. It may be repeated.
+/// Returns a repeatable flag that takes a value.
 pub(crate) fn option(long: &str, value: &'static str, help: &'static str) -> Arg {
     Arg::new(long.to_owned())
         .long(long.to_owned())
@@ -24,7 +24,7 @@ pub(crate) fn switch(long: &str, help: &'static str) -> Arg {
         .allow_hyphen_values(false)
 }
 
-/// Parses a command line into ids and values, in the order in which they were given.
+/// Parses a command line into flag IDs and values, preserving their order.
 pub(crate) fn parse(command: Command, args: &[String]) -> Result<Vec<Pair>, SettingsError> {
     let matches = command.no_binary_name(true).try_get_matches_from(args)?;
     let mut pairs = Vec::new();
@@ -37,7 +37,7 @@ pub(crate) fn parse(command: Command, args: &[String]) -> Result<Vec<Pair>, Sett
     Ok(pairs.into_iter().map(|(_, pair)| pair).collect())
 }
 
-/// Returns the command line of `gantry daemon`.
+/// Returns the command-line definition of `gantry daemon`.
 pub(super) fn command() -> Command {
     let sections = [
         ("Storage and configuration", storage()),
@@ -54,10 +54,10 @@ pub(super) fn command() -> Command {
     ];
     let command = Command::new("gantry daemon")
         .override_usage("gantry daemon [OPTIONS]")
-        .about("Run the node daemon, which serves the Docker Engine API. Without root, it uses XDG_DATA_HOME and XDG_RUNTIME_DIR")
+        .about("Run the node daemon, which serves the Docker Engine API. In rootless mode, state is stored under XDG_DATA_HOME and XDG_RUNTIME_DIR")
         .version(env!("CARGO_PKG_VERSION"))
         .disable_version_flag(true)
-        .arg(Arg::new("version").short('v').long("version").action(ArgAction::Version).help("Print the version"))
+        .arg(Arg::new("version").short('v').long("version").action(ArgAction::Version).help("Print version information and quit"))
         .args(dockerd::flags());
     sections
         .into_iter()
@@ -66,22 +66,30 @@ pub(super) fn command() -> Command {
 
 fn storage() -> Vec<Arg> {
     vec![
-        option("data-root", "DIR", "Directory for persistent state [default: /var/lib/gantry]").short('g'),
-        option("run-root", "DIR", "Directory for state that ends with a reboot [default: /run/gantry]")
-            .visible_alias("exec-root"),
-        option("pidfile", "FILE", "Write the process id to this file").short('p'),
+        option("data-root", "DIR", "Root directory of persistent state [default: /var/lib/gantry]")
+            .short('g'),
+        option(
+            "run-root",
+            "DIR",
+            "Root directory for runtime state that does not survive a reboot [default: /run/gantry]",
+        )
+        .visible_alias("exec-root"),
+        option("pidfile", "FILE", "Path to use for the daemon PID file").short('p'),
         option(
             "config-file",
             "FILE",
-            "Configuration file with the keys of Docker's daemon.json [default: /etc/gantry/daemon.json; rootless: ~/.config/gantry/daemon.json]",
+            "Daemon configuration file, in Docker's daemon.json format [default: /etc/gantry/daemon.json; \
+             rootless: ~/.config/gantry/daemon.json]",
         ),
         option(
             "gc",
             "KEY=VALUE",
-            "Garbage collection, repeatable: high=85, low=80, image-age=90d, keep-labels=KEY[=VALUE], enabled=false and more (docs/disk.md)",
+            "Garbage collection setting, such as high=85, low=80, image-age=90d, keep-labels=KEY[=VALUE] \
+             or enabled=false, repeatable (docs/disk.md)",
         ),
-        option("feature", "NAME=BOOL", "Enable or disable a feature, repeatable").id("features"),
-        switch("validate", "Validate the flags and the configuration file, and exit"),
+        option("feature", "NAME=BOOL", "Enable or disable a daemon feature (buildkit or cdi), repeatable")
+            .id("features"),
+        switch("validate", "Validate the daemon configuration and exit"),
     ]
 }
 
@@ -90,73 +98,115 @@ fn api() -> Vec<Arg> {
         option(
             "host",
             "ADDRESS",
-            "unix:///path or tcp://address:port, repeatable [default: unix:///run/gantry.sock]",
+            "Address on which to serve the API (unix:///path or tcp://address:port), repeatable [default: \
+             unix:///run/gantry.sock]",
         )
         .short('H')
         .id("hosts"),
-        option("group", "NAME", "Group that may use the Unix socket [default: docker]").short('G'),
-        switch("tlsverify", "Use TLS and require client certificates. TCP needs this").alias("tls"),
-        option("tlscacert", "FILE", "CA certificate for clients"),
-        option("tlscert", "FILE", "TLS certificate of the daemon"),
-        option("tlskey", "FILE", "TLS key of the daemon"),
-        option("metrics-addr", "ADDRESS", "Serve Prometheus metrics at this address"),
+        option("group", "NAME", "Group that may access the API's Unix socket [default: docker]").short('G'),
+        switch(
+            "tlsverify",
+            "Use TLS for the API and verify client certificates (required for TCP addresses)",
+        )
+        .alias("tls"),
+        option("tlscacert", "FILE", "Path to the CA certificate used to verify API clients"),
+        option("tlscert", "FILE", "Path to the API's TLS certificate"),
+        option("tlskey", "FILE", "Path to the API's TLS key"),
+        option("metrics-addr", "ADDRESS", "Address on which to serve Prometheus metrics"),
         option(
             "otlp-endpoint",
             "URL",
             "Send logs and traces to an OpenTelemetry collector (OTLP over HTTP, JSON)",
         ),
-        option("alert-webhook", "URL", "Send alerts in Alertmanager's format, repeatable")
+        option("alert-webhook", "URL", "Webhook URL that receives alerts in Alertmanager format, repeatable")
             .id("alert-webhooks"),
-        option("alert-rules", "FILE", "Alert rules and thresholds, reloaded on change (docs/panel.md)"),
+        option(
+            "alert-rules",
+            "FILE",
+            "Path to a file of alert rules and thresholds, reloaded on change (docs/panel.md)",
+        ),
         option(
             "job-trace",
             "FILE|URL",
-            "On a manager, write job events as JSON lines or to postgres://… (docs/jobs.md)",
+            "JSON Lines file or postgres:// URL to which a manager writes job events (docs/jobs.md)",
         ),
-        option("dashboard-listen", "ADDRESS", "Serve the dashboard at this address; see `gantry dashboard`"),
+        option(
+            "dashboard-listen",
+            "ADDRESS",
+            "Address on which to serve the dashboard (see also `gantry dashboard`)",
+        ),
         option(
             "dashboard-tls-cert",
             "FILE",
-            "TLS certificate of the dashboard; required except on a loopback address",
+            "Path to the dashboard's TLS certificate (required unless it listens on a loopback address)",
         ),
-        option("dashboard-tls-key", "FILE", "TLS key of the dashboard"),
-        option("dashboard-htpasswd", "FILE", "Users of the dashboard, in the format of htpasswd -B"),
+        option("dashboard-tls-key", "FILE", "Path to the dashboard's TLS key"),
+        option("dashboard-htpasswd", "FILE", "Path to an htpasswd file of dashboard users (htpasswd -B)"),
     ]
 }
 
 fn containers() -> Vec<Arg> {
     vec![
-        option("add-runtime", "NAME=PATH", "Register an OCI runtime, repeatable").id("runtimes"),
-        option("default-runtime", "NAME", "Default OCI runtime [default: gantry-runtime, also called runc]"),
-        option("runtime-path", "FILE", "The gantry-runtime executable [default: next to this one]"),
-        option("cgroup-parent", "NAME", "Parent cgroup of all containers [default: gantry]"),
-        switch("init", "Run an init process in every container"),
-        option("init-path", "FILE", "Statically linked init program"),
-        option("criu", "FILE", "The criu executable for live migration [default: from PATH]"),
-        option("cdi-spec-dir", "DIR", "Directory with CDI specifications, repeatable").id("cdi-spec-dirs"),
-        option("default-ulimit", "NAME=SOFT[:HARD]", "Default ulimit, repeatable").id("default-ulimits"),
-        option("default-shm-size", "SIZE", "Default size of /dev/shm [default: 64m]"),
-        option("stop-timeout", "SECONDS", "Time between the stop signal and SIGKILL [default: 10]"),
-        switch("no-new-privileges", "Set no-new-privileges for containers by default"),
+        option("add-runtime", "NAME=PATH", "Register an additional OCI compatible runtime, repeatable")
+            .id("runtimes"),
+        option(
+            "default-runtime",
+            "NAME",
+            "Default OCI runtime for containers [default: gantry-runtime, also called runc]",
+        ),
+        option(
+            "runtime-path",
+            "FILE",
+            "Path to the gantry-runtime executable [default: next to the gantry executable]",
+        ),
+        option("cgroup-parent", "NAME", "Parent cgroup for all containers [default: gantry]"),
+        switch("init", "Run an init process in containers by default, to forward signals and reap processes"),
+        option("init-path", "FILE", "Path to a statically linked init executable for containers"),
+        option("criu", "FILE", "Path to the CRIU executable used for live migration [default: criu in PATH]"),
+        option(
+            "cdi-spec-dir",
+            "DIR",
+            "Directory of Container Device Interface (CDI) specifications, repeatable",
+        )
+        .id("cdi-spec-dirs"),
+        option("default-ulimit", "NAME=SOFT[:HARD]", "Default ulimit for containers, repeatable")
+            .id("default-ulimits"),
+        option("default-shm-size", "SIZE", "Default size of /dev/shm for containers [default: 64m]"),
+        option(
+            "stop-timeout",
+            "SECONDS",
+            "Default number of seconds between a container's stop signal and SIGKILL [default: 10]",
+        ),
+        switch("no-new-privileges", "Set no-new-privileges by default for new containers"),
         option(
             "seccomp-profile",
             "FILE",
-            "Default seccomp profile, or builtin or unconfined [default: builtin]",
+            "Default seccomp profile for containers: a file path, builtin or unconfined [default: builtin]",
         ),
         option(
             "userns-remap",
             "USER[:GROUP]",
-            "Map container ids to this user's range in /etc/subuid, or `default` (docs/isolation.md)",
+            "User whose /etc/subuid range is used for user namespace remapping, or `default` \
+             (docs/isolation.md)",
         ),
-        switch("selinux-enabled", "Give containers SELinux labels with separate categories"),
-        option("default-ipc-mode", "MODE", "private or shareable [default: private]"),
-        option("default-cgroupns-mode", "MODE", "private or host"),
+        switch("selinux-enabled", "Enable SELinux support, labeling each container with its own categories"),
+        option(
+            "default-ipc-mode",
+            "MODE",
+            "Default IPC mode for containers: private or shareable [default: private]",
+        ),
+        option(
+            "default-cgroupns-mode",
+            "MODE",
+            "Default cgroup namespace mode for containers: private or host",
+        ),
         option(
             "log-driver",
             "NAME",
-            "json-file, local, none, journald, syslog, fluentd, gelf, splunk, or a plugin [default: json-file]",
+            "Default driver for container logs: json-file, local, none, journald, syslog, fluentd, gelf, \
+             splunk or a plugin [default: json-file]",
         ),
-        option("log-opt", "KEY=VALUE", "Option of the log driver, repeatable").id("log-opts"),
+        option("log-opt", "KEY=VALUE", "Default log driver option for containers, repeatable").id("log-opts"),
     ]
 }
 
@@ -167,57 +217,80 @@ fn networks() -> Vec<Arg> {
             .alias("dns-option")
             .id("dns-opts"),
         option("dns-search", "DOMAIN", "DNS search domain for containers, repeatable"),
-        option("mtu", "BYTES", "MTU of bridges [default: that of the uplink]"),
-        option("bridge", "none", "Create no default bridge").short('b'),
+        option("mtu", "BYTES", "MTU for bridge networks [default: the uplink's MTU]"),
+        option("bridge", "none", "Set to none to disable the default bridge network").short('b'),
         option("bip", "CIDR", "IPv4 address of the default bridge"),
-        option("fixed-cidr", "CIDR", "Part of its subnet from which containers get addresses"),
+        option("fixed-cidr", "CIDR", "IPv4 range for container addresses on the default bridge network"),
         switch("ipv6", "Enable IPv6 on the default bridge"),
         option("bip6", "CIDR", "IPv6 address of the default bridge"),
-        option("fixed-cidr-v6", "CIDR", "Part of its IPv6 subnet from which containers get addresses"),
+        option("fixed-cidr-v6", "CIDR", "IPv6 range for container addresses on the default bridge network"),
         switch("icc", "Allow traffic between containers on the default bridge [default: true]"),
         switch("ip-masq", "Masquerade traffic from the default bridge [default: true]"),
-        option("ip", "ADDRESS", "Default address for published ports [default: 0.0.0.0]"),
-        option("host-gateway-ip", "ADDRESS", "Address of host-gateway in --add-host, once per IP family")
-            .id("host-gateway-ips"),
-        option("default-network-opt", "DRIVER=KEY=VALUE", "Default option of new networks, repeatable")
-            .id("default-network-opts"),
+        option(
+            "ip",
+            "ADDRESS",
+            "Default host IP for ports published from the default bridge network [default: 0.0.0.0]",
+        ),
+        option(
+            "host-gateway-ip",
+            "ADDRESS",
+            "IP address that host-gateway resolves to in --add-host, at most one per IP family",
+        )
+        .id("host-gateway-ips"),
+        option(
+            "default-network-opt",
+            "DRIVER=KEY=VALUE",
+            "Default driver option for new networks, repeatable",
+        )
+        .id("default-network-opts"),
         option(
             "default-address-pool",
             "base=CIDR,size=BITS",
-            "Pool for the subnets of new networks, repeatable",
+            "Address pool from which the subnets of new networks are allocated, repeatable",
         )
         .id("default-address-pools"),
-        option("nft-table", "NAME", "Name of the nftables tables [default: gantry]"),
-        option("vxlan-port", "PORT", "UDP port of overlay networks [default: 4789]"),
+        option("nft-table", "NAME", "Name of the nftables tables that the daemon manages [default: gantry]"),
+        option("vxlan-port", "PORT", "UDP port for VXLAN traffic on overlay networks [default: 4789]"),
     ]
 }
 
 fn registries() -> Vec<Arg> {
     vec![
-        option("insecure-registry", "HOST|CIDR", "Allow HTTP or an invalid certificate, repeatable")
-            .id("insecure-registries"),
-        option("registry-mirror", "URL", "Mirror of Docker Hub, repeatable").id("registry-mirrors"),
+        option(
+            "insecure-registry",
+            "HOST|CIDR",
+            "Allow plain HTTP or an unverified certificate for a registry, repeatable",
+        )
+        .id("insecure-registries"),
+        option("registry-mirror", "URL", "URL of a Docker Hub mirror, repeatable").id("registry-mirrors"),
         option(
             "signature-policy",
             "FILE",
-            "Signatures that images need, read for each pull (docs/signatures.md)",
+            "Path to the image signature policy, reloaded on every pull (docs/signatures.md)",
         ),
         option(
             "certs-dir",
             "DIR",
-            "Has a directory HOST[:PORT] per registry, with CAs (*.crt) and client certificates (NAME.cert, NAME.key), repeatable [default: /etc/gantry/certs.d, /etc/docker/certs.d]",
+            "Directory with a HOST[:PORT] subdirectory per registry, containing CAs (*.crt) and client \
+             certificates (NAME.cert, NAME.key), repeatable [default: /etc/gantry/certs.d, \
+             /etc/docker/certs.d]",
         ),
-        option("http-proxy", "URL", "Overrides HTTP_PROXY"),
-        option("https-proxy", "URL", "Overrides HTTPS_PROXY"),
-        option("no-proxy", "LIST", "Overrides NO_PROXY"),
+        option("http-proxy", "URL", "Proxy URL for outgoing HTTP traffic (overrides HTTP_PROXY)"),
+        option("https-proxy", "URL", "Proxy URL for outgoing HTTPS traffic (overrides HTTPS_PROXY)"),
+        option(
+            "no-proxy",
+            "LIST",
+            "Comma-separated list of hosts or IP addresses for which the proxy is skipped (overrides \
+             NO_PROXY)",
+        ),
     ]
 }
 
 fn plugins() -> Vec<Arg> {
     vec![
-        option("authorization-plugin", "NAME", "Authorization plugin for each request and response, repeatable").id("authorization-plugins"),
+        option("authorization-plugin", "NAME", "Authorization plugin that checks every API request and response, repeatable").id("authorization-plugins"),
         option("plugin-dir", "DIR", "Directory with plugin sockets and spec files, repeatable [default: /etc/gantry/plugins, /run/docker/plugins, /etc/docker/plugins, /usr/lib/docker/plugins]").id("plugin-dirs"),
-        option("plugin-timeout", "SECONDS", "Timeout for calls to plugins [default: 120]"),
+        option("plugin-timeout", "SECONDS", "Timeout in seconds for plugin calls [default: 120]"),
     ]
 }
 
@@ -226,41 +299,53 @@ fn http_ingress() -> Vec<Arg> {
         option(
             "http-ingress-listen",
             "ADDRESS",
-            "Address for HTTP requests to services with a hostname, or off [default: [::]:80]",
+            "Address on which the HTTP ingress accepts plain HTTP requests, or off [default: [::]:80]",
         ),
         option(
             "http-ingress-tls-listen",
             "ADDRESS",
-            "Address for HTTPS requests, or off [default: [::]:443]",
+            "Address on which the HTTP ingress accepts HTTPS requests, or off [default: [::]:443]",
         ),
-        option("http-ingress-access-log", "FILE", "Write an access log to this file"),
-        option("acme-email", "ADDRESS", "Order and renew certificates, with this contact address"),
-        option("acme-server", "URL", "ACME directory; its CA may be in --certs-dir [default: Let's Encrypt]"),
+        option("http-ingress-access-log", "FILE", "Path to the HTTP ingress access log"),
+        option(
+            "acme-email",
+            "ADDRESS",
+            "Contact email for the ACME account; enables automatic certificate issuance and renewal",
+        ),
+        option(
+            "acme-server",
+            "URL",
+            "ACME directory URL; a private CA for it can be added under --certs-dir [default: Let's Encrypt]",
+        ),
     ]
 }
 
 fn cluster() -> Vec<Arg> {
     vec![
         option("node-name", "NAME", "Hostname of this node in the cluster"),
-        option("default-addr", "ADDRESS", "Default advertise address, or an interface")
-            .aliases(["default-advertise-addr", "swarm-default-advertise-addr"]),
+        option(
+            "default-addr",
+            "ADDRESS",
+            "Default IP address or interface to advertise to other cluster nodes",
+        )
+        .aliases(["default-advertise-addr", "swarm-default-advertise-addr"]),
         option(
             "node-generic-resource",
             "KIND=NUMBER|NAME",
-            "Resource that tasks can reserve, repeatable (docs/devices.md)",
+            "Advertise a user-defined node resource that tasks can reserve, repeatable (docs/devices.md)",
         )
         .id("node-generic-resources"),
         option(
             "network-rate",
             "[LINK=]RATE",
-            "Bandwidth of the node's link, for QoS classes (docs/classes.md)",
+            "Bandwidth of the node's network link, from which QoS classes reserve (docs/classes.md)",
         ),
         option(
             "cluster-heartbeat-ms",
             "MS",
-            "Heartbeat interval, which also sets the election timeout (for tests)",
+            "Cluster heartbeat interval in milliseconds, which also sets the election timeout (for testing)",
         ),
-        option("label", "KEY=VALUE", "Label of this daemon, repeatable").id("labels"),
+        option("label", "KEY=VALUE", "Set a key=value label on the daemon, repeatable").id("labels"),
     ]
 }
 
@@ -269,22 +354,24 @@ fn systemd() -> Vec<Arg> {
         option(
             "delegated-cgroup",
             "PATH",
-            "Cgroup for processes that outlive the daemon: containers, their monitors, the resolver and the router",
+            "Cgroup for processes that outlive the daemon: containers, their monitors, the DNS resolver \
+             and the reverse proxy",
         ),
-        switch("handover", "Move such processes of a stopped daemon there, and exit"),
-        switch("halt", "Stop all containers as at a shutdown, and exit. The daemon must not be running"),
+        switch("handover", "Move a stopped daemon's helper processes into the delegated cgroup and exit"),
+        switch("halt", "Stop all containers, as on host shutdown, and exit (the daemon must not be running)"),
     ]
 }
 
 fn logging() -> Vec<Arg> {
     vec![
-        switch("debug", "Same as --log-level debug").short('D'),
-        option("log-level", "LEVEL", "error, warn, info, debug or trace [default: info]").short('l'),
-        option("log-format", "FORMAT", "text or json [default: text]"),
+        switch("debug", "Enable debug logging (same as --log-level debug)").short('D'),
+        option("log-level", "LEVEL", "Daemon log level: error, warn, info, debug or trace [default: info]")
+            .short('l'),
+        option("log-format", "FORMAT", "Daemon log format: text or json [default: text]"),
     ]
 }
 
-/// Whether daemon.json may have this key.
+/// Returns whether `key` is a valid `daemon.json` key.
 pub(super) fn known(key: &str) -> bool {
     let (mut settings, mut tls) = (super::Settings::default(), super::Tls::default());
     !matches!(super::apply(&mut settings, &mut tls, key, ""), Err(SettingsError::UnknownSetting(_)))

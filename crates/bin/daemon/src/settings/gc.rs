@@ -1,4 +1,4 @@
-//! The settings of the collection: `"gc": {"high": 85}` in daemon.json, or `--gc high=85`.
+//! Garbage collection settings: `"gc": {"high": 85}` in `daemon.json`, or `--gc high=85`.
 
 use super::{SettingsError, age, bad, bytes, flag, pair};
 use gantry_gc::{ExtraTarget, GcSettings};
@@ -8,7 +8,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 const KEYS: &str = "enabled, high, low, warn, interval, min-age, scratch-min-age, image-age, container-age, \
                     volume-age, build-cache-age, build-cache-size, keep-labels or also";
 
-/// Stores one setting. Returns false if the name is unknown here.
+/// Applies one setting. Returns `false` if `name` does not belong to this group.
 pub(super) fn apply(gc: &mut GcSettings, name: &str, value: &str) -> Result<bool, SettingsError> {
     match name {
         "gc" => pair(name, value, "key=value").and_then(|(key, value)| set(gc, key, value)).map(|()| true),
@@ -21,9 +21,9 @@ fn set(gc: &mut GcSettings, key: &str, value: &str) -> Result<(), SettingsError>
     let name = &format!("gc {key}");
     let mark = || {
         let percent = value.trim_end_matches('%').parse().ok().filter(|percent| *percent <= 100);
-        percent.ok_or_else(|| bad(name, value, "percent of the disk, from 0 to 100"))
+        percent.ok_or_else(|| bad(name, value, "a disk usage percentage from 0 to 100"))
     };
-    // As for kubelet, an age of zero switches the rule off.
+    // As in the kubelet, an age of zero disables the rule.
     let limit = || match value {
         "never" => Ok(None),
         _ => age(name, value).map(|age| Some(age).filter(|age| !age.is_zero())),
@@ -51,7 +51,7 @@ fn set(gc: &mut GcSettings, key: &str, value: &str) -> Result<(), SettingsError>
     Ok(())
 }
 
-/// Takes the size of the build cache from dockerd's `builder`. Returns false if it names none.
+/// Reads the build cache size from dockerd's `builder` setting. Returns `false` if it does not specify one.
 fn take_dockers(gc: &mut GcSettings, builder: &str) -> bool {
     let builder: serde_json::Value = serde_json::from_str(builder).unwrap_or_default();
     let keys = ["defaultMaxUsedSpace", "defaultKeepStorage", "defaultReservedSpace"];
@@ -60,11 +60,11 @@ fn take_dockers(gc: &mut GcSettings, builder: &str) -> bool {
     size.is_some()
 }
 
-/// Checks conditions that involve several settings.
+/// Checks that the low threshold does not exceed the high threshold.
 pub(super) fn check(gc: &GcSettings) -> Result<(), SettingsError> {
     match gc.low <= gc.high {
         true => Ok(()),
-        false => Err(bad("gc low", &gc.low.to_string(), "a mark that is not above high")),
+        false => Err(bad("gc low", &gc.low.to_string(), "a threshold no greater than high")),
     }
 }
 

@@ -1,25 +1,25 @@
-//! The settings of the front door: where the router listens, and who gives it certificates.
+//! HTTP ingress settings: the reverse proxy's listen addresses and ACME configuration.
 
 use super::{SettingsError, bad};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
-/// The ACME server of Let's Encrypt.
+/// The ACME directory URL of Let's Encrypt.
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 const ANY_ADDRESS: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
 
-/// The settings of this node's router.
+/// Settings of this node's reverse proxy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpIngressSettings {
-    /// Where it takes requests without TLS; `None`: nowhere.
+    /// HTTP listen address, or `None` if disabled.
     pub listen: Option<SocketAddr>,
-    /// Where it takes requests with TLS.
+    /// HTTPS listen address, or `None` if disabled.
     pub tls_listen: Option<SocketAddr>,
-    /// The file for a line about each request.
+    /// Path of the access log, or `None` if disabled.
     pub access_log: Option<PathBuf>,
-    /// Whom the ACME server can write to. Without it, no certificates are ordered.
+    /// Contact email for the ACME account. If `None`, no certificates are requested.
     pub acme_email: Option<String>,
-    /// The address of the ACME server's directory.
+    /// The ACME directory URL.
     pub acme_server: String,
 }
 
@@ -36,14 +36,14 @@ impl Default for HttpIngressSettings {
 }
 
 impl HttpIngressSettings {
-    /// Stores one setting. Returns false if the name is unknown here.
+    /// Applies one setting. Returns `false` if `name` does not belong to this group.
     pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         match name {
             "http-ingress-listen" => self.listen = address(name, value)?,
             "http-ingress-tls-listen" => self.tls_listen = address(name, value)?,
             "http-ingress-access-log" => self.access_log = Some(value.into()),
             "acme-email" if value.contains('@') => self.acme_email = Some(value.to_owned()),
-            "acme-email" => return Err(bad(name, value, "an address such as admin@example.org")),
+            "acme-email" => return Err(bad(name, value, "an email address such as admin@example.org")),
             "acme-server" if value.starts_with("https://") => value.clone_into(&mut self.acme_server),
             "acme-server" => return Err(bad(name, value, "https://…")),
             _ => return Ok(false),
@@ -52,7 +52,7 @@ impl HttpIngressSettings {
     }
 }
 
-/// An address with a port, a port alone, or `off`.
+/// Parses `address:port`, a bare port or `off`.
 fn address(name: &str, value: &str) -> Result<Option<SocketAddr>, SettingsError> {
     if value == "off" {
         return Ok(None);

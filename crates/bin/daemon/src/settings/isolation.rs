@@ -1,4 +1,4 @@
-//! What tasks can reserve on this node, and what keeps containers apart.
+//! Settings for reservable node resources, container isolation and rootless mode.
 
 use super::{CGROUP_PARENT, Settings, SettingsError, bad, flag};
 use crate::rootless;
@@ -6,22 +6,23 @@ use gantry_model::service::GenericResource;
 use gantry_network::LinkRate;
 use std::path::PathBuf;
 
-/// These settings.
+/// Resource reservation and container isolation settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Isolation {
-    /// Generic resources of this node.
+    /// Generic resources that this node advertises.
     pub resources: Vec<GenericResource>,
-    /// The link of which tasks can reserve parts.
+    /// The network link and bandwidth available for reservation by tasks.
     pub link_rate: Option<LinkRate>,
-    /// Whose subordinate ids containers get: `default`, `user` or `user:group`.
+    /// Owner of the subordinate IDs used for user namespace remapping: `default`, `user` or `user:group`.
     pub remap: Option<String>,
-    /// Whether containers get labels, if the host has SELinux.
+    /// Whether to apply SELinux labels to containers, if the host supports SELinux.
     pub selinux: bool,
-    /// Whether an ordinary user runs the daemon.
+    /// Whether the daemon runs as a non-root user.
     pub is_rootless: bool,
 }
 
-/// A folder by the XDG Base Directory Specification, which ignores relative paths.
+/// Returns the directory in an XDG environment variable. Relative paths are ignored, as the XDG Base
+/// Directory Specification requires.
 pub(super) fn dir(variable: &str) -> Option<PathBuf> {
     std::env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute())
 }
@@ -32,7 +33,7 @@ fn runtime_dir() -> PathBuf {
 }
 
 impl Settings {
-    /// The defaults for the user of this process.
+    /// Returns the default settings for the current user.
     pub(super) fn of_this_user() -> Self {
         let mut settings = Self::default();
         if !rustix::process::geteuid().is_root() {
@@ -47,24 +48,24 @@ impl Settings {
         settings
     }
 
-    /// Where the API is served if no setting says it.
+    /// Returns the default API socket path.
     pub(super) fn usual_socket(&self) -> PathBuf {
         if self.isolation.is_rootless { runtime_dir() } else { "/run".into() }.join("gantry.sock")
     }
 
-    /// The folder of the keeper, if the daemon needs one.
+    /// Returns the pause process's directory if the daemon is rootless.
     pub fn rootless(&self) -> Option<rootless::PauseDir> {
         self.isolation.is_rootless.then(|| rootless::PauseDir::new(&self.run_root))
     }
 
-    /// Whether containers get cgroups. Root's usual place is closed to others.
+    /// Returns whether containers get cgroups. A rootless daemon cannot write to the default parent cgroup.
     pub fn has_cgroups(&self) -> bool {
         !self.isolation.is_rootless || self.cgroup_parent != CGROUP_PARENT
     }
 }
 
 impl Isolation {
-    /// Stores one setting. Returns false if the name is unknown here.
+    /// Applies one setting. Returns `false` if `name` does not belong to this group.
     pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         match name {
             "node-generic-resources" => value.split(',').try_for_each(|one| self.offer(name, one))?,
@@ -75,13 +76,17 @@ impl Isolation {
                 self.link_rate = Some(LinkRate {
                     link,
                     rate: rate
-                        .ok_or_else(|| bad(name, value, "[LINK=]RATE from 1mbit on, such as 950mbit"))?,
+                        .ok_or_else(|| bad(name, value, "[LINK=]RATE of at least 1mbit, such as 950mbit"))?,
                 });
             }
             "selinux-enabled" => self.selinux = flag(name, value)?,
             "rootless" if self.is_rootless => {}
             "userns-remap" if self.is_rootless && !value.is_empty() => {
-                return Err(bad(name, value, "nothing, because this daemon has no root"));
+                return Err(bad(
+                    name,
+                    value,
+                    "no value, because remapping is not supported in rootless mode",
+                ));
             }
             "userns-remap" => self.remap = (!value.is_empty()).then(|| value.to_owned()),
             _ => return Ok(false),
@@ -95,7 +100,7 @@ impl Isolation {
             old.kind() == new.kind() && (*old == new || old.name().is_none() || new.name().is_none())
         };
         if self.resources.iter().any(clashes) {
-            return Err(bad(name, text, "one number or different names for each kind"));
+            return Err(bad(name, text, "either a single count or distinct names for each kind"));
         }
         self.resources.push(new);
         Ok(())

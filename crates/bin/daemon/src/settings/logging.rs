@@ -1,15 +1,16 @@
-//! The default log driver of containers, and its options. The engine checks what they mean.
+//! The default container log driver and its options. The engine validates the values.
 
 use std::collections::BTreeMap;
 
-/// Docker's log drivers on Linux that Gantry lacks.
+/// Docker's Linux log drivers that Gantry does not support.
 const UNSUPPORTED_DRIVERS: [&str; 2] = ["awslogs", "gcplogs"];
 
-/// The options of log files. They count for `json-file`, `local` and the cache of other drivers, whichever is the default.
+/// Log file options. They apply to `json-file`, `local` and the cache of other drivers, regardless of the
+/// default driver.
 pub(crate) const FILE_OPTIONS: [&str; 3] = ["max-size", "max-file", "compress"];
 
-/// Leaves out a driver of Docker's that Gantry lacks, and returns a warning. Otherwise no container could start, because each
-/// would be refused with this driver.
+/// Unsets an unsupported Docker log driver and returns a warning. Keeping it as the default would make every
+/// container fail.
 pub(super) fn settle(driver: &mut Option<String>, options: &mut BTreeMap<String, String>) -> Option<String> {
     driver.take_if(|name| name.is_empty());
     let name = driver.take_if(|name| UNSUPPORTED_DRIVERS.contains(&name.as_str()))?;

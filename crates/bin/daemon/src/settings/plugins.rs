@@ -1,29 +1,29 @@
-//! Where plug-ins are found, how long they may take, and which of them decide about requests.
+//! Settings for plugin discovery, timeouts and authorization plugins.
 
 use super::{SettingsError, number};
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// These settings.
+/// The daemon's plugin settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PluginSettings {
-    /// The plug-ins that decide about each request, in this order.
+    /// Authorization plugins, consulted in order for every request.
     pub authorization: Vec<String>,
-    /// Folders with sockets and specification files of plug-ins; empty: the default ones.
+    /// Directories searched for plugin sockets and spec files. If empty, the defaults are used.
     pub dirs: Vec<PathBuf>,
-    /// The time limit of a call to a plug-in.
+    /// Timeout for a plugin call, or `None` for the default.
     pub timeout: Option<Duration>,
 }
 
 impl PluginSettings {
-    /// Stores one setting. Returns false if it is none of these.
+    /// Applies one setting. Returns `false` if `name` does not belong to this group.
     pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         match name {
             "authorization-plugins" => self.authorization.push(value.to_owned()),
             "plugin-dirs" => self.dirs.push(value.into()),
             "plugin-timeout" => {
-                let seconds: NonZeroU32 = number(name, value, "a whole number of seconds from 1")?;
+                let seconds: NonZeroU32 = number(name, value, "a positive whole number of seconds")?;
                 self.timeout = Some(Duration::from_secs(seconds.get().into()));
             }
             _ => return Ok(false),

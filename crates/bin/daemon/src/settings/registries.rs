@@ -1,4 +1,4 @@
-//! The settings for access to registries: insecure registries, private certificates, mirrors, proxies, signatures.
+//! Registry client settings: insecure registries, certificates, mirrors, proxies and the signature policy.
 
 use super::{SettingsError, bad};
 use gantry_http_client::{Config, InsecureHosts, Proxies};
@@ -6,22 +6,22 @@ use gantry_images::signature::Policy;
 use gantry_images::{Mirror, Registries};
 use std::path::PathBuf;
 
-/// The settings for access to registries.
+/// Settings for connecting to remote registries.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RegistryAccess {
-    /// Registries that may use plain http or have unverified certificates: hosts or CIDR ranges.
+    /// Hosts or CIDR ranges of registries that may use plain HTTP or unverified certificates.
     pub insecure: Vec<String>,
-    /// Folders with certificates for each registry; empty: the default folders.
+    /// Directories of per-registry certificates. If empty, the defaults are used.
     pub certificates: Vec<PathBuf>,
     /// Mirrors of Docker Hub.
     pub mirrors: Vec<Mirror>,
-    /// The file that says whose signatures images need.
+    /// Path of the policy that specifies the required image signatures.
     pub signature_policy: Option<PathBuf>,
     /// Proxies from flags or daemon.json.
     proxies: [Option<Secret>; 3],
 }
 
-/// A text that may contain a password.
+/// A string that may contain a password and is redacted in `Debug` output.
 #[derive(Clone, PartialEq, Eq)]
 struct Secret(String);
 
@@ -31,12 +31,12 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// Flags, and the corresponding environment variables.
+/// Proxy flags and their corresponding environment variables.
 const PROXIES: [(&str, &str); 3] =
     [("http-proxy", "HTTP_PROXY"), ("https-proxy", "HTTPS_PROXY"), ("no-proxy", "NO_PROXY")];
 
 impl RegistryAccess {
-    /// Stores one setting. Returns false if the name is unknown here.
+    /// Applies one setting. Returns `false` if `name` does not belong to this group.
     pub(crate) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         match name {
             "insecure-registries" => self.insecure.push(value.to_owned()),
@@ -57,8 +57,8 @@ impl RegistryAccess {
         Ok(true)
     }
 
-    /// The proxy for an environment variable's name. The flag overrides the environment, where the lower-case
-    /// name also works.
+    /// Returns the proxy setting for `variable`, trying the flag, the environment variable and then its
+    /// lowercase form.
     fn proxy(&self, variable: &str) -> String {
         let place = PROXIES.iter().position(|(_, name)| *name == variable);
         match place.and_then(|place| self.proxies[place].as_ref()) {
@@ -71,7 +71,7 @@ impl RegistryAccess {
         }
     }
 
-    /// The same for display, without the proxy's password.
+    /// Returns the proxy setting for `variable`, such as `HTTP_PROXY`, with credentials masked.
     pub fn shown_proxy(&self, variable: &str) -> String {
         let value = self.proxy(variable);
         match (value.find("://"), value.rfind('@')) {
@@ -83,7 +83,11 @@ impl RegistryAccess {
         }
     }
 
-    /// The configuration for the images crate.
+    /// Builds the registry client configuration.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a proxy setting is invalid or the signature policy cannot be read or parsed.
     pub fn registries(&self) -> Result<Registries, SettingsError> {
         let proxy = |variable| self.proxy(variable);
         let proxies = Proxies::new(&proxy("HTTP_PROXY"), &proxy("HTTPS_PROXY"), &proxy("NO_PROXY"));

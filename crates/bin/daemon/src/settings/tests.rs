@@ -1,4 +1,4 @@
-//! Tests of the settings as a whole: flags, the file, and what goes before what.
+//! Tests for flags, the configuration file and their precedence.
 
 use super::*;
 

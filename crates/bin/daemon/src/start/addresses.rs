@@ -1,4 +1,4 @@
-//! The addresses that a node tells its cluster, so that a panel finds another manager when its own has died.
+//! The addresses that a node advertises so that the dashboard can fail over to another manager.
 
 use crate::settings::{Host, Settings};
 use gantry_model::node::ANY_ADDRESS;
@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use x509_parser::extensions::GeneralName;
 
-/// Where the node with this name serves its API and its panel. Loopback addresses are of no use to others.
+/// Returns the node's API and dashboard URLs, excluding loopback addresses.
 pub(crate) fn addresses(settings: &Settings, node: &str) -> Vec<String> {
     let api = settings.hosts.iter().filter_map(|host| match host {
         Host::Unix(_) => Some(host.to_string()),
@@ -20,7 +20,8 @@ pub(crate) fn addresses(settings: &Settings, node: &str) -> Vec<String> {
     api.chain(dashboard).collect()
 }
 
-/// Clients check the certificate, so a name in it is better than a number.
+/// Returns a listener's URL for remote clients, preferring a DNS name from the certificate so that
+/// verification succeeds.
 fn far(scheme: &str, address: &str, certificate: &Path, node: &str) -> Option<String> {
     if gantry_http_client::is_loopback(address) {
         return None;
@@ -33,7 +34,7 @@ fn far(scheme: &str, address: &str, certificate: &Path, node: &str) -> Option<St
     Some(format!("{scheme}://{host}:{port}"))
 }
 
-/// The longest name of the node in a certificate. One certificate may name all managers.
+/// Returns the certificate's longest DNS name that matches `node`. One certificate may cover all managers.
 fn name_in(certificate: &Path, node: &str) -> Option<String> {
     let certificate = CertificateDer::from_pem_file(certificate).ok()?;
     let (_, certificate) = x509_parser::parse_x509_certificate(&certificate).ok()?;

@@ -46,8 +46,8 @@ fn info(settings: &Settings, id: &str) -> InfoResponse {
 
 fn warnings(settings: &Settings, networks: &Networks) -> Vec<(WarningKind, String)> {
     let is_rate_ignored = settings.isolation.link_rate.is_some() && networks.reservable_rate().is_none();
-    let ignored_rate =
-        is_rate_ignored.then(|| "--network-rate has no effect: the daemon's log says why".to_owned());
+    let ignored_rate = is_rate_ignored
+        .then(|| "--network-rate has no effect: see the daemon's log for the reason".to_owned());
     let current = [
         (WarningKind::Other, settings.rootless().and_then(|dir| dir.network_problem())),
         (WarningKind::IgnoredSetting, ignored_rate),

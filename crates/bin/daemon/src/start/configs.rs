@@ -1,4 +1,4 @@
-//! Converts the daemon's settings for the lower crates.
+//! Derives each subsystem's configuration from the daemon settings.
 
 use super::StartError;
 use crate::rootless::in_path;
@@ -15,14 +15,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The configuration of the engine.
+/// Builds the engine configuration.
 pub(super) fn engine_config(settings: &Settings, name: &str) -> Result<EngineConfig, StartError> {
     let monitor = match &settings.runtime_path {
         Some(path) => path.clone(),
         None => find_runtime()?,
     };
     let mut config = EngineConfig::new(&settings.data_root, &settings.run_root, monitor);
-    // runc is not offered, because by that name people mean the engine's built-in runtime.
+    // runc is not auto-detected because that name is an alias for the built-in runtime.
     let installed = in_path("crun").map(|path| ("crun".to_owned(), path));
     let configured = settings.runtimes.iter().map(|(name, path)| (name.clone(), path.clone()));
     for (name, path) in installed.into_iter().chain(configured) {
@@ -44,7 +44,7 @@ pub(super) fn engine_config(settings: &Settings, name: &str) -> Result<EngineCon
         Some(size) => config.default_log_max_size = crate::settings::bytes("log-opt max-size", size)?,
     }
     if let Some(count) = settings.log_opts.get("max-file") {
-        let expected = "a whole number from 1";
+        let expected = "a positive integer";
         let count: std::num::NonZeroU32 = crate::settings::number("log-opt max-file", count, expected)?;
         config.default_log_max_file = count.get();
     }
@@ -86,7 +86,7 @@ pub(super) fn engine_config(settings: &Settings, name: &str) -> Result<EngineCon
     Ok(config)
 }
 
-/// Where plug-ins are, and how long they may take.
+/// Builds the plugin discovery and timeout configuration.
 pub(super) fn plugins_config(settings: &Settings) -> PluginsConfig {
     let mut config = PluginsConfig::default();
     if !settings.plugins.dirs.is_empty() {
@@ -96,7 +96,7 @@ pub(super) fn plugins_config(settings: &Settings) -> PluginsConfig {
     config
 }
 
-/// The configuration of the network layer.
+/// Builds the network configuration.
 pub(super) fn network_config(settings: &Settings) -> Result<NetworkConfig, StartError> {
     let subnet = |name: &str, text: &str| {
         Subnet::parse(text).map_err(|_| SettingsError::BadValue {
@@ -105,7 +105,7 @@ pub(super) fn network_config(settings: &Settings) -> Result<NetworkConfig, Start
             expected: "a network such as 10.10.0.0/16",
         })
     };
-    // One setting for each family.
+    // Parses a pair of settings, one per IP family.
     let both = |four: (&str, &Option<String>), six: (&str, &Option<String>)| {
         let one = |family, (name, text): (&str, &Option<String>)| match text {
             None => Ok(None),
@@ -142,13 +142,13 @@ pub(super) fn network_config(settings: &Settings) -> Result<NetworkConfig, Start
                 return Err(SettingsError::BadValue {
                     name: "--default-address-pool".to_owned(),
                     value: format!("base={base},size={}", pool.size),
-                    expected: "a size that is not below the base's prefix",
+                    expected: "a size no smaller than the base prefix length",
                 });
             }
             Ok(AddressPool { base, size: pool.size })
         };
         let pools = settings.default_address_pools.iter().map(pool).collect::<Result<Vec<_>, _>>()?;
-        // A family without a pool of its own keeps the built-in ones.
+        // Keep the built-in pools for an IP family that has no configured pool.
         let has = |family| pools.iter().any(|pool: &AddressPool| pool.base.family() == family);
         config.pools.retain(|built_in| !has(built_in.base.family()));
         config.pools.extend(pools);
@@ -180,7 +180,7 @@ fn ulimit(text: &str) -> Result<Ulimit, SettingsError> {
     Ok(Ulimit { name: name.to_owned(), soft: number(soft)?, hard: number(hard)? })
 }
 
-/// Finds the runtime: named by GANTRY_RUNTIME, beside this executable, or in PATH.
+/// Finds `gantry-runtime` through `GANTRY_RUNTIME`, next to this executable or in `PATH`.
 fn find_runtime() -> Result<PathBuf, StartError> {
     let own = std::env::current_exe()
         .map_err(|source| StartError::System { operation: "find this executable", source })?;
@@ -194,7 +194,7 @@ fn find_runtime() -> Result<PathBuf, StartError> {
         .ok_or(StartError::NoRuntime(own))
 }
 
-/// The cluster's timeouts and intervals: the default ones, or shorter ones for tests.
+/// Returns the cluster timeouts and intervals, derived from `heartbeat_ms` if it is set.
 pub(super) fn timing(heartbeat_ms: Option<u64>) -> Timing {
     let Some(heartbeat) = heartbeat_ms.map(Duration::from_millis) else { return Timing::default() };
     Timing {
@@ -205,7 +205,7 @@ pub(super) fn timing(heartbeat_ms: Option<u64>) -> Timing {
     }
 }
 
-/// The router of this node. It runs only while a service wants requests.
+/// Sets up the node's HTTP ingress. The reverse proxy runs only while a service has routes.
 pub(super) fn open_http_ingress(settings: &Settings) -> std::io::Result<Arc<HttpIngress>> {
     let dir = settings.run_root.join("front");
     std::fs::create_dir_all(&dir)?;

@@ -1,7 +1,8 @@
-//! The format of all files in the data folder and the run folder that have no number of their own (docs/formats.md).
+//! The format version of all files in the data and runtime directories that are not versioned individually
+//! (docs/formats.md).
 //!
-//! Their readers take what they can't read for the rest of a killed writer, and remove it. So a daemon must not come that far with
-//! the files of a newer one.
+//! Code that reads these files deletes any it cannot parse, assuming an interrupted write. The daemon must
+//! therefore reject a newer version's directory before reading them.
 
 use super::{StartError, file, replace};
 use gantry_model::error::chain;
@@ -9,11 +10,12 @@ use gantry_model::format::{self, FormatHeader};
 use std::io;
 use std::path::Path;
 
-/// Raise it when an older daemon would misread one of these files.
+/// Current format version. Increment it when an older daemon would misread one of these files.
 const FORMAT: u32 = 1;
 const FILE: &str = "format.json";
 
-/// Refuses the data folder of a newer program, and marks any other as this program's. The caller has the folder's lock.
+/// Rejects a data directory with a newer format, and otherwise records the current format in it. The caller
+/// must hold the directory lock.
 pub fn claim(dir: &Path) -> Result<(), StartError> {
     let path = dir.join(FILE);
     match std::fs::read(&path) {
@@ -22,10 +24,11 @@ pub fn claim(dir: &Path) -> Result<(), StartError> {
             Ok(_) => write(&path),
             Err(source) => Err(StartError::Format { path, source }),
         },
-        // A folder without the file has format 1. So the daemon starts on a full disk, too.
+        // A missing file implies format 1, so a write failure is not fatal and the daemon can start on a full
+        // disk.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             if let Err(error) = write(&path) {
-                tracing::warn!(error = chain(&error), "note the format of the data folder");
+                tracing::warn!(error = chain(&error), "failed to record the data directory format");
             }
             Ok(())
         }
@@ -53,7 +56,7 @@ mod tests {
         std::fs::write(&path, r#"{"format":2,"more":true}"#).unwrap();
         assert_eq!(
             chain(&claim(dir.path()).unwrap_err()),
-            format!("read {}: format 2 is newer than this program, which reads up to 1", path.display())
+            format!("read {}: format 2 is newer than this release supports (up to 1)", path.display())
         );
     }
 }

@@ -1,7 +1,7 @@
-//! `gantry daemon --halt`: stops all containers, because the machine goes down or Gantry is removed.
+//! `gantry daemon --halt`: stops all containers before the host shuts down or Gantry is uninstalled.
 //!
-//! It runs when the daemon has ended, and opens only the engine. So no client, no restart policy and no cluster starts
-//! anything meanwhile. The next daemon starts containers by their policies, as after any reboot.
+//! It runs after the daemon has exited and opens only the engine, so no client, restart policy or cluster can
+//! start containers in the meantime. The next daemon applies restart policies as it does after a reboot.
 
 use super::parts::open_engine;
 use super::{StartError, blocking, configs, on_threads};
@@ -13,7 +13,12 @@ use gantry_engine::{ContainerView, Engine, EngineConfig};
 use gantry_model::container::{ContainerStatus, NetworkMode};
 use gantry_model::error::chain;
 
-/// Stops the containers, and takes their networks out of the kernel.
+/// Stops all containers and tears down their networks.
+///
+/// # Errors
+///
+/// Fails if a daemon still holds the data directory, the rootless namespaces or the engine cannot be opened,
+/// a container does not stop, or the networks cannot be torn down.
 pub fn run(settings: Settings) -> Result<(), StartError> {
     if let Some(dir) = settings.rootless() {
         dir.enter()?;
@@ -30,7 +35,7 @@ pub fn run(settings: Settings) -> Result<(), StartError> {
         if left > 0 {
             return Err(StartError::Halt(left));
         }
-        blocking("taking the networks down", move || networks.take_down())
+        blocking("tearing down the networks", move || networks.take_down())
             .await?
             .map_err(StartError::Networks)?;
         settings.rootless().iter().for_each(crate::rootless::PauseDir::stop_pause_process);
@@ -38,7 +43,7 @@ pub fn run(settings: Settings) -> Result<(), StartError> {
     })
 }
 
-/// Returns how many containers did not end.
+/// Stops containers in reverse dependency order and returns how many failed to stop.
 async fn stop_all(engine: &Engine) -> usize {
     let mut running = engine.containers.list();
     running.retain(|view| matches!(view.state.status, ContainerStatus::Running | ContainerStatus::Paused));
@@ -46,7 +51,9 @@ async fn stop_all(engine: &Engine) -> usize {
         let stopped = engine.containers.halt(view.id.as_str()).await;
         match &stopped {
             Ok(()) => tracing::info!(container = view.name, "stopped"),
-            Err(error) => tracing::error!(container = view.name, error = chain(error), "stop a container"),
+            Err(error) => {
+                tracing::error!(container = view.name, error = chain(error), "failed to stop a container")
+            }
         }
         stopped.is_err()
     };
@@ -57,7 +64,8 @@ async fn stop_all(engine: &Engine) -> usize {
     left
 }
 
-/// Whether one container needs another: by Compose's `depends_on`, by a link, or because it uses its network.
+/// Returns whether `one` depends on `other` through Compose's `depends_on`, a link or a shared network
+/// namespace.
 fn needs(one: &ContainerView, other: &ContainerView) -> bool {
     let (own, others) = (&one.spec.program.labels, &other.spec.program.labels);
     let is_service = |need: &str| need.split(':').next() == others.get(LABEL_SERVICE).map(String::as_str);
@@ -68,7 +76,8 @@ fn needs(one: &ContainerView, other: &ContainerView) -> bool {
         || matches!(&one.spec.network, NetworkMode::Container(name) if is_other(name))
 }
 
-/// Groups that are stopped one after the other. Nobody is stopped while another needs it, unless they need each other.
+/// Splits items into batches so that dependents stop before their dependencies. Cycles end up in the last
+/// batch.
 fn waves<T: Copy>(mut left: Vec<T>, needs: impl Fn(T, T) -> bool) -> Vec<Vec<T>> {
     let mut waves = Vec::new();
     while !left.is_empty() {

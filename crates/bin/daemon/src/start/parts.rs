@@ -1,4 +1,4 @@
-//! Opens the parts of the daemon, and connects them to each other.
+//! Opens the daemon's subsystems and wires them together.
 
 use super::{StartError, addresses, api, blocking, configs, file, replace};
 use crate::settings::{self, Settings};
@@ -28,10 +28,10 @@ use std::sync::Arc;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
-/// The builder's directory in the data root. Only the daemon's user can enter it.
+/// The builder's directory under the data root, accessible only to the daemon's user.
 const BUILDS_DIR: &str = "builds";
 
-/// The parts that run containers. All others are built on them.
+/// The core subsystems that run containers, on which all others depend.
 struct Node<'s> {
     settings: &'s Settings,
     id: String,
@@ -42,11 +42,11 @@ struct Node<'s> {
     engine: Engine,
     puller: Arc<Puller>,
     http_ingress: Arc<HttpIngress>,
-    /// Takes connections to this daemon's API from other nodes and from its own parts.
+    /// Channel for API connections from other nodes and from internal subsystems.
     clients: mpsc::Sender<UnixStream>,
 }
 
-/// Opens all parts, lower ones first.
+/// Opens all subsystems in dependency order.
 pub(super) async fn open(
     settings: &Settings,
     registry: Option<Arc<Registry>>,
@@ -94,7 +94,7 @@ impl<'s> Node<'s> {
         if let Err(error) =
             gantry_migration::link_socket(&settings.data_root, engine_config.api_socket.as_deref())
         {
-            tracing::warn!(error = gantry_model::error::chain(&error), "answer at Docker's socket");
+            tracing::warn!(error = gantry_model::error::chain(&error), "failed to link the Docker socket");
         }
         let (images, networks, engine) = open_engine(settings, engine_config, network_config).await?;
         registries.refusals = Some(crate::signatures::report_refusals(engine.clone()));
@@ -105,7 +105,7 @@ impl<'s> Node<'s> {
         Ok(Self { settings, id, name, host, images, networks, engine, puller, http_ingress, clients })
     }
 
-    /// Opens this node's part in its cluster, if it has one, and connects the engine to the cluster's networks.
+    /// Restores this node's cluster membership, if any, and connects the engine to the cluster's networks.
     async fn open_cluster(&self) -> Result<Cluster, StartError> {
         let settings = self.settings;
         let link = self.networks.reservable_rate().into_iter().flat_map(gantry_model::qos_class::offers);
@@ -163,11 +163,11 @@ impl<'s> Node<'s> {
             images: Arc::clone(&self.images),
             puller: Arc::clone(&self.puller),
             run_root: self.settings.run_root.clone(),
-            // A step's container has IPv4 in any case.
+            // Build containers always have IPv4.
             host_gateway: self.settings.defaults.host_gateways.iter().find(|ip| ip.is_ipv4()).copied(),
             networks: Arc::clone(&self.networks),
         };
-        let tenants = blocking("reading the history of builds", move || Tenants::open(history)).await?;
+        let tenants = blocking("reading the build history", move || Tenants::open(history)).await?;
         Ok(Arc::new(BuildService { node, authorizer: Arc::clone(authorizer), tenants }))
     }
 
@@ -204,7 +204,7 @@ impl<'s> Node<'s> {
         let certificates = [
             ("the API", settings.tls.as_ref().map(|files| &files.cert)),
             ("the registry", settings.own_registry.tls_cert.as_ref()),
-            ("the panel", settings.dashboard.tls_cert.as_ref()),
+            ("the dashboard", settings.dashboard.tls_cert.as_ref()),
         ];
         Arc::new(Monitor {
             settings: MonitorSettings {
@@ -224,7 +224,7 @@ impl<'s> Node<'s> {
             networks: Arc::clone(&self.networks),
             http_ingress: Arc::clone(&self.http_ingress),
             cluster: faults.cluster.clone(),
-            // Measuring a bucket would list all of its objects.
+            // Skip S3-backed registries: measuring their size would list every object.
             registry: registry.filter(|_| settings.own_registry.storage.is_none()),
             collector: Arc::clone(collector),
             faults: Arc::clone(faults),
@@ -269,7 +269,7 @@ impl<'s> Node<'s> {
     }
 }
 
-/// Opens the engine, and what it stands on.
+/// Opens the engine and its dependencies: plugins, the image store and networks.
 pub(super) async fn open_engine(
     settings: &Settings,
     mut config: EngineConfig,
@@ -279,7 +279,7 @@ pub(super) async fn open_engine(
     config.plugins = Plugins::open(configs::plugins_config(settings), root.join("plugin-debts"))?;
     network_config.plugins = config.plugins.clone();
     let dir = root.join("images");
-    let images = blocking("opening the images", move || Store::open(dir)).await?;
+    let images = blocking("opening the image store", move || Store::open(dir)).await?;
     let images = images.map_err(|source| StartError::Images { path: root.clone(), source })?;
     let networks = blocking("opening the networks", move || Networks::open(network_config)).await?;
     let networks = networks.map_err(StartError::Networks)?;
@@ -288,7 +288,7 @@ pub(super) async fn open_engine(
     Ok((images, networks, engine))
 }
 
-/// The daemon's id. It is generated once, and kept in the data folder.
+/// Returns the daemon ID, generating it and saving it in the data directory on first use.
 fn identity(data_root: &Path) -> Result<String, StartError> {
     let path = data_root.join("daemon-id");
     match std::fs::read_to_string(&path) {
@@ -298,7 +298,7 @@ fn identity(data_root: &Path) -> Result<String, StartError> {
         Err(error) => return Err(file("read", &path)(error)),
     }
     let id =
-        std::fs::read_to_string("/proc/sys/kernel/random/uuid").map_err(file("draw an id from", &path))?;
+        std::fs::read_to_string("/proc/sys/kernel/random/uuid").map_err(file("generate an ID for", &path))?;
     replace(&path, id.trim())?;
     Ok(id.trim().to_owned())
 }

@@ -1,8 +1,9 @@
-//! The keepers: monitors, resolver and router. They outlive the daemon, so they must leave the cgroup of its unit.
+//! Moves helper processes (monitors, the resolver and the reverse proxy) out of the systemd unit's cgroup so
+//! that they can outlive the daemon.
 //!
-//! They are born there all the same. The kernel takes milliseconds to move a process, and meanwhile nobody can make a
-//! cgroup, so each container would start later. Instead they are gathered now and then, and once more by the unit when the
-//! daemon has ended in whatever way (`--handover`).
+//! Helpers are not moved when they are spawned, because migrating a process takes milliseconds and blocks
+//! cgroup creation, which would delay every container start. Instead, they are moved periodically, and again
+//! by the unit (`--handover`) after the daemon exits for any reason.
 
 use gantry_linux::cgroup::{Cgroup, CgroupDir, CgroupError, Hierarchies, Version};
 use std::fs;
@@ -11,28 +12,33 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Name of their cgroup, beside those of the containers.
+/// Name of the helper cgroup, a sibling of the container cgroups.
 const CGROUP_NAME: &str = "keepers";
-/// The first argument of each kind.
+/// The `argv[1]` values that identify helper processes.
 const KINDS: [&str; 3] = ["monitor", "resolver", "router"];
-/// How often they are gathered while the daemon runs.
+/// Interval at which helpers are moved while the daemon is running.
 const GATHER_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The cgroup of the keepers.
+/// The cgroup for helper processes that outlive the daemon.
 #[derive(Debug)]
 pub struct HelperCgroup {
     cgroup: Cgroup,
-    /// The folder of this process's own cgroup, which is that of the daemon's unit.
+    /// Cgroup directory of the daemon's unit, which contains this process.
     unit: Option<PathBuf>,
 }
 
 impl HelperCgroup {
-    /// Makes their cgroup in the delegated one.
+    /// Creates the helper cgroup under `delegated` and moves the delegated cgroup's own processes into it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the cgroup hierarchies cannot be detected, the cgroup cannot be created or a process cannot
+    /// be moved.
     pub fn open(delegated: &str) -> Result<Self, CgroupError> {
         let hierarchies = Hierarchies::detect()?;
         let cgroup = Cgroup::at(&hierarchies, &format!("{delegated}/{CGROUP_NAME}"))?;
-        // The process that holds the delegated cgroup for systemd must leave it before any controller is switched on there
-        // (cgroups(7), no internal processes). So this folder is made without them.
+        // Create the directory without enabling controllers. The process that holds the delegated cgroup for
+        // systemd must leave it first (the "no internal processes" rule in cgroups(7)).
         for CgroupDir { path, .. } in cgroup.dirs().iter().filter(|dir| dir.version == Version::V2) {
             fs::create_dir_all(path).map_err(|source| CgroupError::Dir {
                 operation: "create",
@@ -47,15 +53,20 @@ impl HelperCgroup {
         Ok(helper_cgroup)
     }
 
-    /// Moves the keepers that are still in the daemon's unit.
+    /// Moves any helpers that are still in the daemon's unit into the helper cgroup.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first failure to move a running process. The remaining processes are still moved.
     pub fn gather(&self) -> Result<(), CgroupError> {
-        // A monitor's child looks like it until it becomes the container's program, and has a cgroup of its own to go to.
+        // Skip a monitor's children: they look like monitors until they exec, but belong in the container's
+        // cgroup.
         let is_helper =
             |pid: &i32| looks_like_helper(*pid) && parent(*pid).is_some_and(|pid| !looks_like_helper(pid));
         self.take(members(self.unit.clone()).into_iter().filter(is_helper).collect())
     }
 
-    /// Gathers them until `stop`.
+    /// Calls [`Self::gather`] periodically until `stop` is canceled.
     pub async fn gather_regularly(self, stop: CancellationToken) {
         let helper_cgroup = Arc::new(self);
         while stop.run_until_cancelled(tokio::time::sleep(GATHER_INTERVAL)).await.is_some() {
@@ -63,18 +74,18 @@ impl HelperCgroup {
             if let Ok(Err(error)) = gantry_task::spawn_blocking(move || helper_cgroup.gather()).await {
                 tracing::warn!(
                     error = gantry_model::error::chain(&error),
-                    "move monitors out of the daemon's unit"
+                    "failed to move helper processes out of the daemon's unit"
                 );
             }
         }
     }
 
-    /// Moves processes here. Goes on after a failure, and returns the first one.
+    /// Moves processes into the helper cgroup, continuing after a failure and returning the first error.
     fn take(&self, processes: Vec<i32>) -> Result<(), CgroupError> {
         let mut outcome = Ok(());
         for pid in processes {
             let moved = self.cgroup.add(pid);
-            // Otherwise it has ended meanwhile.
+            // Ignore the error if the process has exited.
             if parent(pid).is_some() {
                 outcome = outcome.and(moved);
             }
@@ -83,13 +94,13 @@ impl HelperCgroup {
     }
 }
 
-/// The folder by which systemd knows the processes of a cgroup.
+/// Returns the cgroup's directory in the hierarchy that systemd uses to track processes.
 fn of_systemd(cgroup: &Cgroup) -> Option<PathBuf> {
     let is_used = |dir: &&CgroupDir| dir.version == Version::V2 || dir.controllers == ["name=systemd"];
     cgroup.dirs().iter().find(is_used).map(|dir| dir.path.clone())
 }
 
-/// The processes in a cgroup's folder itself.
+/// Returns the PIDs in a cgroup directory, excluding its descendants.
 fn members(dir: Option<PathBuf>) -> Vec<i32> {
     let text = dir.and_then(|dir| fs::read_to_string(dir.join("cgroup.procs")).ok());
     text.unwrap_or_default().lines().filter_map(|line| line.parse().ok()).collect()
