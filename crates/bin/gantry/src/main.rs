@@ -1,4 +1,4 @@
-//! `gantry`: chooses between the command line, the node daemon, the registry, and the processes that the daemon starts.
+//! The `gantry` executable, which dispatches to the CLI, the daemon, the registry or a helper process.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -19,11 +19,11 @@ fn main() -> ExitCode {
         Some("forwarder") => gantry_daemon::forwarder(args.into_iter().skip(2)),
         Some("injector") => gantry_daemon::injector(),
         Some("keeper") => gantry_daemon::rootless::pause::main(args.into_iter().skip(2)),
-        // The panel runs the command line so for somebody who may not read the host.
+        // The dashboard uses this to run the CLI for users who must not read the host's files.
         Some("confined") => match gantry_daemon::confine() {
             Ok(()) => gantry_cli::main(args[..1].iter().chain(&args[2..]).cloned()),
             Err(error) => {
-                eprintln!("gantry: shut the command line off from the host's files: {error}");
+                eprintln!("gantry: failed to isolate the CLI from the host's files: {error}");
                 ExitCode::FAILURE
             }
         },
@@ -31,7 +31,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Arguments as text: the daemon writes its paths into JSON, so it takes no others.
+/// Converts arguments to strings. Non-UTF-8 arguments are rejected because the daemon stores paths in JSON.
 fn texts(command: &str, args: &[OsString]) -> Result<Vec<String>, ExitCode> {
     args.iter().map(|arg| arg.to_str().map(str::to_owned)).collect::<Option<_>>().ok_or_else(|| {
         eprintln!("gantry {command}: arguments must be UTF-8");
