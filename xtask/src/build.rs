@@ -1,5 +1,4 @@
-//! Builds what a node needs: `gantry`, the static `gantry-runtime`, the sample server and the helper
-//! programs.
+//! Builds `gantry`, the static `gantry-runtime`, the sample server and the helper executables.
 
 use crate::{Outcome, cargo, create_directory, root, run};
 use std::path::PathBuf;
@@ -12,9 +11,9 @@ pub const TARGET: &str = "x86_64-unknown-linux-gnu";
 /// The cargo profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Profile {
-    /// For tests and the demo.
+    /// The profile for tests and the demo.
     Dev,
-    /// For packages and benchmarks.
+    /// The profile for packages and benchmarks.
     Release,
 }
 
@@ -24,14 +23,14 @@ impl Profile {
         if args.iter().any(|a| a == "--release") { Self::Release } else { Self::Dev }
     }
 
-    /// Gives the compilers their flags. A release gets exactly these, and no path of this machine goes into it. So it is the same
-    /// wherever it is built.
+    /// Sets the compiler flags. For reproducibility, release builds ignore inherited flags and remap all host
+    /// paths.
     pub fn set_flags(self, command: &mut Command, flags: &[&str]) {
         if self == Self::Dev {
             command.envs((!flags.is_empty()).then(|| ("RUSTFLAGS", flags.join(" "))));
             return;
         }
-        // The last one that fits counts.
+        // The last matching prefix wins.
         let places = [(root(), "/gantry"), (target(), "/gantry/target"), (cargo_home(), "/cargo")];
         let maps = places.map(|(here, there)| format!("{}={there}", here.display()));
         let of_rust = maps.iter().map(|map| format!("--remap-path-prefix={map}"));
@@ -39,7 +38,7 @@ impl Profile {
         let flags = flags.iter().chain(&["-Clink-arg=-Wl,--icf=all"]);
         let of_rust: Vec<String> = flags.map(|flag| (*flag).to_owned()).chain(of_rust).collect();
         command.env("CARGO_ENCODED_RUSTFLAGS", of_rust.join("\x1f"));
-        // ring and zstd have parts in C.
+        // ring and zstd contain C code.
         command
             .env("CFLAGS", maps.map(|map| format!("'-ffile-prefix-map={map}'")).join(" "))
             .env("CC_SHELL_ESCAPED_FLAGS", "1");
@@ -52,7 +51,7 @@ impl Profile {
         }
     }
 
-    /// The static executables have their own release profile, which makes them small.
+    /// Returns the output directory name for static executables, which have a size-optimized release profile.
     fn static_directory(self) -> &'static str {
         match self {
             Self::Dev => "debug",
@@ -63,12 +62,12 @@ impl Profile {
 
 /// The finished executables.
 pub struct Artifacts {
-    /// The directory that contains all of them.
+    /// The directory containing all executables.
     pub directory: PathBuf,
 }
 
 impl Artifacts {
-    /// Sets the environment variables by which tests and programs find the executables.
+    /// Sets the environment variables that point tests and tools to the executables.
     pub fn export(&self, command: &mut Command) {
         command
             .env("GANTRY", self.directory.join("gantry"))
@@ -89,13 +88,15 @@ pub fn all(profile: Profile) -> Result<Artifacts, String> {
     let mut command = cargo();
     profile.set_flags(&mut command, &[]);
     let (bins, flags): (&[&str], &[&str]) = match profile {
-        // Cargo unifies the features of everything that one command builds. With a test among the targets (this
-        // is the smallest), the executables get the same features as the tests, and no crate is compiled twice.
+        // Cargo unifies the features of everything that one command builds. With a test among the targets
+        // (this is the smallest), the executables get the same features as the tests, and no crate is
+        // compiled twice.
         Profile::Dev => (&["gantry", "gantry-demo"], &["--test", "life"]),
         Profile::Release => (&["gantry", "gantry-demo", "gantry-bench"], &["--release", "--locked"]),
     };
     command.args(["build", "--workspace"]).args(bins.iter().flat_map(|bin| ["--bin", bin])).args(flags);
-    // The largest crates are compiled one after the other, and the static build uses the CPUs that they leave idle.
+    // The largest crates are compiled one after the other, and the static build uses the CPUs that they leave
+    // idle.
     let (main, statics) = std::thread::scope(|scope| {
         let statics = scope.spawn(|| run(&mut with_low_priority(static_build(profile).arg("--quiet"))));
         (run(&mut command), statics.join())
@@ -113,14 +114,14 @@ pub fn all(profile: Profile) -> Result<Artifacts, String> {
     Ok(built)
 }
 
-/// Builds gantry-runtime and the programs of the tests' images.
+/// Builds gantry-runtime and the executables used in test images.
 pub fn static_executables(profile: Profile) -> Outcome {
     run(&mut static_build(profile))
 }
 
 fn static_build(profile: Profile) -> Command {
     let mut command = cargo();
-    // With packed relative relocations, each start reads and relocates less.
+    // Packed relative relocations reduce the work done at startup.
     let flags = match profile {
         Profile::Dev => STATIC,
         Profile::Release => "-C target-feature=+crt-static -C link-arg=-Wl,-z,pack-relative-relocs",
@@ -148,12 +149,12 @@ fn with_low_priority(command: &Command) -> Command {
     nice
 }
 
-/// The directory of the static executables for tests.
+/// Returns the directory of the static executables used by tests.
 pub fn static_directory() -> PathBuf {
     target().join(static_path(Profile::Dev))
 }
 
-/// The directory of the static executables, within the target directory.
+/// Returns the static executables' directory, relative to the target directory.
 pub fn static_path(profile: Profile) -> PathBuf {
     ["static", TARGET, profile.static_directory()].iter().collect()
 }
@@ -170,18 +171,19 @@ pub fn make_static(command: &mut Command) {
 /// Links the C library of the target triple statically.
 const STATIC: &str = "-C target-feature=+crt-static";
 
-/// Cargo's target directory.
+/// Returns Cargo's target directory.
 pub fn target() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
 }
 
-/// The directory in which cargo keeps the sources of dependencies.
+/// Returns Cargo's home directory, which holds dependency sources.
 pub fn cargo_home() -> PathBuf {
     let usual = || std::env::home_dir().unwrap_or_default().join(".cargo");
     std::env::var_os("CARGO_HOME").map_or_else(usual, PathBuf::from)
 }
 
-/// Links an executable into place, or copies it to another file system. The rename replaces it even while it runs.
+/// Installs an executable by hard link, or by copy across filesystems. The final rename works even if the old
+/// one is running.
 pub fn place(from: &std::path::Path, to: &std::path::Path) -> Outcome {
     let new = to.with_extension("new");
     let _absent = std::fs::remove_file(&new);
@@ -189,5 +191,5 @@ pub fn place(from: &std::path::Path, to: &std::path::Path) -> Outcome {
     let placed = placed.and_then(|()| std::fs::rename(&new, to));
     // rename(2) does nothing if both names are links to one file.
     let _renamed = std::fs::remove_file(&new);
-    placed.map_err(|e| format!("copy {} to {}: {e}", from.display(), to.display()))
+    placed.map_err(|e| format!("failed to copy {} to {}: {e}", from.display(), to.display()))
 }

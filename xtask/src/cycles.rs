@@ -1,7 +1,7 @@
 //! The rule that the top-level modules of a crate do not import each other in a cycle.
 //!
-//! A module imports another if it names it in a path that starts with `crate::` or with enough `super::`. A name
-//! that the crate root re-exports counts as the module that it comes from. Test code is exempt.
+//! A module imports another if it names it in a path that starts with `crate::` or with enough `super::`. A
+//! name that the crate root re-exports counts as the module that it comes from. Test code is exempt.
 
 use crate::root;
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
@@ -56,7 +56,7 @@ fn import_graph(files: &BTreeMap<&Path, &str>) -> Graph {
 fn visit_file(files: &BTreeMap<&Path, &str>, module: &Path, names: &mut BTreeSet<String>) {
     let text =
         [module.with_extension("rs"), module.join("mod.rs")].iter().find_map(|file| files.get(&**file));
-    // The check of retired names reports files that do not parse.
+    // Parse errors are reported by the `names` check.
     visit(files, module, text.and_then(|text| text.parse().ok()).unwrap_or_default(), names);
 }
 
@@ -86,7 +86,8 @@ fn visit(files: &BTreeMap<&Path, &str>, module: &Path, tokens: TokenStream, name
     }
 }
 
-/// If `path` starts at the crate root, returns the token after that prefix. `depth` is 1 in a top-level module.
+/// If `path` starts at the crate root, returns the token after that prefix. `depth` is 1 in a top-level
+/// module.
 fn after_root(mut path: &[TokenTree], mut depth: usize) -> Option<&TokenTree> {
     while depth > 0 {
         let [TokenTree::Ident(segment), colon, _, rest @ ..] = path else { return None };
@@ -138,7 +139,7 @@ fn identifiers(tokens: impl IntoIterator<Item = TokenTree>) -> Vec<String> {
     tokens.into_iter().flat_map(flatten).collect()
 }
 
-/// Whether a token is this punctuation character.
+/// Returns whether `token` is the given punctuation character.
 pub fn is_punct(token: &TokenTree, character: char) -> bool {
     matches!(token, TokenTree::Punct(punct) if punct.as_char() == character)
 }
@@ -169,7 +170,7 @@ fn reachable<'g>(graph: &'g Graph, start: &'g String) -> BTreeSet<&'g String> {
 mod tests {
     use super::*;
 
-    /// The cycles of a crate in which `a` imports `b`, and `b` has these files.
+    /// Returns the cycles in a crate where `a` imports `b`, and `b` consists of `files`.
     fn cycles_with(files: &[(&'static str, &'static str)]) -> Vec<Vec<String>> {
         let base = [
             ("lib.rs", "mod a; pub mod b; mod c; pub use a::{Exported, inner::Other as Renamed};"),

@@ -1,4 +1,4 @@
-//! Bundles the panel's pages with npm, so that cargo can put them into the executable.
+//! Bundles the dashboard's web assets with npm for embedding in the executable.
 
 use crate::{Outcome, root, run};
 use std::collections::BTreeSet;
@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::SystemTime;
 use std::{fs, io};
 
-/// Bundles the pages if their sources are newer. Without npm, the executable says that it has no panel.
+/// Rebuilds the bundle if its sources have changed. Without npm, Gantry is built without the dashboard.
 pub fn bundle() -> Outcome {
     let web = root().join("crates/serve/dashboard/web");
     let page = root().join("crates/serve/dashboard/dist/index.html.gz");
@@ -21,7 +21,7 @@ pub fn bundle() -> Outcome {
         command
     };
     if npm(&["--version"]).output().is_err() {
-        eprintln!("xtask: npm is not installed, so this gantry gets no dashboard");
+        eprintln!("xtask: npm is not installed; building without the dashboard");
         return Ok(());
     }
     if !web.join("node_modules").exists() || newest_of(&[web.join("package-lock.json")]) > made {
@@ -30,7 +30,7 @@ pub fn bundle() -> Outcome {
     run(&mut npm(&["run", "build"]))
 }
 
-/// When the sources were changed last.
+/// Returns the latest modification time of the sources.
 fn newest(web: &Path) -> io::Result<SystemTime> {
     let mut files =
         BTreeSet::from([web.join("package.json"), web.join("package-lock.json"), web.join("build.mjs")]);
@@ -45,7 +45,7 @@ fn newest(web: &Path) -> io::Result<SystemTime> {
         }
     }
     let files: Vec<PathBuf> = files.into_iter().collect();
-    newest_of(&files).ok_or_else(|| io::Error::other("no files"))
+    newest_of(&files).ok_or_else(|| io::Error::other("no source files found"))
 }
 
 fn newest_of(files: &[PathBuf]) -> Option<SystemTime> {

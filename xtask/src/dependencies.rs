@@ -1,4 +1,5 @@
-//! Checks the workspace's dependencies: each is used and has a stated reason. cargo-deny checks their licenses.
+//! Checks the workspace's dependencies: each is used and has a stated reason. cargo-deny checks their
+//! licenses.
 
 use crate::{build, cargo, printed, root};
 use std::fs;
@@ -7,14 +8,14 @@ use std::path::Path;
 /// Dependencies that are used only in generated code.
 const GENERATED: &[(&str, &str)] = &[("gantry-cluster", "prost"), ("gantry-cluster", "tonic-prost")];
 
-/// What cargo knows about the workspace and all its dependencies.
+/// Returns the parsed output of `cargo metadata`.
 pub fn metadata() -> Result<serde_json::Value, String> {
     let text =
         printed(cargo().args(["metadata", "--format-version", "1", "--filter-platform", build::TARGET]))?;
-    serde_json::from_str(&text).map_err(|e| format!("read cargo metadata: {e}"))
+    serde_json::from_str(&text).map_err(|e| format!("failed to read cargo metadata: {e}"))
 }
 
-/// Adds a sentence for each broken rule.
+/// Appends a message to `broken` for each violation.
 pub fn check(broken: &mut Vec<String>) -> Result<(), String> {
     let metadata = metadata()?;
     let list = |value: &serde_json::Value| value.as_array().cloned().unwrap_or_default();
@@ -30,14 +31,14 @@ pub fn check(broken: &mut Vec<String>) -> Result<(), String> {
             broken.extend(
                 names
                     .filter(|needed| !GENERATED.contains(&(name, needed)) && !is_named(needed, &sources))
-                    .map(|needed| format!("{name} depends on {needed}, and no line of it uses that")),
+                    .map(|needed| format!("{name} has an unused dependency on {needed}")),
             );
         }
     }
     reasons(broken)
 }
 
-/// Whether the source code mentions a crate.
+/// Returns whether `sources` mentions the crate `package`.
 fn is_named(package: &str, sources: &str) -> bool {
     let name = package.replace('-', "_");
     let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
@@ -48,12 +49,15 @@ fn is_named(package: &str, sources: &str) -> bool {
 
 fn sources(directory: &Path) -> Result<String, String> {
     let mut text = String::new();
-    let entries = fs::read_dir(directory).map_err(|e| format!("list {}: {e}", directory.display()))?;
+    let entries =
+        fs::read_dir(directory).map_err(|e| format!("failed to list {}: {e}", directory.display()))?;
     for path in entries.flatten().map(|entry| entry.path()) {
         if path.is_dir() {
             text.push_str(&sources(&path)?);
         } else if path.extension().is_some_and(|e| e == "rs") {
-            text.push_str(&fs::read_to_string(&path).map_err(|e| format!("read {}: {e}", path.display()))?);
+            text.push_str(
+                &fs::read_to_string(&path).map_err(|e| format!("failed to read {}: {e}", path.display()))?,
+            );
         }
     }
     Ok(text)
@@ -62,12 +66,12 @@ fn sources(directory: &Path) -> Result<String, String> {
 /// Checks that every dependency of the workspace has a comment with its reason.
 fn reasons(broken: &mut Vec<String>) -> Result<(), String> {
     let path = root().join("Cargo.toml");
-    let text = fs::read_to_string(&path).map_err(|e| format!("read {}: {e}", path.display()))?;
+    let text = fs::read_to_string(&path).map_err(|e| format!("failed to read {}: {e}", path.display()))?;
     let section = text.split("[workspace.dependencies]").nth(1).unwrap_or_default();
     for line in section.lines().take_while(|l| !l.starts_with('[')) {
         let names_one = line.contains(" = ") && !line.contains("path = ");
         if names_one && !line.contains("# ") {
-            broken.push(format!("Cargo.toml: no reason given for: {line}"));
+            broken.push(format!("Cargo.toml: dependency needs a comment that explains its purpose: {line}"));
         }
     }
     Ok(())

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use crate::{Outcome, cargo, create_directory, root, run};
 
-/// The source of each is `fuzz/targets/NAME.rs`. The parsers themselves are called in
+/// The fuzz targets, each in `fuzz/targets/NAME.rs`. The parser harnesses are in
 /// crates/node/runtime/tests/integration/parsers.
 const TARGETS: [&str; 7] =
     ["config", "state", "id_maps", "mount_options", "cgroup_path", "seccomp", "monitor"];
@@ -14,8 +14,7 @@ const TARGETS: [&str; 7] =
 /// The target triple. With an explicit target, cargo builds the build scripts without instrumentation.
 const TRIPLE: &str = "x86_64-unknown-linux-gnu";
 
-/// LLVM's SanitizerCoverage. It tells libFuzzer which branches an input takes, and with which values it was
-/// compared.
+/// Enables LLVM's SanitizerCoverage, which gives libFuzzer branch coverage and comparison operands.
 const INSTRUMENTATION: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
     -Cllvm-args=-sanitizer-coverage-trace-compares -Ccodegen-units=1";
@@ -36,7 +35,9 @@ fn parse_options(args: &[String]) -> Result<Options, String> {
             continue;
         }
         let target = TARGETS.iter().find(|target| *target == arg);
-        wish.targets.push(target.ok_or(format!("no target {arg}; there are: {}", TARGETS.join(" ")))?);
+        wish.targets.push(
+            target.ok_or(format!("unknown fuzz target {arg}; available targets: {}", TARGETS.join(" ")))?,
+        );
     }
     if wish.targets.is_empty() {
         wish.targets = TARGETS.to_vec();
@@ -44,7 +45,7 @@ fn parse_options(args: &[String]) -> Result<Options, String> {
     Ok(wish)
 }
 
-/// Builds the targets and runs each for its time. Stops at the first input that makes one fail.
+/// Builds the targets and runs each for the configured time. Stops at the first failing input.
 pub fn fuzz(args: &[String]) -> Outcome {
     let wish = parse_options(args)?;
     let built = root().join("target/fuzz");
@@ -73,5 +74,6 @@ fn run_one(program: &PathBuf, target: &str, seconds: u32) -> Outcome {
     command.arg(format!("-artifact_prefix={}/", artifacts.display()));
     command.args(["-max_len=16384", "-timeout=10", "-rss_limit_mb=1024", "-print_final_stats=1"]);
     command.arg("-dict=fuzz/words.dict").arg(directory).arg(root().join("fuzz/seeds").join(target));
-    run(&mut command).map_err(|error| format!("{error}\nthe input is in {}", artifacts.display()))
+    run(&mut command)
+        .map_err(|error| format!("{error}\nthe failing input was saved in {}", artifacts.display()))
 }

@@ -1,4 +1,5 @@
-//! `cargo xtask`: the commands of this workspace: check, build, package, test, demo, bench, fuzz, vm.
+//! `cargo xtask`: workspace automation for checks, builds, packaging, tests, the demo, benchmarks, fuzzing
+//! and VMs.
 
 mod build;
 mod cycles;
@@ -24,27 +25,27 @@ const USAGE: &str = "cargo xtask COMMAND
 
   demo [--keep]    Start three nodes on this machine, run a service and kill the leader; --keep leaves the cluster and its dashboard up
   test [OPTIONS] [TEXT…] [-- NEXTEST_ARGS…]
-                   Run the default tier, or those of its tests whose name contains TEXT
-      --full         Run the full tier: also third-party suites, etcd, runc and crun, long fault runs, VMs, the upgrade
+                   Run the default tier, optionally only the tests whose name contains TEXT
+      --full         Run the full tier, which adds third-party suites, etcd, runc and crun, long fault runs, VMs and upgrades
       --unit         Run only the unit tests, which do not need root
       --area NAME    Select the system tests NAME::… and the tests of the crate gantry-NAME
       --exact NAME   Select the test with this name; tags such as [full] may be left out
       --shard I/N    Run shard I of N
-  check            Check formatting, clippy, licenses and the rules for crates; changes nothing
-  build            Build gantry, gantry-runtime (static) and the sample server; --release
-  build-runtime    Build only the static executables of a release
-  package          Build gantry.deb, gantry-docker.deb and gantry.tar.gz in target/dist/release/package; --debug: from a development build
-  reproduce        Build the packages here and in another directory, and compare them; --runtime: only gantry-runtime
+  check            Check formatting, clippy, licenses and project lints without modifying any files
+  build            Build gantry, gantry-runtime (static) and the sample server; --release optimizes them
+  build-runtime    Build only the static release executables
+  package          Build gantry.deb, gantry-docker.deb and gantry.tar.gz in target/dist/release/package; --debug uses a development build
+  reproduce        Build the packages twice in different directories and compare them; --runtime compares only gantry-runtime
   vm [GUEST…] [TEXT]
                    Run tests in virtual machines with Debian's cloud kernel and cgroup v2 only. Guests: runtime, oci, selinux,
                    checkpoint, systemd, engine, engine-classes, engine-selinux. With one guest, TEXT selects
-                   tests by a part of their name (for oci, by its beginning)
-  bench [NAME…]    Compare with other software, side by side. Names: runtime, engine, rootless, images, build, applications, network,
-                   qos-classes, memory, router, functions, handover, autoscaling, jobs, idle-jobs (100 000 jobs), services, burst,
-                   plugins, rbac, status, volume-move, decisions, planner, cluster, hundred-nodes, starts (with --count N, default 10000: containers in
-                   a row), docker (or its parts docker-pulls, docker-logs, docker-idle), syslog, s3 (or s3-pulls, s3-pushes);
-                   only if named: thousand-services (with 5000 tasks), previous-build (in turn with the build that GANTRY_BEFORE names)
-  mutants          Check that the model-based test of volumes fails without each guard of its invariants
+                   tests by substring (by prefix for oci)
+  bench [NAME…]    Run benchmarks against other tools. Names: runtime, engine, rootless, images, build, applications, network,
+                   qos-classes, memory, router, functions, handover, autoscaling, jobs, idle-jobs (100,000 jobs), services, burst,
+                   plugins, rbac, status, volume-move, decisions, planner, cluster, hundred-nodes, starts (--count N containers,
+                   default 10000), docker (or its parts docker-pulls, docker-logs, docker-idle), syslog, s3 (or s3-pulls, s3-pushes);
+                   only if named: thousand-services (with 5000 tasks), previous-build (compares with the binary at GANTRY_BEFORE)
+  mutants          Check that the model-based volume test fails when any safety guard is disabled
   fuzz [TARGET…]   Fuzz the parsers of untrusted input, --seconds N for each target (default 60)";
 
 fn main() -> ExitCode {
@@ -81,17 +82,17 @@ fn main() -> ExitCode {
     }
 }
 
-/// The result of a step. The error is a sentence that says what failed.
+/// The result of a step, with a human-readable error.
 type Outcome = Result<(), String>;
 
-/// The workspace's root directory.
+/// Returns the workspace root.
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().map(Path::to_path_buf).unwrap_or_default()
 }
 
 /// Creates a directory and its parents.
 fn create_directory(path: &Path) -> Outcome {
-    std::fs::create_dir_all(path).map_err(|e| format!("create {}: {e}", path.display()))
+    std::fs::create_dir_all(path).map_err(|e| format!("failed to create {}: {e}", path.display()))
 }
 
 fn cargo() -> Command {
@@ -110,7 +111,8 @@ fn without_package_variables(command: &mut Command) {
             command.env_remove(name);
         }
     }
-    // It is for the packages. No executable holds a time, but each new value would compile the parts in C again.
+    // Only packaging needs this variable. No executable embeds a timestamp, but changing it would recompile
+    // the C dependencies.
     command.env_remove("SOURCE_DATE_EPOCH");
 }
 
@@ -121,14 +123,14 @@ fn run(command: &mut Command) -> Outcome {
     match command.status() {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(format!("{line}: {status}")),
-        Err(error) => Err(format!("start {line}: {error}")),
+        Err(error) => Err(format!("failed to start {line}: {error}")),
     }
 }
 
-/// What a command prints, which must succeed.
+/// Runs a command and returns its stdout. Fails if the command fails.
 fn printed(command: &mut Command) -> Result<String, String> {
     let program = command.get_program().display().to_string();
-    let output = command.output().map_err(|e| format!("start {program}: {e}"))?;
+    let output = command.output().map_err(|e| format!("failed to start {program}: {e}"))?;
     if !output.status.success() {
         return Err(format!(
             "{}: {}: {}",
@@ -137,10 +139,10 @@ fn printed(command: &mut Command) -> Result<String, String> {
             String::from_utf8_lossy(&output.stderr).trim()
         ));
     }
-    String::from_utf8(output.stdout).map_err(|e| format!("read the output of {program}: {e}"))
+    String::from_utf8(output.stdout).map_err(|e| format!("failed to read the output of {program}: {e}"))
 }
 
-/// The command line as a user would type it. Variables that the command removes are not shown.
+/// Formats a command line for display, omitting removed environment variables.
 fn line_of(command: &Command) -> String {
     let set = command
         .get_envs()
@@ -154,7 +156,7 @@ fn is_root() -> bool {
     std::fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0)
 }
 
-/// Fails with the command to run instead, unless this process is root.
+/// Fails with a suggested `sudo` command unless running as root.
 fn need_root() -> Outcome {
     if is_root() {
         return Ok(());
@@ -177,7 +179,7 @@ fn shell_quote(word: &str) -> String {
 fn demo(args: &[String]) -> Outcome {
     need_root()?;
     packages::install(packages::FOR_BUILDS)?;
-    // Most of the time goes into compiling. The tests use the same executables.
+    // Compilation dominates the demo's run time, so share the dev build with the tests.
     let built = build::all(build::Profile::Dev)?;
     let mut command = Command::new(built.directory.join("gantry-demo"));
     built.export(&mut command);
@@ -193,7 +195,7 @@ fn bench(args: &[String]) -> Outcome {
     chosen.map(bench_example).fold(of_system, Result::and)
 }
 
-/// A benchmark that needs no executables of Gantry: its name, and a crate's example with its arguments.
+/// A benchmark implemented as a Cargo example: its name, the package, and the example with its arguments.
 type Example = (&'static str, &'static str, &'static [&'static str]);
 
 const EXAMPLES: [Example; 3] = [

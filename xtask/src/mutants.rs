@@ -1,7 +1,8 @@
-//! `cargo xtask mutants`: shows that the model-based test of volumes fails without each guard of its invariants.
+//! `cargo xtask mutants`: verifies that the model-based volume test fails when any one safety guard is
+//! disabled.
 //!
-//! A copy of the workspace is compiled once, with a switch at the start of each guard. An environment variable then
-//! disables one guard per run. The product's code has no such switches.
+//! A copy of the workspace is compiled once, with a switch inserted at the start of each guard. An
+//! environment variable then disables one guard per run. Production code has no such switches.
 
 use crate::{Outcome, build, cargo, create_directory, printed, root, run};
 use std::path::Path;
@@ -12,10 +13,10 @@ const TEST: &str = "volumes::model::";
 
 /// A function that protects data.
 struct Guard {
-    /// Relative to `crates/`.
+    /// The source file, relative to `crates/`.
     file: &'static str,
     function: &'static str,
-    /// What the function returns when it is disabled.
+    /// The expression that the function returns when disabled.
     result: &'static str,
 }
 
@@ -49,7 +50,7 @@ const GUARDS: &[Guard] = &[
 ];
 
 impl Guard {
-    /// Returns the source of its file with a switch that disables it.
+    /// Inserts the switch that disables this guard into `source`.
     fn instrument(&self, source: &str) -> Result<String, String> {
         let Self { file, function, result } = self;
         let name = format!("fn {function}");
@@ -62,7 +63,7 @@ impl Guard {
             _ => None,
         };
         let body = body.ok_or_else(|| {
-            format!("crates/{file} must have exactly one `{name}`. Update GUARDS in xtask/src/mutants.rs")
+            format!("crates/{file} must have exactly one `{name}`; update GUARDS in xtask/src/mutants.rs")
         })?;
         let (head, tail) = source.split_at(body);
         Ok(format!(
@@ -71,14 +72,14 @@ impl Guard {
     }
 }
 
-/// Runs the test with all guards, where it must pass, and without each, where it must fail.
+/// Checks that the test passes with all guards enabled and fails with any one disabled.
 pub fn run_all() -> Outcome {
     let directory = build::target().join("mutants");
     copy_workspace(&directory)?;
     let test = || {
         let mut command = cargo();
         command.current_dir(&directory).env("CARGO_TARGET_DIR", directory.join("target"));
-        // The test ends at its first failure, and some guards matter only in rare sequences.
+        // Use many sequences: some guards rarely matter, and the test stops at its first failure anyway.
         command.env(
             "GANTRY_SEQUENCES",
             std::env::var_os("GANTRY_SEQUENCES").unwrap_or_else(|| SEQUENCES.into()),
@@ -90,7 +91,8 @@ pub fn run_all() -> Outcome {
     run(test().env_remove(SWITCH))?;
     let mut missed = Vec::new();
     for Guard { function, .. } in GUARDS {
-        let output = test().env(SWITCH, function).output().map_err(|e| format!("start cargo: {e}"))?;
+        let output =
+            test().env(SWITCH, function).output().map_err(|e| format!("failed to start cargo: {e}"))?;
         let text = String::from_utf8_lossy(&output.stdout);
         match text.lines().skip_while(|line| !line.contains("panicked at")).nth(1) {
             Some(failure) => println!("without {function}: {failure}"),
@@ -100,7 +102,7 @@ pub fn run_all() -> Outcome {
     if missed.is_empty() {
         Ok(())
     } else {
-        Err(format!("the test does not fail without: {}", missed.join(", ")))
+        Err(format!("the test still passes with these guards disabled: {}", missed.join(", ")))
     }
 }
 
@@ -109,15 +111,16 @@ fn copy_workspace(directory: &Path) -> Outcome {
     let mut list = std::process::Command::new("git");
     list.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]).current_dir(root());
     for name in printed(&mut list)?.split('\0').filter(|name| root().join(name).is_file()) {
-        let mut content = std::fs::read(root().join(name)).map_err(|e| format!("read {name}: {e}"))?;
+        let mut content =
+            std::fs::read(root().join(name)).map_err(|e| format!("failed to read {name}: {e}"))?;
         for guard in GUARDS.iter().filter(|guard| name.strip_prefix("crates/") == Some(guard.file)) {
             content = guard.instrument(&String::from_utf8_lossy(&content))?.into_bytes();
         }
         let copy = directory.join(name);
-        // Cargo compiles a crate again if one of its files was written.
+        // Skip unchanged files to avoid recompilation.
         if std::fs::read(&copy).ok().as_ref() != Some(&content) {
             create_directory(copy.parent().unwrap_or(directory))?;
-            std::fs::write(&copy, content).map_err(|e| format!("write {}: {e}", copy.display()))?;
+            std::fs::write(&copy, content).map_err(|e| format!("failed to write {}: {e}", copy.display()))?;
         }
     }
     Ok(())

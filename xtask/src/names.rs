@@ -38,7 +38,7 @@ const RETIRED_IDENTIFIERS: &[(&str, &str)] = &[
     ("LONGEST", "MAX_*"),
     ("LOOK", "POLL_INTERVAL"),
     ("MOST", "MAX_*"),
-    ("Place", "a name that says what it is"),
+    ("Place", "a more specific name"),
     ("Thing", "Resource"),
     ("why", "reason"),
 ];

@@ -1,6 +1,6 @@
-//! `cargo xtask package`: the two Debian packages and the plain archive, from the executables and from `packaging/`.
+//! `cargo xtask package`: builds two Debian packages and a tarball from the executables and `packaging/`.
 //!
-//! Their bytes depend only on those and on the time of the last commit: files are sorted, belong to root and have that time.
+//! The output is reproducible: files are sorted, owned by root and stamped with the last commit's time.
 
 mod contents;
 mod deb;
@@ -13,40 +13,40 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use tree::Tree;
 
-/// The files that are made.
+/// The output file names.
 pub const PRODUCTS: [&str; 3] = ["gantry.deb", "gantry-docker.deb", "gantry.tar.gz"];
 
-/// What the packages are made of, and how.
+/// Inputs and settings for packaging.
 struct Source<'a> {
     built: &'a Artifacts,
     profile: Profile,
-    /// Seconds since 1970 of the last commit.
+    /// Unix timestamp of the last commit.
     epoch: u64,
-    /// The workspace's version, and that time. So apt takes each later build for an upgrade.
+    /// The workspace version plus the commit time, so that apt treats each later build as an upgrade.
     version: String,
 }
 
-/// Builds the executables, and packs them. `--debug` takes those of the tests.
+/// Builds and packages the executables. `--debug` uses the dev profile.
 pub fn run_all(args: &[String]) -> Outcome {
     let profile = match args {
         [] => Profile::Release,
         [flag] if flag == "--debug" => Profile::Dev,
-        _ => return Err("package takes no argument but --debug".to_owned()),
+        _ => return Err("usage: cargo xtask package [--debug]".to_owned()),
     };
     let directory = make(&build::all(profile)?, profile)?;
     run(Command::new("sha256sum").args(PRODUCTS.map(|name| directory.join(name))))
 }
 
-/// Packs finished executables. Returns the directory of the [`PRODUCTS`].
+/// Packages prebuilt executables and returns the directory containing the [`PRODUCTS`].
 pub fn make(built: &Artifacts, profile: Profile) -> Result<PathBuf, String> {
     if profile == Profile::Release && !root().join("crates/serve/dashboard/dist/index.html.gz").exists() {
-        return Err("a package needs the panel: install npm".to_owned());
+        return Err("release packages must include the dashboard; install npm to build it".to_owned());
     }
     packages::install(packages::FOR_PACKAGES)?;
     let epoch = epoch()?;
     let version = format!("{}+{}", env!("CARGO_PKG_VERSION"), date(epoch, "+%Y%m%d%H%M%S")?);
     let source = Source { built, profile, epoch, version };
-    // The products appear together, so a failure leaves none of an earlier build.
+    // Publish all outputs with one rename, so that a failure never leaves stale or partial ones.
     let directory = built.directory.join("package");
     tree::remove(&directory)?;
     let half = Tree::fresh(built.directory.join("package.half"))?;
@@ -57,18 +57,20 @@ pub fn make(built: &Artifacts, profile: Profile) -> Result<PathBuf, String> {
     archive(&source, &shared, &work, &half.path(PRODUCTS[2]))?;
     tree::remove(&work.path(""))?;
     std::fs::rename(half.path(""), &directory)
-        .map_err(|e| format!("rename to {}: {e}", directory.display()))?;
+        .map_err(|e| format!("failed to rename to {}: {e}", directory.display()))?;
     Ok(directory)
 }
 
-/// The time of all files: SOURCE_DATE_EPOCH, or that of the last commit.
+/// Returns the timestamp for all files: `SOURCE_DATE_EPOCH` if set, otherwise the last commit's time.
 pub fn epoch() -> Result<u64, String> {
     let text = match std::env::var("SOURCE_DATE_EPOCH") {
         Ok(text) => text,
         Err(_) => printed(Command::new("git").args(["log", "-1", "--format=%ct"]).current_dir(root()))
-            .map_err(|e| format!("{e}\noutside a clone, set SOURCE_DATE_EPOCH"))?,
+            .map_err(|e| format!("{e}\nset SOURCE_DATE_EPOCH to build outside a Git checkout"))?,
     };
-    text.trim().parse().map_err(|_| format!("SOURCE_DATE_EPOCH is {text:?}: expected seconds since 1970"))
+    text.trim()
+        .parse()
+        .map_err(|_| format!("invalid SOURCE_DATE_EPOCH {text:?}: expected a Unix timestamp in seconds"))
 }
 
 fn date(epoch: u64, format: &str) -> Result<String, String> {
@@ -78,7 +80,7 @@ fn date(epoch: u64, format: &str) -> Result<String, String> {
     Ok(text.trim().to_owned())
 }
 
-/// The archive is for /usr/local: `tar -xf gantry.tar.gz -C /usr/local --strip-components 1`.
+/// Builds the tarball, which is installed with `tar -xf gantry.tar.gz -C /usr/local --strip-components 1`.
 fn archive(source: &Source<'_>, shared: &Tree, work: &Tree, product: &Path) -> Outcome {
     let tree = Tree::fresh(work.path("archive/gantry"))?;
     tree.link_all(shared, "")?;

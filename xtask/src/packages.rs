@@ -12,11 +12,12 @@ pub struct Package {
     shown_by: &'static [&'static str],
 }
 
-/// For building the dashboard.
+/// Packages needed to build the dashboard.
 pub const FOR_BUILDS: &[Package] =
     &[Package { name: "npm", shown_by: &["/usr/bin/npm", "/usr/local/bin/npm"] }];
 
-/// What `cargo xtask test --full` needs beyond [`FOR_TESTS`]. The tests that boot a guest install [`FOR_VM`].
+/// Packages that `cargo xtask test --full` needs in addition to [`FOR_TESTS`]. VM tests install [`FOR_VM`]
+/// themselves.
 pub const FOR_FULL_TESTS: &[Package] = &[
     Package { name: "podman", shown_by: &["/usr/bin/podman"] },
     Package { name: "catatonit", shown_by: &["/usr/bin/catatonit"] },
@@ -24,7 +25,7 @@ pub const FOR_FULL_TESTS: &[Package] = &[
     Package { name: "patch", shown_by: &["/usr/bin/patch"] },
 ];
 
-/// For `cargo xtask test`.
+/// Packages needed by `cargo xtask test`.
 pub const FOR_TESTS: &[Package] = &[
     Package { name: "busybox-static", shown_by: &["/bin/busybox", "/usr/bin/busybox"] },
     Package { name: "runc", shown_by: &["/usr/sbin/runc", "/usr/bin/runc", "/usr/local/bin/runc"] },
@@ -63,19 +64,19 @@ pub const FOR_TESTS: &[Package] = &[
     Package { name: "rsyslog-gnutls", shown_by: &["/usr/lib/x86_64-linux-gnu/rsyslog/lmnsd_gtls.so"] },
 ];
 
-/// For the tests and the benchmark of the stores.
+/// Packages needed by the cluster store tests and benchmark.
 pub const ETCD: &[Package] = &[
     Package { name: "etcd-server", shown_by: &["/usr/bin/etcd"] },
     Package { name: "etcd-client", shown_by: &["/usr/bin/etcdctl"] },
 ];
 
-/// For `cargo xtask package`.
+/// Packages needed by `cargo xtask package`.
 pub const FOR_PACKAGES: &[Package] = &[
     Package { name: "binutils", shown_by: &["/usr/bin/strip"] },
     Package { name: "dpkg-dev", shown_by: &["/usr/bin/dpkg-shlibdeps"] },
 ];
 
-/// For `cargo xtask vm`. The kernel is only downloaded, not installed.
+/// Packages needed by `cargo xtask vm`. The kernel is downloaded separately and not installed.
 pub const FOR_VM: &[Package] = &[
     Package { name: "busybox-static", shown_by: &["/bin/busybox", "/usr/bin/busybox"] },
     Package { name: "qemu-system-x86", shown_by: &["/usr/bin/qemu-system-x86_64"] },
@@ -88,7 +89,7 @@ pub const FOR_VM: &[Package] = &[
     Package { name: "binutils", shown_by: &["/usr/bin/strip"] },
 ];
 
-/// For `cargo xtask bench`.
+/// Packages needed by `cargo xtask bench`.
 pub const FOR_BENCHMARKS: &[Package] = &[
     Package { name: "busybox-static", shown_by: &["/bin/busybox", "/usr/bin/busybox"] },
     Package { name: "runc", shown_by: &["/usr/sbin/runc"] },
@@ -104,7 +105,7 @@ pub const FOR_BENCHMARKS: &[Package] = &[
     Package { name: "wrk", shown_by: &["/usr/bin/wrk"] },
 ];
 
-/// Installs the packages whose file is missing. Says so first, and asks for confirmation on a terminal.
+/// Installs missing packages after printing a notice and, on a terminal, asking for confirmation.
 pub fn install(packages: &[Package]) -> Outcome {
     let missing: BTreeSet<&str> = packages
         .iter()
@@ -120,7 +121,7 @@ pub fn install(packages: &[Package]) -> Outcome {
         return Err(advice);
     }
     eprintln!("xtask: installing Debian packages on this machine with apt-get: {}", missing.join(" "));
-    eprintln!("xtask: they stay installed, and Debian starts the services that some of them contain");
+    eprintln!("xtask: these packages will remain installed, and some of them start system services");
     if std::io::stdin().is_terminal() {
         eprint!("Continue? [Y/n] ");
         let answer = std::io::stdin().lines().next().and_then(Result::ok);

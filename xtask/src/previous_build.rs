@@ -1,5 +1,4 @@
-//! The older build, from which the upgrade tests start. It is built once from its commit and kept in the
-//! target directory.
+//! Builds the older commit that upgrade tests start from, and caches it in the target directory.
 
 use crate::{Outcome, build, cargo, create_directory, root, run};
 use std::path::PathBuf;
@@ -8,11 +7,10 @@ use std::process::Command;
 /// The oldest commit from which a running cluster must be able to upgrade.
 const COMMIT: &str = "1108bca9";
 
-/// That build is made once and never debugged.
+/// Disables incremental compilation and debug info, which a one-time build does not need.
 const FAST_BUILD_ENV: [(&str, &str); 2] = [("CARGO_INCREMENTAL", "0"), ("CARGO_PROFILE_DEV_DEBUG", "false")];
 
-/// Path of its `gantry`, with `gantry-runtime` in the same directory. Returns the one that `GANTRY_BEFORE`
-/// names, or builds one.
+/// Returns the older `gantry` from `GANTRY_BEFORE`, or builds it. `gantry-runtime` is in the same directory.
 pub fn gantry() -> Result<PathBuf, String> {
     if let Some(given) = std::env::var_os("GANTRY_BEFORE") {
         return Ok(given.into());
@@ -20,7 +18,7 @@ pub fn gantry() -> Result<PathBuf, String> {
     let directory = build::target().join("before").join(COMMIT);
     let gantry = directory.join("gantry");
     if !gantry.exists() {
-        eprintln!("building commit {COMMIT} to upgrade from; it is kept in {}", directory.display());
+        eprintln!("building commit {COMMIT} for the upgrade tests (cached in {})", directory.display());
         make(&directory)?;
     }
     Ok(gantry)
@@ -43,7 +41,7 @@ fn make(directory: &std::path::Path) -> Outcome {
         build::place(&target.join("dist/debug").join(name), &directory.join(name))?;
     }
     for done in [&source, &target] {
-        std::fs::remove_dir_all(done).map_err(|e| format!("remove {}: {e}", done.display()))?;
+        std::fs::remove_dir_all(done).map_err(|e| format!("failed to remove {}: {e}", done.display()))?;
     }
-    std::fs::remove_file(&archive).map_err(|e| format!("remove {}: {e}", archive.display()))
+    std::fs::remove_file(&archive).map_err(|e| format!("failed to remove {}: {e}", archive.display()))
 }

@@ -1,5 +1,5 @@
-//! `cargo xtask reproduce`: builds the release here, and once more from a copy of the sources in another directory, with another
-//! home of cargo. The results must be the same bytes.
+//! `cargo xtask reproduce`: builds the release twice, with different source and Cargo home paths, and checks
+//! that the results are byte-identical.
 
 use crate::build::{self, Profile};
 use crate::package::tree::{self, Tree};
@@ -17,7 +17,7 @@ pub fn run_all(args: &[String]) -> Outcome {
         [flag] if flag == "--runtime" => {
             (&["build-runtime"], vec![build::static_path(Profile::Release).join("gantry-runtime")])
         }
-        _ => return Err("reproduce takes no argument but --runtime".to_owned()),
+        _ => return Err("usage: cargo xtask reproduce [--runtime]".to_owned()),
     };
     let epoch = package::epoch()?.to_string();
     let xtask = || {
@@ -35,13 +35,14 @@ pub fn run_all(args: &[String]) -> Outcome {
     for product in products {
         let both = [build::target().join(&product), other.path("built").join(&product)];
         run(Command::new("sha256sum").args(&both))?;
-        run(Command::new("cmp").args(&both)).map_err(|e| format!("{e}\nthe builds differ; both are kept"))?;
+        run(Command::new("cmp").args(&both))
+            .map_err(|e| format!("{e}\nthe builds differ; both were kept for inspection"))?;
     }
-    println!("both builds are the same");
+    println!("the builds are identical");
     tree::remove(&other.path(""))
 }
 
-/// Copies the files that git does not ignore, as they are now.
+/// Copies the working tree, excluding files that Git ignores.
 fn copy_sources(to: &Path) -> Outcome {
     let mut git = Command::new("git");
     git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]).current_dir(root());

@@ -1,4 +1,4 @@
-//! The gate: formatting, clippy, and the project's own rules, which no compiler checks.
+//! `cargo xtask check`: formatting, Clippy and project-specific lints.
 
 use crate::{Outcome, cargo, root, run, tools};
 use std::collections::BTreeSet;
@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 /// The directories in `crates/`, lowest layer first. A crate may depend on its own layer and on lower ones.
 const LAYERS: &[&str] = &["base", "spec", "node", "image", "control", "serve", "bin"];
 
-/// The workspace crates on which each crate may depend. This is stricter than [`LAYERS`]: for example, `cluster`
-/// must not know about containers, and `cli` reaches the daemon only through its API.
+/// The workspace crates on which each crate may depend. This is stricter than [`LAYERS`]: for example,
+/// `cluster` must not know about containers, and `cli` reaches the daemon only through its API.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-model", &[]),
     ("gantry-linux", &[]),
@@ -288,16 +288,16 @@ const IMPURE_WORDS: &[&str] = &[
     "async fn",
 ];
 
-/// Crates that know containers only as `gantry_model::container`, not as Docker's API describes them.
+/// Crates that must use `gantry_model::container` rather than Docker API types.
 const API_INDEPENDENT: &[&str] = &["engine", "network", "images", "runtime"];
-/// The one file in them that may use Docker's API. It reads old records, which were stored in that format.
+/// The only exception to [`API_INDEPENDENT`]. It reads legacy records stored in Docker's API format.
 const OLD_FORMATS: &str = "crates/node/engine/src/record/format.rs";
 
 /// Commands that the product must not run. It uses system calls or libraries instead.
 const BANNED_COMMANDS: &[&str] =
     &["ip", "nft", "iptables", "mount", "umount", "tar", "brctl", "sysctl", "nsenter", "modprobe"];
 
-/// The crates that spawn many different tasks.
+/// Crates that spawn many task types and must use `gantry_task` to limit code size.
 const ERASED_TASKS: &[&str] = &[
     "api-server",
     "auth",
@@ -319,7 +319,7 @@ const ERASED_TASKS: &[&str] = &[
     "registry",
 ];
 
-/// Runs the whole gate.
+/// Runs all checks.
 pub fn check_all() -> Outcome {
     run(cargo().args(["fmt", "--all", "--check"]))?;
     run(cargo().args(["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"]))?;
@@ -336,19 +336,19 @@ pub fn check_all() -> Outcome {
     crate::cycles::check(&sources, &mut broken);
     crate::string_errors::check(&sources, &mut broken);
     if broken.is_empty() {
-        eprintln!("check: all rules hold");
+        eprintln!("check: all checks passed");
         return Ok(());
     }
-    Err(format!("{} rules are broken:\n  {}", broken.len(), broken.join("\n  ")))
+    Err(format!("rule violations ({}):\n  {}", broken.len(), broken.join("\n  ")))
 }
 
 fn dependencies(broken: &mut Vec<String>) -> Outcome {
     let output = cargo()
         .args(["metadata", "--no-deps", "--format-version", "1"])
         .output()
-        .map_err(|e| format!("run cargo metadata: {e}"))?;
+        .map_err(|e| format!("failed to run cargo metadata: {e}"))?;
     let metadata: serde_json::Value =
-        serde_json::from_slice(&output.stdout).map_err(|e| format!("read cargo metadata: {e}"))?;
+        serde_json::from_slice(&output.stdout).map_err(|e| format!("failed to read cargo metadata: {e}"))?;
     check_dependencies(metadata["packages"].as_array().map_or(&[], Vec::as_slice), broken);
     Ok(())
 }
@@ -383,7 +383,8 @@ fn check_dependencies(packages: &[serde_json::Value], broken: &mut Vec<String>) 
     }
 }
 
-/// Returns the layer and the crate of a path in `crates/LAYER/CRATE`, which is absolute or relative to the root.
+/// Returns the layer and the crate of a path in `crates/LAYER/CRATE`, which is absolute or relative to the
+/// root.
 fn locate(path: &Path) -> Option<(&str, &str)> {
     let mut names = path.strip_prefix(root()).unwrap_or(path).strip_prefix("crates").ok()?.iter();
     Some((names.next()?.to_str()?, names.next()?.to_str()?))
@@ -397,15 +398,16 @@ fn sources() -> Result<Vec<(PathBuf, String)>, String> {
     found.sort();
     let read = |file: PathBuf| match fs::read_to_string(&file) {
         Ok(text) => Ok((file, text)),
-        Err(e) => Err(format!("read {}: {e}", file.display())),
+        Err(e) => Err(format!("failed to read {}: {e}", file.display())),
     };
     found.into_iter().map(read).collect()
 }
 
 fn collect(directory: &Path, found: &mut Vec<PathBuf>) -> Outcome {
-    let entries = fs::read_dir(directory).map_err(|e| format!("list {}: {e}", directory.display()))?;
+    let entries =
+        fs::read_dir(directory).map_err(|e| format!("failed to list {}: {e}", directory.display()))?;
     for entry in entries {
-        let path = entry.map_err(|e| format!("list {}: {e}", directory.display()))?.path();
+        let path = entry.map_err(|e| format!("failed to list {}: {e}", directory.display()))?.path();
         if path.is_dir() {
             collect(&path, found)?;
         } else if path.extension().is_some_and(|e| e == "rs") {
@@ -417,7 +419,7 @@ fn collect(directory: &Path, found: &mut Vec<PathBuf>) -> Outcome {
 
 fn source(shown: &str, text: &str, broken: &mut Vec<String>) {
     if !text.trim_start().starts_with("//!") {
-        broken.push(format!("{shown}: does not open with a //! sentence"));
+        broken.push(format!("{shown}: missing //! module documentation"));
     }
     let Some((_, krate)) = locate(Path::new(shown)) else { return };
     let product = shown.contains("/src/");
@@ -427,17 +429,17 @@ fn source(shown: &str, text: &str, broken: &mut Vec<String>) {
         let says_unsafe =
             ["unsafe {", "unsafe fn", "unsafe impl", "unsafe extern"].iter().any(|w| code.contains(w));
         if krate != "linux" && product && says_unsafe {
-            seen.insert("unsafe belongs into crates/base/linux".to_owned());
+            seen.insert("unsafe code is only allowed in crates/base/linux".to_owned());
         }
         if PURE.contains(&krate) && product {
             for word in IMPURE_WORDS.iter().filter(|w| code.contains(**w)) {
-                seen.insert(format!("{krate} is pure: {word} does not belong here"));
+                seen.insert(format!("{word} is not allowed in the pure crate {krate}"));
             }
         }
         if API_INDEPENDENT.contains(&krate) && product && shown != OLD_FORMATS && code.contains("gantry_api")
         {
             seen.insert(
-                "Docker's API is read and written at the edge (crates/spec/api, crates/serve/api-server)"
+                "Docker API types belong in the API layer (crates/spec/api, crates/serve/api-server)"
                     .to_owned(),
             );
         }

@@ -13,8 +13,8 @@ pub fn check(sources: &[(PathBuf, String)], broken: &mut Vec<String>) {
     broken.extend(violations(&files.collect()));
 }
 
-/// The keys of `files` are relative to the workspace. Files are reached through their `mod` items, because
-/// the `#[cfg(test)]` of a module is in its parent's file.
+/// Finds string errors in `files`, keyed by workspace-relative path. Follows `mod` items, because a module's
+/// `#[cfg(test)]` is in its parent's file.
 fn violations(files: &BTreeMap<&Path, &str>) -> Vec<String> {
     let mut search = Search { files, found: Vec::new() };
     for file in files.keys().copied().filter(|file| file.starts_with("crates")) {
@@ -32,9 +32,9 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// `directory` holds the files of the submodules.
+    /// Checks `file`, whose submodules are in `directory`.
     fn visit_file(&mut self, file: &Path, directory: &Path) {
-        // The check of retired names reports files that do not parse.
+        // Parse errors are reported by the `names` check.
         let tokens = self.files.get(file).and_then(|text| text.parse::<TokenStream>().ok());
         self.visit(file, directory, tokens.unwrap_or_default());
     }
@@ -69,7 +69,7 @@ impl Search<'_> {
     }
 }
 
-/// Returns the form of the string error with which `tokens` begin.
+/// Returns a description of the string error type at the start of `tokens`, if any.
 fn string_error(tokens: &[TokenTree]) -> Option<&'static str> {
     match tokens {
         [TokenTree::Ident(keyword), TokenTree::Ident(name), equals, rest @ ..]
@@ -106,7 +106,7 @@ fn second_type_argument(tokens: &[TokenTree]) -> Option<&[TokenTree]> {
     None
 }
 
-/// Whether a type is `String` or a reference to `str`, with any path or lifetime.
+/// Returns whether a type is `String` or `&str`, with any path or lifetime.
 fn is_string(tokens: &[TokenTree]) -> bool {
     matches!(tokens.last(), Some(TokenTree::Ident(name)) if name == "String" || name == "str")
 }

@@ -32,8 +32,8 @@ pub fn run_all(args: &[String]) -> Outcome {
     list.args(["--run-ignored", "all", "--message-format", "json"]).stderr(Stdio::inherit());
     let mut listed = results::parse_list(&printed(&mut list)?)?;
     options.check_matches(&listed)?;
-    let mounts =
-        std::fs::read_to_string("/proc/self/mounts").map_err(|e| format!("read /proc/self/mounts: {e}"))?;
+    let mounts = std::fs::read_to_string("/proc/self/mounts")
+        .map_err(|e| format!("failed to read /proc/self/mounts: {e}"))?;
     let unmet = host::unmet(&mounts);
     for test in &mut listed {
         if let Some(need) = unmet.iter().find(|need| test.name.ends_with(need.suffix)) {
@@ -71,13 +71,13 @@ pub fn run_all(args: &[String]) -> Outcome {
     let report = root().join("target/nextest").join(options.profile()).join("junit.xml");
     let _absent = std::fs::remove_file(&report);
     let mut outcome = run(&mut command);
-    // nextest does not run documentation tests. The first shard has them.
+    // nextest does not run doctests, so run them with the first shard.
     if options.is_unfiltered() && options.shard.as_ref().is_none_or(|shard| shard.starts_with("1/")) {
         outcome = outcome.and(run(cargo().args(["test", "--workspace", "--doc", "--quiet"])));
     }
 
-    // Each shard lists all of them. The reason is part of the name, whose hash selects the shard, so on another machine
-    // the same test may belong to another shard.
+    // Every shard lists all skipped tests. The skip reason is part of the hashed name, so a test's shard can
+    // differ between machines.
     for test in listed.iter().filter(|test| test.skipped) {
         eprintln!("        SKIP {}", test.name);
     }
@@ -86,11 +86,11 @@ pub fn run_all(args: &[String]) -> Outcome {
         return outcome;
     }
     let commands: Vec<String> = failed.iter().map(|name| options.repeat_command(name)).collect();
-    Err(format!("{} of the tests failed. To repeat one:\n  {}", failed.len(), commands.join("\n  ")))
+    Err(format!("{} of the tests failed. To rerun individually:\n  {}", failed.len(), commands.join("\n  ")))
 }
 
-/// Always selects the whole workspace. Cargo unifies features over the selected packages, so any other selection
-/// would compile the dependencies again.
+/// Builds a nextest command for the whole workspace. A narrower package selection would change feature
+/// unification and recompile dependencies.
 fn nextest(subcommand: &str, options: &Options, unmet: &[&host::Requirement]) -> Result<Command, String> {
     let mut command = tools::NEXTEST.command()?;
     command.args([subcommand, "--workspace", "--tests", "--profile", options.profile()]);

@@ -21,7 +21,7 @@ pub const NEXTEST: Tool = Tool {
     flags: &["--no-default-features", "--features", "default-no-update"],
 };
 
-/// The checker of licenses and sources.
+/// The dependency license and source checker.
 pub const DENY: Tool = Tool { name: "deny", version: "0.19.0", flags: &[] };
 
 impl Tool {
@@ -49,7 +49,8 @@ impl Tool {
             command.args(["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"]);
             run(command.arg(&prefix).arg(format!("{package}={version}")))?;
         } else {
-            // An optimised build would take three times as long, and these tools mostly wait for other programs.
+            // An optimized build would take three times as long, and these tools mostly wait for other
+            // processes.
             let mut command = cargo();
             command.env("CARGO_PROFILE_DEV_DEBUG", "false").env_remove("CARGO_TARGET_DIR");
             command.args(["install", "--debug", "--locked", &package, "--version", version]).args(self.flags);
@@ -59,7 +60,7 @@ impl Tool {
     }
 }
 
-/// Whether the output of `--version` (`NAME 1.2.3 …`) names this version or a newer one.
+/// Returns whether `--version` output (`NAME 1.2.3 …`) reports `version` or newer.
 fn is_at_least(output: &str, version: &str) -> bool {
     let numbers = |text: &str| text.split('.').map_while(|part| part.parse().ok()).collect::<Vec<u32>>();
     output.split_whitespace().nth(1).is_some_and(|found| numbers(found) >= numbers(version))

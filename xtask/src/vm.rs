@@ -21,8 +21,8 @@ use std::process::{Command, Stdio};
 /// Size of the empty ext4 disk, in bytes.
 const DISK: u64 = 64 << 20;
 
-/// Builds the guests, boots one after the other, and reports whether all succeeded. Arguments that name
-/// guests select them. Another argument selects tests by a part of their names.
+/// Builds and boots the guests in sequence, and fails if any of them fails. Arguments select guests by name,
+/// or tests by substring.
 pub fn run_all(args: &[String]) -> Outcome {
     packages::install(packages::FOR_VM)?;
     let directory = crate::build::target().join("vm");
@@ -68,10 +68,10 @@ fn try_guest(
     console::watch(boot(guest, kernel, &archive, &disks)?, guest.limit)
 }
 
-/// Creates an empty ext4 file system. It tests id-mapped mounts, for which files need owners on disk.
+/// Creates an empty ext4 filesystem for the ID-mapped mount tests, which need on-disk ownership.
 fn make_disk(path: &Path) -> Outcome {
     let make = || std::fs::File::create(path).and_then(|file| file.set_len(DISK));
-    make().map_err(|e| format!("make {}: {e}", path.display()))?;
+    make().map_err(|e| format!("failed to create {}: {e}", path.display()))?;
     run(Command::new("/usr/sbin/mkfs.ext4").args(["-q", "-F"]).arg(path))
 }
 
@@ -125,16 +125,16 @@ const PROFILES: &[(&str, &str)] = &[(
 /// Compiles a profile to the binary form that the kernel loads, independently of the host's kernel.
 fn compile_profile(directory: &Path, name: &str, text: &str) -> Result<Vec<u8>, String> {
     let source = directory.join(format!("{name}.profile"));
-    std::fs::write(&source, text).map_err(|e| format!("write {}: {e}", source.display()))?;
+    std::fs::write(&source, text).map_err(|e| format!("failed to write {}: {e}", source.display()))?;
     let mut command = Command::new("/usr/sbin/apparmor_parser");
     // The parser must use neither a cache nor the features of the host's kernel. It then uses its own default
     // ABI, which also fits the guest.
     command.args(["--skip-cache", "--skip-kernel-load", "--stdout"]).arg(&source).stderr(Stdio::piped());
-    let output = command.output().map_err(|e| format!("run apparmor_parser: {e}"))?;
+    let output = command.output().map_err(|e| format!("failed to run apparmor_parser: {e}"))?;
     if output.status.success() && !output.stdout.is_empty() {
         return Ok(output.stdout);
     }
-    Err(format!("compile AppArmor profile {name}: {}", String::from_utf8_lossy(&output.stderr)))
+    Err(format!("failed to compile AppArmor profile {name}: {}", String::from_utf8_lossy(&output.stderr)))
 }
 
 /// Compiles the guest's policy to the binary form that the kernel loads.
@@ -144,11 +144,11 @@ fn compile_policy(directory: &Path) -> Result<Vec<u8>, String> {
     let categories: String = names.iter().map(|name| format!("(category {name})\n")).collect();
     let text =
         format!("{}{categories}(categoryorder ({}))\n", include_str!("vm/policy.cil"), names.join(" "));
-    std::fs::write(&source, text).map_err(|e| format!("write {}: {e}", source.display()))?;
+    std::fs::write(&source, text).map_err(|e| format!("failed to write {}: {e}", source.display()))?;
     // The newest policy version that Linux 6.1 supports.
     let mut command = Command::new("/usr/bin/secilc");
     run(command.args(["-c", "33", "-f", "/dev/null", "-o"]).arg(&policy).arg(&source))?;
-    std::fs::read(&policy).map_err(|e| format!("read {}: {e}", policy.display()))
+    std::fs::read(&policy).map_err(|e| format!("failed to read {}: {e}", policy.display()))
 }
 
 fn boot(
@@ -171,5 +171,5 @@ fn boot(
     }
     command.stdin(Stdio::null()).stdout(Stdio::piped());
     eprintln!("+ qemu-system-x86_64 with {} for {}", kernel.release, guest.name);
-    command.spawn().map_err(|e| format!("start qemu-system-x86_64: {e}"))
+    command.spawn().map_err(|e| format!("failed to start qemu-system-x86_64: {e}"))
 }

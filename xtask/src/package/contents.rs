@@ -8,17 +8,17 @@ use std::process::Command;
 
 const UNITS: [&str; 4] = ["gantry.service", "gantry.socket", "gantry-containers.service", "gantry.slice"];
 
-/// The text of a file in `packaging/`.
+/// Reads a file in `packaging/`.
 pub fn given(name: &str) -> Result<String, String> {
     tree::read(&root().join("packaging").join(name))
 }
 
-/// Whether `packaging/` has such a file.
+/// Returns whether a file exists in `packaging/`.
 pub fn is_given(name: &str) -> bool {
     root().join("packaging").join(name).exists()
 }
 
-/// The files that are the same below /usr and below /usr/local.
+/// Stages the files that are identical under /usr and /usr/local.
 pub fn shared(source: &Source<'_>, work: &Tree) -> Result<Tree, String> {
     let tree = Tree::fresh(work.path("shared"))?;
     for name in ["gantry", "gantry-runtime"] {
@@ -40,7 +40,7 @@ pub fn shared(source: &Source<'_>, work: &Tree) -> Result<Tree, String> {
     Ok(tree)
 }
 
-/// Writes systemd's units below a prefix, for executables in `programs`.
+/// Writes the systemd units under `prefix`, pointing them to the executables in `programs`.
 pub fn units(tree: &Tree, prefix: &str, programs: &str) -> Outcome {
     UNITS.iter().try_for_each(|name| {
         let text =
@@ -49,7 +49,8 @@ pub fn units(tree: &Tree, prefix: &str, programs: &str) -> Outcome {
     })
 }
 
-/// Writes the completions of a program, by the name of its file. zsh has different directories below /usr and /usr/local.
+/// Writes shell completions named after the executable. `of_zsh` is zsh's directory, which differs between
+/// /usr and /usr/local.
 pub fn completions(program: &Path, tree: &Tree, share: &str, of_zsh: &str) -> Outcome {
     let name = program.file_name().unwrap_or_default().display();
     for (shell, file) in [
@@ -62,7 +63,8 @@ pub fn completions(program: &Path, tree: &Tree, share: &str, of_zsh: &str) -> Ou
     Ok(())
 }
 
-/// The commands write their own pages. The servers and the runtime have a finished help text, which becomes theirs.
+/// Generates man pages. The CLI generates its own; those for the servers and the runtime are converted from
+/// `--help`.
 fn manual(source: &Source<'_>, tree: &Tree) -> Outcome {
     let day = date(source.epoch, "+%F")?;
     printed(
@@ -71,9 +73,9 @@ fn manual(source: &Source<'_>, tree: &Tree) -> Outcome {
             .arg(tree.directory("share/man/man1")?),
     )?;
     for (name, program, words, about) in [
-        ("gantry-daemon", "gantry", &["daemon", "--help"][..], "the daemon of a node"),
+        ("gantry-daemon", "gantry", &["daemon", "--help"][..], "the Gantry node daemon"),
         ("gantry-registry", "gantry", &["registry", "--help"], "an OCI registry"),
-        ("gantry-runtime", "gantry-runtime", &["--help"], "an OCI runtime with the command line of runc"),
+        ("gantry-runtime", "gantry-runtime", &["--help"], "an OCI runtime compatible with runc"),
     ] {
         let help = printed(Command::new(tree.path("bin").join(program)).args(words))?;
         tree.write(&format!("share/man/man8/{name}.8"), page(name, about, &day, &help))?;
@@ -81,7 +83,8 @@ fn manual(source: &Source<'_>, tree: &Tree) -> Outcome {
     tree.compress("share/man")
 }
 
-/// A page of section 8. An indented line of the help is a term, with its explanation after two spaces or in the lines below.
+/// Converts help text to a section 8 man page. An indented line is a term, whose description follows after
+/// two spaces or on the next lines.
 fn page(name: &str, about: &str, day: &str, help: &str) -> String {
     let escape = |text: &str| format!("\\&{}\n", text.trim().replace('\\', "\\e").replace('-', "\\-"));
     let mut page = format!(

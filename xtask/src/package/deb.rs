@@ -1,4 +1,4 @@
-//! The Debian packages: `gantry`, and `gantry-docker`, which gives it the name `docker`.
+//! Builds the Debian packages `gantry` and `gantry-docker`, which provides the `docker` command.
 
 use super::contents::{self, given};
 use super::tree::Tree;
@@ -10,7 +10,7 @@ use std::process::Command;
 
 const MAINTAINER: &str = "The Gantry authors <maintainers@gantry.invalid>";
 const SCRIPTS: [&str; 4] = ["preinst", "postinst", "prerm", "postrm"];
-/// The files of `gantry-docker` that Docker's packages have, too.
+/// Files in `gantry-docker` that conflict with Docker's packages and need diversions.
 const DIVERTED: [&str; 5] = [
     "/usr/bin/docker",
     "/usr/share/man/man1/docker.1.gz",
@@ -19,7 +19,7 @@ const DIVERTED: [&str; 5] = [
     "/usr/share/fish/vendor_completions.d/docker.fish",
 ];
 
-/// Makes the package with the executables.
+/// Builds the `gantry` package.
 pub fn gantry(source: &Source<'_>, shared: &Tree, work: &Tree, product: &Path) -> Outcome {
     let tree = Tree::fresh(work.path("gantry"))?;
     tree.link_all(shared, "usr")?;
@@ -31,7 +31,7 @@ pub fn gantry(source: &Source<'_>, shared: &Tree, work: &Tree, product: &Path) -
     finish(source, "gantry", &tree, ("@LIBRARIES@", &libraries(shared, work)?), product)
 }
 
-/// Makes the package with the link.
+/// Builds the `gantry-docker` package.
 pub fn gantry_docker(source: &Source<'_>, work: &Tree, product: &Path) -> Outcome {
     let tree = Tree::fresh(work.path("gantry-docker"))?;
     tree.link("usr/bin/docker", "gantry")?;
@@ -42,7 +42,7 @@ pub fn gantry_docker(source: &Source<'_>, work: &Tree, product: &Path) -> Outcom
     finish(source, "gantry-docker", &tree, ("@DIVERTED@", &DIVERTED.join(" ")), product)
 }
 
-/// The packages of the shared libraries that `gantry` needs, with their least versions.
+/// Returns the shared library packages that `gantry` depends on, with minimum versions.
 fn libraries(shared: &Tree, work: &Tree) -> Result<String, String> {
     // The tool works only in a directory that looks like a source package.
     work.write("debian/control", "")?;
@@ -50,14 +50,15 @@ fn libraries(shared: &Tree, work: &Tree) -> Result<String, String> {
         Command::new("dpkg-shlibdeps").arg("-O").arg(shared.path("bin/gantry")).current_dir(work.path("")),
     )?;
     let list = told.lines().find_map(|line| line.strip_prefix("shlibs:Depends="));
-    list.map(str::to_owned).ok_or(format!("dpkg-shlibdeps names no libraries: {told}"))
+    list.map(str::to_owned).ok_or(format!("dpkg-shlibdeps reported no libraries: {told}"))
 }
 
-/// Adds what every package has, and packs it. `own` is a placeholder that only this package's control files have.
+/// Adds the common files and builds the package. `own` is a package-specific placeholder and its value for
+/// the control files.
 fn finish(source: &Source<'_>, name: &str, tree: &Tree, own: (&str, &str), product: &Path) -> Outcome {
     let (version, day) = (&source.version, date(source.epoch, "--rfc-email")?);
     let changelog = format!(
-        "gantry ({version}) unstable; urgency=medium\n\n  * Built from the sources of this day.\n\n -- {MAINTAINER}  {day}\n"
+        "gantry ({version}) unstable; urgency=medium\n\n  * Snapshot build.\n\n -- {MAINTAINER}  {day}\n"
     );
     tree.write(&format!("usr/share/doc/{name}/copyright"), given("deb/copyright")?)?;
     tree.write(&format!("usr/share/doc/{name}/changelog"), changelog)?;

@@ -1,5 +1,5 @@
-//! What the executables are made of: crates, the panel's npm packages, Rust's and C's standard libraries. Tools that only
-//! run during the build are left out.
+//! Generates the software bill of materials: crates, the dashboard's npm packages, and the Rust and C
+//! standard libraries. Build-only tools are excluded.
 
 use super::tree::read;
 use crate::{build, cargo, dependencies, printed, root};
@@ -13,7 +13,7 @@ use std::process::Command;
 const SHIPPED: [&str; 2] = ["gantry", "gantry-runtime"];
 const DASHBOARD: &str = concat!("pkg:cargo/gantry-dashboard@", env!("CARGO_PKG_VERSION"));
 
-/// For each part, by its package URL, the parts that it uses.
+/// Dependencies of each component, keyed by package URL.
 type Graph = BTreeMap<String, BTreeSet<String>>;
 
 #[derive(Default)]
@@ -22,20 +22,20 @@ struct Component {
     version: String,
     /// An SPDX expression.
     licence: String,
-    /// The digest of the download, with the name of its algorithm.
+    /// The algorithm name and digest of the downloaded archive.
     digest: Option<(&'static str, String)>,
-    /// Its sources, unless they are ours.
+    /// The source directory of a third-party component.
     directory: Option<PathBuf>,
 }
 
-/// All parts.
+/// All components and their dependency graph.
 pub struct Sbom {
     parts: BTreeMap<String, Component>,
     graph: Graph,
 }
 
 impl Sbom {
-    /// Asks cargo, and reads the lock files.
+    /// Collects the components from Cargo and the lock files.
     pub fn find() -> Result<Self, String> {
         // With the workspace selected, crates have the features of the release build.
         let mut tree = cargo();
@@ -80,7 +80,7 @@ impl Sbom {
     fn add_npm(&mut self) -> Result<(), String> {
         let web = root().join("crates/serve/dashboard/web");
         let lock: Value = serde_json::from_str(&read(&web.join("package-lock.json"))?)
-            .map_err(|e| format!("read the panel's package-lock.json: {e}"))?;
+            .map_err(|e| format!("failed to read the dashboard's package-lock.json: {e}"))?;
         for (path, package) in lock["packages"].as_object().into_iter().flatten() {
             let Some((_, name)) = path.rsplit_once("node_modules/").filter(|_| package["dev"] != true) else {
                 continue;
@@ -104,7 +104,7 @@ impl Sbom {
         Ok(())
     }
 
-    /// Rust's is in both executables, and the C library in the static one.
+    /// Adds Rust's standard library to both executables, and libc to the static one.
     fn add_standard_libraries(&mut self) -> Result<(), String> {
         let part = |name: &str, version: &str, licence: &str| Component {
             name: name.to_owned(),
@@ -137,7 +137,7 @@ impl Sbom {
         self.parts.insert(url, part);
     }
 
-    /// The list in CycloneDX 1.6. It has no serial number, because that would differ between two builds.
+    /// Serializes the SBOM as CycloneDX 1.6, omitting the serial number to keep builds reproducible.
     pub fn cyclonedx(&self, version: &str, time: &str) -> String {
         let component = |(url, part): (&String, &Component)| {
             json!({
@@ -166,7 +166,7 @@ impl Sbom {
         format!("{document:#}\n")
     }
 
-    /// The licences and notices that come with the parts of others. Most of them must be passed on.
+    /// Collects third-party licenses and notices, most of which must be redistributed.
     pub fn licences(&self) -> Result<String, String> {
         let mut all = String::new();
         for Component { name, version, licence, directory, .. } in self.parts.values() {

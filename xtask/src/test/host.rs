@@ -2,12 +2,12 @@
 //!
 //! libtest can't skip a test at run time, so such a test states its requirement as the suffix of its name.
 
-/// Something that a test needs from the host.
+/// A host feature that a test depends on.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Requirement {
-    /// The end of the names of the tests that need it.
+    /// The test name suffix that declares this requirement.
     pub suffix: &'static str,
-    /// Why they are skipped without it.
+    /// The skip reason shown when the requirement is not met.
     pub reason: &'static str,
     /// A file system type in /proc/self/mounts.
     file_system: &'static str,
@@ -29,7 +29,7 @@ const ALL: [Requirement; 3] = [
     },
 ];
 
-/// Returns the requirements that a host with this content of /proc/self/mounts does not meet.
+/// Returns the unmet requirements, given the contents of /proc/self/mounts.
 pub fn unmet(mounts: &str) -> Vec<&'static Requirement> {
     let is_mounted = |kind| mounts.lines().any(|line| line.split(' ').nth(2) == Some(kind));
     ALL.iter().filter(|need| is_mounted(need.file_system) != need.mounted).collect()

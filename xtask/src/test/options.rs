@@ -11,7 +11,7 @@ pub enum Tier {
     /// Everything except system tests with the tag `[full]`.
     #[default]
     Default,
-    /// Everything.
+    /// All tests.
     Full,
 }
 
@@ -41,7 +41,7 @@ impl Filter {
     /// The equivalent of [`Filter::matches`] in nextest's filterset language.
     fn expression(&self) -> String {
         match self {
-            // nextest rejects a matcher for packages that matches none, hence the alternative with xtask.
+            // nextest rejects package matchers that match nothing, so include xtask and subtract it again.
             Self::Area(area) => format!(
                 "(package(=acceptance) & test(/^{0}::/)) | (package(/^(gantry-{0}|xtask)$/) - package(=xtask))",
                 escape(area)
@@ -75,7 +75,7 @@ fn check_nextest_args(args: &[String]) -> Outcome {
             None if NEXTEST_SWITCHES.contains(&arg) => {}
             _ => {
                 let allowed = [&NEXTEST_SWITCHES[..], &NEXTEST_OPTIONS].concat().join(", ");
-                return Err(format!("{arg} is not allowed after --. These flags are: {allowed}"));
+                return Err(format!("{arg} is not allowed after --; supported flags: {allowed}"));
             }
         }
     }
@@ -90,19 +90,19 @@ pub struct Options {
     filters: Vec<Filter>,
     /// `INDEX/COUNT`, counted from 1.
     pub shard: Option<String>,
-    /// What follows `--`.
+    /// The arguments after `--`.
     pub nextest_args: Vec<String>,
 }
 
 impl Options {
-    /// Fails on an unknown flag, a missing value, or an argument for nextest that is not allowed.
+    /// Parses the arguments. Fails on an unknown flag, a missing value or an unsupported nextest argument.
     pub fn parse(args: &[String]) -> Result<Self, String> {
         let (mut options, mut args) = (Self::default(), args.iter().cloned());
         while let Some(arg) = args.next() {
             let mut value = || args.next().ok_or(format!("{arg} needs a value"));
             match arg.as_str() {
                 "--unit" | "--full" if options.tier != Tier::Default => {
-                    return Err("give only one of --unit and --full".to_owned());
+                    return Err("--unit and --full are mutually exclusive".to_owned());
                 }
                 "--unit" => options.tier = Tier::Unit,
                 "--full" => options.tier = Tier::Full,
@@ -120,17 +120,17 @@ impl Options {
         Ok(options)
     }
 
-    /// Whether the arguments select the whole tier, or a shard of it, rather than tests by name.
+    /// Returns whether no name or area filters were given.
     pub fn is_unfiltered(&self) -> bool {
         self.filters.is_empty()
     }
 
-    /// The name of the tier's profile in `.config/nextest.toml`.
+    /// Returns the tier's profile name in `.config/nextest.toml`.
     pub fn profile(&self) -> &'static str {
         if self.tier == Tier::Full { "full" } else { "default" }
     }
 
-    /// The arguments with which nextest selects the tests, except those whose names end with one of `skipped`.
+    /// Returns nextest's selection arguments, excluding tests whose names end with a suffix in `skipped`.
     pub fn selection<'a>(&self, skipped: impl IntoIterator<Item = &'a str>) -> Vec<String> {
         let kinds = if self.tier == Tier::Unit { "kind(lib) | kind(bin)" } else { "all()" };
         let names: Vec<String> = self.filters.iter().map(Filter::expression).collect();
@@ -146,17 +146,17 @@ impl Options {
         let hint = if self.tier == Tier::Full { "" } else { " in this tier (--full has more tests)" };
         match unmatched {
             None => Ok(()),
-            Some(Filter::Area(area)) => {
-                Err(format!("the area {area:?} has no test{hint}. docs/internals/tests.md lists the areas"))
-            }
+            Some(Filter::Area(area)) => Err(format!(
+                "the area {area:?} has no test{hint}; see docs/internals/tests.md for the list of areas"
+            )),
             Some(Filter::Contains(text)) => Err(format!("{text:?} matches no test{hint}")),
             Some(Filter::Exact(name)) => Err(format!(
-                "no test is named {name:?}{hint}. --exact needs the whole name, as in AREA::NAME"
+                "no test is named {name:?}{hint}; --exact needs the whole name, as in AREA::NAME"
             )),
         }
     }
 
-    /// The shell command that runs just this test.
+    /// Returns the shell command that reruns a single test.
     pub fn repeat_command(&self, name: &str) -> String {
         let tier = match self.tier {
             Tier::Unit => " --unit",
@@ -187,7 +187,7 @@ mod tests {
         assert_eq!(check(&["--area", "cluster", "--area", "planner", "join"]), Ok(()));
         assert!(check(&["join", "jion"]).unwrap_err().contains("\"jion\" matches no test"));
         let error = check(&["--area", "jobs"]).expect_err("a module of a crate is not an area");
-        assert!(error.contains("docs/internals/tests.md lists the areas"));
+        assert!(error.contains("docs/internals/tests.md for the list of areas"));
         assert!(check(&["--exact", "cluster::nodes"]).is_err());
         assert_eq!(
             check(&["--exact", "cluster::nodes join", "--exact", "cluster::nodes join [full]"]),

@@ -7,15 +7,16 @@ use serde_json::Value;
 pub struct ListedTest {
     pub package: String,
     pub name: String,
-    /// It is marked as ignored. The name of a system test then ends with the reason.
+    /// Whether the test is ignored. For system tests, the name then ends with the reason.
     pub skipped: bool,
-    /// It belongs to the requested shard, or no shard was requested.
+    /// Whether the test is in the requested shard. Always true without sharding.
     pub in_shard: bool,
 }
 
 /// Reads the output of `cargo nextest list --message-format json`.
 pub fn parse_list(json: &str) -> Result<Vec<ListedTest>, String> {
-    let list: Value = serde_json::from_str(json).map_err(|e| format!("read nextest's list of tests: {e}"))?;
+    let list: Value =
+        serde_json::from_str(json).map_err(|e| format!("failed to read nextest's list of tests: {e}"))?;
     let mut listed = Vec::new();
     for suite in list["rust-suites"].as_object().into_iter().flat_map(|suites| suites.values()) {
         for (name, test) in suite["testcases"].as_object().into_iter().flatten() {

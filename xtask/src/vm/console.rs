@@ -6,14 +6,13 @@ use std::process::Child;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-/// The beginning of the guest's last line. The number of failed programs follows.
+/// Prefix of the guest's final line, followed by the number of failed test executables.
 const RESULT_PREFIX: &str = "gantry-vm: failed programs: ";
 
-/// How many lines of output an error contains.
+/// Number of console lines included in errors.
 const TAIL_LINES: usize = 40;
 
-/// Prints the output of the machine until it stops. Fails unless the machine reports within the time limit
-/// that no program failed.
+/// Prints the VM's console until it exits. Fails unless the guest reports success within `limit`.
 pub fn watch(mut machine: Child, limit: Duration) -> Outcome {
     let console = machine.stdout.take().ok_or("qemu has no standard output")?;
     let (sender, lines) = mpsc::channel();
@@ -26,7 +25,7 @@ pub fn watch(mut machine: Child, limit: Duration) -> Outcome {
         }
     });
     let heard = listen(&lines, Instant::now() + limit);
-    // The machine has stopped on its own, or its time is over.
+    // The VM has either exited or timed out.
     let _ = machine.kill();
     let _ = machine.wait();
     drop(lines);
@@ -44,14 +43,14 @@ fn listen(lines: &mpsc::Receiver<String>, deadline: Instant) -> Outcome {
                 all.push(line);
             }
             Err(mpsc::RecvTimeoutError::Timeout) => {
-                return Err(format!("the virtual machine did not end in time; its console:\n{}", tail(&all)));
+                return Err(format!("the virtual machine timed out; console output:\n{}", tail(&all)));
             }
             Err(mpsc::RecvTimeoutError::Disconnected) => return verdict(&all, &tail(&all)),
         }
     }
 }
 
-/// Whether every summary line of libtest says that nothing ran. The engine's guests print no such line.
+/// Returns whether every libtest summary reports zero passed tests. Engine guests print no summaries.
 fn ran_no_test(all: &[String]) -> bool {
     let mut summaries = all.iter().filter(|line| line.contains("test result:")).peekable();
     summaries.peek().is_some() && summaries.all(|line| line.contains(" 0 passed"))
@@ -61,8 +60,10 @@ fn verdict(all: &[String], tail: &str) -> Outcome {
     match all.iter().find_map(|line| line.strip_prefix(RESULT_PREFIX)) {
         Some("0") if ran_no_test(all) => Err("the filter matches no test".to_owned()),
         Some("0") => Ok(()),
-        Some(count) => Err(format!("{count} test programs failed in the virtual machine")),
-        None => Err(format!("the virtual machine ended without a verdict; its console:\n{tail}")),
+        Some(count) => Err(format!("{count} of the test programs failed in the virtual machine")),
+        None => {
+            Err(format!("the virtual machine exited without reporting a result; console output:\n{tail}"))
+        }
     }
 }
 
@@ -85,6 +86,6 @@ mod tests {
             std::process::Command::new("sleep").arg("600").stdout(std::process::Stdio::piped()).spawn();
         let machine = machine.unwrap_or_else(|e| panic!("start sleep: {e}"));
         let outcome = watch(machine, Duration::from_millis(50));
-        assert!(outcome.is_err_and(|reason| reason.contains("in time")));
+        assert!(outcome.is_err_and(|reason| reason.contains("timed out")));
     }
 }

@@ -1,13 +1,12 @@
-//! A root file system with Debian's own programs, on an ext4 disk. The packages are unpacked beside the build
-//! and never installed.
+//! Builds an ext4 root disk from Debian packages, which are unpacked in the target directory rather than
+//! installed.
 
 use crate::create_directory;
 use crate::{Outcome, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// criu and the programs that it calls, systemd, dbus, the programs that the checks call, and the libraries
-/// of all of them.
+/// CRIU, systemd, D-Bus, the tools that they and the tests run, and all required libraries.
 const PACKAGES: &[&str] = &[
     "base-files",
     "bash",
@@ -93,7 +92,7 @@ const PACKAGES: &[&str] = &[
     "zlib1g",
 ];
 
-/// Size of the disk, with room for the files that the checks write.
+/// Disk size, including free space for the tests.
 const SIZE: &str = "512M";
 
 /// Files that an installation would create. The packages' scripts are not run.
@@ -125,7 +124,7 @@ const LINKS: &[(&str, &str)] = &[
 /// Directories with documentation and translations, which no guest reads.
 const EXCLUDED_DIRS: &[&str] = &["usr/share/doc", "usr/share/locale", "usr/share/man", "usr/share/info"];
 
-/// Path of the disk. It is created unless an earlier run has done so. Writes of the guests are discarded.
+/// Returns the disk image, building it if it is not cached. Guest writes to it are discarded.
 pub fn disk(directory: &Path) -> Result<PathBuf, String> {
     let disk = directory.join("debian.ext4");
     let list = directory.join("debian.list");
@@ -149,24 +148,25 @@ pub fn disk(directory: &Path) -> Result<PathBuf, String> {
     let _ = std::fs::remove_file(&half);
     let mut make = Command::new("/usr/sbin/mkfs.ext4");
     run(make.args(["-q", "-F", "-d"]).arg(&tree).arg(&half).arg(SIZE))?;
-    std::fs::rename(&half, &disk).map_err(|e| format!("rename {}: {e}", half.display()))?;
-    std::fs::write(&list, wanted).map_err(|e| format!("write {}: {e}", list.display()))?;
+    std::fs::rename(&half, &disk).map_err(|e| format!("failed to rename {}: {e}", half.display()))?;
+    std::fs::write(&list, wanted).map_err(|e| format!("failed to write {}: {e}", list.display()))?;
     Ok(disk)
 }
 
-/// Does the work of the packages' scripts, and removes files that no guest reads.
+/// Emulates the packages' maintainer scripts and removes unused files.
 fn finish(tree: &Path) -> Outcome {
     for (name, text) in FILES {
         let path = tree.join(name);
-        std::fs::write(&path, text).map_err(|e| format!("write {}: {e}", path.display()))?;
+        std::fs::write(&path, text).map_err(|e| format!("failed to write {}: {e}", path.display()))?;
     }
     for (name, target) in LINKS {
         let path = tree.join(name);
-        std::os::unix::fs::symlink(target, &path).map_err(|e| format!("link {}: {e}", path.display()))?;
+        std::os::unix::fs::symlink(target, &path)
+            .map_err(|e| format!("failed to link {}: {e}", path.display()))?;
     }
     for name in EXCLUDED_DIRS {
         let path = tree.join(name);
-        std::fs::remove_dir_all(&path).map_err(|e| format!("remove {}: {e}", path.display()))?;
+        std::fs::remove_dir_all(&path).map_err(|e| format!("failed to remove {}: {e}", path.display()))?;
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Guests in which the whole engine runs: it gets the host's executables with their libraries, and two disks with project quotas.
+//! Guests that run the full engine, using the host's executables and libraries, and two disks with project
+//! quotas.
 
 use super::guests::Guest;
 use super::initramfs::Archive;
@@ -6,7 +7,7 @@ use crate::{Outcome, build, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Kernel modules for quotas, bridges, the engine's rules, faults and VLANs, each after those on which it depends.
+/// Kernel modules for quotas, bridges, nftables, fault injection and VLANs, in dependency order.
 pub const MODULES: &[&str] = &[
     "fs/quota/quota_tree",
     "fs/quota/quota_v2",
@@ -39,7 +40,7 @@ pub const MODULES: &[&str] = &[
     "drivers/net/macvlan",
 ];
 
-/// What the engine calls, with the modes that Debian gives them.
+/// External executables that the engine runs, with their Debian file modes.
 const EXTERNAL_PROGRAMS: [(&str, u32); 4] = [
     ("/usr/sbin/apparmor_parser", 0o755),
     ("/usr/bin/pasta", 0o755),
@@ -66,7 +67,7 @@ pub fn pack(archive: &mut Archive, guest: &Guest, directory: &Path) -> Outcome {
         archive.copy(&format!("/usr/bin/{name}"), &directory.join(name))?;
     }
     for (path, mode) in EXTERNAL_PROGRAMS {
-        archive.file(path, mode, &std::fs::read(path).map_err(|e| format!("read {path}: {e}"))?);
+        archive.file(path, mode, &std::fs::read(path).map_err(|e| format!("failed to read {path}: {e}"))?);
         libraries.extend(self::libraries(Path::new(path))?);
     }
     libraries.sort();
@@ -74,19 +75,19 @@ pub fn pack(archive: &mut Archive, guest: &Guest, directory: &Path) -> Outcome {
     libraries.iter().try_for_each(|path| archive.copy(path, Path::new(path)))
 }
 
-/// The paths of the shared libraries that a program needs.
+/// Returns the paths of an executable's shared libraries.
 pub fn libraries(program: &Path) -> Result<Vec<String>, String> {
-    let output = Command::new("ldd").arg(program).output().map_err(|e| format!("run ldd: {e}"))?;
+    let output = Command::new("ldd").arg(program).output().map_err(|e| format!("failed to run ldd: {e}"))?;
     let text = String::from_utf8_lossy(&output.stdout);
     Ok(text.split_whitespace().filter(|word| word.starts_with('/')).map(str::to_owned).collect())
 }
 
-/// Makes the disks: ext4, then XFS.
+/// Creates an ext4 and an XFS disk, in that order.
 pub fn disks(directory: &Path) -> Result<Vec<PathBuf>, String> {
     let make = |kind: &str, flags: &[&str]| {
         let path = directory.join(format!("quota.{kind}"));
         let sized = std::fs::File::create(&path).and_then(|file| file.set_len(DISK));
-        sized.map_err(|e| format!("make {}: {e}", path.display()))?;
+        sized.map_err(|e| format!("failed to create {}: {e}", path.display()))?;
         run(Command::new(format!("/usr/sbin/mkfs.{kind}")).arg("-q").args(flags).arg(&path)).map(|()| path)
     };
     Ok(vec![make("ext4", &["-O", "quota,project"])?, make("xfs", &[])?])

@@ -1,5 +1,5 @@
 #!/bin/busybox sh
-# What the engine does with a kernel that has project quotas, AppArmor or SELinux, and only cgroup v2.
+# Engine tests that need project quotas, AppArmor or SELinux, and pure cgroup v2.
 # A check is a function that stops at its first failed command.
 export GANTRY_RUNTIME=/usr/bin/gantry-runtime
 mkdir -p /ext4 /xfs /image/bin /image/tmp
@@ -14,7 +14,7 @@ refused() { why=$1; shift; said=$("$@" 2>&1) && { echo "  succeeded: $*"; return
 run() { gantry run --rm --network none "$@"; }
 idle() { name=$1; shift; gantry run -d --name "$name" "$@" box sleep 1000 > /dev/null; }
 
-# Starts a daemon by this command, with the image.
+# Starts a daemon with the given command and imports the test image.
 daemon() {
     "$@" --host "$GANTRY_HOST" --log-level warn &
     echo $! > /daemon.pid
@@ -87,7 +87,7 @@ a_user_with_a_delegated_cgroup_has_limits() {
 # Repeats a command until it succeeds.
 soon() { for _ in $(seq 300); do "$@" > /dev/null 2>&1 && return; sleep 0.3; done; "$@"; }
 hit() { gantry fault report "$1" | grep "gets $2"; }
-# The least of three round trips to an address, in whole milliseconds.
+# Prints the minimum of three round-trip times to an address, in whole milliseconds.
 trip() { ping -c 3 -i 0.4 "$1" | sed -n 's|.* = \([0-9]*\).*|\1|p'; }
 
 latency_uses_netem_and_else_the_queue() {
@@ -154,7 +154,7 @@ selinux_keeps_containers_from_each_others_files() {
     has "$(run -v data:/data box cat /data/file)" mine
     is "$(label run --pid container:box box)" "$own"
     has "$(label run --security-opt label=disable box)" host_t
-    refused "the host needs its label" run -v /etc:/host:z box true
+    refused "it is a protected system path" run -v /etc:/host:z box true
 }
 
 case $0 in

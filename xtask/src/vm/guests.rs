@@ -1,4 +1,4 @@
-//! The guests: the properties of each virtual machine, and the programs that run in it.
+//! Guest definitions: each VM's configuration and test executables.
 
 use std::time::Duration;
 
@@ -7,21 +7,21 @@ use std::time::Duration;
 pub enum Root {
     /// A tmpfs with busybox.
     Memory,
-    /// The same with the whole engine, whose checks are in engine.sh.
+    /// A tmpfs with BusyBox and the full engine, tested by engine.sh.
     Engine,
     /// A disk with Debian's packages.
     Debian {
-        /// The first process.
+        /// The init process.
         first: Init,
     },
 }
 
-/// The first process of a guest.
+/// The guest's PID 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Init {
-    /// The script that runs the programs.
+    /// The test runner script.
     Script,
-    /// systemd, which starts that script as a unit.
+    /// systemd, which starts the test runner script as a unit.
     Systemd,
 }
 
@@ -32,24 +32,24 @@ pub enum SecurityModule {
     AppArmor,
     /// SELinux, with the policy of policy.cil.
     SeLinux,
-    /// None.
+    /// No security module.
     None,
 }
 
 /// One virtual machine.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Guest {
-    /// Its name on the command line.
+    /// The name that selects this guest on the command line.
     pub name: &'static str,
-    /// Names of its test programs in /tests. `runtime` has the integration tests of the runtime's crate.
+    /// Test executables in /tests. `runtime` contains the runtime crate's integration tests.
     pub programs: &'static [&'static str],
-    /// Its root file system.
+    /// The root filesystem.
     pub root: Root,
-    /// Its security module.
+    /// The active Linux security module.
     pub module: SecurityModule,
     /// Kernel modules that this guest does not load.
     pub without: &'static [&'static str],
-    /// Time limit. It is several times what the guest needs on an idle machine with two cores.
+    /// The timeout, several times the run time on an idle two-core machine.
     pub limit: Duration,
 }
 
@@ -60,7 +60,7 @@ pub const GUESTS: &[Guest] = &[
         programs: &["guest", "runtime"],
         root: Root::Memory,
         module: SecurityModule::AppArmor,
-        // Without BFQ, the iocost controller handles the weights of disks.
+        // Without BFQ, the iocost controller handles I/O weights.
         without: &["block/bfq"],
         limit: Duration::from_secs(900),
     },
@@ -123,14 +123,14 @@ pub const GUESTS: &[Guest] = &[
 ];
 
 impl Guest {
-    /// The kernel's command line.
+    /// Returns the kernel command line.
     pub fn kernel_line(&self) -> String {
         let module = match self.module {
             SecurityModule::AppArmor => "apparmor=1 security=apparmor",
             SecurityModule::SeLinux => "security=selinux selinux=1",
             SecurityModule::None => "apparmor=0 lsm=",
         };
-        // The kernel passes parameters that it does not know to the first process, as environment variables.
+        // The kernel passes unknown parameters to init as environment variables.
         let root = match self.root {
             Root::Memory | Root::Engine => "guest_root=memory",
             Root::Debian { first: Init::Script } => "guest_root=disk guest_first=/sbin-init",
@@ -143,8 +143,7 @@ impl Guest {
     }
 }
 
-/// Selects the guests that the arguments name, or all guests. Also returns the text that selects tests, which is
-/// empty if there is none.
+/// Returns the guests named in `args` (all by default) and the test name filter, which may be empty.
 pub fn choose(args: &[String]) -> Result<(Vec<&'static Guest>, String), String> {
     let is_guest = |word: &&String| GUESTS.iter().any(|guest| guest.name == *word);
     let (named, filters): (Vec<&String>, Vec<&String>) = args.iter().partition(is_guest);
@@ -153,9 +152,7 @@ pub fn choose(args: &[String]) -> Result<(Vec<&'static Guest>, String), String> 
     match (named.as_slice(), filters.as_slice()) {
         (_, []) => Ok((chosen.collect(), String::new())),
         ([_], [filter]) => Ok((chosen.collect(), (*filter).clone())),
-        _ => {
-            Err(format!("unknown guest {:?}; a text that selects tests needs exactly one guest", filters[0]))
-        }
+        _ => Err(format!("unknown guest {:?}; a test filter requires exactly one guest", filters[0])),
     }
 }
 

@@ -36,7 +36,7 @@ impl Archive {
 
     /// Adds a copy of an executable or kernel module of the host.
     pub fn copy(&mut self, path: &str, from: &Path) -> Result<(), String> {
-        let content = std::fs::read(from).map_err(|e| format!("read {}: {e}", from.display()))?;
+        let content = std::fs::read(from).map_err(|e| format!("failed to read {}: {e}", from.display()))?;
         self.file(path, 0o755, &content);
         Ok(())
     }
@@ -44,14 +44,15 @@ impl Archive {
     /// Finishes the archive and writes it to a file.
     pub fn write(mut self, path: &Path) -> Result<(), String> {
         self.entry("TRAILER!!!", 0, &[]);
-        std::fs::write(path, &self.bytes).map_err(|e| format!("write {}: {e}", path.display()))
+        std::fs::write(path, &self.bytes).map_err(|e| format!("failed to write {}: {e}", path.display()))
     }
 
     fn entry(&mut self, name: &str, mode: u32, content: &[u8]) {
         self.inode += 1;
         let size = u32::try_from(content.len()).unwrap_or(u32::MAX);
         let name_size = u32::try_from(name.len() + 1).unwrap_or(u32::MAX);
-        // Inode, mode, uid, gid, links, time, size, device (2), device of nodes (2), length of the name, checksum.
+        // ino, mode, uid, gid, nlink, mtime, filesize, dev major and minor, rdev major and minor, namesize,
+        // checksum.
         let fields = [self.inode, mode, 0, 0, 1, 0, size, 0, 0, 0, 0, name_size, 0];
         self.bytes.extend_from_slice(b"070701");
         for field in fields {

@@ -1,4 +1,4 @@
-//! The guest's kernel: Debian's cloud kernel, unpacked beside the build and never installed.
+//! Debian's cloud kernel for the guests, unpacked in the target directory rather than installed.
 
 use crate::{Outcome, run};
 use std::path::{Path, PathBuf};
@@ -7,8 +7,8 @@ use std::process::Command;
 /// The package that depends on the newest kernel package.
 const PACKAGE: &str = "linux-image-cloud-amd64";
 
-/// Modules that the guests need: for a disk, overlay, the weights of disks, and what criu needs for network
-/// namespaces. Each module comes after those on which it depends.
+/// Kernel modules for virtio disks, overlayfs, I/O weights and CRIU's network namespace support, in
+/// dependency order.
 const MODULES: &[&str] = &[
     "drivers/virtio/virtio_ring",
     "drivers/virtio/virtio",
@@ -39,7 +39,7 @@ const MODULES: &[&str] = &[
 
 /// An unpacked kernel.
 pub struct Kernel {
-    /// Its version, as `uname -r` prints it.
+    /// The kernel release, as printed by `uname -r`.
     pub release: String,
     /// The image that qemu boots.
     pub image: PathBuf,
@@ -64,7 +64,7 @@ pub fn get(directory: &Path) -> Result<Kernel, String> {
         archive.ok_or_else(|| format!("apt-get download {package} left no .deb in {}", half.display()))?;
     unpack(archive, &half)?;
     let _ = std::fs::remove_dir_all(&unpacked);
-    std::fs::rename(&half, &unpacked).map_err(|e| format!("rename {}: {e}", half.display()))?;
+    std::fs::rename(&half, &unpacked).map_err(|e| format!("failed to rename {}: {e}", half.display()))?;
     find(&unpacked).ok_or_else(|| format!("{package} has no kernel with modules in {}", unpacked.display()))
 }
 
@@ -73,13 +73,13 @@ pub fn unpack(archive: &Path, into: &Path) -> Outcome {
     run(Command::new("dpkg-deb").arg("-x").arg(archive).arg(into))
 }
 
-/// The name of the package that contains the kernel. The name includes the version.
+/// Returns the versioned name of the latest kernel package.
 fn newest() -> Result<String, String> {
     let output = Command::new("apt-cache").args(["depends", PACKAGE]).output();
-    let output = output.map_err(|e| format!("run apt-cache depends {PACKAGE}: {e}"))?;
+    let output = output.map_err(|e| format!("failed to run apt-cache depends {PACKAGE}: {e}"))?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let named = text.lines().find_map(|line| line.trim().strip_prefix("Depends: "));
-    named.map(str::to_owned).ok_or_else(|| format!("apt-cache knows no {PACKAGE}: run apt-get update"))
+    named.map(str::to_owned).ok_or_else(|| format!("package {PACKAGE} not found; run apt-get update"))
 }
 
 fn find(unpacked: &Path) -> Option<Kernel> {
@@ -90,16 +90,15 @@ fn find(unpacked: &Path) -> Option<Kernel> {
     image.exists().then_some(Kernel { release, image, modules })
 }
 
-/// The files in a directory.
+/// Lists a directory.
 pub fn list(directory: &Path) -> Result<Vec<PathBuf>, String> {
-    let fail = |e| format!("list {}: {e}", directory.display());
+    let fail = |e| format!("failed to list {}: {e}", directory.display());
     let entries = std::fs::read_dir(directory).map_err(fail)?;
     entries.map(|entry| entry.map(|e| e.path()).map_err(fail)).collect()
 }
 
 impl Kernel {
-    /// The modules' files in the order in which they are loaded. Modules named in `without` are left out, and
-    /// `more` come last.
+    /// Returns the module files in load order, appending `more` and excluding `without`.
     pub fn modules(&self, without: &[&str], more: &[&str]) -> Result<Vec<PathBuf>, String> {
         let path = |name: &&str| {
             let path = self.modules.join(format!("{name}.ko"));

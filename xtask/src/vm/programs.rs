@@ -15,8 +15,8 @@ pub struct Program {
 }
 
 impl Program {
-    /// Whether a guest needs the program. Test programs are only for the guests that list them, all others
-    /// are for every guest.
+    /// Returns whether `guest` needs this executable. Test executables are opt-in; all others are always
+    /// included.
     pub fn is_for(&self, guest: &Guest) -> bool {
         self.inside.strip_prefix(TESTS).is_none_or(|name| guest.programs.contains(&name))
     }
@@ -25,13 +25,13 @@ impl Program {
 /// The directory of the test programs in a guest.
 const TESTS: &str = "/tests/";
 
-/// The system tests in a guest, which runs only their area `oci`.
+/// Guest path of the system test executable. Only its `oci` area is run.
 pub const OCI: &str = "/tests/oci";
 
-/// The names of `vm-guest` in that directory. Each name selects a different list of checks.
+/// Names under which `vm-guest` is installed. Each selects a different test list.
 const LISTS: [&str; 4] = ["guest", "selinux", "checkpoint", "systemd"];
 
-/// Modules of the runtime's tests that run only on the host. They need its programs.
+/// Runtime test modules that need host tools and cannot run in a guest.
 pub const HOST_ONLY: &[&str] = &[
     "attacks::",
     "checkpoint::",
@@ -58,8 +58,8 @@ pub const SKIPPED: [(&str, &str); 8] = [
     ("an_id_mapped_overlay_root", TMPFS),
 ];
 
-const UNSHARE: &str = "needs options of util-linux's unshare that busybox has not";
-const TMPFS: &str = "Linux maps ids on tmpfs since 6.3 only; vm-guest does it on ext4";
+const UNSHARE: &str = "needs util-linux unshare options that BusyBox lacks";
+const TMPFS: &str = "ID-mapped tmpfs mounts need Linux 6.3; vm-guest tests them on ext4";
 
 /// Builds the programs for the guests and strips copies of them, because a guest keeps all of them in memory.
 pub fn build(directory: &Path, guests: &[&Guest]) -> Result<Vec<Program>, String> {
@@ -97,7 +97,7 @@ pub fn build(directory: &Path, guests: &[&Guest]) -> Result<Vec<Program>, String
         programs.push(strip(&test_executable(command)?, &stripped, &format!("{TESTS}runtime"))?);
     }
     if is_wanted("oci") {
-        // The host's build, with its libraries. A static one would compile the whole command line again.
+        // Reuse the dynamically linked host build, because a static one would recompile the entire CLI.
         let mut command = cargo();
         command.args(["test", "--workspace", "--test", "system"]);
         programs.push(strip(&test_executable(command)?, &stripped, OCI)?);
@@ -112,7 +112,7 @@ fn test_executable(mut command: Command) -> Result<PathBuf, String> {
     let messages = output.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
     let mut tests = messages.filter(|message| message["target"]["kind"][0] == "test");
     let path = tests.find_map(|message| message["executable"].as_str().map(PathBuf::from));
-    path.ok_or(format!("{command:?} built no test"))
+    path.ok_or(format!("{command:?} did not produce a test executable"))
 }
 
 fn strip(file: &Path, into: &Path, inside: &str) -> Result<Program, String> {
