@@ -1,5 +1,5 @@
-//! Measurements of Gantry and of the programs it is compared with. Both sides take turns within one run: the
-//! machines are shared, so only ratios from the same run are meaningful.
+//! Benchmarks that compare Gantry with other tools. Measurements are interleaved because the machines are
+//! shared, so only ratios from the same run are meaningful.
 
 pub mod api;
 pub mod applications;
@@ -33,7 +33,7 @@ pub mod volume_move;
 
 use std::time::{Duration, Instant};
 
-/// Measures the older build that `GANTRY_BEFORE` names first, if the variable is set.
+/// Runs the benchmark against the older binary at `GANTRY_BEFORE`, if set.
 fn with_previous_build(bench: &str) -> Result<(), String> {
     let Some(before) = std::env::var_os("GANTRY_BEFORE") else { return Ok(()) };
     println!("before: {}", before.display());
@@ -49,13 +49,13 @@ fn with_previous_build(bench: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The median of several times, in milliseconds.
+/// Returns the median duration in milliseconds.
 pub fn median_ms(times: &mut [Duration]) -> f64 {
     times.sort();
     times.get(times.len() / 2).map_or(0.0, |t| t.as_secs_f64() * 1000.0)
 }
 
-/// How long a piece of work took.
+/// Runs `work` and returns the elapsed time.
 pub fn timed<T>(work: impl FnOnce() -> Result<T, String>) -> Result<Duration, String> {
     let start = Instant::now();
     work().map(|_| start.elapsed())

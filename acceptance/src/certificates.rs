@@ -3,7 +3,7 @@
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use std::path::Path;
 
-/// Writes `ca.crt`, and for each common name `NAME.crt` and `NAME.key`. All are good for 127.0.0.1.
+/// Writes `ca.crt`, plus `NAME.crt` and `NAME.key` for each common name. All are valid for 127.0.0.1.
 pub fn write(dir: &Path, names: &[&str]) -> Result<(), Box<dyn std::error::Error>> {
     let (mut authority, key) = (CertificateParams::new([])?, KeyPair::generate()?);
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -1,11 +1,11 @@
-//! The cgroup layout of this machine, made acceptable to other runtimes.
+//! Adapts the host's cgroup layout for other OCI runtimes.
 
 use gantry_linux::mount;
 use gantry_linux::namespace::{self, Namespaces};
 use std::path::Path;
 
-/// Moves the calling thread, and all processes that it starts, into a mount namespace without the unified
-/// hierarchy. crun refuses a hybrid layout.
+/// Moves the calling thread and its future children into a mount namespace without the unified hierarchy,
+/// because crun rejects hybrid cgroups.
 pub fn hide_unified() -> Result<(), String> {
     namespace::unshare(Namespaces::MOUNT).map_err(|e| format!("make a mount namespace: {e}"))?;
     let flags = rustix::fs::OFlags::PATH | rustix::fs::OFlags::CLOEXEC;

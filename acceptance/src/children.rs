@@ -1,15 +1,15 @@
-//! Programs of others that a test or a measurement needs beside Gantry.
+//! Third-party helper processes for tests and benchmarks.
 
 use std::process::Child;
 
-/// Programs that end with their case.
+/// Child processes that are killed on drop.
 #[derive(Debug)]
 pub struct ChildGuard(pub Vec<Child>);
 
 impl Drop for ChildGuard {
     fn drop(&mut self) {
         for child in &mut self.0 {
-            // It may have ended by itself.
+            // The child may have exited already.
             let _ended = child.kill();
             let _reaped = child.wait();
         }

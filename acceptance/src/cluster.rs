@@ -1,5 +1,5 @@
-//! Helpers that the tests with three nodes share: the image in the cluster's registry, waiting for services,
-//! counting the tasks that answer.
+//! Shared helpers for multi-node tests: pushing the sample image, waiting for services and counting
+//! responding tasks.
 
 use crate::nodes::{IMAGE, Nodes};
 use crate::wait;
@@ -23,12 +23,12 @@ pub fn with_image(nodes: Nodes) -> Nodes {
     nodes
 }
 
-/// Name of the sample image in the cluster's registry.
+/// Returns the sample image's reference in the cluster registry.
 pub fn image(nodes: &Nodes) -> String {
     format!("{}/sample:1", nodes.registry())
 }
 
-/// Waits until `service ls` on node `number` shows this many running tasks of the service.
+/// Waits until `service ls` on node `number` shows `count` running tasks for the service.
 pub fn running(nodes: &Nodes, number: usize, service: &str, count: usize) {
     wait::until(&format!("{count} tasks of {service} run"), WAIT_TIMEOUT, || {
         let line = nodes.docker(number).ok_args(&[
@@ -48,13 +48,13 @@ pub fn running(nodes: &Nodes, number: usize, service: &str, count: usize) {
     });
 }
 
-/// The distinct `key=…` values in the answers of the sample server.
+/// Returns the distinct `key=…` values in the sample server's responses.
 pub fn values(answers: &str, key: &str) -> BTreeSet<String> {
     let prefix = format!("{key}=");
     answers.split_whitespace().filter_map(|w| w.strip_prefix(&prefix)).map(str::to_owned).collect()
 }
 
-/// Removes a service and waits until the containers of its tasks are gone from all nodes that answer.
+/// Removes a service and waits until its containers are removed from all reachable nodes.
 pub fn remove(nodes: &Nodes, service: &str) {
     nodes.docker(1).ok(&format!("service rm {service}"));
     for docker in nodes.all() {

@@ -1,4 +1,4 @@
-//! A running container in whose network a test has sockets of its own.
+//! Lets tests open sockets in a running container's network namespace.
 
 use crate::docker::Docker;
 use crate::nodes::{IMAGE, Nodes};
@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 /// A running container.
 pub struct Container {
-    /// The client of its node.
+    /// Client for the container's node.
     pub docker: Docker,
-    /// Its name or id.
+    /// Container name or ID.
     pub name: String,
-    /// Its first process.
+    /// Host PID of the container's init process.
     pub pid: u32,
 }
 
@@ -24,42 +24,43 @@ impl Container {
         Self::find(nodes, node, name)
     }
 
-    /// One that runs already.
+    /// Looks up a running container.
     pub fn find(nodes: &Nodes, node: usize, name: &str) -> Self {
         let docker = nodes.docker(node).clone();
         let pid = docker.ok(&format!("inspect -f {{{{.State.Pid}}}} {name}")).parse().expect("a pid");
         Self { docker, name: name.to_owned(), pid }
     }
 
-    /// One of a service.
+    /// Looks up any running container of `service`.
     pub fn of_service(nodes: &Nodes, service: &str) -> Self {
         let (node, id) = nodes.container_of(service);
         Self::find(nodes, node, &id)
     }
 
-    /// Its address in its one network. `field` is `IPAddress` or `GlobalIPv6Address`.
+    /// Returns the container's address on its only network. `field` is `IPAddress` or `GlobalIPv6Address`.
     pub fn address(&self, field: &str) -> IpAddr {
         let format = format!("{{{{range .NetworkSettings.Networks}}}}{{{{.{field}}}}}{{{{end}}}}");
         self.docker.ok_args(&["inspect", "-f", &format, &self.name]).parse().expect("an address")
     }
 
-    /// Its IPv4 address.
+    /// Returns the container's IPv4 address.
     pub fn ip(&self) -> IpAddr {
         self.address("IPAddress")
     }
 
-    /// Does something in its network.
+    /// Runs `work` in the container's network namespace.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         NetNs::of_process(self.pid).and_then(|network| network.run(work)).expect("its network")
     }
 
-    /// All that a script prints. It begins after a moment, in which a fault's injector finds its shell.
+    /// Runs a script and returns its combined output. A short initial delay lets a fault injector discover
+    /// the shell.
     pub fn sh(&self, script: &str) -> String {
         let script = format!("exec 2>&1; busybox usleep 300000; {script}");
         self.docker.try_run(["exec", &self.name, "sh", "-c", &script]).out.trim().to_owned()
     }
 
-    /// A connection on which it sends to a listener.
+    /// Connects to `listener`, with the container as the sender.
     pub fn flow_to(&self, listener: &TcpListener) -> Flow {
         let address = listener.local_addr().expect("the listener's address");
         let sender = self
@@ -67,7 +68,7 @@ impl Container {
         Flow { sender, receiver: listener.accept().expect("the connection").0 }
     }
 
-    /// Listens at its address.
+    /// Listens on an ephemeral port at the container's address.
     pub fn listen(&self) -> TcpListener {
         let ip = self.ip();
         self.inside(|| TcpListener::bind((ip, 0)).expect("a socket"))
@@ -76,23 +77,23 @@ impl Container {
 
 /// Both ends of a TCP connection.
 pub struct Flow {
-    /// The end that sends.
+    /// The sending socket.
     pub sender: TcpStream,
-    /// The end that receives.
+    /// The receiving socket.
     pub receiver: TcpStream,
 }
 
 impl Flow {
-    /// The same in the other direction.
+    /// Swaps the sender and the receiver.
     #[must_use]
     pub fn reversed(self) -> Self {
         Self { sender: self.receiver, receiver: self.sender }
     }
 
-    /// Sends as much as it can. Returns the Mbit/s that arrive in the second half of this time.
+    /// Saturates the connection for `time` and returns the throughput during the second half, in Mbit/s.
     pub fn rate(self, time: Duration) -> f64 {
         let Self { mut sender, mut receiver } = self;
-        // The end of the receiver ends it.
+        // The thread exits when the receiver is closed.
         std::thread::spawn(move || while sender.write_all(&[0; 1 << 17]).is_ok() {});
         receiver.set_read_timeout(Some(Duration::from_millis(50))).expect("a timeout");
         let (begin, mut bytes, mut buffer) = (Instant::now(), 0, vec![0; 1 << 17]);
@@ -103,7 +104,7 @@ impl Flow {
         bytes as f64 * 8.0 / 1e6 / (begin.elapsed() - time / 2).as_secs_f64()
     }
 
-    /// The rates of several at the same time.
+    /// Measures several flows concurrently and returns their rates in Mbit/s.
     pub fn rates(flows: Vec<Self>, time: Duration) -> Vec<f64> {
         let threads: Vec<_> =
             flows.into_iter().map(|flow| std::thread::spawn(move || flow.rate(time))).collect();

@@ -1,4 +1,4 @@
-//! The steps of `cargo xtask demo`: each shows a feature and checks it.
+//! The steps of `cargo xtask demo`. Each demonstrates a feature and verifies the result.
 
 use crate::cluster::values;
 use crate::nodes::gantry;
@@ -17,7 +17,7 @@ const PORT: u16 = 8080;
 /// Long enough to schedule tasks, pull their image and start them on a busy machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why a step of the demo failed.
+/// The error from a failed demo step.
 #[derive(Debug)]
 pub struct Failure(String);
 
@@ -41,48 +41,52 @@ pub struct Demo {
 impl Demo {
     /// Starts the nodes.
     pub fn up(name: &str, nodes: usize) -> Result<Self, Failure> {
-        title(&format!("A cluster of {nodes} nodes on this machine"));
+        title(&format!("Starting a {nodes}-node cluster on this machine"));
         playground::down(name).map_err(|e| Failure(chain(&e)))?;
         let options = Options { name: name.to_owned(), nodes, gantry: gantry(), daemon_flags: Vec::new() };
         let start = Instant::now();
         let up = playground::up(&options, &|line| println!("  {line}")).map_err(|e| Failure(chain(&e)))?;
-        println!("  up in {:.1} s", start.elapsed().as_secs_f64());
+        println!("  cluster ready in {:.1} s", start.elapsed().as_secs_f64());
         let demo = Self { playground: up };
         demo.shown(1, &["node", "ls"])?;
         Ok(demo)
     }
 
-    /// Removes everything and checks that nothing is left.
+    /// Removes the cluster and checks for leaked resources.
     pub fn down(self) -> StepResult {
-        title("Everything goes away again");
+        title("Removing the cluster");
         playground::down(&self.playground.name).map_err(|e| Failure(chain(&e)))?;
         let left = leftovers(&self.playground);
         if !left.is_empty() {
-            return fail(format!("left behind: {}", left.join(", ")));
+            return fail(format!("cleanup was incomplete: {}", left.join(", ")));
         }
-        println!("  no process, namespace, mount, cgroup, link or table is left");
+        println!(
+            "  all processes, namespaces, mounts, cgroups, network interfaces and firewall tables were removed"
+        );
         Ok(())
     }
 
-    /// Keeps the nodes running, for `--keep`, and names the address of their panel.
+    /// Leaves the nodes running (`--keep`) and prints the dashboard URL.
     pub fn leave_running(mut self) -> StepResult {
         println!(
             "\nThe cluster is still running. To remove it: gantry playground down --name {}",
             self.playground.name
         );
         let alive = self.alive().next().map(|node| node.number);
-        let alive = alive.ok_or_else(|| Failure("no node answers".to_owned()))?;
+        let alive = alive.ok_or_else(|| Failure("no node is responding".to_owned()))?;
         let log = self.playground.start_dashboard(alive).map_err(|e| Failure(chain(&e)))?;
-        let address = until("the panel", || {
+        let address = until("the dashboard", || {
             let said = std::fs::read_to_string(&log).map_err(|e| e.to_string())?;
-            let line = said.split_inclusive('\n').find_map(|line| line.strip_prefix("The panel is at "));
+            let line = said.split_inclusive('\n').find_map(|line| line.strip_prefix("The dashboard is at "));
             line.and_then(|line| line.strip_suffix('\n')).map(str::to_owned).ok_or(said.clone())
         })?;
-        println!("This link is good for one browser within ten minutes.\nThe panel is at {address}");
+        println!(
+            "The link is valid for one browser and expires in ten minutes.\nThe dashboard is at {address}"
+        );
         Ok(())
     }
 
-    /// The nodes that the demo has not killed.
+    /// Returns the nodes that are still running.
     fn alive(&self) -> impl Iterator<Item = &playground::Node> {
         self.playground.nodes.iter().filter(|node| self.run(node.number, &["version"]).is_ok())
     }
@@ -90,7 +94,7 @@ impl Demo {
     fn run(&self, node: usize, args: &[&str]) -> Result<String, Failure> {
         let socket = format!("unix://{}", self.playground.nodes[node - 1].socket.display());
         let output = Command::new(gantry()).args(["-H", &socket]).args(args).output();
-        let output = output.map_err(|e| Failure(format!("start gantry: {e}")))?;
+        let output = output.map_err(|e| Failure(format!("failed to start gantry: {e}")))?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().to_owned();
         if output.status.success() {
             return Ok(text(&output.stdout));
@@ -118,10 +122,10 @@ impl Demo {
 
     /// Builds the sample image and pushes it to the registry on the first node.
     pub fn push_the_sample_image(&self) -> StepResult {
-        title("A sample image in Gantry's own registry");
+        title("Pushing a sample image to the built-in registry");
         let archive = std::env::temp_dir().join(format!("gantry-demo-{}.tar", std::process::id()));
         std::fs::write(&archive, image::server_rootfs())
-            .map_err(|e| Failure(format!("write {}: {e}", archive.display())))?;
+            .map_err(|e| Failure(format!("failed to write {}: {e}", archive.display())))?;
         let path = archive.display().to_string();
         let imported = self.shown(
             1,
@@ -135,7 +139,7 @@ impl Demo {
 
     /// Creates an attachable overlay network and a service with six replicas and a published port.
     pub fn create_the_service(&self) -> StepResult {
-        title("An overlay network and a service of six replicas");
+        title("Creating an overlay network and a service with six replicas");
         self.shown(1, &["network", "create", "--driver", "overlay", "--attachable", "town"])?;
         let publish = format!("{PORT}:80");
         let replicas = REPLICAS.to_string();
@@ -167,19 +171,23 @@ impl Demo {
 
     /// Prints the task table as the third node reports it.
     pub fn show_tasks(&self) -> StepResult {
-        title("The tasks");
+        title("Listing the service's tasks");
         let table = self.shown(3, &["service", "ps", "web"])?;
         let nodes: BTreeSet<&str> = (1..=3)
             .filter_map(|n| ["node1", "node2", "node3"].get(n - 1).copied())
             .filter(|n| table.contains(n))
             .collect();
-        check("six tasks run", table.lines().filter(|l| l.contains("Running")).count() >= REPLICAS, &table)?;
-        check("they run on all three nodes", nodes.len() == 3, &table)
+        check(
+            "six tasks are running",
+            table.lines().filter(|l| l.contains("Running")).count() >= REPLICAS,
+            &table,
+        )?;
+        check("the tasks are spread across all three nodes", nodes.len() == 3, &table)
     }
 
-    /// Starts a standalone container on each node and prints what DNS answers there.
+    /// Starts a standalone container on each node and prints its DNS lookup results.
     pub fn show_names(&self) -> StepResult {
-        title("Names, from a container on each node");
+        title("Discovering the service through DNS");
         for node in 1..=3 {
             let name = format!("client{node}");
             self.run(
@@ -200,18 +208,18 @@ impl Demo {
             )?;
         }
         let vip = self.shown(1, &["exec", "client1", "/sample-server", "dns", "web"])?;
-        check("the service has one address", vip.lines().count() == 1, &vip)?;
+        check("web resolves to a single virtual IP", vip.lines().count() == 1, &vip)?;
         let tasks = self.awaited(1, &["exec", "client1", "/sample-server", "dns", "tasks.web"], |out| {
             out.lines().count() == REPLICAS
         })?;
         println!("\n  node1$ gantry exec client1 /sample-server dns tasks.web");
         tasks.lines().for_each(|line| println!("  {line}"));
-        check("tasks.web has an address for each task", tasks.lines().count() == REPLICAS, &tasks)
+        check("tasks.web resolves to one address per task", tasks.lines().count() == REPLICAS, &tasks)
     }
 
     /// Sends requests to the virtual IP from each node.
     pub fn show_virtual_ip(&self) -> StepResult {
-        title("The virtual IP, from a container on each node");
+        title("Load balancing through the virtual IP from a container on each node");
         for node in 1..=3 {
             let client = format!("client{node}");
             let args = ["exec", client.as_str(), "/sample-server", "get", "http://web/", "60"];
@@ -222,11 +230,11 @@ impl Demo {
             )?;
             let seen = values(&answers, "client");
             println!(
-                "  node{node}: 60 requests reached {} tasks; they saw the client as {own}",
+                "  node{node}: 60 requests reached {} tasks from client address {own}",
                 values(&answers, "host").len()
             );
             check(
-                "each task saw the container's own address",
+                "the container's source address was preserved",
                 seen.iter().all(|c| c.starts_with(&format!("{own}:"))),
                 &format!("{seen:?}"),
             )?;
@@ -236,7 +244,7 @@ impl Demo {
 
     /// Sends requests to the published port of each node from outside the cluster.
     pub fn show_published_port(&self) -> StepResult {
-        title("The published port of each node, from outside the cluster");
+        title("Reaching the published port on each node from outside the cluster");
         for node in &self.playground.nodes {
             let url = format!("http://{}:{PORT}/", node.address);
             let answers = until(&url, || {
@@ -246,22 +254,22 @@ impl Demo {
             })?;
             let clients = values(&answers, "client");
             println!(
-                "  {url} 36 requests reached {} tasks; they saw the client as {}",
+                "  {url} 36 requests reached {} tasks from client address {}",
                 values(&answers, "host").len(),
                 self.playground.outside
             );
             let real = clients.iter().all(|c| c.starts_with(&format!("{}:", self.playground.outside)));
-            check("each task saw the real client's address", real, &format!("{clients:?}"))?;
+            check("the client's source address was preserved", real, &format!("{clients:?}"))?;
         }
         let shown =
             request::get(&format!("http://{}:{PORT}/", self.playground.nodes[2].address)).map_err(Failure)?;
-        println!("  one answer: {}", shown.trim_end());
+        println!("  sample response: {}", shown.trim_end());
         Ok(())
     }
 
-    /// Kills the node of the leading manager and counts the requests that fail meanwhile.
+    /// Kills the leader's node and counts the requests that fail during failover.
     pub fn kill_the_leaders_node(&self) -> StepResult {
-        title("One node dies");
+        title("Killing the leader node");
         let table = self.run(1, &["node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}"])?;
         let leader = table
             .lines()
@@ -272,7 +280,7 @@ impl Demo {
             .nodes
             .iter()
             .position(|n| n.hostname == leader)
-            .ok_or_else(|| Failure(format!("{leader} is unknown")))?
+            .ok_or_else(|| Failure(format!("unknown node {leader}")))?
             + 1;
         let survivors: Vec<usize> = (1..=3).filter(|n| *n != lost).collect();
         let load = Load::start(
@@ -282,7 +290,9 @@ impl Demo {
                 .collect(),
         );
         std::thread::sleep(Duration::from_millis(500));
-        println!("  {leader}, the leader: daemon, containers and monitors get kill -9, its link goes down");
+        println!(
+            "  sending SIGKILL to the daemon, containers and monitors on {leader} and disconnecting its network"
+        );
         let start = Instant::now();
         self.playground.kill_node(lost).map_err(|e| Failure(chain(&e)))?;
         let ask = survivors[0];
@@ -297,8 +307,8 @@ impl Demo {
                 .map(str::to_owned)
                 .ok_or(table.clone())
         })?;
-        println!("  {:.1} s later {new} leads", start.elapsed().as_secs_f64());
-        until("the tasks to move", || {
+        println!("  {new} became the leader after {:.1} s", start.elapsed().as_secs_f64());
+        until("the tasks to be rescheduled", || {
             let args = [
                 "service",
                 "ps",
@@ -313,7 +323,7 @@ impl Demo {
             if good == REPLICAS { Ok(()) } else { Err(table) }
         })?;
         println!(
-            "  {:.1} s after the death all {REPLICAS} tasks run on the two others",
+            "  all {REPLICAS} tasks were running on the two surviving nodes after {:.1} s",
             start.elapsed().as_secs_f64()
         );
         let calm = Instant::now();
@@ -322,19 +332,19 @@ impl Demo {
         }
         let tally = load.stop();
         println!(
-            "  meanwhile {} requests went through the surviving nodes: {} failed, the last of them {:.1} s after the death",
+            "  requests during failover: {} sent, {} failed, no failures after {:.1} s",
             tally.sent,
             tally.failed,
             tally.last_failure.map_or(0.0, |at| at.saturating_duration_since(start).as_secs_f64())
         );
         self.shown(ask, &["service", "ps", "web", "--filter", "desired-state=running"])?;
         self.shown(ask, &["node", "ls"])?;
-        check("requests go on through the surviving nodes", tally.last_ok, &tally.last_error)
+        check("the surviving nodes are serving requests", tally.last_ok, &tally.last_error)
     }
 
     /// Prints commands that the user can try now.
     pub fn say_how_to_go_on(&self) {
-        title("By hand");
+        title("Commands to try");
         if let Some(directory) = gantry().parent() {
             println!("  export PATH=\"{}:$PATH\"", directory.display());
         }
@@ -343,7 +353,7 @@ impl Demo {
         }
         if let Some(node) = self.alive().next() {
             println!(
-                "  gantry -H unix://{} dashboard         # all of it in a browser",
+                "  gantry -H unix://{} dashboard         # open the web dashboard",
                 node.socket.display()
             );
         }
@@ -367,7 +377,7 @@ fn check(claim: &str, holds: bool, evidence: &str) -> StepResult {
         println!("  checked: {claim}");
         return Ok(());
     }
-    fail(format!("does not hold: {claim}\n{evidence}"))
+    fail(format!("check failed: {claim}\n{evidence}"))
 }
 
 fn until<T>(what: &str, mut ask: impl FnMut() -> Result<T, String>) -> Result<T, Failure> {
@@ -376,14 +386,17 @@ fn until<T>(what: &str, mut ask: impl FnMut() -> Result<T, String>) -> Result<T,
         match ask() {
             Ok(value) => return Ok(value),
             Err(reason) if start.elapsed() > WAIT_TIMEOUT => {
-                return fail(format!("waited {} s for {what}: {reason}", WAIT_TIMEOUT.as_secs()));
+                return fail(format!(
+                    "timed out after {} s waiting for {what}: {reason}",
+                    WAIT_TIMEOUT.as_secs()
+                ));
             }
             Err(_) => std::thread::sleep(Duration::from_millis(50)),
         }
     }
 }
 
-/// Background requests: one after the other, to each URL in turn, until stopped.
+/// A background client that requests a list of URLs round-robin until stopped.
 struct Load {
     stop: Arc<AtomicBool>,
     worker: std::thread::JoinHandle<RequestCounts>,
@@ -430,7 +443,7 @@ impl Load {
     }
 }
 
-/// What the playground has left on this machine.
+/// Lists the playground resources that remain on the host.
 fn leftovers(playground: &Playground) -> Vec<String> {
     let name = &playground.name;
     let mut left = Vec::new();
@@ -460,7 +473,7 @@ fn leftovers(playground: &Playground) -> Vec<String> {
     }
     for dir in [format!("/run/gantry-playground/{name}"), format!("/var/lib/gantry-playground/{name}")] {
         if std::path::Path::new(&dir).exists() {
-            left.push(format!("folder {dir}"));
+            left.push(format!("directory {dir}"));
         }
     }
     left

@@ -1,5 +1,4 @@
-//! A command line that talks to one node: the stock docker client, or Gantry's own, which takes the same
-//! arguments.
+//! Runs the Docker CLI, or Gantry's compatible CLI, against one node.
 
 use crate::http;
 use serde_json::Value;
@@ -8,7 +7,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
-/// The command line of one node.
+/// A CLI client bound to one daemon.
 #[derive(Debug, Clone)]
 pub struct Docker {
     program: PathBuf,
@@ -29,7 +28,7 @@ pub struct CommandOutput {
 }
 
 impl Docker {
-    /// The client of the daemon at this socket. `config` is its own directory for credentials.
+    /// Creates a client for the daemon at `socket` that stores credentials in the `config` directory.
     pub fn new(socket: &Path, config: &Path) -> Self {
         Self {
             program: executable(),
@@ -39,30 +38,30 @@ impl Docker {
         }
     }
 
-    /// The same node, but with another program that takes docker's arguments and environment.
+    /// Returns a copy that runs a different Docker-compatible executable.
     #[must_use]
     pub fn by(&self, program: PathBuf) -> Self {
         Self { program, ..self.clone() }
     }
 
-    /// The same program for another daemon.
+    /// Returns a copy that connects to a different daemon.
     #[must_use]
     pub fn at(&self, socket: &Path) -> Self {
         Self { socket: socket.to_owned(), ..self.clone() }
     }
 
-    /// The same client with one more variable, which goes before the usual ones.
+    /// Returns a copy with an extra environment variable, which overrides the defaults.
     #[must_use]
     pub fn with(&self, name: &'static str, value: impl Into<String>) -> Self {
         Self { variables: [self.variables.clone(), vec![(name, value.into())]].concat(), ..self.clone() }
     }
 
-    /// Path of the daemon's socket.
+    /// Returns the daemon's socket path.
     pub fn socket(&self) -> &Path {
         &self.socket
     }
 
-    /// The command, for callers that run it themselves.
+    /// Builds the command without running it.
     pub fn command<I: IntoIterator<Item = S>, S: AsRef<OsStr>>(&self, args: I) -> Command {
         let mut command = Command::new(&self.program);
         command
@@ -76,7 +75,6 @@ impl Docker {
         command
     }
 
-    /// Name of the program.
     fn name(&self) -> String {
         self.program.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
@@ -89,7 +87,7 @@ impl Docker {
         )
     }
 
-    /// Runs a line, split at spaces, and panics unless it succeeds. Returns the trimmed output.
+    /// Runs a whitespace-separated command line and returns its trimmed stdout. Panics on failure.
     pub fn ok(&self, line: &str) -> String {
         self.ok_args(&line.split_whitespace().collect::<Vec<_>>())
     }
@@ -109,7 +107,7 @@ impl Docker {
         answer.out.trim_end().to_owned()
     }
 
-    /// Runs a line that must fail, and returns its result.
+    /// Runs a command line and returns its output. Panics if it succeeds.
     pub fn fails(&self, line: &str) -> CommandOutput {
         let answer = self.try_run(line.split_whitespace());
         assert_ne!(
@@ -123,7 +121,7 @@ impl Docker {
         answer
     }
 
-    /// Runs a line with this standard input.
+    /// Runs a command line with `input` on stdin.
     pub fn with_input(&self, line: &str, input: &[u8]) -> CommandOutput {
         let mut child = self
             .command(line.split_whitespace())
@@ -142,13 +140,13 @@ impl Docker {
         answer(output)
     }
 
-    /// Runs a line in a terminal and types the input when the prompt appears. Returns the exit code and the
-    /// screen.
+    /// Runs a command line in a terminal and types `input` when `prompt` appears. Returns the exit code and
+    /// terminal output.
     pub fn typed(&self, line: &str, prompt: &str, input: &[u8]) -> (i32, String) {
         crate::terminal::typed_at(&self.command(line.split_whitespace()), prompt, input)
     }
 
-    /// Starts a long-running line with piped output.
+    /// Spawns a long-running command with piped stdio.
     pub fn spawn(&self, line: &str) -> Child {
         self.command(line.split_whitespace())
             .stdin(Stdio::piped())
@@ -158,20 +156,19 @@ impl Docker {
             .unwrap_or_else(|e| panic!("start docker {line}: {e}"))
     }
 
-    /// Sends a GET request to the API itself.
+    /// Sends a GET request directly to the API.
     pub fn get(&self, path: &str) -> Result<Value, String> {
         let reply = http::request(&self.socket, "GET", &format!("/v1.45/{path}"), "");
         let good = reply.status == 200;
         if good { Ok(reply.json()) } else { Err(format!("GET {path}: {} {}", reply.status, reply.body)) }
     }
 
-    /// Like [`Docker::get`], for a list.
+    /// Like [`Docker::get`], for endpoints that return an array.
     pub fn list(&self, path: &str) -> Result<Vec<Value>, String> {
         Ok(self.get(path)?.as_array().cloned().unwrap_or_default())
     }
 
-    /// Sends a request that changes something to the API itself. It is not an error if the object is already
-    /// gone.
+    /// Sends a mutating request directly to the API. A missing object is not an error.
     pub fn call(&self, method: &str, path: &str, body: &Value) -> Result<(), String> {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let reply = http::request(&self.socket, method, &format!("/v1.45/{path}"), &body);
@@ -180,7 +177,7 @@ impl Docker {
         if good { Ok(()) } else { Err(format!("{method} {path}: {} {}", reply.status, reply.body)) }
     }
 
-    /// `docker inspect` of any object, as JSON.
+    /// Returns the parsed `docker inspect` output for an object.
     pub fn inspect(&self, what: &str) -> Value {
         let text = self.ok_args(&["inspect", what]);
         let mut list: Vec<Value> =
@@ -189,12 +186,12 @@ impl Docker {
     }
 }
 
-/// The stock docker client. It does not depend on what the machine has installed.
+/// Returns the path of the Docker CLI in the fixture cache, independent of any version installed on the host.
 pub fn executable() -> PathBuf {
     crate::forky::unpacked("docker-cli", &["docker-cli"]).join("usr/bin/docker")
 }
 
-/// The result of a finished command.
+/// Converts a finished process's output to a [`CommandOutput`].
 pub fn answer(output: Output) -> CommandOutput {
     use std::os::unix::process::ExitStatusExt;
     let code = output.status.code().unwrap_or_else(|| 128 + output.status.signal().unwrap_or(0));

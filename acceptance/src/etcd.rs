@@ -1,5 +1,5 @@
-//! Debian's etcd for tests: three members that want a client certificate, and the faults that can happen to them. The tests of
-//! the crate `cluster` use this file, too.
+//! A three-member etcd cluster (Debian's build) with client certificate authentication and fault injection.
+//! The `cluster` crate's tests also include this file.
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use std::fs::{self, File};
@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// How many members there are. They are counted from 0.
+/// Number of etcd members. Member indices start at 0.
 pub const MEMBERS: usize = 3;
 const CLIENT_PORT: usize = 12379;
 const PEER_PORT: usize = 12479;
@@ -23,7 +23,7 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// Starts the members at an address that no other etcd has, and waits until they have a leader.
+    /// Starts the members on `ip`, which no other etcd may use, and waits for a leader.
     pub fn start(ip: &str, flags: &[&str]) -> Self {
         let dir = tempfile::Builder::new().prefix("gty-etcd-").tempdir().expect("a folder for etcd");
         let flags = flags.iter().map(|&flag| flag.to_owned()).collect();
@@ -38,7 +38,7 @@ impl Etcd {
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
         fs::write(self.file("ca.pem"), authority.pem())?;
-        // With authentication, etcd takes the common name for the user.
+        // With authentication enabled, etcd uses the common name as the username.
         for name in ["server", "root", "gantry"] {
             let (mut params, key) = (CertificateParams::new([self.ip.clone()])?, KeyPair::generate()?);
             params.distinguished_name.push(DnType::CommonName, name);
@@ -48,22 +48,22 @@ impl Etcd {
         Ok(())
     }
 
-    /// A file of this etcd: `ca.pem`, and `gantry.pem` with `gantry.key` for managers.
+    /// Returns the path of a generated file: `ca.pem`, or the managers' `gantry.pem` and `gantry.key`.
     pub fn file(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    /// `host:port` of a member.
+    /// Returns a member's client address as `host:port`.
     pub fn address(&self, member: usize) -> String {
         format!("{}:{}", self.ip, CLIENT_PORT + member)
     }
 
-    /// The address of the store for Gantry.
+    /// Returns the `etcd://` store URL for Gantry.
     pub fn url(&self) -> String {
         format!("etcd://{}", (0..MEMBERS).map(|member| self.address(member)).collect::<Vec<_>>().join(","))
     }
 
-    /// The flags of Gantry's commands that let managers in.
+    /// Returns the Gantry flags that give managers their etcd TLS credentials.
     pub fn access(&self) -> String {
         let [ca, cert, key] =
             ["ca.pem", "gantry.pem", "gantry.key"].map(|name| self.file(name).display().to_string());
@@ -74,7 +74,7 @@ impl Etcd {
         self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The flags that say who a member is, for the server and for a restore.
+    /// Returns the flags that identify a member, used both to start and to restore it.
     fn identity(&self, member: usize) -> [String; 4] {
         let peer = |member: usize| format!("http://{}:{}", self.ip, PEER_PORT + member);
         let all: Vec<String> = (0..MEMBERS).map(|other| format!("m{other}={}", peer(other))).collect();
@@ -86,7 +86,7 @@ impl Etcd {
         ]
     }
 
-    /// Starts the members that do not run, and waits until all answer.
+    /// Starts any stopped members and waits until all respond.
     pub fn revive(&self) {
         for (member, child) in self.lock().iter_mut().enumerate().filter(|(_, child)| child.is_none()) {
             let log = File::options().create(true).append(true).open(self.file(&format!("m{member}.log")));
@@ -128,7 +128,7 @@ impl Etcd {
         }
     }
 
-    /// Sends `STOP` or `CONT` to a member. A stopped one accepts connections, and says nothing.
+    /// Sends `STOP` or `CONT` to a member. A suspended member accepts connections but never responds.
     pub fn signal(&self, member: usize, signal: &str) {
         let pid = self.lock()[member].as_ref().expect("a member that runs").id();
         let sent = Command::new("sh").arg("-c").arg(format!("kill -{signal} {pid}")).status();
@@ -151,23 +151,23 @@ impl Etcd {
         }
     }
 
-    /// What `etcdctl` prints.
+    /// Runs `etcdctl` and returns its stdout.
     pub fn ctl(&self, args: &[&str]) -> Vec<u8> {
         self.ask(0..MEMBERS, args).unwrap_or_else(|reason| panic!("etcdctl {args:?}: {reason}"))
     }
 
-    /// All keys.
+    /// Lists all keys.
     pub fn keys(&self) -> Vec<String> {
         let listed = self.ctl(&["get", "--prefix", "--keys-only", ""]);
         String::from_utf8_lossy(&listed).split_whitespace().map(str::to_owned).collect()
     }
 
-    /// Adds a hundred kilobytes to the history, unless the quota is used up.
+    /// Adds 100 kB to the revision history, unless the quota is exhausted.
     pub fn fill(&self) {
         let _full = self.ask(0..MEMBERS, &["put", "filler", &"x".repeat(100_000)]);
     }
 
-    /// Throws away all history.
+    /// Compacts the history up to the current revision.
     pub fn compact(&self) {
         let answer =
             serde_json::from_slice::<serde_json::Value>(&self.ctl(&["get", "anything", "--write-out=json"]));
@@ -178,12 +178,12 @@ impl Etcd {
         ]);
     }
 
-    /// Makes a backup.
+    /// Saves a snapshot.
     pub fn save(&self) {
         self.ask(0..1, &["snapshot", "save", "backup"]).expect("a backup of etcd");
     }
 
-    /// Replaces all members by new ones with that backup.
+    /// Recreates all members from the snapshot taken by [`Self::save`].
     pub fn restore(&self) {
         (0..MEMBERS).for_each(|member| self.kill(member));
         for member in 0..MEMBERS {

@@ -1,4 +1,4 @@
-//! A registry whose images are made up in memory. It counts how often each blob is fetched.
+//! An in-memory registry that serves synthetic images and counts downloads per blob.
 
 use crate::nodes::Nodes;
 use flate2::Compression;
@@ -11,11 +11,11 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Its address on a node. Every daemon speaks plain HTTP with loopback addresses.
+/// The listen address on each node. Daemons always allow plain HTTP for loopback registries.
 const ADDRESS: &str = "127.0.0.1:5999";
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
-/// A layer, as a registry has it.
+/// A layer blob and its digests.
 #[derive(Debug, Clone)]
 pub struct Layer {
     blob: Arc<[u8]>,
@@ -24,13 +24,13 @@ pub struct Layer {
 }
 
 impl Layer {
-    /// An archive as it is.
+    /// Creates an uncompressed layer from a tar archive.
     pub fn plain(tar: &[u8]) -> Layer {
         let digest = Digest::from_content(tar);
         Layer { blob: tar.into(), digest, diff_id: digest }
     }
 
-    /// An archive that is compressed with gzip.
+    /// Creates a gzip-compressed layer from a tar archive.
     pub fn packed(tar: &[u8]) -> Layer {
         let mut packer = GzEncoder::new(Vec::new(), Compression::default());
         let blob = packer.write_all(tar).and_then(|()| packer.finish());
@@ -40,7 +40,7 @@ impl Layer {
         }
     }
 
-    /// A plain layer with one file of so many bytes.
+    /// Creates an uncompressed layer containing one file of the given size.
     pub fn of_size(name: &str, bytes: usize) -> Layer {
         let (mut archive, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
         header.set_size(bytes as u64);
@@ -56,21 +56,21 @@ impl Layer {
 
 #[derive(Default)]
 struct RegistryState {
-    /// By repository. Each has one image.
+    /// One manifest per repository.
     manifests: HashMap<String, Arc<[u8]>>,
     blobs: HashMap<String, Arc<[u8]>>,
-    /// By the digest of a blob: how often it was fetched, and the repository of the last time.
+    /// Download count and most recently requested repository, keyed by blob digest.
     fetched: HashMap<String, (usize, String)>,
-    /// The digest of a blob whose next download stops in the middle.
+    /// Digest of the blob whose next download will stall.
     stalling: Option<String>,
 }
 
-/// The registry. Its threads end with the process. Clones are the same registry.
+/// A cloneable handle to the registry. The server threads run until the process exits.
 #[derive(Clone, Default)]
 pub struct FakeRegistry(Arc<Mutex<RegistryState>>);
 
 impl FakeRegistry {
-    /// Starts it on all nodes.
+    /// Starts the registry on all nodes.
     pub fn start(nodes: &Nodes) -> FakeRegistry {
         let registry = FakeRegistry::default();
         for number in 1..=nodes.all().len() {
@@ -89,7 +89,7 @@ impl FakeRegistry {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds an image. Returns its name.
+    /// Adds an image and returns its reference.
     pub fn add(&self, repository: &str, layers: &[&Layer]) -> String {
         let diff_ids: Vec<Digest> = layers.iter().map(|layer| layer.diff_id).collect();
         let config = json!({
@@ -117,22 +117,22 @@ impl FakeRegistry {
         format!("{ADDRESS}/{repository}:1")
     }
 
-    /// Gives the memory of a layer back.
+    /// Drops a layer's blob to free memory.
     pub fn forget(&self, layer: &Layer) {
         self.state().blobs.remove(&layer.digest.to_string());
     }
 
-    /// The next download of a layer stops in the middle, and its connection stays open.
+    /// Makes the layer's next download stall partway through, leaving the connection open.
     pub fn stall(&self, layer: &Layer) {
         self.state().stalling = Some(layer.digest.to_string());
     }
 
-    /// Whether that download has not begun yet.
+    /// Returns whether the download marked by [`Self::stall`] has yet to start.
     pub fn will_stall(&self) -> bool {
         self.state().stalling.is_some()
     }
 
-    /// The repositories of the blobs that were fetched more than once.
+    /// Returns the repositories of blobs that were downloaded more than once.
     pub fn fetched_twice(&self) -> Vec<String> {
         let shelves = self.state();
         shelves.fetched.values().filter(|(count, _)| *count > 1).map(|(_, name)| name.clone()).collect()
@@ -141,7 +141,7 @@ impl FakeRegistry {
     fn serve(&self, mut client: &TcpStream) -> io::Result<()> {
         client.set_nodelay(true)?;
         let mut requests = BufReader::new(client);
-        // Clients try TLS first, which begins with no letter.
+        // Clients try TLS first. Unlike an HTTP request, a TLS record does not start with a letter.
         while requests.fill_buf()?.first().is_some_and(u8::is_ascii_uppercase) {
             let lines = (&mut requests).lines().map_while(Result::ok);
             let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
@@ -164,7 +164,7 @@ impl FakeRegistry {
         client.write_all(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n")
     }
 
-    /// The headers and the body for a path.
+    /// Returns the response headers and body for a path.
     fn find(&self, path: &str, is_get: bool) -> Option<(String, Arc<[u8]>)> {
         let mut shelves = self.state();
         match path.split('/').collect::<Vec<_>>()[..] {

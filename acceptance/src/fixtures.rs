@@ -1,7 +1,7 @@
-//! A cache for what tests download or build: programs, packages and root file systems.
+//! A cache of the executables, packages and root filesystems that tests download or build.
 //!
-//! An entry is created once and stored in `target/fixtures` under a hash of its recipe, so a changed recipe
-//! creates a new entry. Nothing is installed on the machine.
+//! Each entry is created once and stored in `target/fixtures` under a hash of its recipe, so changing the
+//! recipe creates a new entry. Nothing is installed on the host.
 
 use crate::suite::require;
 use crate::wait;
@@ -13,34 +13,35 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// Timeout for creating an entry. A Debian system with a dozen servers takes over five minutes on a busy machine.
+/// Timeout for creating an entry. A Debian system with a dozen servers takes over five minutes on a busy
+/// machine.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 
 const NO_MICROMAMBA: &str = "needs conda-forge: install micromamba and add it to PATH";
 
-/// The network namespace that a test has left, and in which downloads still run.
+/// The original network namespace, which downloads still use after [`isolate_network`].
 static HOST_NETWORK: OnceLock<NetNs> = OnceLock::new();
 
 /// Moves the calling thread, and the threads and processes that it starts, into a new network namespace.
 ///
-/// Tests with a browser need this: Chromium aborts its requests whenever an address changes in its namespace, as
-/// happens when another test starts or removes its nodes.
+/// Tests with a browser need this: Chromium aborts its requests whenever an address changes in its namespace,
+/// as happens when another test starts or removes its nodes.
 pub fn isolate_network() {
     HOST_NETWORK.get_or_init(|| NetNs::current().expect("open the host's network namespace"));
     netns::unshare_network().expect("create a network namespace");
-    // Link-local addresses would appear some seconds after their links.
+    // Link-local addresses would appear a few seconds after each interface comes up.
     let _no_ipv6 = fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1");
     wait::stdout(Command::new("ip").args(["link", "set", "lo", "up"]));
 }
 
-/// The cache's directory.
+/// Returns the cache directory.
 pub fn directory() -> PathBuf {
     let directory = std::env::var_os("GANTRY_FIXTURES");
     directory.expect("GANTRY_FIXTURES is not set: run this with cargo xtask").into()
 }
 
-/// Returns the file or directory that `create` writes to the path it is given. `recipe` must contain everything
-/// that determines the content.
+/// Returns the file or directory that `create` writes to the path it is given. `recipe` must contain
+/// everything that determines the content.
 ///
 /// Concurrent callers wait for the first one. An entry whose creation was interrupted is created again.
 pub fn cached(name: &str, recipe: &str, create: impl FnOnce(&Path) + Send) -> PathBuf {
@@ -49,7 +50,7 @@ pub fn cached(name: &str, recipe: &str, create: impl FnOnce(&Path) + Send) -> Pa
     let (content, complete) = (entry.join(name), entry.join("complete"));
     let _lock = lock(&entry);
     if !complete.exists() {
-        // Unlike `remove_dir_all`, this fails at a mount that an interrupted command has left, instead of emptying it.
+        // Unlike `remove_dir_all`, this does not descend into mounts left by an interrupted command.
         wait::stdout(Command::new("rm").args(["-rf", "--one-file-system"]).arg(&entry));
         fs::create_dir(&entry).unwrap_or_else(|e| panic!("create {}: {e}", entry.display()));
         match HOST_NETWORK.get() {
@@ -82,7 +83,8 @@ pub fn conda(packages: &[&str]) -> PathBuf {
     })
 }
 
-/// The requirement of tests that call [`conda`]. With `CI=true` they are not skipped, so they fail.
+/// Checks that micromamba is installed, as [`conda`] requires. With `CI=true`, it always passes so that tests
+/// fail instead of being skipped.
 pub fn micromamba() -> Result<(), &'static str> {
     require(has_micromamba() || std::env::var_os("CI").is_some_and(|value| value == "true"), NO_MICROMAMBA)
 }
@@ -124,7 +126,8 @@ pub fn debian(packages: &str) -> PathBuf {
 
 /// Returns a command that runs in its own mount namespace.
 ///
-/// mmdebstrap mounts the host's /dev/shm, /proc and /sys in the tree that it creates, and leaves them there if it is killed.
+/// mmdebstrap mounts the host's /dev/shm, /proc and /sys in the tree that it creates, and leaves them there
+/// if it is killed.
 pub fn with_private_mounts(program: &str) -> Command {
     let mut command = Command::new("unshare");
     command.args(["--mount", program]);

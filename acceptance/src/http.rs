@@ -1,23 +1,23 @@
-//! Raw HTTP requests to a daemon's socket, which no docker client would send.
+//! Raw HTTP requests to a daemon's socket, including ones that the Docker CLI would never send.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-/// A response.
+/// A parsed HTTP response.
 #[derive(Debug, Clone)]
 pub struct Response {
     /// Status code.
     pub status: u16,
     /// The status line and the headers.
     pub head: String,
-    /// Body, with its chunks joined.
+    /// The body, with chunked encoding removed.
     pub body: String,
 }
 
 impl Response {
-    /// The body as JSON, or null if it is not JSON.
+    /// Parses the body as JSON. Returns null if it is invalid.
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_str(&self.body).unwrap_or_default()
     }
@@ -28,7 +28,7 @@ pub fn request(socket: &Path, method: &str, path: &str, body: &str) -> Response 
     request_with(socket, "", method, path, body)
 }
 
-/// The same with more headers, each with the end of its line.
+/// Like [`request`], with extra headers. Each header must end with CRLF.
 pub fn request_with(socket: &Path, headers: &str, method: &str, path: &str, body: &str) -> Response {
     let mut stream =
         UnixStream::connect(socket).unwrap_or_else(|e| panic!("connect to {}: {e}", socket.display()));
@@ -39,7 +39,7 @@ pub fn request_with(socket: &Path, headers: &str, method: &str, path: &str, body
         "{method} {path} HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n{headers}Content-Type: application/json\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
-    // If a body is too large, a server may answer and close the connection before it has read all of it.
+    // The server may reject an oversized body and close the connection without reading all of it.
     let _early = stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(body.as_bytes()));
     let mut bytes = Vec::new();
     match stream.read_to_end(&mut bytes) {
@@ -50,8 +50,7 @@ pub fn request_with(socket: &Path, headers: &str, method: &str, path: &str, body
     }
 }
 
-/// Sends one request to a daemon that may be killed meanwhile. Returns `None` unless the whole response
-/// arrived.
+/// Sends a request to a daemon that may be killed at any time. Returns `None` if the response is incomplete.
 pub fn try_request(socket: &Path, method: &str, path: &str, kind: &str, body: &[u8]) -> Option<Response> {
     let mut stream = UnixStream::connect(socket).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(60))).ok()?;

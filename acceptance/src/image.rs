@@ -3,7 +3,7 @@
 use crate::docker::Docker;
 use std::path::{Path, PathBuf};
 
-/// The sample server's executable, built by `cargo xtask build`.
+/// Returns the path of the sample server built by `cargo xtask build`.
 pub fn sample_server() -> PathBuf {
     std::env::var_os("GANTRY_SAMPLE_SERVER").map_or_else(
         || panic!("GANTRY_SAMPLE_SERVER is not set: run these tests with cargo xtask test"),
@@ -11,8 +11,7 @@ pub fn sample_server() -> PathBuf {
     )
 }
 
-/// A root file system with the sample server, busybox under its usual names, and the directories and accounts
-/// that programs expect.
+/// Builds a root filesystem with the sample server, BusyBox applets, and standard directories and accounts.
 pub fn sample_rootfs() -> Vec<u8> {
     let mut rootfs = Rootfs::with_busybox(APPLETS);
     rootfs.file("sample-server", 0o755, &read(&sample_server()));
@@ -36,11 +35,11 @@ extra:x:2000:user
 nogroup:x:65534:
 ";
 
-/// The archive of a root file system, while it is being written.
+/// A builder for root filesystem archives.
 pub struct Rootfs(tar::Builder<Vec<u8>>);
 
 impl Rootfs {
-    /// Starts with busybox under these names, and the directories and accounts that programs expect.
+    /// Creates a root filesystem with the given BusyBox applets and standard directories and accounts.
     pub fn with_busybox<S: AsRef<str>>(names: &[S]) -> Self {
         let mut archive = tar::Builder::new(Vec::new());
         for dir in ["bin", "etc", "tmp", "var", "var/opt", "root", "home", "run", "usr", "usr/bin"] {
@@ -73,15 +72,14 @@ impl Rootfs {
     }
 }
 
-/// A root file system that contains only the sample server.
+/// Builds a root filesystem containing only the sample server.
 pub fn server_rootfs() -> Vec<u8> {
     let mut archive = tar::Builder::new(Vec::new());
     file(&mut archive, "sample-server", 0o755, &read(&sample_server()));
     archive.into_inner().unwrap_or_else(|e| panic!("write the sample archive: {e}"))
 }
 
-/// Packs a root file system as one layer into an archive with this image name, which `docker load` and
-/// `ctr image import` accept.
+/// Packs a root filesystem into a single-layer image archive for `docker load` or `ctr image import`.
 pub fn archive_of(rootfs: &[u8], name: &str) -> Vec<u8> {
     use sha2::Digest;
     use std::fmt::Write;
@@ -116,12 +114,12 @@ pub struct Image {
 }
 
 impl Image {
-    /// Starts from the archive of a root file system.
+    /// Creates an image from a root filesystem archive.
     pub fn new(rootfs: &[u8]) -> Self {
         Self { rootfs: rootfs.to_owned(), changes: Vec::new() }
     }
 
-    /// Adds an instruction, written as in a Dockerfile.
+    /// Adds a Dockerfile instruction.
     #[must_use]
     pub fn change(mut self, instruction: &str) -> Self {
         self.changes.push(instruction.to_owned());
@@ -148,7 +146,7 @@ const APPLETS: &[&str] = &[
     "umount", "ln", "awk", "sed", "readlink",
 ];
 
-/// Debian's static busybox.
+/// Returns the path of Debian's static BusyBox.
 pub fn busybox() -> PathBuf {
     ["/bin/busybox", "/usr/bin/busybox"]
         .iter()

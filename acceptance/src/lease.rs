@@ -1,4 +1,4 @@
-//! Names for the playgrounds of concurrent tests, and their cleanup when a test fails or is interrupted.
+//! Allocates unique playground names to concurrent tests and cleans up after failed or interrupted ones.
 
 use gantry_cli::playground::{self, Playground};
 use gantry_model::error::chain;
@@ -15,14 +15,14 @@ const MAX_PLAYGROUNDS: u32 = 256;
 /// The names that this process holds.
 static HELD: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// The exclusive use of a playground name. Dropping it removes the playground.
+/// An exclusive lease on a playground name. Dropping it removes the playground.
 pub(crate) struct Lease {
     pub(crate) name: String,
     _lock: File,
 }
 
 impl Lease {
-    /// Takes the first name that no process holds, and removes what a killed test left under it.
+    /// Acquires the first free name and removes any playground that a killed test left under it.
     pub(crate) fn acquire() -> Self {
         static HANDLER: Once = Once::new();
         HANDLER.call_once(clean_up_on_signal);
@@ -39,7 +39,7 @@ impl Lease {
             Err(TryLockError::WouldBlock) => return None,
             Err(TryLockError::Error(error)) => panic!("lock {path}: {error}"),
         }
-        // The test that left something behind has failed already. The next one should not fail for it, too.
+        // Skip names that cannot be cleaned up, so that one test's leak does not fail the next.
         remove(&name).then_some(())?;
         HELD.lock().unwrap_or_else(PoisonError::into_inner).push(name.clone());
         Some(Self { name, _lock: file })
@@ -48,7 +48,7 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        // Blocks for good while the signal handler runs, which then ends the process.
+        // If the signal handler is running, this blocks until it exits the process.
         HELD.lock().unwrap_or_else(PoisonError::into_inner).retain(|name| *name != self.name);
         if std::thread::panicking() {
             print_logs(&self.name);
@@ -64,8 +64,8 @@ impl Drop for Lease {
     }
 }
 
-/// nextest ends a test that times out with SIGTERM, and passes on Ctrl-C and SIGHUP. None unwinds the stack,
-/// and the daemons are in other process groups.
+/// Removes this process's playgrounds on SIGTERM (a nextest timeout), SIGINT or SIGHUP. These signals neither
+/// run destructors nor reach the daemons, which are in other process groups.
 fn clean_up_on_signal() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().expect("start a runtime");
     let [mut terminate, mut interrupt, mut hangup] =
@@ -88,7 +88,7 @@ fn clean_up_on_signal() {
     });
 }
 
-/// Removes a playground. Prints the error and returns `false` if something is left.
+/// Removes a playground. Prints the error and returns `false` if cleanup is incomplete.
 fn remove(name: &str) -> bool {
     playground::down(name)
         .inspect_err(|error| eprintln!("remove playground {name}: {}", chain(error)))

@@ -1,5 +1,14 @@
-//! The harness of the system tests, the demo and the benchmarks: clusters in network namespaces, the stock
-//! Docker client, sample images and third-party programs.
+//! The harness for Gantry's system tests, demo and benchmarks.
+//!
+//! - [`suite`] registers tests. Each test runs in its own process with its own fixture.
+//! - [`nodes`] starts a cluster in network namespaces, and [`machine`] starts a single sandboxed daemon. Both
+//!   clean up on drop.
+//! - [`docker`] runs the Docker CLI or Gantry's CLI against a daemon.
+//! - [`image`] builds sample images, and [`fixtures`] caches third-party tools.
+//! - [`wait`] polls for conditions, always with a timeout.
+//!
+//! Run the tests through `cargo xtask`, which builds the executables and sets the required environment
+//! variables.
 
 pub mod bench;
 pub mod certificates;
@@ -32,7 +41,7 @@ pub mod terminal;
 pub mod traffic;
 pub mod wait;
 
-/// A path for a file that helps to debug a failed test. `cargo xtask test` empties the directory before a run.
+/// Returns a path for a debugging artifact. `cargo xtask test` empties the directory before each run.
 pub fn artifact(name: &str) -> std::path::PathBuf {
     std::env::var_os("GANTRY_ARTIFACTS").map_or_else(std::env::temp_dir, Into::into).join(name)
 }

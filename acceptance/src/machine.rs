@@ -1,4 +1,4 @@
-//! A machine: one daemon in a pen, with accounts and subordinate ids that the real host never sees.
+//! A simulated host: one daemon in a sandbox with its own accounts and subordinate IDs.
 
 use crate::docker::{CommandOutput, Docker};
 use crate::image::{self, Image};
@@ -9,15 +9,15 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-/// The ordinary user's id. Its subordinate users begin at 200000, and its groups at 300000.
+/// UID of the unprivileged user. Its subordinate UIDs start at 200000 and its subordinate GIDs at 300000.
 pub const USER: &str = "4242";
 /// The machine's address.
 pub const HOST: &str = "192.0.2.1";
-/// The address of its router, which runs the sample server.
+/// Address of the machine's gateway, which runs the sample server.
 pub const ROUTER_ADDRESS: &str = "192.0.2.2";
 
-/// Accounts, the executables where the user reaches them, and a network with a neighbour. As with systemd, everybody may ping,
-/// and make a tap device. On hosts without udev, that is for root only.
+/// Sets up accounts, user-accessible executables and a network with one neighbor. As on systemd hosts, any
+/// user may ping and create TAP devices; without udev, only root could.
 const SETUP: &str = r#"set -e; cd "$1"
 (cat /etc/passwd; echo "tenant:x:4242:4242::$1/user:/bin/sh") > passwd; (cat /etc/group; echo tenant:x:4242:) > group
 echo tenant:200000:65536 > subuid; echo 4242:300000:65536 > subgid
@@ -30,27 +30,27 @@ ip -n far address add 192.0.2.2/24 dev eth0; ip -n far link set eth0 up
 echo 0 2147483647 > /proc/sys/net/ipv4/ping_group_range; echo 1024 > /proc/sys/net/ipv4/ip_unprivileged_port_start
 nsenter --net=/run/netns/far bin/sample-server > /dev/null 2>&1 &"#;
 
-/// Who runs the daemon.
+/// The account that runs the daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owner {
-    /// Root.
+    /// The root user.
     Root,
-    /// The ordinary user, with the daemon's own defaults.
+    /// The unprivileged user, with the daemon's default settings.
     User,
 }
 
-/// The machine. All of it is removed on drop.
+/// A simulated host, removed on drop.
 pub struct Machine {
-    /// Its namespaces and its folder.
+    /// The machine's namespaces and directory.
     pub pen: Sandbox,
-    /// The stock client of its daemon.
+    /// Docker CLI client for the machine's daemon.
     pub docker: Docker,
     owner: Owner,
     flags: String,
 }
 
 impl Machine {
-    /// A machine whose daemon does not run yet.
+    /// Creates a machine without starting its daemon.
     pub fn new(owner: Owner, flags: &str) -> Self {
         let pen = Sandbox::new("machine");
         let programs = nodes::gantry().with_file_name("");
@@ -60,7 +60,7 @@ impl Machine {
         Self { pen, docker, owner, flags: flags.to_owned() }
     }
 
-    /// A machine with a daemon and the sample image.
+    /// Creates a machine, starts its daemon and imports the sample image.
     pub fn up(owner: Owner, flags: &str) -> Self {
         let mut machine = Self::new(owner, flags);
         machine.start();
@@ -69,22 +69,22 @@ impl Machine {
         machine
     }
 
-    /// A path in its folder.
+    /// Returns a path in the machine's directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.pen.path(name)
     }
 
-    /// Gantry's own client.
+    /// Returns a client that uses Gantry's CLI.
     pub fn cli(&self) -> Docker {
         self.docker.by(nodes::gantry())
     }
 
-    /// A command of the ordinary user, as after a login.
+    /// Builds a command that runs as the unprivileged user with a login environment.
     pub fn of_user(&self) -> Command {
         self.of_user_in("1")
     }
 
-    /// The same with the mounts of another process of the machine.
+    /// Like [`Self::of_user`], but in the mount namespace of process `pid`.
     pub fn of_user_in(&self, pid: &str) -> Command {
         let (mut command, home) = (self.pen.daemon("nsenter"), self.path("user"));
         command.args([
@@ -111,7 +111,7 @@ impl Machine {
         command
     }
 
-    /// The command that runs the daemon.
+    /// Builds the daemon's command.
     pub fn daemon(&self) -> Command {
         let mut command = match self.owner {
             Owner::Root => self.pen.daemon("env"),
@@ -131,7 +131,7 @@ impl Machine {
         command
     }
 
-    /// Starts the daemon, and waits until it answers.
+    /// Starts the daemon and waits until it is ready.
     pub fn start(&mut self) {
         let mut command = self.daemon();
         self.pen.start(&mut command, "daemon.log");
@@ -141,7 +141,7 @@ impl Machine {
         });
     }
 
-    /// Sends a signal to the daemon, and waits for its end.
+    /// Signals the daemon and waits for it to exit.
     pub fn stop(&self, signal: &str) {
         let pid = self.pen.read("user/daemon.pid");
         self.sh(&format!("kill -{signal} {pid}"));
@@ -150,12 +150,12 @@ impl Machine {
         });
     }
 
-    /// Runs a script as the machine's root, in its folder.
+    /// Runs a script as root in the machine's directory.
     pub fn try_sh(&self, script: &str) -> CommandOutput {
         finish(self.pen.command("sh").args(["-c", &format!("set -e; cd \"$HOME\"; {script}")]))
     }
 
-    /// The same for one that must succeed. Returns its output.
+    /// Like [`Self::try_sh`], but returns stdout and panics on failure.
     pub fn sh(&self, script: &str) -> String {
         let answer = self.try_sh(script);
         assert_eq!(answer.code, 0, "{script}: {}{}", answer.out, answer.err);
@@ -173,7 +173,7 @@ impl Machine {
         self.docker.ok_args(&["exec", container, "sh", "-ec", script])
     }
 
-    /// Writes a file in its folder, and returns the path.
+    /// Writes a file in the machine's directory and returns its path.
     pub fn write(&self, name: &str, text: &str) -> String {
         let path = self.path(name);
         let written =

@@ -1,5 +1,4 @@
-//! The nodes of a test: a playground, a docker client for each node, and a temporary directory. All are
-//! removed on drop.
+//! A test cluster: a playground, a Docker client per node and a temporary directory, all removed on drop.
 
 use crate::docker::{CommandOutput, Docker};
 use crate::etcd::Etcd;
@@ -15,10 +14,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output};
 use std::time::Duration;
 
-/// The image that most cases run: the sample server together with busybox.
+/// The default test image, containing the sample server and BusyBox.
 pub const IMAGE: &str = "sample:1";
 
-/// How the nodes are to be started.
+/// A builder for [`Nodes`].
 #[derive(Debug)]
 pub struct Setup {
     count: usize,
@@ -28,13 +27,13 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// `count` nodes of the current build. Two or more form a cluster.
+    /// Configures `count` nodes running the current build. Two or more form a cluster.
     pub fn new(count: usize) -> Self {
         let dir = tempfile::tempdir().unwrap_or_else(|e| panic!("create a temporary directory: {e}"));
         Self { count, flags: flags(), gantry: gantry(), dir }
     }
 
-    /// The same as [`Nodes::path`], for files that the daemons read when they start.
+    /// Like [`Nodes::path`], for files that must exist before the daemons start.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
@@ -56,7 +55,7 @@ impl Setup {
     pub fn up(self) -> Nodes {
         let Self { count, flags: mut daemon_flags, gantry, dir } = self;
         let lease = Lease::acquire();
-        // Tests must not use the host's own directories for certificates.
+        // Keep tests away from the host's certificate directories.
         daemon_flags.push(format!("--certs-dir={}", certificates_in(dir.path()).display()));
         let options = Options { name: lease.name.clone(), nodes: count, gantry, daemon_flags };
         let playground = playground::up(&options, &|line| println!("  {line}"))
@@ -68,7 +67,7 @@ impl Setup {
 
 /// The nodes of one test.
 pub struct Nodes {
-    // Dropped in this order: etcd listens on an address of the playground, which uses the directory.
+    // Drop order matters: etcd listens on a playground address, and the playground uses the directory.
     etcd: Option<Etcd>,
     _lease: Lease,
     playground: RefCell<Playground>,
@@ -82,7 +81,7 @@ impl Nodes {
         Setup::new(count).up()
     }
 
-    /// Starts an etcd and moves the cluster's state there.
+    /// Starts etcd and migrates the cluster state to it.
     #[must_use]
     pub fn on_etcd(self) -> Self {
         let etcd = Etcd::start(&self.outside_address().to_string(), &[]);
@@ -90,27 +89,27 @@ impl Nodes {
         Self { etcd: Some(etcd), ..self }
     }
 
-    /// The etcd that has the cluster's state, after [`Nodes::on_etcd`].
+    /// Returns the etcd cluster started by [`Nodes::on_etcd`], if any.
     pub fn etcd(&self) -> Option<&Etcd> {
         self.etcd.as_ref()
     }
 
-    /// The docker client of node `number`, counted from 1.
+    /// Returns the Docker client for node `number` (1-based).
     pub fn docker(&self, number: usize) -> &Docker {
         &self.clients[number - 1]
     }
 
-    /// Gantry's own command line for node `number`.
+    /// Returns a client for node `number` that uses Gantry's CLI.
     pub fn cli(&self, number: usize) -> Docker {
         self.docker(number).by(gantry())
     }
 
-    /// The docker clients of all nodes.
+    /// Returns the Docker clients for all nodes.
     pub fn all(&self) -> &[Docker] {
         &self.clients
     }
 
-    /// The playground itself, for cases that cause faults.
+    /// Returns the underlying playground, for tests that inject faults.
     pub fn playground(&self) -> Ref<'_, Playground> {
         self.playground.borrow()
     }
@@ -119,48 +118,48 @@ impl Nodes {
         self.playground.borrow().node(number).unwrap_or_else(|e| panic!("{e}")).clone()
     }
 
-    /// Host name of node `number`.
+    /// Returns the hostname of node `number`.
     pub fn hostname(&self, number: usize) -> String {
         self.node(number).hostname
     }
 
-    /// Address of node `number`.
+    /// Returns the IP address of node `number`.
     pub fn address(&self, number: usize) -> Ipv4Addr {
         self.node(number).address
     }
 
-    /// `host:port` of the registry on the first node.
+    /// Returns the `host:port` of the registry on the first node.
     pub fn registry(&self) -> String {
         self.playground.borrow().registry()
     }
 
-    /// The address from which clients outside the cluster connect.
+    /// Returns the source address of clients outside the cluster.
     pub fn outside_address(&self) -> Ipv4Addr {
         self.playground.borrow().outside
     }
 
-    /// The folder of node `number` with what ends at a reboot.
+    /// Returns the runtime directory of node `number`, which does not survive a reboot.
     pub fn run_dir(&self, number: usize) -> PathBuf {
         self.node(number).run
     }
 
-    /// Name of the node's network interface towards the others.
+    /// Returns the name of the interface that connects a node to its peers.
     pub fn uplink(&self, number: usize) -> &'static str {
         assert!(number <= self.clients.len());
         "eth0"
     }
 
-    /// A path in the test's temporary directory.
+    /// Returns a path in the test's temporary directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    /// The directory in which the daemons look for certificates of registries.
+    /// Returns the daemons' registry certificate directory.
     pub fn certificates(&self) -> PathBuf {
         certificates_in(self.dir.path())
     }
 
-    /// Starts a program in the network namespace of node `number`.
+    /// Spawns a process in the network namespace of node `number`.
     pub fn spawn_on(&self, number: usize, mut command: Command) -> Child {
         let netns = self.playground.borrow().netns(number).unwrap_or_else(|e| panic!("node {number}: {e}"));
         inside(&netns, || command.spawn()).unwrap_or_else(|e| panic!("start a program on node {number}: {e}"))
@@ -173,7 +172,7 @@ impl Nodes {
         listener.unwrap_or_else(|e| panic!("listen on {address} of node {number}: {e}"))
     }
 
-    /// Connects with an address from node `number`.
+    /// Connects to `address` from node `number`.
     pub fn connect_on(&self, number: usize, address: &str) -> std::io::Result<TcpStream> {
         let netns = self.playground.borrow().netns(number).unwrap_or_else(|e| panic!("node {number}: {e}"));
         inside(&netns, || TcpStream::connect(address))
@@ -184,9 +183,8 @@ impl Nodes {
         self.import(number, &[]);
     }
 
-    /// Like [`Nodes::import_sample`], but with SIGKILL as the stop signal. As process 1 the programs in the
-    /// image ignore other signals, so each task that a case removes would use up its grace period of ten
-    /// seconds.
+    /// Like [`Nodes::import_sample`], but with SIGKILL as the stop signal. The image's executables ignore
+    /// other signals as PID 1, so removing a task would otherwise take the full ten-second grace period.
     pub fn import_quick_to_stop(&self, number: usize) {
         self.import(number, &["STOPSIGNAL SIGKILL"]);
     }
@@ -206,42 +204,42 @@ impl Nodes {
             .unwrap_or_else(|e| panic!("kill daemon {number}: {}", chain(&e)));
     }
 
-    /// Starts a node's daemon again and waits until it answers.
+    /// Restarts a stopped daemon and waits until it is ready.
     pub fn start_daemon(&self, number: usize) {
         let outcome = self.playground.borrow_mut().start_daemon(number);
         outcome.unwrap_or_else(|e| panic!("start daemon {number}: {}", chain(&e)));
     }
 
-    /// Starts a node's daemon and kills it after this time, whether it answers by then or not.
+    /// Starts a node's daemon and kills it after `life`, whether or not it is ready.
     pub fn start_daemon_killed_after(&self, number: usize, life: Duration) {
         let name = self.playground.borrow().name.clone();
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 std::thread::sleep(life);
-                // The thread opens the playground anew, because `self` is being changed here.
+                // Reopen the playground, because the other thread has borrowed it mutably.
                 if let Ok(playground) = Playground::open(&name) {
                     let _ended = playground.kill_daemon(number);
                 }
             });
-            // The start fails if the daemon is killed before it answers.
+            // Fails if the daemon is killed before it is ready.
             let _either = self.playground.borrow_mut().start_daemon(number);
         });
         self.kill_daemon(number);
     }
 
-    /// The log of a node's daemon so far.
+    /// Returns the current contents of a node's daemon log.
     pub fn daemon_log(&self, number: usize) -> String {
         std::fs::read_to_string(self.node(number).log).unwrap_or_default()
     }
 
-    /// Runs Gantry's own command line against a node.
+    /// Runs Gantry's CLI against a node.
     pub fn gantry(&self, number: usize, args: &[&str]) -> CommandOutput {
         let socket = format!("unix://{}", self.node(number).socket.display());
         let output = wait::output(Command::new(gantry()).args(["-H", &socket]).args(args));
         answer(output.unwrap_or_else(|e| panic!("start gantry: {e}")))
     }
 
-    /// Replaces `NODE1` and so on in a URL or address by the nodes' addresses.
+    /// Replaces placeholders such as `NODE1` with node addresses.
     fn resolve(&self, text: &str) -> String {
         let playground = self.playground.borrow();
         let named =
@@ -249,23 +247,23 @@ impl Nodes {
         playground.nodes.iter().fold(text.to_owned(), named)
     }
 
-    /// Sends a request from outside the cluster's namespaces. Returns the body, or why there is none.
+    /// Sends a GET request from outside the cluster. Returns the body or an error message.
     pub fn try_from_outside(&self, url: &str) -> Result<String, String> {
         request::get(&self.resolve(url))
     }
 
-    /// Sends a request from outside that must succeed.
+    /// Sends a GET request from outside the cluster and returns the body. Panics on failure.
     pub fn from_outside(&self, url: &str) -> String {
         self.try_from_outside(url).unwrap_or_else(|reason| panic!("GET {url} from outside: {reason}"))
     }
 
-    /// Sends a datagram from outside and returns the answer.
+    /// Sends a datagram from outside the cluster and returns the reply.
     pub fn udp_from_outside(&self, address: &str) -> String {
         request::udp(&self.resolve(address), "ping")
             .unwrap_or_else(|reason| panic!("udp to {address} from outside: {reason}"))
     }
 
-    /// Sends a request from a node itself.
+    /// Sends a GET request from a node's network namespace.
     pub fn on_node(&self, number: usize, url: &str) -> String {
         let netns = self.playground.borrow().netns(number).unwrap_or_else(|e| panic!("node {number}: {e}"));
         inside(&netns, || request::get(url))
@@ -280,7 +278,7 @@ impl Nodes {
         answer.out
     }
 
-    /// Node and id of one running container of a service, or why there is none.
+    /// Returns the node number and ID of any running container of `service`, or an error if there is none.
     pub fn try_container_of(&self, service: &str) -> Result<(usize, String), String> {
         let filter = format!("label=com.docker.swarm.service.name={service}");
         for (index, docker) in self.clients.iter().enumerate() {
@@ -292,13 +290,13 @@ impl Nodes {
         Err(format!("no node has a running container of {service}"))
     }
 
-    /// Node and id of one running container of a service that must have one.
+    /// Like [`Nodes::try_container_of`], but panics if there is no running container.
     pub fn container_of(&self, service: &str) -> (usize, String) {
         self.try_container_of(service).unwrap_or_else(|reason| panic!("{reason}"))
     }
 }
 
-/// Like [`Nodes::in_container_of`], but callable from any thread, and a failure is returned.
+/// Like [`Nodes::in_container_of`], but callable from any thread and does not panic if the client fails.
 pub fn client_of(pid: i64, args: &[&str]) -> CommandOutput {
     let pid = u32::try_from(pid).unwrap_or_else(|_| panic!("no process id: {pid}"));
     let netns = NetNs::of_process(pid).unwrap_or_else(|e| panic!("process {pid}: {e}"));
@@ -310,7 +308,7 @@ fn certificates_in(dir: &Path) -> PathBuf {
     dir.join("certs.d")
 }
 
-/// Additional flags for every daemon: `GANTRY_DAEMON_FLAGS`, split at spaces.
+/// Returns the extra daemon flags from `GANTRY_DAEMON_FLAGS`.
 fn flags() -> Vec<String> {
     std::env::var("GANTRY_DAEMON_FLAGS").unwrap_or_default().split_whitespace().map(str::to_owned).collect()
 }
@@ -327,7 +325,7 @@ fn answer(output: Output) -> CommandOutput {
     }
 }
 
-/// The `gantry` executable, built by `cargo xtask build`.
+/// Returns the path of the `gantry` executable built by `cargo xtask build`.
 pub fn gantry() -> PathBuf {
     std::env::var_os("GANTRY")
         .map_or_else(|| panic!("GANTRY is not set: run this with cargo xtask"), PathBuf::from)

@@ -1,4 +1,5 @@
-//! An object store: MinIO from conda-forge, on loopback of the first node. Unlike moto, it verifies signatures.
+//! Runs MinIO from conda-forge on the first node's loopback interface. Unlike moto, it verifies request
+//! signatures.
 
 use crate::children::ChildGuard;
 use crate::nodes::{Nodes, gantry};
@@ -11,25 +12,23 @@ use tempfile::TempDir;
 
 const PACKAGE: &str = "minio-server=2025.01.20.14.49.07";
 const USER: &str = "gantry";
-/// The secret key.
+/// The S3 secret access key.
 pub const SECRET: &str = "streng-geheim";
-/// The one bucket.
 const BUCKET: &str = "tests";
-/// How long a program may take to start.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How a store is reached.
+/// The protocol used to reach the object store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
-    /// By http.
+    /// Plain HTTP.
     Plain,
-    /// By https, with a certificate of a private authority.
+    /// HTTPS with a certificate from a private CA.
     Tls,
 }
 
 /// The running store. It stops on drop.
 pub struct ObjectStore {
-    /// Its address, with the scheme.
+    /// The endpoint URL, including the scheme.
     pub endpoint: String,
     _server: ChildGuard,
     dir: TempDir,
@@ -39,7 +38,7 @@ fn write(path: &Path, text: &str) {
     fs::write(path, text).unwrap_or_else(|e| panic!("write {}: {e}", path.display()));
 }
 
-/// Starts a program on the first node, and waits for words in its log.
+/// Starts a process on the first node and waits until its log contains `ready`.
 fn start(nodes: &Nodes, mut command: Command, log: &Path, ready: &str) -> ChildGuard {
     let output =
         || File::options().create(true).append(true).open(log).unwrap_or_else(|e| panic!("make a log: {e}"));
@@ -54,7 +53,7 @@ fn start(nodes: &Nodes, mut command: Command, log: &Path, ready: &str) -> ChildG
 }
 
 impl ObjectStore {
-    /// Starts it on port 9000. The test must require [`fixtures::micromamba`].
+    /// Starts MinIO on port 9000. The test must require [`fixtures::micromamba`].
     pub fn start(nodes: &Nodes, way: Transport) -> Self {
         let program = fixtures::conda(&[PACKAGE]).join("bin/minio");
         let dir = tempfile::tempdir().unwrap_or_else(|e| panic!("make a folder: {e}"));
@@ -78,12 +77,12 @@ impl ObjectStore {
         Self { endpoint, _server: server, dir }
     }
 
-    /// A path for the files of a case.
+    /// Returns a path in the store's temporary directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    /// Gives a command the variables by which the AWS tools would find the store, and no others of theirs.
+    /// Points a command's `AWS_*` environment variables at this store and removes any inherited ones.
     pub fn set_env(&self, command: &mut Command) {
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("AWS_")) {
             command.env_remove(name);
@@ -93,7 +92,7 @@ impl ObjectStore {
         command.env("HOME", self.dir.path());
     }
 
-    /// The command `gantry registry` for a port of loopback, with a data folder for that port.
+    /// Builds a `gantry registry` command that listens on a loopback port and uses a per-port data directory.
     pub fn registry_command(&self, port: u16, flags: &[&str]) -> Command {
         let mut command = Command::new(gantry());
         command.args(["registry", "--listen", &format!("127.0.0.1:{port}")]).args(flags);
@@ -101,7 +100,7 @@ impl ObjectStore {
         command
     }
 
-    /// Starts that registry on the first node. It is killed on drop.
+    /// Runs [`Self::registry_command`] on the first node. The registry is killed on drop.
     pub fn registry(&self, nodes: &Nodes, port: u16, flags: &[&str]) -> ChildGuard {
         let log = self.path(&format!("registry-{port}.log"));
         start(nodes, self.registry_command(port, flags), &log, "registry is ready")

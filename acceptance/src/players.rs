@@ -1,4 +1,5 @@
-//! Players of `sample-server game`: many WebSockets that send at a steady rate, whether answers come or not.
+//! An open-loop load generator for `sample-server game`: WebSocket clients that send at a fixed rate
+//! regardless of responses.
 
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, EventData, EventFlags};
@@ -11,20 +12,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// The key of the example in RFC 6455, 1.3, and the answer to it.
+/// The example key and accept value from RFC 6455, section 1.3.
 const KEY: &str = "dGhlIHNhbXBsZSBub25jZQ==";
 const ACCEPT: &str = "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=";
-/// A text frame with the mask 0 and one letter.
+/// A one-byte text frame with a zero mask.
 const MOVE: [u8; 7] = [0x81, 0x81, 0, 0, 0, 0, b'x'];
-/// How long an answer may take.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The answer to one message.
+/// The server's response to one message.
 #[derive(Debug, Clone, Copy)]
 pub struct Response {
-    /// When the message was due.
+    /// The message's scheduled send time.
     pub due: Instant,
-    /// How long the answer took from then.
+    /// Latency, measured from the scheduled send time.
     pub took: Duration,
     /// The server's counter.
     pub counter: u64,
@@ -32,14 +32,14 @@ pub struct Response {
     pub version: u64,
 }
 
-/// Players that play.
+/// A handle to the running load generator.
 pub struct Players {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<io::Result<Vec<Response>>>>,
 }
 
 impl Players {
-    /// Connects, and begins to send `rate` messages in a second, all players together.
+    /// Connects `count` players, which together send `rate` messages per second.
     pub fn start(address: &str, count: usize, rate: u32) -> io::Result<Self> {
         let players = (0..count).map(|_| Player::join(address)).collect::<io::Result<Vec<_>>>()?;
         let stop = Arc::new(AtomicBool::new(false));
@@ -47,8 +47,8 @@ impl Players {
         Ok(Self { stop, thread: Some(std::thread::spawn(move || play(players, pause, &stopped))) })
     }
 
-    /// Sends no more, and returns all answers. It is an error if one is missing, if a connection has broken, or if the
-    /// server has forgotten a player's move.
+    /// Stops sending and returns all responses. Fails if a response is missing, a connection broke or the
+    /// server lost a player's move.
     pub fn stop(mut self) -> io::Result<Vec<Response>> {
         self.stop.store(true, Ordering::Relaxed);
         let ended = self.thread.take().and_then(|thread| thread.join().ok());
@@ -81,7 +81,7 @@ fn play(mut players: Vec<Player>, pause: Duration, stop: &AtomicBool) -> io::Res
             return Err(io::Error::other(format!("{} of {sent} messages have an answer", answers.len())));
         }
         events.clear();
-        // epoll itself would wait a whole millisecond.
+        // Wait with `poll`, because epoll timeouts have millisecond resolution.
         rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&epoll, PollFlags::IN)], Some(&tick)))?;
         epoll::wait(&epoll, spare_capacity(&mut events), Some(&Timespec::default()))?;
         for event in &events {
@@ -93,7 +93,7 @@ fn play(mut players: Vec<Player>, pause: Duration, stop: &AtomicBool) -> io::Res
 
 struct Player {
     stream: TcpStream,
-    /// When the messages without an answer were due.
+    /// Scheduled send times of the messages still awaiting a response.
     open: VecDeque<Instant>,
     answered: u64,
     input: Vec<u8>,

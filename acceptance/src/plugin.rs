@@ -1,19 +1,20 @@
-//! Folders for `docker plugin create`. Their programs are this machine's: each plug-in mounts its `/usr`.
+//! Builds directories for `docker plugin create`. Each plugin mounts the host's `/usr` for its executables.
 
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-/// The examples of docs/plugins.md.
+/// Returns the directory of the example plugins from docs/plugins.md.
 pub fn examples() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/plugins")
 }
 
-/// A mount of the host, as a configuration has it.
+/// Returns a bind mount entry for a plugin config.
 pub fn mount(source: &Path, destination: &str, access: &str) -> Value {
     json!({ "source": source, "destination": destination, "type": "bind", "options": ["rbind", access] })
 }
 
-/// The configuration of a plug-in of a kind, such as `volumedriver`. It listens at `/run/docker/plugins/p.sock`.
+/// Returns the config for a plugin of type `kind` (such as `volumedriver`) that listens on
+/// `/run/docker/plugins/p.sock`.
 pub fn config(kind: &str, entrypoint: &[&str]) -> Value {
     json!({
         "description": format!("a {kind} for tests"),
@@ -24,7 +25,7 @@ pub fn config(kind: &str, entrypoint: &[&str]) -> Value {
     })
 }
 
-/// The same for one of the examples, which gets its socket and one more argument.
+/// Returns the config for an example script, which is passed its socket path and `argument`.
 pub fn example(kind: &str, script: &str, argument: &str) -> Value {
     config(
         kind,
@@ -32,14 +33,14 @@ pub fn example(kind: &str, script: &str, argument: &str) -> Value {
     )
 }
 
-/// The example for volumes.
+/// Returns the config for the example volume plugin.
 pub fn volumes() -> Value {
     let mut config = example("volumedriver", "volume", "/mnt/volumes");
     config["propagatedMount"] = "/mnt/volumes".into();
     config
 }
 
-/// Writes a folder with this configuration. Its root file system has the examples.
+/// Writes a plugin directory with `config` and a root filesystem containing the examples.
 pub fn write(dir: &Path, config: &Value) -> String {
     let rootfs = dir.join("rootfs");
     let write = || {

@@ -1,5 +1,4 @@
-//! A private registry: `gantry registry` on the first node, with users and with a certificate from its own
-//! authority.
+//! Runs `gantry registry` on the first node with password authentication and a certificate from a private CA.
 
 use crate::nodes::{Nodes, gantry};
 use crate::wait;
@@ -10,14 +9,14 @@ use std::time::Duration;
 
 /// Password of the user `anna`.
 pub const PASSWORD: &str = "geheim";
-/// As `htpasswd -nbB -C 4 anna geheim` prints it.
+/// Output of `htpasswd -nbB -C 4 anna geheim`.
 const ANNA: &str = "anna:$2y$04$FfWUM.Ad0jBijjqTR9BJgOTBE/AECSkEPGQ48Q5j4ZppYX3x0tAA6\n";
-/// The same for `bert` with the password `anders`.
+/// The htpasswd entry for `bert`, with the password `anders`.
 const BERT: &str = "bert:$2y$04$HcTd0YHF0wGPL7psgrureemnCqow.xrjqavxFfCRegMSKIqxs7vbS\n";
 
 /// The running registry. It stops on drop.
 pub struct PrivateRegistry {
-    /// `address:port`.
+    /// The registry's `address:port`.
     pub host: String,
     child: Child,
     authority: String,
@@ -26,7 +25,7 @@ pub struct PrivateRegistry {
 }
 
 impl PrivateRegistry {
-    /// Starts the registry on a port of the first node. No daemon trusts its authority yet.
+    /// Starts the registry on the first node. Daemons do not trust its CA until [`Self::trust`] is called.
     pub fn start(nodes: &Nodes, port: u16) -> Self {
         let address = nodes.registry();
         let address = address.rsplit_once(':').map_or(address.as_str(), |(address, _)| address).to_owned();
@@ -57,7 +56,7 @@ impl PrivateRegistry {
         registry
     }
 
-    /// Puts the certificate of its authority where the daemons look for it.
+    /// Installs the CA certificate in the daemons' certificate directory.
     pub fn trust(&self) {
         let path = self.trusted.join("ca.crt");
         std::fs::create_dir_all(&self.trusted)
@@ -65,12 +64,12 @@ impl PrivateRegistry {
             .unwrap_or_else(|e| panic!("write {}: {e}", path.display()));
     }
 
-    /// Replaces the user `anna` by `bert`, whose password is `anders`.
+    /// Replaces the user `anna` with `bert`, whose password is `anders`.
     pub fn exchange_users(&self) {
         std::fs::write(&self.users, BERT).unwrap_or_else(|e| panic!("write {}: {e}", self.users.display()));
     }
 
-    /// The name of an image in this registry.
+    /// Prefixes an image name with the registry's address.
     pub fn image(&self, rest: &str) -> String {
         format!("{}/{rest}", self.host)
     }
@@ -80,7 +79,7 @@ impl Drop for PrivateRegistry {
     fn drop(&mut self) {
         let _gone = self.child.kill();
         let _ended = self.child.wait();
-        // The next registry on these nodes has a new authority.
+        // The next registry on these nodes will have a different CA.
         let _ = std::fs::remove_dir_all(&self.trusted);
     }
 }

@@ -1,16 +1,16 @@
-//! Pseudo-random numbers that are the same for the same seed.
+//! Deterministic pseudorandom numbers.
 
-/// A generator (SplitMix64).
+/// A SplitMix64 generator.
 #[derive(Debug, Clone)]
 pub struct Random(u64);
 
 impl Random {
-    /// Starts from a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// A number below `limit`.
+    /// Returns a number in `0..limit`.
     pub fn below(&mut self, limit: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -19,7 +19,7 @@ impl Random {
         (z ^ (z >> 31)) % limit
     }
 
-    /// Shuffles a list (Fisher and Yates).
+    /// Shuffles a slice with the Fisher-Yates algorithm.
     pub fn shuffle<T>(&mut self, list: &mut [T]) {
         for last in (1..list.len()).rev() {
             let chosen = self.below(last as u64 + 1);

@@ -1,23 +1,23 @@
-//! A witness of jobs: a folder that all nodes of a playground share, in which each container notes its start. So a test need not
-//! believe the managers.
+//! Records job runs independently of the managers. Each container logs its start in a directory shared by all
+//! playground nodes.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// The folder.
+/// The shared directory in which containers record their starts.
 pub struct Recorder(TempDir);
 
-/// The start of one container.
+/// One recorded container start.
 #[derive(Debug, Clone)]
 pub struct StartRecord {
-    /// Its job; `-` for a service.
+    /// The job name, or `-` for a service.
     pub job: String,
-    /// The time of its run.
+    /// The run's scheduled time.
     pub due: Option<Timestamp>,
-    /// When its program began, by the machine's clock.
+    /// The actual start time, according to the host clock.
     pub at: Timestamp,
-    /// Whether another container of the same shard ran at that moment.
+    /// Whether another container of the same shard was already running.
     pub is_twice: bool,
 }
 
@@ -28,12 +28,12 @@ impl Default for Recorder {
 }
 
 impl Recorder {
-    /// The path of the folder. Containers have it as /witness.
+    /// Returns the host path of the directory, which containers mount at /witness.
     pub fn dir(&self) -> String {
         self.0.path().display().to_string()
     }
 
-    /// The specification of a service whose containers note their start, and then work for a while.
+    /// Returns a service spec whose containers record their start and then run for `millis` milliseconds.
     pub fn service(&self, name: &str, image: &str, millis: u64, labels: &Value) -> Value {
         let container = json!({
             "Image": image,
@@ -43,7 +43,7 @@ impl Recorder {
         json!({"Name": name, "Labels": labels, "TaskTemplate": {"ContainerSpec": container}})
     }
 
-    /// All starts so far.
+    /// Returns all starts recorded so far.
     pub fn starts(&self) -> Vec<StartRecord> {
         let start = |line: &str| {
             let [job, _, due, micros, company] = line.split(' ').collect::<Vec<_>>()[..] else { return None };

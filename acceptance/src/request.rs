@@ -1,37 +1,36 @@
-//! Requests from a client outside the cluster: each uses a new connection and has a time limit.
+//! Requests from outside the cluster. Each uses a new connection and has a timeout.
 
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
-/// A request fails if the answer takes longer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Sends a GET request. Returns the body, or a sentence that says what went wrong.
+/// Sends a GET request. Returns the body or an error message.
 pub fn get(url: &str) -> Result<String, String> {
     let rest = url.strip_prefix("http://").ok_or_else(|| format!("{url:?} does not begin with http://"))?;
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
     get_at(host, host, path)
 }
 
-/// The same at an address that the host's name does not lead to.
+/// Sends a GET request to `address` with `host` in the `Host` header.
 pub fn get_at(address: &str, host: &str, path: &str) -> Result<String, String> {
     get_within(REQUEST_TIMEOUT, address, host, path)
 }
 
-/// The same with another time limit.
+/// Like [`get_at`], with a custom timeout.
 pub fn get_within(timeout: Duration, address: &str, host: &str, path: &str) -> Result<String, String> {
     send(timeout, address, host, &format!("GET /{path} HTTP/1.1\r\n"), "")
 }
 
-/// Sends a body to a host at an address.
+/// Sends a POST request to `address` with `host` in the `Host` header.
 pub fn post_at(address: &str, host: &str, path: &str, body: &str) -> Result<String, String> {
     let length = body.len();
     let line = format!("POST /{path} HTTP/1.1\r\nContent-Length: {length}\r\n");
     send(Duration::from_secs(30), address, host, &line, body)
 }
 
-/// Sends a request that begins with these lines.
+/// Sends a request. `lines` holds the request line and any extra headers.
 fn send(timeout: Duration, address: &str, host: &str, lines: &str, body: &str) -> Result<String, String> {
     let fail = |e: std::io::Error| format!("{host}: {e}");
     let target =
@@ -53,7 +52,7 @@ fn send(timeout: Duration, address: &str, host: &str, lines: &str, body: &str) -
     }
 }
 
-/// Puts the pieces of a body together. What comes after a piece that is not whole is left out.
+/// Decodes a chunked body, stopping at the first incomplete chunk.
 fn unchunked(mut rest: &str) -> String {
     let mut body = String::new();
     while let Some((size, more)) = rest.split_once("\r\n") {
@@ -65,7 +64,7 @@ fn unchunked(mut rest: &str) -> String {
     body
 }
 
-/// Sends a datagram and returns the answer. Answers from any other address are ignored.
+/// Sends a datagram and returns the reply. Replies from other addresses are ignored.
 pub fn udp(address: &str, text: &str) -> Result<String, String> {
     let fail = |e: std::io::Error| format!("{address}: {e}");
     let socket = UdpSocket::bind("0.0.0.0:0").map_err(fail)?;

@@ -1,9 +1,9 @@
-//! A pen: a set of namespaces for one engine. Killing their first process removes everything that the engine
-//! has created.
+//! Isolates a container engine in its own namespaces. Killing their init process removes everything that the
+//! engine created.
 //!
-//! Daemons, shims, conmon processes and containers share one PID namespace. Their mounts are in one mount
-//! namespace with its own /run, and their interfaces in one network namespace. Cgroups do not end with a
-//! process, so all of them are below one cgroup with the pen's name.
+//! Daemons, shims, conmon processes and containers share a PID namespace, a mount namespace with a private
+//! /run, and a network namespace. Cgroups outlive their processes, so they are all placed under a parent
+//! named after the sandbox.
 
 use crate::bench::dockerd::children;
 use crate::docker::{CommandOutput, answer};
@@ -14,9 +14,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// What the first process does before it waits. The host must not see the mounts made here, and the engine
-/// must not see the host's /run. IP forwarding is enabled because dockerd otherwise prints a warning to each
-/// client, and a new namespace inherits the setting from the host.
+/// The init process's setup script. Its mounts must not propagate to the host, and the engine must not see
+/// the host's /run. It enables IP forwarding, which is otherwise inherited from the host, because dockerd
+/// warns every client if it is off.
 const SETUP: &str = "mount -t proc proc /proc && mount -t tmpfs -o mode=755 run /run && ip link set lo up && \
                      echo 1 > /proc/sys/net/ipv4/ip_forward && echo ready > \"$1/ready\" && exec \"$2\" init -- sleep infinity";
 
@@ -30,8 +30,8 @@ pub struct Sandbox {
 }
 
 impl Sandbox {
-    /// Creates the namespaces. Their first process is the reaper `gantry-runtime init`, which adopts the
-    /// orphans of shims and conmon.
+    /// Creates the namespaces with `gantry-runtime init` as PID 1, which reaps the orphans of shims and
+    /// conmon.
     pub fn new(name: &str) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let dir = tempfile::Builder::new().prefix(&format!("gty-{name}-")).tempdir();
@@ -58,25 +58,25 @@ impl Sandbox {
         pen
     }
 
-    /// A path in the pen's directory. It is the same inside and outside.
+    /// Returns a path in the sandbox directory, valid both inside and outside the sandbox.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    /// The cgroup below which all containers of the pen must be.
+    /// Returns the cgroup parent that all containers in the sandbox must use.
     pub fn parent(&self) -> &str {
         &self.parent
     }
 
-    /// A command inside the pen. It is killed after half a minute. It stays in the foreground, so that it can
-    /// read from a terminal.
+    /// Builds a sandboxed command with a 30-second timeout. It runs in the foreground so that it can read
+    /// from a terminal.
     pub fn command(&self, program: impl AsRef<Path>) -> Command {
         let mut command = self.daemon("timeout");
         command.args(["--foreground", "-k", "1", "30"]).arg(program.as_ref());
         command
     }
 
-    /// A long-running command inside the pen.
+    /// Builds a sandboxed command without a timeout.
     pub fn daemon(&self, program: impl AsRef<Path>) -> Command {
         let mut command = Command::new("nsenter");
         let target = self.first.to_string();
@@ -89,7 +89,7 @@ impl Sandbox {
         command
     }
 
-    /// Starts a long-running command and writes its output to a file in the pen's directory.
+    /// Spawns a long-running command that logs to a file in the sandbox directory.
     pub fn start(&mut self, command: &mut Command, log: &str) {
         let path = self.path(log);
         let file = std::fs::File::create(&path).unwrap_or_else(|e| panic!("create {}: {e}", path.display()));
@@ -98,7 +98,7 @@ impl Sandbox {
         self.daemons.push(command.spawn().unwrap_or_else(|e| panic!("start {command:?}: {e}")));
     }
 
-    /// Content of a file in the pen's directory, for error messages.
+    /// Reads a file in the sandbox directory. Returns an empty string on error.
     pub fn read(&self, name: &str) -> String {
         std::fs::read_to_string(self.path(name)).unwrap_or_default()
     }
@@ -106,7 +106,7 @@ impl Sandbox {
 
 impl Drop for Sandbox {
     fn drop(&mut self) {
-        // Killing unshare kills the first process, and the kernel then kills all others in the PID namespace.
+        // Killing unshare kills PID 1, and the kernel then kills the rest of the PID namespace.
         let _ = self.holder.kill();
         let _ = self.holder.wait();
         for daemon in &mut self.daemons {

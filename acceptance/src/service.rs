@@ -1,5 +1,4 @@
-//! Services and overlay networks of a case: created with only the options that matter to it, awaited, and
-//! removed at its end.
+//! Builders and cleanup guards for the services and overlay networks that tests create.
 
 use crate::cluster::{WAIT_TIMEOUT, image, remove, running};
 use crate::docker::Docker;
@@ -7,7 +6,7 @@ use crate::nodes::Nodes;
 use crate::wait;
 use std::collections::BTreeSet;
 
-/// Describes a service before it is created.
+/// A builder for a [`Service`].
 #[must_use = "nothing is made before `create` or `submit`"]
 pub struct ServiceBuilder<'a> {
     nodes: &'a Nodes,
@@ -26,7 +25,7 @@ pub struct Service<'a> {
 }
 
 impl Nodes {
-    /// Describes a service with one task of the sample image.
+    /// Returns a builder for a single-replica service that runs the sample image.
     pub fn service(&self, name: &str) -> ServiceBuilder<'_> {
         ServiceBuilder {
             nodes: self,
@@ -39,7 +38,7 @@ impl Nodes {
         }
     }
 
-    /// Creates an overlay network with these flags, which plain containers may join.
+    /// Creates an attachable overlay network with the given flags.
     pub fn overlay(&self, name: &str, flags: &str) -> Overlay<'_> {
         self.docker(1).ok(&format!("network create -d overlay --attachable {flags} {name}"));
         Overlay { nodes: self, name: name.to_owned() }
@@ -47,17 +46,17 @@ impl Nodes {
 }
 
 impl<'a> ServiceBuilder<'a> {
-    /// Its name.
+    /// Returns the service name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// How many tasks it will have.
+    /// Returns the expected number of tasks.
     pub fn count(&self) -> usize {
         self.count
     }
 
-    /// Creates the service with another client than the stock one of node 1.
+    /// Sets the client that creates the service. The default is node 1's Docker CLI.
     pub fn by(self, docker: &Docker) -> Self {
         Self { docker: docker.clone(), ..self }
     }
@@ -77,12 +76,12 @@ impl<'a> ServiceBuilder<'a> {
         self.flags(&format!("--network {name}"))
     }
 
-    /// Publishes a port, written as for `--publish`.
+    /// Publishes a port, given in `--publish` syntax.
     pub fn publish(self, port: &str) -> Self {
         self.flags(&format!("--publish {port}"))
     }
 
-    /// Adds flags of `service create`, split at spaces.
+    /// Adds whitespace-separated `service create` flags.
     pub fn flags(mut self, flags: &str) -> Self {
         self.flags.extend(flags.split_whitespace().map(str::to_owned));
         self
@@ -94,12 +93,12 @@ impl<'a> ServiceBuilder<'a> {
         self
     }
 
-    /// Uses another image.
+    /// Overrides the image.
     pub fn image(self, image: &str) -> Self {
         Self { image: image.to_owned(), ..self }
     }
 
-    /// Replaces the image's command. The text is split at spaces.
+    /// Overrides the image's command with whitespace-separated arguments.
     pub fn runs(self, command: &str) -> Self {
         Self { command: command.split_whitespace().map(str::to_owned).collect(), ..self }
     }
@@ -129,24 +128,24 @@ impl<'a> ServiceBuilder<'a> {
 }
 
 impl Service<'_> {
-    /// Waits until this many tasks run and no others are desired.
+    /// Waits until the running and desired task counts both equal `count`.
     pub fn await_tasks(&self, count: usize) {
         running(self.nodes, 1, &self.name, count);
     }
 
-    /// Short ids, and thus host names, of its running containers on all nodes.
+    /// Returns the short IDs (which are also the hostnames) of the service's running containers.
     pub fn containers(&self) -> BTreeSet<String> {
         (1..=self.nodes.all().len()).flat_map(|number| self.containers_on(number)).collect()
     }
 
-    /// Short ids of its running containers on one node.
+    /// Returns the short IDs of the service's running containers on one node.
     pub fn containers_on(&self, number: usize) -> Vec<String> {
         let filter = format!("label=com.docker.swarm.service.name={}", self.name);
         let ids = self.nodes.docker(number).ok_args(&["ps", "-q", "--filter", &filter]);
         ids.lines().map(str::to_owned).collect()
     }
 
-    /// Node and id of one of its running containers.
+    /// Returns the node number and ID of one of the service's running containers.
     pub fn container(&self) -> (usize, String) {
         self.nodes.container_of(&self.name)
     }
@@ -154,7 +153,7 @@ impl Service<'_> {
 
 impl Drop for Service<'_> {
     fn drop(&mut self) {
-        // If the case failed, the next one cleans up before it starts.
+        // After a failure, leave cleanup to the playground teardown.
         if !std::thread::panicking() {
             remove(self.nodes, &self.name);
         }

@@ -22,20 +22,20 @@ pub fn require(condition: bool, reason: &'static str) -> Result<(), &'static str
     if condition { Ok(()) } else { Err(reason) }
 }
 
-/// When and how a test runs. The default is the default tier, in parallel with other tests.
+/// Scheduling options for a test. By default, a test runs in the default tier, in parallel with others.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Tags {
     /// The test runs only in the full tier.
     pub full: bool,
     /// The test runs alone.
     pub serial: bool,
-    /// What the machine must provide.
+    /// A precondition on the host. The test is skipped if it is not met.
     pub requirement: Option<Requirement>,
 }
 
 /// A test that runs against a fixture of type `F`. It fails by panicking.
 pub struct Case<F> {
-    /// A sentence that states the behaviour under test.
+    /// A sentence that states the behavior under test.
     pub name: &'static str,
     run: fn(&F),
     tags: Tags,
@@ -134,7 +134,7 @@ impl Suite {
         self.trials.push(trial.with_ignored_flag(skipped.is_some()));
     }
 
-    /// Lists or runs the tests, as the command line asks.
+    /// Lists or runs the tests, depending on the command-line arguments.
     pub fn run(self) -> ExitCode {
         libtest_mimic::run(&self.arguments, self.trials).exit_code()
     }

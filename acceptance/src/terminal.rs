@@ -1,23 +1,23 @@
-//! A user at a terminal: runs a command in a real pseudo-terminal, created by script(1), and types into it.
+//! Simulates an interactive user by running a command in a script(1) pseudo-terminal and typing into it.
 
 use std::io::{Read, Write};
 use std::process::{Command, Stdio};
 
-/// Runs a command in a terminal of 33 rows and 101 columns, and types the input after the prompt of its
-/// shell. Returns the exit code and the screen.
+/// Runs a command in a terminal of 33 rows and 101 columns and types `input` at the shell prompt. Returns the
+/// exit code and terminal output.
 ///
-/// The arguments of the command must not contain single quotes.
+/// The command's arguments must not contain single quotes.
 pub fn typed(command: &Command, input: &[u8]) -> (i32, String) {
     typed_at(command, "# ", input)
 }
 
-/// Like [`typed`], for another prompt. If the prompt is empty, the input is typed at once.
+/// Like [`typed`], with a custom prompt. If the prompt is empty, the input is typed immediately.
 pub fn typed_at(command: &Command, prompt: &str, input: &[u8]) -> (i32, String) {
     let words: Vec<String> = std::iter::once(command.get_program())
         .chain(command.get_args())
         .map(|w| format!("'{}'", w.to_string_lossy()))
         .collect();
-    // Ends a session that would otherwise never exit.
+    // Guard against sessions that never exit.
     let mut script = Command::new("timeout");
     script.args(["20", "script"]);
     for (key, value) in command.get_envs() {
@@ -35,8 +35,7 @@ pub fn typed_at(command: &Command, prompt: &str, input: &[u8]) -> (i32, String) 
         .unwrap_or_else(|e| panic!("start script: {e}"));
     let mut stdin = child.stdin.take().unwrap_or_else(|| panic!("script has no stdin"));
     let mut stdout = child.stdout.take().unwrap_or_else(|| panic!("script has no stdout"));
-    // Until the client has switched the terminal to raw mode, the line discipline would process the keys. So
-    // wait for the prompt.
+    // Wait for the prompt: until the client enables raw mode, the line discipline would interpret the keys.
     let mut seen = Vec::new();
     let mut buffer = [0u8; 4096];
     while !String::from_utf8_lossy(&seen).contains(prompt) {

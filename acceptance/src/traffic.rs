@@ -1,4 +1,4 @@
-//! Clients that send requests continuously while something else happens, until they are stopped.
+//! Background clients that send requests continuously until stopped.
 
 use crate::cluster::WAIT_TIMEOUT;
 use crate::wait;
@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// One request. Returns the answer, or what went wrong.
+/// A function that sends one request and returns the response or an error message.
 pub type RequestFn = Box<dyn Fn() -> Result<String, String> + Send>;
-/// Judges an answer and the time it took. Returns a complaint if something is wrong.
+/// A function that checks a response and its latency, and returns a failure message if either is
+/// unacceptable.
 pub type ResponseCheck = fn(Duration, &Result<String, String>) -> Option<String>;
 
 /// The running clients.
@@ -44,7 +45,7 @@ impl Traffic {
         Self { clients: asks.into_iter().map(client).collect(), stop, asked }
     }
 
-    /// Like [`Self::stop`], but first waits until the clients have sent `least` requests in all.
+    /// Like [`Self::stop`], but first waits until the clients have sent a total of `least` requests.
     pub fn stop_after(self, least: usize) -> (usize, Vec<String>) {
         wait::until("the clients have sent enough requests", WAIT_TIMEOUT, || {
             let asked = self.asked.load(Ordering::Relaxed);
@@ -53,7 +54,7 @@ impl Traffic {
         self.stop()
     }
 
-    /// Stops the clients. Returns the number of requests, and the complaints.
+    /// Stops the clients and returns the request count and failure messages.
     pub fn stop(mut self) -> (usize, Vec<String>) {
         self.stop.store(true, Ordering::Relaxed);
         let clients = std::mem::take(&mut self.clients).into_iter();
@@ -65,7 +66,7 @@ impl Traffic {
 
 impl Drop for Traffic {
     fn drop(&mut self) {
-        // Stops the clients even if the case fails.
+        // Stop the clients even if the test panics.
         self.stop.store(true, Ordering::Relaxed);
     }
 }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 /// Timeout for a command that is expected to exit.
 pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// Bounds of the interval between polls. It grows because many conditions start a client process, and these
-/// would otherwise take the CPU from the daemons that they wait for.
+/// Bounds for the polling backoff. Many conditions spawn a client process, so rapid polling would starve the
+/// daemons of CPU.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -26,7 +26,7 @@ pub fn stdout(command: &mut Command) -> String {
     stdout_within(command, COMMAND_TIMEOUT)
 }
 
-/// Like [`stdout`], with another timeout.
+/// Like [`stdout`], with a custom timeout.
 pub fn stdout_within(command: &mut Command, timeout: Duration) -> String {
     let output = gantry_linux::process::output_within(command, timeout);
     let output = output.unwrap_or_else(|e| panic!("run {command:?}: {e}"));
@@ -52,7 +52,8 @@ pub fn that(holds: bool, otherwise: impl Into<String>) -> Result<(), String> {
     if holds { Ok(()) } else { Err(otherwise.into()) }
 }
 
-/// Whether a process on this machine runs `sleep SECONDS`. Tests run in parallel, so each uses its own number.
+/// Returns whether any process on the host is running `sleep SECONDS`. Tests run in parallel, so each must
+/// use a unique duration.
 pub fn is_sleeping(seconds: &str) -> bool {
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let mut lines = processes.filter_map(|entry| std::fs::read(entry.path().join("cmdline")).ok());

@@ -1,5 +1,5 @@
-//! Applications from Compose files: `gantry up` and what belongs to it, on one node that is in no cluster. What keys mean
-//! is also shown on a cluster of three.
+//! Tests of `gantry up` and related Compose commands on a standalone node. The tests of Compose keys also run
+//! on a three-node cluster.
 
 mod commands;
 mod compose_compat;
@@ -25,12 +25,12 @@ use tempfile::TempDir;
 /// A node with the sample image.
 pub struct Fixture {
     pub nodes: Nodes,
-    /// The daemons' folder for descriptions of devices. In the host's own, the nodes of other tests would find them too.
+    /// A private CDI spec directory, so that other tests' nodes do not discover these devices.
     devices: TempDir,
 }
 
 impl Fixture {
-    /// Starts this many nodes.
+    /// Starts `count` nodes.
     pub fn new(count: usize) -> Self {
         let devices = tempfile::tempdir().unwrap_or_else(|e| panic!("make a folder for devices: {e}"));
         let flag = format!("--cdi-spec-dir={}", devices.path().display());
@@ -39,7 +39,8 @@ impl Fixture {
         Self { nodes, devices }
     }
 
-    /// The client of the node on which a container is. Where its successor runs elsewhere, that node counts.
+    /// Returns the client for a container's node, preferring the node where a container of that name is
+    /// running.
     pub fn docker_of(&self, container: &str) -> &Docker {
         let runs = |docker: &Docker| {
             let found = docker.get(&format!("containers/{container}/json")).ok()?;
@@ -50,12 +51,12 @@ impl Fixture {
         found.unwrap_or_else(|| panic!("no node has a container {container}")).1
     }
 
-    /// Gantry's client.
+    /// Returns a client that uses Gantry's CLI.
     pub fn gantry(&self) -> Docker {
         self.nodes.cli(1)
     }
 
-    /// Writes a file of the application, and returns its path.
+    /// Writes a file in the application directory and returns its path.
     pub fn write(&self, name: &str, text: &str) -> PathBuf {
         let path = self.nodes.path("app").join(name);
         let written = std::fs::create_dir_all(path.parent().unwrap_or(&path))
@@ -64,19 +65,19 @@ impl Fixture {
         path
     }
 
-    /// Runs a command of `gantry compose` for the application.
+    /// Runs a `gantry compose` subcommand for the application.
     pub fn compose(&self, words: &[&str]) -> CommandOutput {
         let file = self.nodes.path("app").join("compose.yaml").display().to_string();
         self.gantry().try_run(["compose", "-f", &file].iter().chain(words))
     }
 
-    /// Writes the Compose file, and runs it.
+    /// Writes the Compose file and runs `up`.
     pub fn try_up(&self, text: &str, flags: &[&str]) -> CommandOutput {
         self.write("compose.yaml", text);
         self.compose(&[&["up"], flags].concat())
     }
 
-    /// The same for an application that must run.
+    /// Like [`Self::try_up`], but panics on failure.
     pub fn up(&self, text: &str) -> String {
         let answer = self.try_up(text, &[]);
         assert_eq!(answer.code, 0, "{}\n{}", answer.err, answer.out);
@@ -90,19 +91,19 @@ impl Fixture {
         }
     }
 
-    /// Whether there are several nodes.
+    /// Returns whether the fixture has more than one node.
     pub fn is_cluster(&self) -> bool {
         self.nodes.all().len() > 1
     }
 
-    /// The output of a command of `gantry compose` that must succeed.
+    /// Runs a `gantry compose` subcommand and returns its output. Panics on failure.
     pub fn done(&self, words: &[&str]) -> String {
         let answer = self.compose(words);
         assert_eq!(answer.code, 0, "{words:?}: {}{}", answer.err, answer.out);
         answer.out.trim().to_owned()
     }
 
-    /// The output of a command in a container.
+    /// Runs a command in a service's container and returns its output.
     pub fn exec(&self, service: &str, words: &[&str]) -> String {
         let answer = self.compose(&[&["exec", "-T", service], words].concat());
         assert_eq!(answer.code, 0, "{words:?} in {service}: {}", answer.err);

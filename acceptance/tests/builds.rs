@@ -1,4 +1,4 @@
-//! Images from Dockerfiles, built by the clients that people have: docker with buildx and compose, docker without them, and
+//! Dockerfile builds with each supported client: Docker with and without buildx and Compose, and
 //! `gantry build`.
 
 mod cache;
@@ -39,23 +39,23 @@ impl Fixture {
         Self { nodes, stock: docker_cli::clients() }
     }
 
-    /// Docker's client with buildx and compose.
+    /// Returns the Docker CLI with buildx and Compose.
     pub fn docker(&self) -> Docker {
         self.docker_of(&self.nodes, 1)
     }
 
-    /// The same client for a node that a case has started itself.
+    /// Like [`Self::docker`], for a node started by the test.
     pub fn docker_of(&self, nodes: &Nodes, number: usize) -> Docker {
         docker_cli::configure(&nodes.path("config.json"), &self.stock);
         nodes.docker(number).by(self.stock.join("docker"))
     }
 
-    /// Debian 12's client 20.10, which orders its builds by `POST /build?version=2`.
+    /// Returns Debian 12's Docker CLI 20.10, which builds via `POST /build?version=2`.
     pub fn debians(&self) -> Docker {
         self.nodes.docker(1).by("/usr/bin/docker".into()).with("DOCKER_BUILDKIT", "1")
     }
 
-    /// Gantry's own client.
+    /// Returns a client that uses Gantry's CLI.
     pub fn gantry(&self) -> Docker {
         self.nodes.cli(1)
     }

@@ -1,9 +1,7 @@
-//! Docker clients by other authors: their own tests run against a node, and the failures are compared with a
-//! list.
+//! Runs the test suites of third-party Docker clients against a node.
 //!
-//! Each list names the tests that are expected to fail, grouped by reason. A case fails if a test fails
-//! that is not listed, and also if a listed test passes, so the lists can only shrink. The tests come from
-//! the clients' packages.
+//! Each client has a list of expected failures, grouped by reason. A case fails if an unlisted test fails or
+//! a listed test passes, so the lists can only shrink. The tests come from the clients' packages.
 
 mod dockerode;
 mod expected_failures;

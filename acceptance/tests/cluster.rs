@@ -1,5 +1,5 @@
-//! Three nodes, controlled with the stock docker command: services, networks, the routing mesh, and what the
-//! managers report.
+//! Tests of a three-node cluster driven by the Docker CLI: services, networks, the routing mesh and manager
+//! status.
 
 mod autolock;
 mod managers;

@@ -1,5 +1,4 @@
-//! Faults in a cluster, and what must keep working: daemons, managers, nodes, links and paths fail one after
-//! the other.
+//! Cluster resilience to daemon, manager, node, link and network path failures.
 
 mod daemons;
 mod managers;

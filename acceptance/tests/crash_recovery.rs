@@ -1,7 +1,7 @@
-//! The daemon is killed at random moments while several clients use it. After each restart, all acknowledged
-//! changes must still be there, and disk and kernel must hold exactly the objects that the daemon knows.
+//! Kills the daemon at random points under concurrent load. After each restart, all acknowledged changes must
+//! persist, and the disk and kernel must hold exactly the objects that the daemon lists.
 //!
-//! `GANTRY_SEED` selects another sequence of requests.
+//! `GANTRY_SEED` selects a different request sequence.
 
 mod client;
 mod leaks;
@@ -13,7 +13,7 @@ use acceptance::wait;
 use client::Client;
 use std::time::Duration;
 
-/// Number of clients that work at the same time.
+/// Number of concurrent clients.
 const CLIENTS: u64 = 4;
 
 const CASES: &[Case<Nodes>] = &[
@@ -41,7 +41,7 @@ fn kill(nodes: &Nodes, kills: u64) {
         (0..CLIENTS).map(|n| Client::new(n, &socket, Random::new(seed ^ (n + 1) << 32))).collect();
     let mut acts = 0;
     for round in 1..=kills {
-        // The moment of the kill is random, so no condition is awaited here.
+        // This delay randomizes the crash point; it is not synchronization.
         let life = Duration::from_millis(20 + random.below(700));
         std::thread::scope(|scope| {
             for client in &mut clients {

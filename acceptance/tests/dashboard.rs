@@ -1,4 +1,5 @@
-//! The panel in a real browser, on three nodes. What is clicked there stands in `crates/serve/dashboard/web/test/browser.mjs`.
+//! Tests of the dashboard in a real browser against three nodes. The browser steps are in
+//! `crates/serve/dashboard/web/test/browser.mjs`.
 
 mod access;
 mod collector;
@@ -52,10 +53,10 @@ services:
 volumes: {data: {}}
 ";
 
-/// The disk of the machine that runs the tests is not their matter.
+/// Disables alerts that depend on the host's disk usage.
 const RULES: &str = r#"{"off": ["DiskFull", "DiskFilling"]}"#;
 
-/// `admin`, `correct horse`.
+/// The htpasswd entry for `admin`, with the password `correct horse`.
 const USERS: &str = "admin:$2b$05$TfxnrIatcOaumwlwEeQn9u.LomZ392I.m.038r5J/60SYLAWgC4ie";
 
 /// Three nodes with an application.
@@ -97,7 +98,7 @@ impl Fixture {
         assert_eq!(answer.code, 0, "{}", answer.err);
     }
 
-    /// Opens the panel by `gantry dashboard`, and does there what the case says.
+    /// Starts `gantry dashboard` and runs the named browser scenario.
     fn shows(&self, case: &str) {
         let dashboard = Dashboard::open(&self.nodes, "");
         self.browse(case, &dashboard.address);
@@ -112,7 +113,7 @@ impl Fixture {
     }
 }
 
-/// Firefox is driven by WebDriver. Debian has no program for that, but conda-forge has.
+/// Drives Firefox through WebDriver, using conda-forge's geckodriver because Debian has none.
 fn firefox(bench: &Fixture) {
     let programs = fixtures::conda(&["firefox=157.0", "geckodriver=0.37.1"]);
     let dashboard = Dashboard::open(&bench.nodes, "");
@@ -132,17 +133,17 @@ fn browser(case: &str, address: &str) -> Command {
 /// A running `gantry dashboard`.
 pub struct Dashboard {
     process: Child,
-    /// The link that it has printed.
+    /// The login link printed by the command.
     pub address: String,
 }
 
 impl Dashboard {
-    /// Starts it on this machine, for the first node.
+    /// Starts the dashboard on the host, connected to the first node.
     pub fn open(nodes: &Nodes, flags: &str) -> Dashboard {
         Dashboard::by(&nodes.cli(1), &format!("dashboard {flags}"))
     }
 
-    /// Starts it with a command line that ends in `panel` or its flags.
+    /// Starts the dashboard with a command line that ends in `dashboard` or its flags.
     pub fn by(client: &Docker, line: &str) -> Dashboard {
         let mut process = client.spawn(&format!("{line} --no-browser --port 0"));
         let output = process.stdout.take().expect("its output");
@@ -156,18 +157,18 @@ impl Dashboard {
 
 impl Drop for Dashboard {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ended = self.process.kill();
         let _status = self.process.wait();
     }
 }
 
-/// Fills its volume, buries an error in its log, and counts the seconds.
+/// Writes to its volume, logs one error among thousands of lines, then logs once per second.
 const WORKLOAD_SCRIPT: &str = "cat /sample-server > /notes/$SLOT; echo ERROR needle of $SLOT; echo '  at the stack'; \
     i=0; while [ $((i += 1)) -le 3000 ]; do echo hay; done; i=0; while :; do echo tick $((i += 1)); sleep 1; done";
 
-/// A second release, a job with a secret and a config, an image in the node's registry, a container that fails, a task that
-/// waits, long logs, a volume that nobody needs, a changed node, and a broken path.
+/// Populates the cluster with a second release, a job with a secret and a config, a registry image, a failing
+/// container, a pending task, long logs, an unused volume, a modified node and a broken network path.
 fn things(bench: &Fixture) {
     let docker = bench.nodes.docker(1);
     let talker = "service create -d --no-resolve-image --name talker --replicas 2 --env SLOT={{.Task.Slot}} --mount src=notes,dst=/notes \
@@ -213,7 +214,7 @@ fn things(bench: &Fixture) {
     metrics::metrics(bench);
 }
 
-/// One is made of services, the other one of containers as docker compose makes them, on another node.
+/// Covers one application made of services and one made of Docker Compose containers on another node.
 fn ends(bench: &Fixture) {
     let docker = bench.nodes.docker(2);
     let label = "--label com.docker.compose.project=wiki";
@@ -226,7 +227,7 @@ fn ends(bench: &Fixture) {
     assert_eq!(left, "", "a network stays");
 }
 
-/// A page that is closed leaves no shell behind.
+/// Closing a page terminates its shells.
 fn work(bench: &Fixture) {
     bench.shows("work");
     for docker in bench.nodes.all() {

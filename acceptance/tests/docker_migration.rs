@@ -1,4 +1,5 @@
-//! `gantry migrate`, with real Dockers: Debian 12's, and 28.5.2 with both of its stores. Each case has a machine of its own.
+//! Tests of `gantry migrate` against real Docker daemons: Debian 12's, and 28.5.2 with both image stores.
+//! Each test gets its own machine.
 
 mod faults;
 pub mod machine;
@@ -33,7 +34,8 @@ fn there_and_back(kind: Kind) {
     let server = Server::set_up(&machine);
     let before = machine.fingerprint();
     let plan = machine.migrate("--dry-run");
-    for expected in ["servers:1", "shared, not copied", "10.77.0.0/24", "(Compose project shop)", "AWAY"] {
+    for expected in ["servers:1", "shared, not copied", "10.77.0.0/24", "(Compose project shop)", "DOWNTIME"]
+    {
         assert!(plan.contains(expected), "{expected} is missing in {plan}");
     }
     assert_eq!(
@@ -85,7 +87,7 @@ fn stopped(kind: Kind) {
     server.works_under("docker", &["docker"]);
 }
 
-/// What a client asked for, without the differences between nothing, zero and empty.
+/// Extracts the requested configuration, treating null, zero and empty values as equal.
 fn asked(inspected: &Value) -> Value {
     fn essence(value: &Value) -> Option<Value> {
         match value {
@@ -132,7 +134,7 @@ fn settings((): &()) {
     machine.import_sample();
     docker.ok("network create --ipv6 --subnet fd00:77::/64 --label a=b six");
     docker.ok("network create --internal --subnet 10.78.0.0/24 inner");
-    // Such as that of a VPN.
+    // Add a route like one that a VPN would create.
     wait::stdout(machine.inside("ip").args(["route", "add", "blackhole", "10.78.0.0/15"]));
     docker.ok("volume create --opt type=tmpfs --opt device=tmpfs --label c=d memory");
     let run = |flags: &str, script: &str| {
@@ -217,14 +219,15 @@ fn settings((): &()) {
     });
     assert_eq!(docker.ok("volume inspect --format {{.Labels.c}},{{.Options.type}} memory"), "d,tmpfs");
 
-    // A restart of the machine takes the link away.
+    // Simulate a reboot, which removes the socket symlink.
     machine.nodes.kill_daemon(1);
     std::fs::remove_file(docker.socket()).expect("the link");
     machine.nodes.start_daemon(1);
     docker.ok("run -d --name newcomer --stop-timeout 0 --network six sample:1");
     assert!(machine.gantry().fails("migrate --back --yes").err.contains("container newcomer"));
     docker.ok("rm -fv files");
-    // The same, in the middle of the way back: a container that mounts the socket makes a folder there.
+    // Simulate a reboot during rollback, where a container that bind-mounts the socket creates a directory in
+    // its place.
     let dir = || std::fs::remove_file(docker.socket()).and_then(|()| std::fs::create_dir(docker.socket()));
     docker.ok("rm -f rich");
     docker.ok("volume rm memory");
@@ -243,10 +246,10 @@ fn hidden_layers((): &()) {
     machine.import_sample();
     machine.docker().ok("run -d --name web --stop-timeout 0 -p 8080:80 sample:1");
     let id = machine.docker().ok("images -q --no-trunc sample:1");
-    assert!(machine.migrate("--yes").contains("outside volumes is not taken over"));
+    assert!(machine.migrate("--yes").contains("outside volumes will not be migrated"));
     assert_eq!(machine.gantry().ok("images -q --no-trunc sample:1"), id);
     machine.answers("http://NODE1:8080/");
-    // Debian's own client goes on, with both of its builders.
+    // Debian's Docker CLI keeps working with both builders.
     let dir = machine.nodes.path("context");
     std::fs::create_dir(&dir)
         .and_then(|()| std::fs::write(dir.join("Dockerfile"), "FROM sample:1\nRUN touch /made"))

@@ -1,8 +1,8 @@
-//! gantry-runtime in other engines: Debian's dockerd, containerd and Podman, each with its own client. The
-//! test starts its own instances and does not touch the host's.
+//! Tests of gantry-runtime under Debian's dockerd, containerd and Podman. The tests start private instances
+//! and do not touch the host's.
 //!
-//! `ENGINES_RUNTIME=/usr/sbin/runc` runs the same cases with another runtime. A case that fails there too
-//! shows a fault of the engine, not of gantry-runtime.
+//! `ENGINES_RUNTIME=/usr/sbin/runc` runs the same tests with another runtime. A test that also fails there
+//! indicates a bug in the engine rather than in gantry-runtime.
 
 mod containerd;
 mod engine;
@@ -18,7 +18,7 @@ use engine::Engine;
 use std::cell::OnceCell;
 use std::path::PathBuf;
 
-/// The engines. Each starts when a case first needs it.
+/// The engines under test, each started on first use.
 pub struct Engines {
     runtime: PathBuf,
     dockerd: OnceCell<Engine>,
@@ -38,37 +38,37 @@ impl Engines {
         }
     }
 
-    /// Debian's dockerd.
+    /// Returns dockerd, starting it if necessary.
     pub fn dockerd(&self) -> &Engine {
         self.dockerd.get_or_init(|| Engine::dockerd(&self.runtime))
     }
 
-    /// Podman.
+    /// Returns Podman, setting it up if necessary.
     pub fn podman(&self) -> &Engine {
         self.podman.get_or_init(|| Engine::podman(&self.runtime))
     }
 
-    /// Podman of an unprivileged user.
+    /// Returns rootless Podman, setting it up if necessary.
     pub fn rootless(&self) -> &Engine {
         self.rootless.get_or_init(|| Engine::rootless(&self.runtime))
     }
 
-    /// containerd with ctr.
+    /// Returns containerd, starting it if necessary.
     pub fn containerd(&self) -> &Containerd {
         self.containerd.get_or_init(|| Containerd::new(&self.runtime))
     }
 }
 
-/// The static `gantry-runtime`, built by `cargo xtask build`.
+/// Returns the path of the static `gantry-runtime` built by `cargo xtask build`.
 pub fn gantry_runtime() -> PathBuf {
     std::env::var_os("GANTRY_RUNTIME")
         .map_or_else(|| panic!("GANTRY_RUNTIME is not set: run this with cargo xtask test"), PathBuf::from)
 }
 
-/// Lists the cases that dockerd and Podman share, once for each engine. Both have the same command line.
+/// Registers each test for both dockerd and Podman, whose CLIs are compatible.
 macro_rules! for_both {
     ($($name:ident),* $(,)?) => {
-        /// The cases.
+        /// The tests in this module.
         pub const CASES: &[acceptance::suite::Case<$crate::engines::Engines>] = &[
             $(
                 acceptance::suite::full(concat!("dockerd_", stringify!($name)), |engines| $name(engines.dockerd())),

@@ -1,5 +1,6 @@
-//! Twenty applications as people write them. Each starts from the same Compose file with `docker compose` and with
-//! `gantry up`, on one node. Debian's servers stand in for the official images, which are not to be had here.
+//! Twenty typical applications, each started on one node from the same Compose file with both
+//! `docker compose` and `gantry up`. Debian packages stand in for the official images, which are unavailable
+//! in tests.
 
 use crate::builds::docker_cli;
 use acceptance::docker::Docker;
@@ -34,10 +35,10 @@ const CASES: &[Case<Fixture>] = &[
     case("Prometheus reads the figures of a node", metrics),
 ];
 
-/// Where the node tells its figures.
+/// Daemon flag that enables the metrics endpoint.
 const METRICS: &str = "--metrics-addr=127.0.0.1:9323";
 
-/// How long an application may take until it answers.
+/// Timeout for an application to respond.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The servers that the applications use.
@@ -45,7 +46,7 @@ const PACKAGES: &str = "postgresql,redis-server,nginx-light,memcached,mariadb-se
     prometheus-node-exporter,mosquitto,mosquitto-clients,etcd-server,lighttpd,php-cgi,gunicorn,rsync,curl,procps,\
     python3-flask,python3-redis,python3-psycopg2,python3-pymysql";
 
-/// The images, as `images/Dockerfile` calls them, with the tags that the applications want.
+/// The images from `images/Dockerfile`, with the tags that the applications use.
 const IMAGES: [&str; 12] = [
     "postgres:15",
     "redis:7",
@@ -67,7 +68,7 @@ struct Fixture {
     stock: PathBuf,
 }
 
-/// A folder beside this file.
+/// Returns a path under `tests/everyday`.
 fn beside(name: &str) -> String {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/everyday").join(name).display().to_string()
 }
@@ -84,14 +85,14 @@ impl Fixture {
         Self { nodes, stock: docker_cli::clients() }
     }
 
-    /// Docker's client with compose.
+    /// Returns the Docker CLI with the Compose plugin.
     fn docker(&self) -> Docker {
         docker_cli::configure(&self.nodes.path("config.json"), &self.stock);
         self.nodes.docker(1).by(self.stock.join("docker"))
     }
 
-    /// Starts the application with both clients, and asks it what its file `check` says: a path, and what must be in the
-    /// answer.
+    /// Starts the application with each client and verifies it against its `check` file, which gives a URL
+    /// path and the expected response text.
     fn runs(&self, name: &str) {
         let dir = beside(&format!("applications/{name}"));
         let check = std::fs::read_to_string(format!("{dir}/check"));

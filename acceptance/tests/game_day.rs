@@ -1,4 +1,5 @@
-//! Faults on purpose on three nodes (docs/game-day.md). Each is measured from a neighbour, or by the victim's own programs.
+//! Fault injection on three nodes (docs/game-day.md). Each fault is measured from a neighboring container or
+//! from inside the target.
 
 mod cleanup;
 mod packets;
@@ -22,7 +23,7 @@ pub fn register(suite: &mut Suite) {
     suite.add("game_day", up, &[packets::CASES, processes::CASES, policies::CASES, cleanup::CASES]);
 }
 
-/// `gantry fault …` on the first node, which must succeed.
+/// Runs `gantry fault …` on the first node. Panics on failure.
 fn fault(nodes: &Nodes, line: &str) -> String {
     nodes.cli(1).ok(&format!("fault {line}"))
 }
@@ -32,7 +33,8 @@ fn report(nodes: &Nodes, node: usize, name: &str) -> Result<Report, String> {
         .map_err(|error| error.to_string())
 }
 
-/// Waits until a fault's record has so many entries of a kind, and returns what `pick` takes of them.
+/// Waits until `pick` matches the expected number of entries in a fault's record, and returns the picked
+/// values.
 fn noted(
     nodes: &Nodes,
     name: &str,
@@ -62,13 +64,13 @@ fn why_not(what: &FaultEvent) -> Option<&String> {
     }
 }
 
-/// Creates a fault of five minutes, and waits until it has hit so many.
+/// Creates a five-minute fault and waits until it affects `count` targets.
 fn inject(nodes: &Nodes, name: &str, count: usize, flags: &str) -> Vec<String> {
     fault(nodes, &format!("create {name} --detach --for 5m {flags}"));
     noted(nodes, name, count, victim)
 }
 
-/// Measures while the container `victim` has a fault.
+/// Runs `measure` while a fault is injected into the container `victim`.
 fn during<T>(nodes: &Nodes, flags: &str, measure: impl FnOnce() -> T) -> T {
     inject(nodes, "one", 1, &format!("--target container=victim {flags}"));
     let measured = measure();

@@ -1,5 +1,4 @@
-//! Gantry's own command line against real daemons, as a user sees it and in comparison with the stock docker
-//! command.
+//! Tests of Gantry's CLI against real daemons, including comparisons with the Docker CLI.
 
 mod applications;
 mod as_docker;

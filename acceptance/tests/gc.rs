@@ -1,5 +1,5 @@
-//! A disk that never fills: what is collected and what stays, compressed logs, and a year of a CI server. Each case has a
-//! node with a small disk of its own.
+//! Garbage collection: retention rules, log compression and a CI soak test. Each test gets a node with its
+//! own small disk.
 
 mod builds;
 mod logs;
@@ -34,18 +34,18 @@ impl Disk {
         Disk(dir)
     }
 
-    /// How full it is, in percent.
+    /// Returns the disk usage in percent.
     fn used(&self) -> u64 {
         let disk = rustix::fs::statvfs(self.0.path()).expect("the disk");
         100 - disk.f_bavail * 100 / disk.f_blocks
     }
 
-    /// Fills it up to so many percent with a file that is not the daemon's.
+    /// Fills the disk to `percent` with a file that the daemon does not manage.
     fn fill(&self, percent: u64) -> PathBuf {
         let (path, disk) =
             (self.0.path().join("ballast"), rustix::fs::statvfs(self.0.path()).expect("the disk"));
         let blocks = disk.f_bavail - disk.f_blocks * (100 - percent) / 100;
-        // The daemon may take a block meanwhile, and then the disk is full as well.
+        // The write may fail if the daemon allocates a block meanwhile, which leaves the disk just as full.
         let _full = std::fs::write(&path, vec![1; usize::try_from(blocks * disk.f_frsize).expect("a size")]);
         path
     }
@@ -62,12 +62,12 @@ struct Server {
     nodes: Nodes,
     disk: Disk,
     registry: FakeRegistry,
-    /// The lowest layer of all images.
+    /// The base layer shared by all images.
     base: Layer,
 }
 
 impl Server {
-    /// Starts it with these settings of the collection.
+    /// Starts a node with the given garbage collection settings.
     fn start(megabytes: usize, settings: &str) -> Server {
         let disk = Disk::new(megabytes);
         let data = format!("--data-root={}", disk.0.path().join("data").display());
@@ -79,19 +79,20 @@ impl Server {
         self.nodes.docker(1)
     }
 
-    /// Puts an image into the registry that has so many bytes of its own. A node keeps them twice. Returns its name.
+    /// Adds an image with a unique layer of `bytes` bytes to the registry and returns its reference. It takes
+    /// twice that space on a node.
     fn offer(&self, name: &str, bytes: usize) -> String {
         self.registry.add(name, &[&self.base, &Layer::of_size(name, bytes)])
     }
 
-    /// The same, and the node pulls it.
+    /// Like [`Self::offer`], but also pulls the image.
     fn pull(&self, name: &str, bytes: usize) -> String {
         let image = self.offer(name, bytes);
         self.docker().ok(&format!("pull {image}"));
         image
     }
 
-    /// Writes a build's context. Returns its folder.
+    /// Writes a build context and returns its directory.
     fn context(&self, dockerfile: &str) -> String {
         let dir = self.nodes.path("context");
         std::fs::create_dir_all(&dir).expect("a folder");
@@ -101,7 +102,7 @@ impl Server {
 }
 
 impl Drop for Server {
-    /// A frozen process can't be killed, so the node would not end.
+    /// Unpauses all containers, because frozen processes cannot be killed and would block teardown.
     fn drop(&mut self) {
         let paused = self.docker().try_run(["ps", "-q", "--filter", "status=paused"]).out;
         paused.lines().for_each(|id| drop(self.docker().try_run(["unpause", id])));

@@ -1,4 +1,4 @@
-//! Updates in the air, on two nodes: a new container gets the sockets and the state of the old one, or a task moves (docs/handover.md).
+//! Live updates (socket and state handover) and live migration on two nodes. See docs/handover.md.
 
 mod live_migration;
 mod sockets;
@@ -10,17 +10,17 @@ use acceptance::service::{Service, ServiceBuilder};
 use acceptance::suite::Suite;
 use acceptance::wait;
 
-/// The node of the game. Managers are asked at the first one.
+/// The node that runs the game. Manager requests are sent to node 1.
 const HOME: usize = 2;
 
-/// Describes the game, with its socket and a port of the mesh.
+/// Returns a builder for the game service, with an inherited socket and a routing mesh port.
 fn game(nodes: &Nodes) -> ServiceBuilder<'_> {
     let wanted = nodes.service("game").publish("8080:80").runs("/sample-server game");
     let place = format!("--constraint node.hostname=={}", nodes.hostname(HOME));
     wanted.flags(&place).flags("--label gantry.sockets=80 --stop-signal SIGTERM --update-monitor 100ms")
 }
 
-/// Creates it, and waits until the other node leads to it.
+/// Creates the game service and waits until it is reachable through the other node.
 fn open<'n>(nodes: &'n Nodes, game: ServiceBuilder<'n>) -> Service<'n> {
     let game = game.create();
     wait::until("the game answers", WAIT_TIMEOUT, || nodes.try_from_outside("http://NODE1:8080/"));
@@ -31,7 +31,7 @@ fn begin_update(nodes: &Nodes, version: u64, flags: &str) {
     nodes.docker(1).ok(&format!("service update -d --env-add VERSION={version} {flags} game"));
 }
 
-/// Waits until the update is in a state, and the game has one container.
+/// Waits until the update reaches `state` and the game has exactly one container.
 fn await_update(nodes: &Nodes, game: &Service<'_>, state: &str) {
     wait::until(&format!("the update is {state}"), WAIT_TIMEOUT, || {
         let now = nodes.docker(1).get("services/game")?["UpdateStatus"]["State"].clone();
@@ -50,7 +50,7 @@ fn tasks(nodes: &Nodes) -> String {
     nodes.docker(1).ok("service ps --no-trunc game")
 }
 
-/// Checks that no node has a network namespace or a volume any more.
+/// Asserts that no network namespaces or volumes remain on any node.
 fn assert_nothing_is_left(nodes: &Nodes) {
     for (number, docker) in (1..).zip(nodes.all()) {
         wait::until("nothing is left", WAIT_TIMEOUT, || {

@@ -1,4 +1,4 @@
-//! The front door of three nodes: services that people reach by a host name.
+//! Hostname-based HTTP ingress on three nodes.
 
 mod autoscaling;
 pub mod certificates;
@@ -58,12 +58,12 @@ pub fn register(suite: &mut Suite) {
     );
 }
 
-/// Asks a node for a page of a host.
+/// Sends a GET request for `host` to a node.
 fn ask(nodes: &Nodes, node: usize, host: &str, path: &str) -> Result<String, String> {
     request::get_at(&format!("{}:80", nodes.address(node)), host, path)
 }
 
-/// Waits until every node answers for a host.
+/// Waits until every node serves `host`.
 fn answers(nodes: &Nodes, host: &str) {
     for node in 1..=3 {
         wait::until(&format!("node {node} answers for {host}"), WAIT_TIMEOUT, || {
@@ -86,7 +86,7 @@ fn composed_and_sticky(nodes: &Nodes) {
     let text = format!("services:\n  web: {{image: '{}', deploy: {{replicas: 2}}, {keys}}}\n", image(nodes));
     std::fs::write(&file, text).expect("the Compose file");
     nodes.cli(1).ok(&format!("up -p cart -f {}", file.display()));
-    // Whole answers, with their heads.
+    // Returns raw responses, including headers.
     let visits = |node: usize, count: usize, header: &str| -> String {
         let request = format!("GET / HTTP/1.1\r\nHost: cart.example\r\n{header}Connection: close\r\n\r\n");
         let visit = |_| {
@@ -133,7 +133,7 @@ fn traefik(nodes: &Nodes) {
     });
 }
 
-/// What a client is told about a service with this label.
+/// Tries to create a service with `label` and returns the client's output.
 fn told(nodes: &Nodes, label: &str) -> CommandOutput {
     let docker = nodes.docker(1);
     let image = image(nodes);
@@ -145,7 +145,7 @@ fn told(nodes: &Nodes, label: &str) -> CommandOutput {
 fn warnings(nodes: &Nodes) {
     let told = told(nodes, "gantry.http.hots=a.example");
     assert!(
-        told.code == 0 && told.err.contains("gantry.http.hots is not known"),
+        told.code == 0 && told.err.contains("unknown label gantry.http.hots"),
         "{} {}",
         told.out,
         told.err
@@ -161,7 +161,7 @@ fn warnings(nodes: &Nodes) {
     });
 }
 
-/// Requests to each of these nodes.
+/// Returns a request function for each node in `asked`.
 fn asks(nodes: &Nodes, asked: &[usize], host: &'static str, path: &'static str) -> Vec<RequestFn> {
     let one = |node: &usize| -> RequestFn {
         let address = format!("{}:80", nodes.address(*node));
@@ -194,7 +194,7 @@ fn nothing_is_lost(nodes: &Nodes) {
     assert!(warnings.is_empty() && count > 200, "{count} requests, {warnings:?}");
 }
 
-/// The process ids of a node's router.
+/// Returns the PIDs of a node's reverse proxy.
 fn routers(nodes: &Nodes, node: usize) -> Vec<i32> {
     let dir = nodes.run_dir(node).join("front").display().to_string();
     let processes = std::fs::read_dir("/proc").unwrap_or_else(|e| panic!("list processes: {e}")).flatten();
@@ -218,7 +218,7 @@ fn killed_router(nodes: &Nodes) {
     assert_eq!(before.len(), 1, "{before:?}");
     let address = format!("{}:80", nodes.address(2));
     let one: RequestFn = Box::new(move || request::get_at(&address, "web.example", ""));
-    // A request whose answer was on its way is lost with the router. No other is.
+    // Only in-flight requests may fail when the proxy is killed.
     let refused = |took: Duration, answer: &Result<String, String>| match answer {
         Err(reason) if reason.contains("refused") => Some(reason.clone()),
         _ if took > Duration::from_secs(2) => Some(format!("it took {took:?}")),

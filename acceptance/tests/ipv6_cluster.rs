@@ -16,7 +16,7 @@ pub fn register(suite: &mut Suite) {
     suite.add("ipv6_cluster", || (), &[CASES]);
 }
 
-/// A cluster whose nodes are fd66::1 to fd66::3. Each names its address in another way.
+/// Starts a cluster on fd66::1 to fd66::3. Each node specifies its address in a different form.
 fn cluster() -> Nodes {
     let nodes = Nodes::up(3);
     let link = nodes.uplink(1);

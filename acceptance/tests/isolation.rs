@@ -1,6 +1,7 @@
-//! Devices, user namespaces and the daemon without root, under the stock docker client. Each case has a machine of its own.
+//! Devices, user namespaces and rootless mode, driven by the Docker CLI. Each test gets its own machine.
 //!
-//! Quotas, AppArmor, SELinux and delegated cgroups need another kernel: `cargo xtask vm engine engine-selinux`.
+//! Quotas, AppArmor, SELinux and delegated cgroups need a different kernel:
+//! `cargo xtask vm engine engine-selinux`.
 
 mod devices;
 mod rootless;
@@ -16,7 +17,7 @@ pub fn register(suite: &mut Suite) {
     suite.add("isolation", || (), &[devices::CASES, users::CASES, rootless::CASES]);
 }
 
-/// Waits until a text has a part, and returns the text.
+/// Polls `text` until the result contains `part`, and returns that result.
 fn await_text(part: &str, mut text: impl FnMut() -> String) -> String {
     wait::until(part, Duration::from_secs(30), || {
         let seen = text();
@@ -24,7 +25,7 @@ fn await_text(part: &str, mut text: impl FnMut() -> String) -> String {
     })
 }
 
-/// Runs a line that must be refused for this reason.
+/// Asserts that a command line fails with an error containing `reason`.
 fn refuses(docker: &Docker, line: &str, reason: &str) {
     let answer = docker.fails(line);
     assert!(answer.err.contains(reason), "{line}: {}", answer.err);

@@ -23,13 +23,13 @@ pub fn register(suite: &mut Suite) {
     suite.add("jobs", || (), &[records::STANDALONE_CASES, chaos::CASES]);
 }
 
-/// Each node has the image itself, so that it does not depend on the first one's registry.
+/// Imports the sample image on every node, so that none depends on the first node's registry.
 fn with_sample(nodes: Nodes) -> Nodes {
     (1..=nodes.all().len()).for_each(|number| nodes.import_quick_to_stop(number));
     nodes
 }
 
-/// The words of a line. Those between single quotes are one.
+/// Splits a command line on whitespace, honoring single quotes.
 fn words(line: &str) -> Vec<&str> {
     let parts = line.split('\'').enumerate();
     parts
@@ -37,12 +37,12 @@ fn words(line: &str) -> Vec<&str> {
         .collect()
 }
 
-/// `gantry job …` on the first node.
+/// Runs `gantry job …` on the first node.
 fn job(nodes: &Nodes, line: &str) -> CommandOutput {
     nodes.gantry(1, &words(&format!("job {line}")))
 }
 
-/// The same, which must succeed.
+/// Runs `gantry job …` on the first node. Panics on failure.
 fn ok(nodes: &Nodes, line: &str) -> String {
     nodes.cli(1).ok_args(&words(&format!("job {line}")))
 }
@@ -51,7 +51,7 @@ fn create(nodes: &Nodes, name: &str, flags: &str, script: &str) {
     ok(nodes, &format!("create -d --no-resolve-image --name {name} {flags} {IMAGE} sh -c '{script}'"));
 }
 
-/// Waits until something holds of a job's runs, the oldest first.
+/// Waits until a job's runs, oldest first, satisfy `holds`.
 fn runs(nodes: &Nodes, name: &str, what: &str, holds: impl Fn(&[Run]) -> bool) -> Vec<Run> {
     wait::until(what, WAIT_TIMEOUT * 2, || {
         let listed = nodes.docker(1).get(&format!("gantry/jobs/{name}/runs"))?;
@@ -67,7 +67,7 @@ fn begins(nodes: &Nodes, name: &str, states: &str) -> Vec<Run> {
     runs(nodes, name, &format!("the runs of {name} are: {states}"), |runs| text(runs).starts_with(states))
 }
 
-/// Waits until so many attempts of a job's newest run are in a state.
+/// Waits until `count` attempts of a job's latest run are in `state`.
 fn attempts(nodes: &Nodes, name: &str, count: usize, state: AttemptState) -> Run {
     let holds = |run: &Run| run.attempts().filter(|attempt| attempt.state == state).count() == count;
     let mut runs =

@@ -1,4 +1,4 @@
-//! Log drivers with real receivers: what arrives there, and what happens while they or the daemon are away.
+//! Tests of log drivers against real receivers, including receiver and daemon outages.
 
 mod faults;
 mod formats;
@@ -25,7 +25,7 @@ pub fn register(suite: &mut Suite) {
     suite.add("log_drivers", node, &[formats::CASES, faults::CASES, plugins::CASES]);
 }
 
-/// Runs a script with these flags. `log` is a driver and its options, with spaces between them.
+/// Runs a script in a container. `log` is the driver name followed by space-separated options.
 fn run(nodes: &Nodes, flags: &str, log: &str, script: &str) -> String {
     let line = format!("run --network none {flags} {} {IMAGE} sh -c", log_flags(log));
     nodes.docker(1).ok_args(&line.split_whitespace().chain([script]).collect::<Vec<_>>())
@@ -50,7 +50,7 @@ fn await_event(nodes: &Nodes, container: &str, action: &str) -> Value {
     })
 }
 
-/// Waits until the node has delivered everything of containers that do not run.
+/// Waits until the log queues of all stopped containers have drained.
 fn await_no_queue(nodes: &Nodes) {
     let dir = nodes.playground().nodes[0].data.join("log-queues");
     wait::until("all queues are gone", WAIT_TIMEOUT, || {

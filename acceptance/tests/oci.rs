@@ -1,9 +1,9 @@
-//! The OCI runtime specification, one property at a time: a case runs a container with a configuration and
-//! checks what the probe inside reports.
+//! Conformance tests for the OCI runtime specification. Each test runs a container with a specific
+//! configuration and checks the probe's report.
 //!
-//! The full tier runs the same cases with runc and crun, which shows that they test the specification and not
-//! Gantry's behaviour. Known deviations are listed in [`exceptions`]; one that no longer applies is a failure.
-//! `GANTRY_OCI_DOCUMENT=write` updates the tables of docs/oci-conformance.md.
+//! The full tier also runs them with runc and crun, to confirm that they test the specification rather than
+//! Gantry's behavior. Known deviations are listed in [`exceptions`], and a stale entry is a failure.
+//! `GANTRY_OCI_DOCUMENT=write` updates the tables in docs/oci-conformance.md.
 
 mod bundle;
 mod command_line;

@@ -1,5 +1,4 @@
-//! One node, controlled with the stock docker command: every command that the README promises, as a user sees
-//! it.
+//! Single-node tests of every command listed in the README, driven by the Docker CLI.
 
 mod clients;
 mod dockerd_compat;

@@ -1,4 +1,5 @@
-//! Gantry's own API against its OpenAPI document, with Schemathesis and a generated client (docs/api.md).
+//! Validates Gantry's API against its OpenAPI document with Schemathesis and a generated client
+//! (docs/api.md).
 
 use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::nodes::{IMAGE, Nodes};
@@ -20,14 +21,14 @@ const CASES: &[Case<Nodes>] = &[
 
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The API is as lenient as Docker's, and checks more than a schema can say. So a request that matches the schema may
-/// be refused, and one that does not may be accepted.
+/// Only responses are checked. The API is as lenient as Docker's but also validates more than a schema can
+/// express, so schema validity does not predict whether a request is accepted.
 const CHECKS: &str =
     "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance";
 
-/// Operations that are not called. The areas of their features cover them.
+/// Operations that are skipped here and covered by their features' own tests.
 const SKIPPED: &[&str] = &[
-    // They act on the host: on Docker's data, on the cluster's store, or on directories.
+    // These modify Docker's data, the cluster store or host directories.
     "PlanMigration",
     "StartMigration",
     "RevertMigration",
@@ -39,11 +40,11 @@ const SKIPPED: &[&str] = &[
     "BuildFromArchives",
     // Schemathesis cannot generate its body, a Zstandard stream.
     "RestoreVolume",
-    // They need a remote registry, and report its failure with the status 500, as Docker does.
+    // These need a remote registry and, like Docker, report its failure as status 500.
     "VerifyImage",
     "PullArtifact",
     "PushArtifact",
-    // Their responses do not end.
+    // These stream indefinitely.
     "Subscribe",
     "ConnectToNode",
     "OpenTerminal",
@@ -130,7 +131,8 @@ fn reads(nodes: &Nodes) {
         let is_seen = succeeded.iter().any(|called| is_instance(called, path));
         (item["get"]["tags"][0] != "internal" && !is_seen).then_some(id)
     });
-    // These need an OpenID Connect provider, an ACME server, a second node and a scheduler. Their schemas are also those of lists.
+    // These need an OpenID Connect provider, an ACME server, a second node and a scheduler. Their schemas are
+    // also those of lists.
     let expected = [
         "InspectProvider",
         "InspectCertificateResource",
@@ -191,7 +193,7 @@ fn python_package(name: &str, version: &str) -> PathBuf {
     })
 }
 
-/// Whether a path is an instance of one with parameters.
+/// Returns whether `path` matches a path template.
 fn is_instance(path: &str, template: &str) -> bool {
     let (parts, wanted) = (path.split('/'), template.split('/'));
     parts.clone().count() == wanted.clone().count()

@@ -1,6 +1,7 @@
-//! The packages on a Debian machine that runs systemd: installed, upgraded, removed and purged.
+//! Installs, upgrades, removes and purges the packages on a Debian machine running systemd.
 //!
-//! `GANTRY_DEB` names another gantry.deb than that of the debug build. The other two products must lie beside it.
+//! `GANTRY_DEB` selects a gantry.deb other than the debug build. The other two artifacts must be in the same
+//! directory.
 
 mod machine;
 mod migration;
@@ -40,7 +41,7 @@ fn install(machine: &Machine) {
 
 fn installed_it_runs_a_container_at_once(machine: &Machine) {
     machine.ok(machine::RESTORE_DPKG);
-    // A machine on which apt has run before has its cache.
+    // Warm apt's cache, as on a machine that has used apt before.
     machine.ok("apt-cache gencaches; sync --file-system /");
     let begun = Instant::now();
     machine.ok("apt install --yes ./gantry.deb");
@@ -90,7 +91,7 @@ fn a_newer_deb_restarts_the_daemon_and_nothing_else(machine: &Machine) {
          tar -xf image.tar -C /srv bin/busybox sample-server",
     );
     let web = machine.ok("gantry inspect --format '{{.State.Pid}}' web");
-    // Neither question goes to the daemon: one is for the resolver, one for the router.
+    // Neither request involves the daemon: they are served by the resolver and the reverse proxy.
     let answers = format!(
         "nsenter --net --target {web} /srv/sample-server dns web
          /srv/bin/busybox wget -q -O - --header 'Host: shop.test' http://127.0.0.1/"
@@ -135,7 +136,7 @@ fn the_watchdog_replaces_a_daemon_that_hangs(machine: &Machine) {
     assert!(journal.contains("Watchdog timeout") && !journal.contains("left-over"), "{journal}");
 }
 
-/// Starts a container that notes its end in /srv/ends, after it has taken its time.
+/// Starts a container that takes `seconds` to shut down and then records its exit in /srv/ends.
 fn start_noting(machine: &Machine, name: &str, seconds: &str, flags: &str) {
     machine.ok(&format!(
         "gantry run -d --name {name} -v /srv:/srv --stop-signal USR1 --stop-timeout 60 {flags} \
@@ -193,7 +194,7 @@ fn remove_keeps_all_data_and_purge_keeps_volumes(machine: &Machine) {
          ln -s /srv/docker /var/lib/gantry/images/link
          rm -r /var/lib/gantry/builds; ln -s /srv/docker /var/lib/gantry/builds");
     let told = machine.ok("dpkg --purge gantry; umount '/var/lib/gantry/containers/a mount'");
-    assert!(told.contains("volumes/photos") && told.contains("containers is kept"), "{told}");
+    assert!(told.contains("volumes/photos") && told.contains("containers was kept"), "{told}");
     assert_eq!(machine.ok("cat /srv/docker/file; ls /var/lib/gantry"), "precious\ncontainers\nvolumes");
     assert_eq!(machine.ok("find /etc /run /usr /var/lib/systemd -name '*gantry*'"), "");
     install(machine);

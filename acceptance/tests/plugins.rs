@@ -1,5 +1,5 @@
-//! Plug-ins of each kind, under the stock client: the examples of docs/plugins.md, the same with faults, and plug-ins that
-//! others wrote.
+//! Tests of every plugin type with the Docker CLI: the examples from docs/plugins.md, with and without
+//! injected faults, and third-party plugins.
 
 mod authorization;
 mod logs;
@@ -37,7 +37,7 @@ pub fn register(suite: &mut Suite) {
     );
 }
 
-/// Nodes that look for plug-ins in a folder of their own, and wait four seconds for an answer.
+/// Nodes with a private plugin directory and a four-second plugin timeout.
 struct Fixture {
     nodes: Nodes,
     dir: tempfile::TempDir,
@@ -64,14 +64,14 @@ impl Fixture {
         self.nodes.docker(1)
     }
 
-    /// Starts an example under a name, in the network of the first node.
+    /// Starts an example plugin as `name` in the first node's network namespace.
     fn start(&self, script: &str, name: &str, arguments: &[&str]) -> PluginProcess {
         PluginProcess::start(script, self.dir.path(), name, arguments, |command| {
             self.nodes.spawn_on(1, command)
         })
     }
 
-    /// Asserts that a command fails with all these words.
+    /// Asserts that a command fails with an error containing all of `words`.
     fn refuses(&self, line: &str, words: &[&str]) {
         let said = self.docker().fails(line).err;
         assert!(words.iter().all(|word| said.contains(word)), "{line}: {said}");
@@ -83,7 +83,7 @@ impl Fixture {
     }
 }
 
-/// An example that runs. Dropping it kills it, and leaves its socket.
+/// A running example plugin. Dropping it kills the process but leaves the socket behind.
 struct PluginProcess {
     socket: PathBuf,
     _process: ChildGuard,
@@ -101,7 +101,7 @@ impl PluginProcess {
         let mut command = Command::new("/usr/bin/python3");
         command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/plugins/watched.py"));
         command.arg(acceptance::plugin::examples().join(format!("{script}.py"))).arg(&socket).args(arguments);
-        // Python reports each client that has stopped waiting.
+        // Suppress Python's errors about clients that timed out.
         command.stderr(Stdio::null());
         let process = ChildGuard(vec![spawn(command)]);
         wait::until("the plug-in listens", WAIT_TIMEOUT, || {
@@ -110,7 +110,8 @@ impl PluginProcess {
         Self { socket, _process: process }
     }
 
-    /// The requests of all calls of a method so far, also to earlier processes of this name.
+    /// Returns the request bodies of all calls to `method`, including those to earlier instances of the
+    /// plugin.
     fn calls(&self, method: &str) -> Vec<Value> {
         let text = std::fs::read_to_string(self.socket.with_added_extension("calls")).unwrap_or_default();
         let calls = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
@@ -124,7 +125,7 @@ impl PluginProcess {
         })
     }
 
-    /// Lets a method misbehave (see watched.py), until the result is dropped.
+    /// Injects a fault into `method` (see watched.py) until the guard is dropped.
     fn fault(&self, method: &str, fault: &str) -> Fault {
         let path = self.socket.with_added_extension(method);
         std::fs::write(&path, fault).expect("a fault");

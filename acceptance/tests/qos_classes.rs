@@ -1,4 +1,5 @@
-//! Quality classes on three nodes whose links carry 200 Mbit/s (docs/classes.md). Each is measured against a noisy neighbour.
+//! QoS classes on three nodes with 200 Mbit/s links (docs/classes.md), each measured against a noisy
+//! neighbor.
 
 use acceptance::cluster::{WAIT_TIMEOUT, image, running, with_image};
 use acceptance::container::{Container, Flow};
@@ -38,7 +39,8 @@ fn has(text: &str, parts: &[&str]) {
     assert!(parts.iter().all(|part| text.contains(part)), "not all of {parts:?} are in:\n{text}");
 }
 
-/// Creates a service of one task on the first node, with the stock client. `rest` has flags, and perhaps the image and a command.
+/// Creates a single-task service on the first node with the Docker CLI. `rest` holds flags and optionally an
+/// image and command.
 fn submit(nodes: &Nodes, name: &str, class: &str, rest: &str) {
     let label = if class.is_empty() { String::new() } else { format!("--label gantry.class={class}") };
     let image = if rest.contains(IMAGE) { String::new() } else { image(nodes) };
@@ -53,7 +55,7 @@ fn task(nodes: &Nodes, name: &str, class: &str, rest: &str) -> Container {
     Container::of_service(nodes, name)
 }
 
-/// Mbit/s of one connection, and of a neighbour's four, at the same time.
+/// Measures one connection competing with a neighbor's four, and returns both rates in Mbit/s.
 fn contest(
     own: (&Container, &TcpListener),
     noisy: (&Container, &TcpListener),
@@ -64,7 +66,7 @@ fn contest(
     (rates[0], rates[1..].iter().sum())
 }
 
-/// Waits until a contest has the expected result in both directions. A busy machine may need another try.
+/// Repeats [`contest`] until both directions have the expected result, because a busy machine can skew a run.
 fn wins(
     what: &str,
     own: (&Container, &TcpListener),
@@ -84,7 +86,7 @@ fn outside(nodes: &Nodes) -> TcpListener {
     TcpListener::bind((nodes.outside_address(), 0)).expect("a socket")
 }
 
-/// What tc(8) shows on the first node.
+/// Runs tc(8) on the first node.
 fn tc(nodes: &Nodes, line: &str) -> String {
     let mut command = Command::new("/usr/sbin/tc");
     command.args(line.split(' ')).stdout(std::process::Stdio::piped());
@@ -142,7 +144,7 @@ fn limits(nodes: &Nodes) {
     });
     println!("{stats}\n{tasks}");
     for text in [stats, tasks] {
-        has(&text, &["USED (PROMISED)", "small", "(limit 40mbit)"]);
+        has(&text, &["USED (GUARANTEED)", "small", "(limit 40mbit)"]);
         let used = text
             .split("out ")
             .nth(1)
@@ -155,7 +157,7 @@ fn limits(nodes: &Nodes) {
         wait::that((30.0..43.0).contains(&inward), format!("{inward} in"))
     });
 
-    // The stock client does not know the class's numbers, and does not lose them.
+    // An update from the Docker CLI, which is unaware of QoS settings, must preserve them.
     nodes.docker(1).ok("service update -d --label-add other=label own");
     has(&gantry.ok("qos-class ls"), &["network-out-limit=20mbit", "own", "best-effort"]);
     has(&gantry.fails("qos-class rm small").err, &["in use", "own"]);
@@ -185,7 +187,11 @@ fn reservations(nodes: &Nodes) {
     });
     nodes.cli(1).ok("qos-class create wider --network-in 1gbit");
     submit(nodes, "wider", "wider", "");
-    waits_for(nodes, "wider", &["promises 1gbit (network-in), and no node can promise more than 180mbit"]);
+    waits_for(
+        nodes,
+        "wider",
+        &["guarantees 1gbit (network-in), but no node can guarantee more than 180mbit"],
+    );
     nodes.cli(1).ok("qos-class create huge --memory-protection 100t");
     submit(nodes, "huge", "huge", "");
     waits_for(nodes, "huge", &["insufficient resources"]);
@@ -204,7 +210,7 @@ fn disk_and_cpus(nodes: &Nodes) {
         begin.elapsed()
     };
     assert!(write(task(nodes, "slow", "slow", &mount)) > MEASUREMENT_DURATION);
-    // The kernel keeps this number. With 8 it would allow 13 (findings/).
+    // The kernel enforces this value exactly, whereas a limit of 8 would allow 13 (findings/).
     nodes.cli(1).ok("qos-class create rare --disk-iops 5");
     let file = nodes.path("rare.yaml");
     let text = format!(
@@ -217,7 +223,7 @@ fn disk_and_cpus(nodes: &Nodes) {
     nodes.cli(1).ok(&format!("up -p rare -f {}", file.display()));
     assert!(write(Container::of_service(nodes, "rare_db")) > MEASUREMENT_DURATION);
     let fast = [task(nodes, "fast", "", &mount), Container::of_service(nodes, "fast")];
-    // A neighbour that writes without end gets no more than its class allows, so the disk is free for others.
+    // A neighbor that writes continuously is throttled to its QoS class, leaving bandwidth for others.
     let noise = "busybox dd if=/dev/zero of=/store/noise bs=64k count=100000 oflag=direct";
     let _noisy = task(nodes, "noisy", "slow", &format!("{mount} {} {noise}", image(nodes)));
     let size = || std::fs::metadata(dir.path().join("noise")).map_or(0, |file| file.len());
@@ -252,11 +258,11 @@ fn refusals(nodes: &Nodes) {
     let (docker, gantry) = (nodes.docker(1), nodes.cli(1));
     has(
         &docker.fails(&format!("service create -d --label gantry.class=glod {}", image(nodes))).err,
-        &["no class glod", "gold"],
+        &["unknown QoS class glod", "gold"],
     );
     has(
         &gantry.fails("qos-class create odd --network-in 2mbit --network-in-limit 1mbit").err,
-        &["network-in: it is more than"],
+        &["network-in: must not exceed"],
     );
     has(&gantry.fails("qos-class create gold --cpu-shares 9").err, &["class gold already exists"]);
     has(&gantry.fails("qos-class rm gold").err, &["built in"]);
@@ -270,7 +276,7 @@ fn refusals(nodes: &Nodes) {
     }
     // `cargo xtask vm` has a kernel with quotas and VLANs.
     for (line, reason) in [
-        ("volume create -o size=8m small", "no project quotas"),
+        ("volume create -o size=8m small", "does not enforce project quotas"),
         ("network create -d macvlan -o parent=eth0.7 lan", "modprobe 8021q"),
     ] {
         let answer = docker.try_run(line.split(' '));

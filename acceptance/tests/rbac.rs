@@ -1,5 +1,5 @@
-//! People and rights on three nodes (docs/rights.md). The decisions have their tests in the crate `rights`; these show that
-//! every way in asks for them.
+//! Access control on three nodes (docs/rights.md). Authorization decisions have their own unit tests; these
+//! tests verify that every entry point enforces them.
 
 mod builds;
 mod clients;
@@ -43,7 +43,7 @@ pub fn register(suite: &mut Suite) {
     );
 }
 
-/// The flags of a daemon or a client for the API over TLS, with the certificate of this name.
+/// Returns the TLS flags for a daemon or client, using the certificate `name` if given.
 fn tls_flags(keys: &Path, name: Option<&str>) -> Vec<String> {
     let flag = |flag: &str, file: &str| format!("--{flag}={}", keys.join(file).display());
     let own = name
@@ -55,7 +55,7 @@ fn tls_flags(keys: &Path, name: Option<&str>) -> Vec<String> {
         .collect()
 }
 
-/// The nodes, and the folder with the certificates of their TLS.
+/// The nodes and their TLS certificate directory.
 struct Fixture(Nodes, PathBuf);
 
 impl Deref for Fixture {
@@ -68,7 +68,7 @@ impl Deref for Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        // One case has a browser.
+        // One of the tests uses a browser.
         fixtures::isolate_network();
         let setup = Setup::new(3);
         let keys = setup.path("keys");
@@ -86,20 +86,21 @@ impl Fixture {
         Fixture(nodes, keys)
     }
 
-    /// Waits until all nodes know the present rules.
+    /// Waits until the current rules have propagated to all nodes.
     fn settle(&self) {
         self.docker(1).call("POST", "gantry/settled", &Value::Null).expect("a leader");
-        // A manager that reads knows all that was written before.
+        // A read makes each manager catch up with all earlier writes.
         self.all().iter().for_each(|docker| drop(docker.get("gantry/sockets")));
     }
 
-    /// Makes a scoped socket, and returns the stock client at the first node's. `grants` are words between spaces.
+    /// Creates a scoped socket with space-separated `grants` and returns a Docker client for it on the first
+    /// node.
     fn socket(&self, name: &str, grants: &str) -> Docker {
         let only: String = grants.split(' ').map(|grant| format!(" --only {grant}")).collect();
         self.docker(1).at(Path::new(&self.cli(1).ok(&format!("socket create {name}{only}"))))
     }
 
-    /// The stock client at the same socket of another node.
+    /// Returns a Docker client for the scoped socket `name` on node `number`.
     fn socket_on(&self, number: usize, name: &str) -> Docker {
         let docker =
             self.docker(number).at(&self.run_dir(number).join(format!("sockets/{name}/docker.sock")));
@@ -107,7 +108,7 @@ impl Fixture {
         docker
     }
 
-    /// Makes the user `admin`, unless it exists.
+    /// Creates the `admin` user if it does not exist.
     fn admin(&self) {
         if self.docker(1).get("gantry/users/admin").is_err() {
             succeeds(
@@ -119,7 +120,7 @@ impl Fixture {
         }
     }
 
-    /// Makes a user with [`PASSWORD`], and returns its token.
+    /// Creates a user with [`PASSWORD`] and returns a token for it.
     fn token(&self, name: &str, grants: &str) -> String {
         self.admin();
         let grants: String = grants.split_whitespace().map(|grant| format!(" --grant {grant}")).collect();
@@ -131,12 +132,12 @@ impl Fixture {
         self.cli(1).ok(&format!("token create --user {name}"))
     }
 
-    /// Makes a user, and returns Gantry's client with its token, at the first node.
+    /// Creates a user and returns an authenticated Gantry client for the first node.
     fn user(&self, name: &str, grants: &str) -> Docker {
         self.cli(1).with("GANTRY_TOKEN", self.token(name, grants))
     }
 
-    /// The stock client with a token, which is in its configuration.
+    /// Returns a Docker client whose config file supplies `token`.
     fn stock(&self, number: usize, token: &str) -> Docker {
         let dir = self.path(&format!("config-{}", &token[..16]));
         std::fs::create_dir_all(&dir).expect("a folder");
@@ -146,7 +147,7 @@ impl Fixture {
     }
 }
 
-/// Waits until the output of a line has a text.
+/// Repeats a command until its output contains `text`.
 fn shows(client: &Docker, line: &str, text: &str) {
     wait::until(&format!("{line} shows {text}"), WAIT_TIMEOUT, || {
         let answer = client.try_run(line.split(' '));
@@ -164,10 +165,13 @@ fn has(text: &str, parts: &[&str]) {
     assert!(parts.iter().all(|part| text.contains(part)), "not all of {parts:?} are in:\n{text}");
 }
 
-/// Runs a line that must be refused for lack of a right that begins like this.
+/// Asserts that a command is denied for lack of a permission that starts with `right`.
 #[track_caller]
 fn refused(client: &Docker, line: &str, right: &str) {
     let answer = client.fails(line);
     let said = answer.out + &answer.err;
-    assert!(said.contains(&format!("the right {right}")), "{line}: expected the right {right} in:\n{said}");
+    assert!(
+        said.contains(&format!("the permission {right}")),
+        "{line}: expected the permission {right} in:\n{said}"
+    );
 }

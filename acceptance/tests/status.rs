@@ -1,5 +1,5 @@
-//! `gantry status` tells the truth: for each kind of fault that breaks an application, it names the affected service
-//! within a minute, and is clean after the repair. A feature with a new way to fail adds a row to [`ROUNDS`].
+//! For each kind of fault that breaks an application, `gantry status` must name the affected service within a
+//! minute and clear after the repair. Add a row to [`ROUNDS`] for every new failure mode.
 
 use acceptance::cluster::{WAIT_TIMEOUT, running};
 use acceptance::nodes::{IMAGE, Nodes, Setup};
@@ -18,18 +18,18 @@ const DETECTION_TIMEOUT: Duration = Duration::from_secs(60);
 /// A service must wait for its restart and then run for half a minute before its crash loop counts as over.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Takes the name of the service.
+/// A scenario step, called with the service name.
 type Step = fn(&Nodes, &str);
 
 /// One kind of fault.
 struct Fault {
-    /// The service or job that it breaks. No such name contains another one.
+    /// The affected service or job. No name may be a substring of another.
     service: &'static str,
-    /// Leaves the cluster healthy.
+    /// Sets up the scenario, leaving the cluster healthy.
     prepare: Step,
-    /// Returns without waiting for the effect.
+    /// Injects the fault without waiting for its effect.
     inject: Step,
-    /// What one alert must say, besides the name.
+    /// Substrings that a single alert must contain, in addition to the service name.
     expected: &'static [&'static str],
     repair: Step,
 }
@@ -149,7 +149,7 @@ const ROUNDS: &[&[Fault]] = &[
             },
         },
     ],
-    // No task fails or waits in these.
+    // These faults cause no failed or pending tasks.
     &[
         Fault {
             service: "daemonizing",
@@ -221,7 +221,7 @@ const ROUNDS: &[&[Fault]] = &[
             repair: |nodes, _| gantry(nodes, "node update --availability active node2"),
         },
     ],
-    // `gantry fault`. All its effects on containers but `kill` raise the same alert.
+    // Injected with `gantry fault`. All container effects except `kill` raise the same alert.
     &[
         Fault {
             service: "frozen",
@@ -291,7 +291,7 @@ fn faults(nodes: &Nodes) {
             open.push((fault, Instant::now()));
             (fault.inject)(nodes, fault.service);
         }
-        // Each fault is repaired as soon as it is named, so that restart delays stay short.
+        // Repair each fault as soon as it is reported, to keep restart delays short.
         wait::until("status names each service", DETECTION_TIMEOUT * 2, || {
             send_request(nodes);
             let asked_at = Instant::now();
@@ -337,7 +337,7 @@ fn gantry(nodes: &Nodes, line: &str) {
     nodes.cli(1).ok(line);
 }
 
-/// A file that containers see as `/flags/NAME`.
+/// Returns the host path of the file that containers see as `/flags/NAME`.
 fn flag(nodes: &Nodes, name: &str) -> PathBuf {
     nodes.path("flags").join(name)
 }
@@ -372,7 +372,7 @@ fn scripted(nodes: &Nodes, name: &str, flags: &str, failure: &str) {
     create(nodes, 1, name, flags, &["sh", "-c", &script]);
 }
 
-/// Creates a service that only its volume, which has its name, ties to a node.
+/// Creates a service that is pinned to `node` only by a volume of the same name.
 fn stateful(nodes: &Nodes, node: usize, name: &str) {
     create(nodes, node, name, &format!("--mount src={name},dst=/data"), &[]);
     running(nodes, 1, name, 1);
@@ -398,12 +398,12 @@ fn start_fault(nodes: &Nodes, name: &str, flags: &str) {
     gantry(nodes, &format!("fault create {name} -d --target service={name} {flags}"));
 }
 
-/// Unlike `fault rm`, this does not wait for a node that is cut off.
+/// Deletes the fault resource. Unlike `fault rm`, this does not wait for partitioned nodes.
 fn remove_fault(nodes: &Nodes, name: &str) {
     gantry(nodes, &format!("resource rm fault {name}"));
 }
 
-/// The nodes share the machine's boot id, so this changes the stored one.
+/// Nodes share the host's boot ID, so the test simulates a reboot by changing the stored one.
 fn reboot(nodes: &Nodes) {
     create(nodes, 3, "web", "", &[]);
     running(nodes, 1, "web", 1);

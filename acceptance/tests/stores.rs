@@ -1,4 +1,4 @@
-//! The commands of docs/stores.md on three nodes and Debian's etcd, while a service answers requests.
+//! Runs the commands from docs/stores.md on three nodes with Debian's etcd, while a service handles traffic.
 
 use acceptance::cluster::{WAIT_TIMEOUT, up_with_image};
 use acceptance::docker::answer;
@@ -44,7 +44,7 @@ fn to_etcd_and_back_and_no_container_notices(nodes: &Nodes) {
     let before = web.containers();
     let refused = nodes.cli(2).fails(&format!("swarm store move {}", etcd.url()));
     assert!(
-        refused.err.contains("stays where it is") && refused.err.contains("--store-cacert"),
+        refused.err.contains("remains in the current store") && refused.err.contains("--store-cacert"),
         "{}",
         refused.err
     );
@@ -87,7 +87,7 @@ fn a_backup_brings_a_removed_service_back(nodes: &Nodes) {
     assert_eq!(user.code, 0, "{user:?}");
     let plan = nodes.cli(3).ok(&format!("swarm restore --dry-run {file}"));
     let parts = [
-        "Services that come back: web.",
+        "Services that are recreated: web.",
         "Resources of kind quota",
         "admin",
         "this turns access control off",
@@ -115,7 +115,10 @@ fn s3_holds_the_backup_of_a_swarm(nodes: &Nodes) {
     assert_eq!(saved.code, 0, "{saved:?}");
     nodes.docker(1).ok("config rm saved");
     let missing = run("swarm restore --force s3://tests/swarm/sunday");
-    assert!(missing.code != 0 && missing.err.contains("there is no backup"), "{missing:?}");
+    assert!(
+        missing.code != 0 && missing.err.contains("backup s3://tests/swarm/sunday not found"),
+        "{missing:?}"
+    );
     let restored = run("swarm restore --force s3://tests/swarm/monday");
     assert_eq!(restored.code, 0, "{restored:?}");
     await_three_managers(nodes, 1);
@@ -131,7 +134,7 @@ fn a_repair_says_what_may_be_lost_and_asks(nodes: &Nodes) {
         let answer = nodes.cli(1).with_input("swarm repair", b"n\n");
         if answer.out.contains("[y/N]") { Ok(answer) } else { Err(answer.err) }
     });
-    for words in ["the last to change was config last", "may be lost", "Manager node3", "does not answer"] {
+    for words in ["the last change was to config last", "may be lost", "Manager node3", "is unreachable"] {
         assert!(asked.code != 0 && asked.out.contains(words), "{words}: {asked:?}");
     }
     assert_eq!(nodes.cli(1).with_input("swarm repair", b"y\n").code, 0);
@@ -152,7 +155,7 @@ fn a_swarm_begins_on_etcd_and_outlives_its_manager(nodes: &Nodes) {
     docker.with_input("config create kept -", b"x");
     let key = nodes.path("store.key");
     std::fs::write(&key, gantry.ok("swarm store key")).unwrap_or_else(|e| panic!("keep the key: {e}"));
-    assert!(docker.fails("swarm leave").err.contains("The state stays in etcd"));
+    assert!(docker.fails("swarm leave").err.contains("The swarm state remains in etcd"));
     docker.ok("swarm leave --force");
     wait::until("the swarm is restored from etcd", WAIT_TIMEOUT, || {
         let line = format!("swarm restore --force --key-file {} {flags} {}", key.display(), etcd.url());

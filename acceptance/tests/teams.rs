@@ -1,4 +1,5 @@
-//! More than one team on three nodes (docs/teams.md). The decisions have their tests in the planner; these show the whole way.
+//! End-to-end multi-tenancy tests on three nodes (docs/teams.md). The scheduling decisions are tested in the
+//! planner.
 
 mod offers;
 
@@ -32,7 +33,7 @@ fn has(text: &str, parts: &[&str]) {
     assert!(parts.iter().all(|part| text.contains(part)), "not all of {parts:?} are in:\n{text}");
 }
 
-/// Waits until the output of a command of Gantry's client has all these parts.
+/// Repeats a Gantry command until its output contains all of `parts`.
 fn shows(nodes: &Nodes, line: &str, parts: &[&str]) {
     wait::until(&format!("{line} shows {parts:?}"), WAIT_TIMEOUT, || {
         let text = nodes.cli(1).ok(line);
@@ -57,16 +58,16 @@ fn quotas(nodes: &Nodes) {
     for (line, reason) in [
         (
             "service scale -d web=3".to_owned(),
-            "cpu is 1: its other services take 0, and web asks for 1.5 (3 × 0.5)",
+            "cpu limit is 1, other services use 0, and web requests 1.5 (3 × 0.5)",
         ),
-        (create("all", &format!("{own} --mode global")), "its other services take 1, and all asks for 1.5"),
-        (create("free", "--label gantry.owner=shop"), "service free has no limit: give it --limit-cpu"),
+        (create("all", &format!("{own} --mode global")), "other services use 1, and all requests 1.5"),
+        (create("free", "--label gantry.owner=shop"), "service free has no limit; set --limit-cpu"),
         (create("db", &format!("{own} --mount source=data,target=/data")), "volume-opt=size=SIZE"),
         (
             create("db", &format!("{own} --mount source=data,target=/data,volume-opt=size=2g")),
-            "storage is 1GiB",
+            "storage limit is 1GiB",
         ),
-        ("service update -d --label-rm gantry.owner web".to_owned(), "counts in the quota of shop"),
+        ("service update -d --label-rm gantry.owner web".to_owned(), "counts toward the quota of shop"),
     ] {
         has(&docker.fails(&line).err, &[reason]);
     }
@@ -75,9 +76,9 @@ fn quotas(nodes: &Nodes) {
     shows(
         nodes,
         "service ps --no-trunc once",
-        &["the quota of shop for cpu is 1: the task asks for 0.5, and others held 1"],
+        &["quota of shop exceeded: cpu limit is 1, with 0.5 requested and 1 in use"],
     );
-    has(&docker.fails(&create("third", own)).err, &["services is 2: it has 2"]);
+    has(&docker.fails(&create("third", own)).err, &["services limit is 2, with 2 in use"]);
 
     has(
         &nodes.gantry(1, &["quota", "update", "shop", "--cpu", "0.5"]).err,
@@ -103,7 +104,11 @@ fn applications(nodes: &Nodes) {
     let refusal = nodes.cli(1).fails(&format!("compose -f {} up -d", file.display())).err;
     has(
         &refusal,
-        &["the quota of wiki for memory is 100MiB", "wiki_web asks for 128MiB", "gantry compose stop"],
+        &[
+            "quota of wiki exceeded: memory limit is 100MiB",
+            "wiki_web requests 128MiB",
+            "gantry compose stop",
+        ],
     );
 }
 
@@ -113,7 +118,7 @@ fn shares(nodes: &Nodes) {
         docker.get("nodes/node1").expect("the node")["Description"]["Resources"]["MemoryBytes"].as_i64();
     let quarter = memory.expect("its memory") / 4;
     nodes.cli(1).ok("quota create large --weight 3");
-    // Both wait before there is room.
+    // Queue both services before any capacity is available.
     for owner in ["small", "large"] {
         let flags = format!("--replicas 4 --reserve-memory {quarter} --constraint node.labels.pool==open");
         docker.ok(&create(owner, &format!("--label gantry.owner={owner} {flags}")));
@@ -129,7 +134,7 @@ fn windows(nodes: &Nodes) {
     docker.ok(&create("agent", "--mode global"));
     running(nodes, 1, "agent", 3);
     let past = "maintenance create old --node node2 --duration 1h --schedule 2001-01-01";
-    has(&gantry.fails(past).err, &["all its times are past"]);
+    has(&gantry.fails(past).err, &["all occurrences are in the past"]);
     has(
         &gantry.fails("maintenance create w --node node9 --duration 1h --schedule @daily").err,
         &["node9 not found"],
@@ -151,7 +156,7 @@ fn windows(nodes: &Nodes) {
     );
 
     docker.ok("node update --availability drain node3");
-    // The clock ends the window. A refusal means that the machine was too slow for this date.
+    // Let the window expire. Retry if a slow machine causes the date to be rejected as past.
     wait::until("the window is shortened", WAIT_TIMEOUT, || {
         let answer = nodes
             .gantry(1, &["maintenance", "update", "kernel", "--duration", "2s", "--schedule", &start(0)]);

@@ -1,4 +1,5 @@
-//! The guests of `cargo xtask vm`, which have another kernel, cgroup v2 only, SELinux, AppArmor, criu or systemd.
+//! Runs the `cargo xtask vm` guests, which provide a different kernel, pure cgroup v2, SELinux, AppArmor,
+//! CRIU or systemd.
 
 use acceptance::suite::{Case, Suite, full};
 use std::process::Command;
@@ -14,7 +15,8 @@ const CASES: &[Case<()>] = &[
     full("systemd", |()| boot("systemd")),
 ];
 
-/// Registers the tests of this area. Software emulation occupies two CPUs, and the guests share a build directory.
+/// Registers the tests of this area. Software emulation occupies two CPUs, and the guests share a build
+/// directory.
 pub fn register(suite: &mut Suite) {
     suite.add_with("vm", || (), &[CASES], Case::serial);
 }

@@ -1,5 +1,5 @@
-//! `gantry volume move` between real nodes. The planner's `volume_moves` interrupts a move in every phase, and the
-//! engine's `volumes::transfer` tests the copy.
+//! `gantry volume move` between real nodes. The planner's `volume_moves` interrupts a move in every phase,
+//! and the engine's `volumes::transfer` tests the copy.
 
 use acceptance::cluster::{WAIT_TIMEOUT, running};
 use acceptance::nodes::Nodes;
@@ -20,7 +20,7 @@ const CASES: &[Case<Nodes>] = &[
     full("a restore of the store does not bring back a move", restored),
 ];
 
-/// Counts its starts and stops in the volume. It does not stop while the volume has a file `hold`.
+/// Logs each start and stop to the volume. Shutdown blocks while the volume contains a file named `hold`.
 const SCRIPT: &str = "trap 'while test -e /data/hold; do sleep 0.1; done; echo stop >> /data/log; exit' TERM; echo start >> /data/log; while :; do sleep 0.1; done";
 
 /// Registers the tests of this area.
@@ -51,7 +51,7 @@ fn create(nodes: &Nodes) {
     await_service(nodes, 2);
 }
 
-/// The directory of a volume's files.
+/// Returns a volume's mount point on the host.
 fn content(nodes: &Nodes, node: usize, volume: &str) -> PathBuf {
     nodes.docker(node).ok_args(&["volume", "inspect", "--format", "{{.Mountpoint}}", volume]).into()
 }
@@ -70,7 +70,7 @@ fn command(nodes: &Nodes, flags: &str, target: usize) -> String {
     format!("volume move {flags} data {}", nodes.hostname(target))
 }
 
-/// Waits until the move is in one of these phases, and returns that with its message.
+/// Waits until the move reaches one of `phases`, and returns the phase and its message.
 fn await_phase(nodes: &Nodes, phases: &[&str]) -> (String, String) {
     wait::until(&format!("the move is in one of {phases:?}"), WAIT_TIMEOUT * 2, || {
         let status = nodes.docker(1).get("gantry/resources/volume-move/data")?["Status"].clone();
@@ -80,7 +80,8 @@ fn await_phase(nodes: &Nodes, phases: &[&str]) -> (String, String) {
     })
 }
 
-/// Waits until the service runs on a node, with every line that its predecessors wrote, and returns those.
+/// Waits until the service runs on node `home` with all lines from earlier tasks in its log, and returns the
+/// log.
 fn await_service(nodes: &Nodes, home: usize) -> String {
     wait::until("the service runs with its whole log", WAIT_TIMEOUT, || {
         let (node, id) = nodes.try_container_of("db")?;
@@ -90,7 +91,7 @@ fn await_service(nodes: &Nodes, home: usize) -> String {
     })
 }
 
-/// Waits until only this node has the volume or a part of it.
+/// Waits until no node other than `home` has a full or partial copy of the volume.
 fn await_single_copy(nodes: &Nodes, home: usize) {
     for node in 1..=3 {
         let staging = staging(nodes, node);
@@ -105,7 +106,7 @@ fn await_single_copy(nodes: &Nodes, home: usize) {
     assert_eq!(nodes.cli(1).ok("volume ls --cluster --format {{.Node}}"), nodes.hostname(home));
 }
 
-/// Starts a move, and keeps it in the phase in which the service stops. Returns the file that holds it there.
+/// Starts a move and blocks it while the service is stopping. Returns the path of the `hold` file.
 fn start_and_hold(nodes: &Nodes, source: usize, target: usize) -> PathBuf {
     let hold = content(nodes, source, "data").join("hold");
     std::fs::write(&hold, "").expect("create a file");
@@ -120,7 +121,7 @@ fn start_and_hold(nodes: &Nodes, source: usize, target: usize) -> PathBuf {
     hold
 }
 
-/// Lets the container end that [`start_and_hold`] has kept.
+/// Unblocks the container held by [`start_and_hold`].
 fn release(nodes: &Nodes, hold: &Path) {
     let (node, id) = nodes.container_of("db");
     std::fs::remove_file(hold).expect("remove a file");
@@ -142,7 +143,7 @@ fn there_and_back(nodes: &Nodes) {
     }
     let backup = nodes.docker(1).try_run(["run", "--rm", "-v", "data:/data", "sample:1", "true"]);
     assert!(
-        backup.err.contains(&format!("services have the volume data on node {}", nodes.hostname(2))),
+        backup.err.contains(&format!("services use volume data on node {}", nodes.hostname(2))),
         "{backup:?}"
     );
 }
@@ -239,7 +240,7 @@ fn full_target(nodes: &Nodes) {
         wait::that(status.contains("not enough space"), status)
     });
 
-    // Now that is known before the service stops.
+    // This time the lack of space is detected before the service stops.
     assert!(nodes.cli(1).fails(&command(nodes, "", 3)).err.contains("not enough space"));
     assert_eq!(await_service(nodes, 2), log);
     wait::until("the copy is removed", WAIT_TIMEOUT, || {
@@ -273,7 +274,7 @@ fn relayed(nodes: &Nodes) {
     nodes.cli(1).ok(&command(nodes, "", 3));
     await_service(nodes, 3);
     assert_eq!(sh(nodes, "md5sum /data/large"), sum);
-    assert!(nodes.daemon_log(3).contains("a manager relays a stream"));
+    assert!(nodes.daemon_log(3).contains("relaying a node stream"));
 }
 
 fn worker(nodes: &Nodes) {
@@ -287,7 +288,7 @@ fn worker(nodes: &Nodes) {
     create(nodes);
     nodes.cli(1).ok(&command(nodes, "", 3));
     await_service(nodes, 3);
-    assert!(!nodes.daemon_log(3).contains("a manager relays a stream"));
+    assert!(!nodes.daemon_log(3).contains("relaying a node stream"));
     nodes.docker(1).ok(&format!("node promote {host}"));
     wait::until("the node is a manager", WAIT_TIMEOUT, || {
         let answer = nodes.docker(2).try_run(["node", "ls"]);

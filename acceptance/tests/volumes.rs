@@ -1,5 +1,6 @@
-//! Services keep their data: they stay with their volumes, only one container writes at a time, and nothing that they
-//! need is pruned. The planner's simulation (`volumes::model`) tries far more sequences without real nodes.
+//! Services keep their data: they stay with their volumes, only one container writes at a time, and nothing
+//! that they need is pruned. The planner's simulation (`volumes::model`) tries far more sequences without
+//! real nodes.
 
 mod model;
 
@@ -102,7 +103,7 @@ fn waits(nodes: &Nodes) {
         "maintenance create disk --schedule @yearly --duration 1h --constraint node.hostname=={host}"
     );
     let planned = nodes.cli(1).try_run(window.split(' '));
-    assert!(planned.err.contains("db (data) is down during the window"), "{planned:?}");
+    assert!(planned.err.contains("db (data) will be down during the window"), "{planned:?}");
     nodes.cli(1).ok("maintenance rm disk");
     nodes.docker(home).ok("volume prune -af");
     assert!(nodes.docker(home).fails("volume rm -f data").err.contains("in use by service db"));
@@ -116,13 +117,14 @@ fn waits(nodes: &Nodes) {
     assert!(listed.contains(r#""Services":["db"]"#) && listed.contains("which is drained"), "{listed}");
     wait::until("status names the service", WAIT_TIMEOUT, || {
         let status = nodes.cli(1).try_run(["status"]);
-        wait::that(status.code == 2 && status.out.contains("Service db waits for its data"), status.out)
+        wait::that(status.code == 2 && status.out.contains("Service db is waiting for its data"), status.out)
     });
     nodes.docker(1).ok(&format!("node update --availability active {host}"));
     let (node, second) = next_container(nodes, &first);
     assert_eq!((node, nodes.docker(node).ok(&format!("exec {second} ls /data"))), (home, "row".to_owned()));
 
-    // Without the service, the volume can go, and a new service starts empty wherever it must.
+    // Once the service is removed, so can the volume be. A new service then starts with an empty one on any
+    // node.
     scale_to_zero(nodes);
     nodes.docker(1).ok("service rm db");
     nodes.docker(home).ok("volume rm data");
@@ -146,7 +148,7 @@ fn lost(nodes: &Nodes) {
     let aside = directory.with_file_name(".aside");
     let missing = format!("volume data is missing on node {}", nodes.hostname(home));
 
-    // The disk is mounted late.
+    // Simulate a disk that is mounted late.
     std::fs::rename(directory, &aside).expect("move the volume away");
     nodes.docker(1).ok("service scale -d db=1");
     await_reason(nodes, &missing);
@@ -154,7 +156,7 @@ fn lost(nodes: &Nodes) {
     let (node, third) = next_container(nodes, &second);
     assert_eq!(nodes.docker(node).ok(&format!("exec {third} ls /data")), "row");
 
-    // The disk is gone for good.
+    // Simulate permanent disk loss.
     scale_to_zero(nodes);
     std::fs::remove_dir_all(directory).expect("remove the volume");
     nodes.docker(1).ok("service scale -d db=1");
@@ -174,7 +176,7 @@ fn restored(nodes: &Nodes) {
         nodes.cli(node).ok(&format!("volume restore data {backup}"));
     }
     create(nodes, "--mount src=data,dst=/data", &["sample:1"]);
-    await_reason(nodes, "several nodes have a volume data");
+    await_reason(nodes, "volume data exists on several nodes");
     nodes.cli(1).ok(&format!("volume bind -f data {}", nodes.hostname(3)));
     let (node, first) = next_container(nodes, "");
     assert_eq!((node, nodes.docker(node).ok(&format!("exec {first} ls /data"))), (3, "row".to_owned()));
@@ -190,7 +192,7 @@ fn restored(nodes: &Nodes) {
     nodes.docker(2).ok("volume rm -f data");
     await_alert(false);
 
-    // A single copy needs no command.
+    // If only one node has the volume, it is chosen automatically.
     nodes.cli(2).ok(&format!("volume restore only {backup}"));
     nodes.docker(1).ok("service update --mount-rm /data --mount-add src=only,dst=/only db");
     assert_eq!(next_container(nodes, &first).0, 2);
@@ -310,7 +312,7 @@ fn postgres(nodes: &Nodes) {
     nodes.docker(home).ok(&format!("stop {id}"));
     check_and_write("docker stop");
     let refusal = nodes.docker(home).fails(&format!("start {id}")).err;
-    assert!(refusal.contains("its task of service db has ended"), "{refusal}");
+    assert!(refusal.contains("its task in service db has terminated"), "{refusal}");
     manager.ok("service rm db");
     start();
     check_and_write("removing and creating the service");
@@ -359,7 +361,8 @@ fn prune(fixture: &Fixture) {
     assert_eq!(docker.ok("images -aq"), "");
 }
 
-/// The nodes of a test share one file system, so this checks the node of the container, and not only its files.
+/// The nodes of a test share one file system, so this checks the node of the container, and not only its
+/// files.
 fn pinned(fixture: &Fixture) {
     let (nodes, home) = (&fixture.nodes, fixture.nodes.hostname(1));
     nodes.import_quick_to_stop(2);
@@ -400,7 +403,7 @@ fn pinned(fixture: &Fixture) {
         wait::that(alerts.contains("VolumeUnavailable") && alerts.contains(&reason), alerts)
     });
 
-    // Only a constraint moves the pin, and it stays there without one.
+    // Only a constraint moves the pin, and removing the constraint does not move it back.
     fixture.done(&["stop"]);
     let placement =
         format!("], deploy: {{placement: {{constraints: [node.hostname == {}]}}}}", nodes.hostname(2));
@@ -453,7 +456,8 @@ secrets: {{word: {{external: true, name: {secret}}}}}"
     docker.ok("system prune -f");
     assert!(docker.fails("network rm lan").err.contains("in use by a release of app_web"));
     let down = gantry.try_run(["down", "-p", "base"]);
-    let kept = ["network base_default stays".to_owned(), format!("secret {secret} stays")];
+    let kept =
+        ["network base_default was not removed".to_owned(), format!("secret {secret} was not removed")];
     assert!(down.code == 0 && kept.iter().all(|line| down.err.contains(line)), "{down:?}");
     fixture.done(&["rollback", "1"]);
     fixture.done(&["down"]);
@@ -476,7 +480,7 @@ fn prepared_container(fixture: &Fixture) {
 }
 
 fn one_writer(fixture: &Fixture) {
-    // The program takes a second to stop, and notes it if another one holds the lock.
+    // The process takes a second to stop, and records an overlap if another one holds the lock.
     let script = "mkdir /data/lock || touch /data/overlap; trap 'sleep 1; rmdir /data/lock; exit' TERM; touch /ready; while :; do sleep 0.1; done";
     let file = |name: &str, version: u32| {
         format!(
@@ -536,10 +540,7 @@ fn left_behind(fixture: &Fixture) {
     docker.ok(&format!("exec {} touch /data/row", fixture.nodes.container_of("app_db").1));
     let volume = docker.ok("volume ls -q");
     let refused = fixture.try_up(&file("db"), &[]);
-    assert!(
-        refused.code != 0 && refused.err.contains(&format!("mount the volume {volume} there")),
-        "{refused:?}"
-    );
+    assert!(refused.code != 0 && refused.err.contains(&format!("mount {volume} there")), "{refused:?}");
 
     let named = file("db").replace("/data", "'old:/data'");
     let said = fixture.up(&format!("{named}\nvolumes: {{old: {{external: true, name: {volume}}}}}"));
@@ -547,7 +548,7 @@ fn left_behind(fixture: &Fixture) {
     assert_eq!(fixture.exec("db", &["ls", "/data"]), "row");
 
     let said = fixture.up(&file("db"));
-    assert!(said.contains(&format!("That stays in {volume}")), "{said}");
+    assert!(said.contains(&format!("the data remains in {volume}")), "{said}");
     let renamed = fixture.try_up(&file("pg"), &["--remove-orphans"]);
     assert!(renamed.err.contains("the data that app_db had at /data"), "{renamed:?}");
     assert!(docker.fails(&stack_deploy("pg")).err.contains("/data would become empty"));
@@ -583,7 +584,7 @@ fn external(fixture: &Fixture) {
     for words in [&["down", "--volumes", "db"][..], &["down", "--volumes"]] {
         fixture.up(&file("{external: true, name: app_data}"));
         fixture.done(words);
-        // Now only the file says that it is external.
+        // Now only the Compose file marks the volume as external.
         fixture.done(&["down", "--volumes"]);
         assert_eq!(fixture.nodes.docker(1).ok("volume ls -q"), "app_data");
     }

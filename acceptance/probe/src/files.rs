@@ -1,11 +1,10 @@
-//! Files as a program in the container sees them: their metadata, their content, and the names in a
-//! directory.
+//! Reports file metadata, file contents and directory listings as seen from inside the container.
 
 use rustix::fs::FileType;
 use serde_json::{Value, json};
 
-/// Type, mode, owner, device number, size and link target of a file. Symbolic links are not followed. `null`
-/// if there is no such file.
+/// Returns a file's type, mode, owner, device number, size and symlink target, or `null` if it does not
+/// exist. Does not follow symlinks.
 pub fn stat(path: &str) -> Value {
     let Ok(found) = rustix::fs::lstat(path) else { return Value::Null };
     let kind = match FileType::from_raw_mode(found.st_mode) {
@@ -29,7 +28,7 @@ pub fn stat(path: &str) -> Value {
     })
 }
 
-/// The content of a file without surrounding white space, or the name of the error if it cannot be read.
+/// Returns the trimmed contents of a file, or the errno name if it cannot be read.
 pub fn read(path: &str) -> Value {
     match std::fs::read(path) {
         Ok(bytes) => String::from_utf8_lossy(&bytes).trim().into(),
@@ -37,7 +36,7 @@ pub fn read(path: &str) -> Value {
     }
 }
 
-/// The sorted names in a directory, or the name of the error if it cannot be read.
+/// Returns the sorted entries of a directory, or the errno name if it cannot be read.
 pub fn list(path: &str) -> Value {
     match std::fs::read_dir(path) {
         Ok(entries) => {

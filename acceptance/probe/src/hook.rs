@@ -1,10 +1,10 @@
-//! The probe as an OCI hook: it writes one line about itself and about what the runtime told it.
+//! OCI hook mode: records one line describing the hook process and the state passed by the runtime.
 
 use serde_json::{Value, json};
 use std::fs::OpenOptions;
 use std::io::{self, Read, Write};
 
-/// Appends the line to a file.
+/// Appends the record for the hook `name` to `file`.
 pub fn record(name: &str, file: &str) -> io::Result<()> {
     let mut input = String::new();
     io::stdin().read_to_string(&mut input)?;
@@ -21,7 +21,6 @@ pub fn record(name: &str, file: &str) -> io::Result<()> {
         "hostname": crate::introspect::hostname(),
         "state": state,
     });
-    // The file is open for appending and the line is written at once, so the lines of several hooks keep
-    // their order.
+    // A single write in append mode keeps the lines of multiple hooks in order.
     OpenOptions::new().create(true).append(true).open(file)?.write_all(format!("{line}\n").as_bytes())
 }

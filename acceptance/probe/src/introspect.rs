@@ -1,11 +1,11 @@
-//! What a process can find out about itself: identity, limits, namespaces, mounts, file descriptors.
+//! Reports the probe's own credentials, limits, namespaces, mounts and file descriptors.
 
 use gantry_linux::capability::{CapSet, Capability};
 use rustix::process::{Resource, getrlimit};
 use serde_json::{Map, Value, json};
 use std::fs;
 
-/// Everything. Values that are read from /proc are `null` if it is not mounted.
+/// Returns the full process report. Values read from /proc are `null` if it is not mounted.
 pub fn introspect() -> Value {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let field = |name: &str| field(&status, name);
@@ -66,7 +66,7 @@ fn numbers(text: Option<String>) -> Vec<u64> {
     text.unwrap_or_default().split_whitespace().filter_map(|word| word.parse().ok()).collect()
 }
 
-/// The five capability sets by name, in hexadecimal as in proc(5).
+/// Returns the five capability sets by name, in hexadecimal as in proc(5).
 fn capabilities(status: &str) -> Value {
     let set = |name: &str| {
         let bits = field(status, name).and_then(|text| u64::from_str_radix(&text, 16).ok())?;
@@ -108,33 +108,33 @@ fn rlimits() -> Value {
     limits.collect::<Map<_, _>>().into()
 }
 
-/// The fields of proc_pid_stat(5) from the third on. The name in brackets before them may contain spaces.
+/// Returns the proc_pid_stat(5) fields starting at field 3, skipping `comm`, which may contain spaces.
 fn stat() -> Option<Vec<i64>> {
     let stat = text("/proc/self/stat")?;
     let words = stat.rsplit(')').next()?.split_whitespace();
     Some(words.map(|word| word.parse().unwrap_or(0)).collect())
 }
 
-/// Whether this process leads its session (field 6). The field is 0 if the leader is outside the PID
-/// namespace.
+/// Returns whether this process is a session leader. The session ID (field 6) is 0 if the leader is outside
+/// the PID namespace.
 fn session_leader() -> Option<bool> {
     let session = *stat()?.get(6 - 3)?;
     Some(session == i64::from(std::process::id()))
 }
 
-/// Policy, nice value and static priority: fields 41, 19 and 40 of proc_pid_stat(5).
+/// Returns the scheduling policy, nice value and static priority (proc_pid_stat(5) fields 41, 19 and 40).
 fn scheduler() -> Value {
     let Some(fields) = stat() else { return Value::Null };
     let number = |field: usize| fields.get(field - 3).copied();
     json!({ "policy": number(41), "nice": number(19), "priority": number(40) })
 }
 
-/// The host name in this UTS namespace.
+/// Returns the hostname of the current UTS namespace.
 pub fn hostname() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// The inode of each namespace.
+/// Returns the inode number of each namespace.
 pub fn namespaces() -> Value {
     let kinds = ["cgroup", "ipc", "mnt", "net", "pid", "time", "user", "uts"];
     let inode = |kind: &str| {
@@ -145,7 +145,7 @@ pub fn namespaces() -> Value {
     kinds.map(|kind| (kind.to_owned(), inode(kind).into())).into_iter().collect::<Map<_, _>>().into()
 }
 
-/// The entries of mountinfo (proc_pid_mountinfo(5)), in order.
+/// Returns the proc_pid_mountinfo(5) entries in order.
 fn mounts() -> Vec<Value> {
     lines("/proc/self/mountinfo").iter().filter_map(|line| mount(line)).collect()
 }
@@ -166,7 +166,7 @@ fn mount(line: &str) -> Option<Value> {
     }))
 }
 
-/// The open file descriptors and what they refer to, except the one that reads the directory.
+/// Returns the open file descriptors and their targets, excluding the one used to list them.
 fn descriptors() -> Value {
     let Ok(entries) = fs::read_dir("/proc/self/fd") else { return Value::Null };
     let names: Vec<String> =
@@ -178,7 +178,7 @@ fn descriptors() -> Value {
     open.collect::<Map<_, _>>().into()
 }
 
-/// The terminal at standard input: its name and its size.
+/// Returns the name and size of the terminal on stdin.
 fn terminal() -> Value {
     let stdin = rustix::stdio::stdin();
     let Ok(size) = rustix::termios::tcgetwinsize(stdin) else { return Value::Null };

@@ -1,8 +1,7 @@
-//! `oci-probe`: the program that runs in the containers of the conformance suite. It reports in JSON what it
-//! sees there.
+//! `oci-probe` runs inside the conformance suite's containers and reports its environment as JSON.
 //!
-//! The command line is a list of steps, separated by `--`. The probe prints one JSON object on one line, with
-//! a member for each step. The last step may decide how the program ends.
+//! The command line is a list of steps separated by `--`. The probe prints a single-line JSON object with one
+//! member per step. The last step may determine how the process exits.
 
 mod files;
 mod hook;
@@ -61,10 +60,10 @@ fn each(names: &[&str], examine: fn(&str) -> Value) -> Value {
     names.iter().map(|name| ((*name).to_owned(), examine(name))).collect::<Map<_, _>>().into()
 }
 
-/// The line is written at once, so that the lines of several programs do not mix.
+/// Prints the report in a single write, so that output from multiple processes does not interleave.
 fn print(seen: &Map<String, Value>) {
     let line = format!("{}\n", Value::from(seen.clone()));
-    // If nobody reads the output, nobody needs it.
+    // The reader may have closed stdout, which is harmless.
     let _ = std::io::stdout().write_all(line.as_bytes());
 }
 

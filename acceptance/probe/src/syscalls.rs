@@ -1,4 +1,4 @@
-//! System calls that the probe tries, and the names of the errors that they return.
+//! Attempts system calls and reports the resulting errno names.
 
 use gantry_linux::namespace::{self, Namespaces};
 use rustix::fs::{FileType, Mode, OFlags};
@@ -9,7 +9,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-/// Makes one call, written `NAME[:ARGUMENT…]`. Returns `ok`, or the name of the error.
+/// Performs the call described by `NAME[:ARGUMENT…]`. Returns `ok` or the errno name.
 pub fn attempt(call: &str) -> Value {
     let words: Vec<&str> = call.split(':').collect();
     match carry_out(&words) {
@@ -79,18 +79,18 @@ fn read_byte(path: &str) -> io::Result<()> {
     rustix::io::read(&file, &mut [0u8; 1]).map(drop).map_err(io::Error::from)
 }
 
-/// Fills this much memory. A memory limit of the cgroup kills the program here.
+/// Allocates and fills memory. The process is OOM-killed here if it exceeds the cgroup's limit.
 fn memory(mebibytes: usize) -> io::Result<()> {
     let mut blocks = Vec::new();
     for block in 0..mebibytes {
-        // Each page gets different content, so that none can be shared.
+        // Vary the contents to prevent page sharing.
         blocks.push(vec![u8::try_from(block % 251 + 1).unwrap_or(1); 1 << 20]);
     }
     let sum: usize = blocks.iter().map(|block| block[block.len() / 2] as usize).sum();
     if sum > 0 { Ok(()) } else { Err(io::ErrorKind::OutOfMemory.into()) }
 }
 
-/// Starts this many threads, which run at the same time.
+/// Spawns `count` concurrent threads.
 fn threads(count: u32) -> io::Result<()> {
     let (end, wait) = std::sync::mpsc::channel::<()>();
     let wait = std::sync::Arc::new(std::sync::Mutex::new(wait));
@@ -112,7 +112,7 @@ fn threads(count: u32) -> io::Result<()> {
     outcome
 }
 
-/// The name of an error, as errno(3) writes it.
+/// Returns the errno(3) name of an error.
 pub fn name(error: &io::Error) -> String {
     let known = [
         (Errno::PERM, "EPERM"),

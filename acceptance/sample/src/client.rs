@@ -1,14 +1,13 @@
-//! The client: just enough HTTP and UDP to see which server answered. Each request uses a new connection.
+//! Minimal HTTP and UDP clients that show which server responded. Each request uses a new connection.
 
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
-/// A request fails if the answer takes longer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sends `count` requests and prints the body of each answer. All are sent, even if one fails; then the
-/// result is an error.
+/// Sends `count` requests and prints each response body. Continues after a failed request and returns an
+/// error at the end.
 pub fn get(url: &str, count: u64) -> Result<(), String> {
     let rest = url.strip_prefix("http://").ok_or_else(|| format!("{url:?} does not begin with http://"))?;
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
@@ -56,7 +55,7 @@ fn get_once(name: &str, port: u16, path: &str) -> Result<String, String> {
     }
 }
 
-/// Sends `count` datagrams, each from a socket of its own, and prints the answers.
+/// Sends `count` datagrams, each from a new socket, and prints the replies.
 pub fn udp(address: &str, text: &str, count: u64) -> Result<(), String> {
     let target = address
         .to_socket_addrs()
@@ -67,7 +66,7 @@ pub fn udp(address: &str, text: &str, count: u64) -> Result<(), String> {
         let fail = |e: std::io::Error| format!("{target}: {e}");
         let socket = UdpSocket::bind("0.0.0.0:0").map_err(fail)?;
         socket.set_read_timeout(Some(REQUEST_TIMEOUT)).map_err(fail)?;
-        // A connected socket ignores answers from any other address.
+        // A connected socket ignores replies from other addresses.
         socket.connect(target).map_err(fail)?;
         socket.send(text.as_bytes()).map_err(fail)?;
         let mut buffer = [0u8; 2048];

@@ -1,5 +1,5 @@
-//! A small DNS client (RFC 1035): the resolver of a static glibc is not reliable, and a test wants to choose
-//! the server.
+//! A minimal DNS client (RFC 1035). Statically linked glibc has no reliable resolver, and tests need to
+//! choose the server.
 
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
@@ -16,7 +16,7 @@ pub fn print_addresses(name: &str, server: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Prints the name of an address.
+/// Prints the result of a reverse lookup.
 pub fn print_name(address: &str, server: &str) -> Result<(), String> {
     let asked = match address.parse().map_err(|_| format!("{address:?} is no address"))? {
         IpAddr::V4(ip) => {
@@ -38,7 +38,7 @@ pub fn print_name(address: &str, server: &str) -> Result<(), String> {
     if records.is_empty() { Err(format!("{address} has no name")) } else { Ok(()) }
 }
 
-/// The addresses of a name, IPv4 first. If there are none, the error contains the response code.
+/// Resolves a name, listing IPv4 addresses first. If there are none, the error includes the response code.
 pub fn addresses(name: &str, server: &str) -> Result<Vec<IpAddr>, String> {
     let (mut found, mut code) = (Vec::new(), 0);
     for asked in [TYPE_A, TYPE_AAAA] {
@@ -84,7 +84,7 @@ fn ask(name: &str, kind: u16, server: &str) -> Result<Vec<u8>, String> {
     Err(fail(last.unwrap_or_else(|| std::io::Error::other("no answer"))))
 }
 
-/// Type, offset and length of the data of each answer record.
+/// Returns the type, data offset and data length of each answer record.
 fn answers(reply: &[u8]) -> Result<Vec<(u16, usize, usize)>, String> {
     let word = |at: usize| {
         reply.get(at..at + 2).map(|b| u16::from_be_bytes([b[0], b[1]])).ok_or("the answer is cut short")
@@ -119,7 +119,7 @@ fn skip_name(reply: &[u8], mut at: usize) -> Result<usize, String> {
 
 fn name_at(reply: &[u8], mut at: usize) -> Result<String, String> {
     let mut labels = Vec::new();
-    // In a valid message each pointer leads to an earlier offset. The limit ends the loops of invalid ones.
+    // Valid compression pointers only point backward. The limit guards against loops in malformed messages.
     for _ in 0..128 {
         let length = usize::from(*reply.get(at).ok_or("the answer is cut short")?);
         match length {

@@ -1,8 +1,7 @@
-//! A server like that of a game: a counter in memory, and players with open WebSockets. Both go on through an update
-//! (docs/handover.md).
+//! A sample game server whose in-memory counter and open WebSockets survive a live update (docs/handover.md).
 //!
-//! Each message of a player, and each other request, adds one to the counter. The program gets its sockets from Gantry: the
-//! first for HTTP, and perhaps a second one for datagrams.
+//! Every WebSocket message and HTTP request increments the counter. The server inherits its sockets from
+//! Gantry: one for HTTP and an optional second one for UDP.
 
 mod client;
 mod handover;
@@ -18,7 +17,7 @@ use std::io::{self, ErrorKind};
 use std::net::{TcpListener, UdpSocket};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 
-/// All that the next version gets.
+/// The state handed over to the next version.
 #[derive(Default)]
 struct GameState {
     counter: u64,
@@ -30,26 +29,26 @@ struct Server {
     version: String,
     epoll: OwnedFd,
     signals: SignalFd,
-    /// `None` after the request to stop.
+    /// The HTTP listener, or `None` once shutdown has been requested.
     listener: Option<TcpListener>,
     datagrams: Option<UdpSocket>,
 }
 
-/// Serves until it is told to stop, or until its successor has taken over.
+/// Serves until shutdown is requested or a successor takes over.
 pub fn serve() -> io::Result<()> {
     let number = |name: &str| std::env::var(name).ok()?.parse::<u32>().ok();
     let count = number("LISTEN_FDS").filter(|_| number("LISTEN_PID") == Some(std::process::id()));
     let count = count.ok_or_else(|| io::Error::other("it has no sockets: set the label gantry.sockets"))?;
     let listener = TcpListener::from(inherited_fd(3)?);
     let datagrams = (count > 1).then(|| inherited_fd(4).map(UdpSocket::from)).transpose()?;
-    // Another version may take what has woken this one.
+    // Another version shares these sockets and may consume an event first.
     listener.set_nonblocking(true)?;
     datagrams.iter().try_for_each(|socket| socket.set_nonblocking(true))?;
     let signals = SignalFd::new(&[Signal::TERM.as_raw(), Signal::USR1.as_raw()])?;
     let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
     [listener.as_fd(), signals.as_fd()].into_iter().try_for_each(|fd| watch(&epoll, fd))?;
     datagrams.iter().try_for_each(|socket| watch(&epoll, socket))?;
-    // All that can fail comes before this, or within it: afterwards the old version is gone.
+    // This must be the last fallible step: once it succeeds, the old version exits.
     let world = handover::take(|client| watch(&epoll, &client.stream))?;
     let version = std::env::var("VERSION").unwrap_or_else(|_| "1".to_owned());
     Server { world, version, epoll, signals, listener: Some(listener), datagrams }.run()
@@ -63,7 +62,7 @@ fn watch(epoll: &OwnedFd, fd: impl AsFd) -> io::Result<()> {
 impl Server {
     fn run(mut self) -> io::Result<()> {
         let mut events = Vec::with_capacity(1024);
-        // A server that stops answers the requests that it has accepted.
+        // During shutdown, finish the requests that were already accepted.
         while self.listener.is_some() || self.world.clients.values().any(|client| client.moves.is_none()) {
             events.clear();
             rustix::io::retry_on_intr(|| epoll::wait(&self.epoll, spare_capacity(&mut events), None))?;
@@ -78,12 +77,13 @@ impl Server {
         Ok(())
     }
 
-    /// Attends to one descriptor. Returns whether the program is asked to hand over.
+    /// Handles an event on `fd`. Returns whether a handover was requested.
     fn handle_client(&mut self, fd: RawFd) -> io::Result<bool> {
         if let Some(client) = self.world.clients.get_mut(&fd) {
             let wish = client.handle_input(&mut self.world.counter, &self.version).unwrap_or(Action::Leave);
             if wish != Action::Stay {
-                // A successor that has failed may still have a copy, which would keep it in the epoll.
+                // A failed successor may still hold a duplicate, so closing alone would not remove it from
+                // epoll.
                 epoll::delete(&self.epoll, &client.stream)?;
                 self.world.clients.remove(&fd);
             }

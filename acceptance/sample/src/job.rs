@@ -1,11 +1,11 @@
-//! The work of a job, witnessed in a folder that all nodes share.
+//! A sample job that records its runs in a directory shared by all nodes.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime};
 
-/// Appends `JOB SHARD DUE MICROSECONDS alone|twice` to the file `starts`, and holds the lock of its shard for a while. The kernel
-/// frees that lock however the process ends.
+/// Appends `JOB SHARD DUE MICROSECONDS alone|twice` to the file `starts` and holds the shard's lock for
+/// `millis` milliseconds. The kernel releases the lock even if the process is killed.
 pub fn work(dir: &str, millis: u64) -> io::Result<()> {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
     let [job, shard, due] = ["GANTRY_JOB", "GANTRY_SHARD", "GANTRY_DUE"]

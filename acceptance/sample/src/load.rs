@@ -1,5 +1,4 @@
-//! Load for measurements: a server that discards what it receives, and clients that send or connect for some
-//! seconds.
+//! Load generation for benchmarks: a discard server, and clients that measure throughput and connection rate.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -10,9 +9,9 @@ pub fn sink(port: u16) -> Result<(), String> {
     let listener =
         TcpListener::bind(("0.0.0.0", port)).map_err(|e| format!("listen on tcp port {port}: {e}"))?;
     for mut stream in listener.incoming().flatten() {
-        // A client that only connects sends one byte and waits for the end. The server closes first and so
-        // keeps the TIME_WAIT state; otherwise the client would run out of ports. Such a connection gets no
-        // thread of its own, because starting the thread would dominate the measurement.
+        // The connection-rate client sends one byte and waits for EOF. The server closes first and takes the
+        // TIME_WAIT state, so the client does not run out of ports. These connections are handled inline
+        // because spawning a thread would dominate the measurement.
         let mut first = [0u8; 4096];
         match stream.read(&mut first) {
             Ok(0 | 1) | Err(_) => {}
@@ -27,7 +26,7 @@ fn discard(mut stream: TcpStream) {
     while stream.read(&mut buffer).is_ok_and(|count| count > 0) {}
 }
 
-/// Sends for some seconds over one connection and prints Gbit/s.
+/// Sends data over one connection for `seconds` and prints the throughput in Gbit/s.
 pub fn send_bulk(target: &str, seconds: u64) -> Result<(), String> {
     let fail = |e: std::io::Error| format!("{target}: {e}");
     let mut stream = TcpStream::connect(target).map_err(fail)?;
@@ -41,7 +40,7 @@ pub fn send_bulk(target: &str, seconds: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// Connects, sends one byte and waits for the end, `count` times in a row. Prints the connections per second.
+/// Connects, sends one byte and waits for EOF, `count` times in a row. Prints connections per second.
 pub fn connects(target: &str, count: u64) -> Result<(), String> {
     let fail = |e: std::io::Error| format!("{target}: {e}");
     let start = Instant::now();
@@ -49,7 +48,7 @@ pub fn connects(target: &str, count: u64) -> Result<(), String> {
         let mut stream = TcpStream::connect(target).map_err(fail)?;
         stream.write_all(b"x").map_err(fail)?;
         let mut end = [0u8; 1];
-        // The stream ends or is reset. In both cases the connection was established and used.
+        // Both EOF and a reset prove that the connection was established and used.
         let _ = stream.read(&mut end);
     }
     println!("{:.1}", count as f64 / start.elapsed().as_secs_f64());

@@ -1,7 +1,7 @@
-//! `sample-server`: reports its own identity and the client that it sees. The image of the demo contains it,
-//! and the tests use it as a probe.
+//! `sample-server` reports its own identity and the client's address. It is the demo's workload and a probe
+//! for tests.
 //!
-//! It is linked statically, so this one file is the whole image.
+//! It is statically linked, so an image needs no other files.
 
 mod client;
 mod dns;

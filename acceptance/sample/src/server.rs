@@ -1,4 +1,4 @@
-//! The server: one thread for each connection, and answers in plain text that both people and tests can read.
+//! A thread-per-connection server with plain-text responses that are easy to read and parse.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -24,14 +24,14 @@ fn answer_datagrams(socket: &UdpSocket) {
     while let Ok((length, client)) = socket.recv_from(&mut buffer) {
         let text = String::from_utf8_lossy(&buffer[..length]);
         let reply = format!("host={} client={} text={text}", hostname(), plain(client));
-        // It does not matter if the client is gone.
+        // The client may have exited, which is harmless.
         let _gone = socket.send_to(reply.as_bytes(), client);
     }
 }
 
-/// Answers requests until the client closes the connection or asks the server to do so.
+/// Serves requests until the client closes the connection or asks the server to close it.
 fn answer(stream: &TcpStream) {
-    // A silent client must not occupy a thread for ever.
+    // An idle client must not hold a thread forever.
     if stream.set_read_timeout(Some(Duration::from_secs(60))).is_err() {
         return;
     }

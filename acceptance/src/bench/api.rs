@@ -1,5 +1,4 @@
-//! A minimal client of the Docker API for measurements. It opens one connection for each request, for both
-//! sides alike.
+//! A minimal Docker API client for benchmarks. It opens one connection per request for both engines.
 
 use crate::http;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! An application of ten services: `gantry up`, and `docker compose up` with Debian's newest Docker, in turn.
+//! Compares `gantry up` with `docker compose up` (Debian's latest Docker) on a ten-service application.
 
 use super::dockerd::Dockerd;
 use super::engine::import;
@@ -12,7 +12,7 @@ use std::time::Duration;
 const ROUNDS: usize = 5;
 const CASES: [&str; 4] = ["up", "up, nothing changed", "up, one service changed", "down"];
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let tree = forky::docker();
     let nodes = Nodes::up(1);
@@ -36,7 +36,7 @@ pub fn run() -> Result<(), String> {
             import(docker.socket(), &nodes.path("small.tar"), &nodes.path(""))?;
             let file = nodes.path(&format!("{name}.yaml")).display().to_string();
             let operation = |words: &[&str], flags: &[&str]| {
-                // docker's flags for files stand before the command, gantry's after it.
+                // Docker takes `-f` before the subcommand, Gantry after it.
                 let files = ["-f", file.as_str()];
                 let line: Vec<&str> = match prefix.as_slice() {
                     [] => words.iter().chain(&files).chain(flags).copied().collect(),
@@ -76,7 +76,7 @@ pub fn run() -> Result<(), String> {
     Ok(())
 }
 
-/// A Compose file with so many services. The first one depends on the round.
+/// Generates a Compose file. The first service's definition changes with `round`.
 fn application(services: usize, round: usize) -> String {
     let service = |number: usize| {
         let version = if number == 0 { round } else { 0 };

@@ -1,5 +1,5 @@
-//! A day of a shop, played in minutes: a quiet night, a sale at noon, and an evening. The service follows its requests from no
-//! task to many and back. Every request is counted, and a picture shows the day.
+//! Replays a day of web shop traffic in a few minutes: a quiet night, a sale at noon and an evening peak. The
+//! service scales up from zero and back down. Every request is recorded, and the results are charted.
 
 mod chart;
 
@@ -14,33 +14,32 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-/// How long an hour takes here.
+/// Wall-clock duration of one simulated hour.
 const HOUR: Duration = Duration::from_secs(6);
-/// Requests in a second, for each hour of the day.
+/// Requests per second for each hour of the day.
 const HOURLY_RATES: [u32; 24] =
     [0, 0, 0, 0, 0, 1, 4, 10, 15, 15, 20, 30, 120, 110, 40, 20, 20, 25, 35, 40, 30, 12, 3, 0];
-/// How long the shop needs for a page, in ms.
+/// Simulated time to render a page.
 const RESPONSE_TIME_MS: u32 = 40;
 const HOST: &str = "shop.example";
-/// Customers who ask at the same time, at most.
+/// Maximum number of concurrent requests.
 const CONCURRENCY: usize = 96;
-/// How long a customer waits.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const POLICY: &str = "--label gantry.scale.min=0 --label gantry.scale.max=9 --label gantry.scale.at-once=2 --label gantry.scale.calm=8s --label gantry.scale.idle=8s";
 
-/// One request: when it was sent, how long it took, and whether it was answered.
+/// The send time, latency and outcome of one request.
 struct RequestSample {
     at: Duration,
     took: Duration,
     why_not: Option<String>,
 }
 
-/// Plays the day, prints what came of it, and draws the picture.
+/// Replays the day, prints the results and writes the chart.
 pub fn run() -> Result<(), String> {
     let nodes = up_with_image(3);
     let flags = format!("--label gantry.http.host={HOST} {POLICY}");
     let shop = nodes.service("shop").flags(&flags).create();
-    wait::until("nobody is in the shop", Duration::from_secs(60), || {
+    wait::until("the service scales to zero", Duration::from_secs(60), || {
         let left = shop.containers();
         wait::that(left.is_empty(), format!("{left:?}"))
     });
@@ -51,20 +50,20 @@ pub fn run() -> Result<(), String> {
     let most = moments.iter().map(|moment| moment.tasks).max().unwrap_or_default();
     let mut times: Vec<Duration> = visits.iter().map(|visit| visit.took).collect();
     println!(
-        "{} requests in a day of {} s, {} lost; from 0 to {most} tasks; the median answer took {:.0} ms",
+        "{} requests in a simulated day of {} s, {} failed; scaled from 0 to {most} tasks; median latency {:.0} ms",
         visits.len(),
         (HOUR * 24).as_secs(),
         lost.len(),
         median_ms(&mut times)
     );
-    lost.iter().take(5).for_each(|reason| println!("  lost: {reason}"));
+    lost.iter().take(5).for_each(|reason| println!("  failed: {reason}"));
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/day.svg");
     std::fs::write(&path, chart::draw(&moments)).map_err(|e| format!("write {}: {e}", path.display()))?;
-    println!("the picture is docs/day.svg");
-    if lost.is_empty() { Ok(()) } else { Err(format!("{} requests were lost", lost.len())) }
+    println!("chart written to docs/day.svg");
+    if lost.is_empty() { Ok(()) } else { Err(format!("failed requests: {}", lost.len())) }
 }
 
-/// When customers come.
+/// Returns the send time of every request.
 fn plan() -> Vec<Duration> {
     let mut random = Random::new(24);
     let mut plan = Vec::new();
@@ -78,7 +77,7 @@ fn plan() -> Vec<Duration> {
     plan
 }
 
-/// Sends the requests, each to some node, and counts the tasks meanwhile.
+/// Sends the requests across the nodes while sampling the task count.
 fn play(nodes: &Nodes, plan: &[Duration]) -> (Vec<RequestSample>, Vec<(Duration, usize)>) {
     let doors = [1, 2, 3].map(|node| format!("{}:80", nodes.address(node)));
     let (next, begun) = (AtomicUsize::new(0), Instant::now());
@@ -112,7 +111,7 @@ fn play(nodes: &Nodes, plan: &[Duration]) -> (Vec<RequestSample>, Vec<(Duration,
     })
 }
 
-/// What was seen in each sixth of an hour.
+/// Aggregates the samples into buckets of ten simulated minutes.
 fn data_points(visits: &[RequestSample], tasks: &[(Duration, usize)]) -> Vec<DataPoint> {
     let step = HOUR / 6;
     let place = |at: Duration| (at.as_millis() / step.as_millis()) as usize;

@@ -1,5 +1,7 @@
-//! The floor is the time below which no engine gets with the stock client. A mock daemon shows it. It answers the requests of
-//! `docker run --rm` and `docker exec` from memory, and starts `true` without mounts, cgroups, links, filters or records.
+//! A mock daemon that measures the lower bound on latency for any engine driven by the Docker CLI.
+//!
+//! It serves canned responses to `docker run --rm` and `docker exec`, and runs `true` without mounts,
+//! cgroups, network interfaces, filters or persistent state.
 
 use crate::docker::Docker;
 use crate::image;
@@ -9,44 +11,44 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use tempfile::TempDir;
 
-/// What the mock does for a start.
+/// How the mock daemon handles a start request.
 #[derive(Debug, Clone, Copy)]
 pub enum StartMode {
-    /// Nothing, so all time is the client's.
+    /// Does nothing, so only client overhead is measured.
     Nothing,
-    /// It runs the program as its own child.
+    /// Runs the command as a child process.
     Process,
-    /// The same in a new network namespace.
+    /// Runs the command as a child process in a new network namespace.
     Namespace,
 }
 
-/// A mock daemon. Its thread ends with the benchmark's process.
+/// A mock daemon whose thread runs until the benchmark exits.
 pub struct MockDaemon {
     dir: TempDir,
 }
 
 impl MockDaemon {
-    /// Listens on a socket of its own.
+    /// Starts a mock daemon on a temporary socket.
     pub fn new(start: StartMode) -> Result<MockDaemon, String> {
         let dir = tempfile::tempdir().map_err(|e| format!("make a folder for the mock daemon: {e}"))?;
         let listener = UnixListener::bind(dir.path().join("socket"))
             .map_err(|e| format!("listen as the mock daemon: {e}"))?;
         std::thread::spawn(move || {
             for connection in listener.incoming().flatten() {
-                // After an error the client misses its answer, and fails.
+                // Errors surface in the client, which fails when it gets no response.
                 std::thread::spawn(move || serve(&connection, start));
             }
         });
         Ok(MockDaemon { dir })
     }
 
-    /// The same client, with the mock as its daemon.
+    /// Returns a copy of `docker` that connects to the mock daemon.
     pub fn client(&self, docker: &Docker) -> Docker {
         docker.at(&self.dir.path().join("socket"))
     }
 }
 
-/// Has the fields of all answers that the client reads.
+/// The union of all response fields that the client reads.
 const RESPONSE_BODY: &str =
     r#"{"Id":"mock","Warnings":[],"StatusCode":0,"ExitCode":0,"State":{"Running":true}}"#;
 
@@ -68,7 +70,7 @@ fn serve(mut connection: &UnixStream, start: StartMode) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads a request, and gives its first line.
+/// Reads a request and returns its request line.
 fn next(requests: &mut impl BufRead) -> io::Result<Option<String>> {
     let head = requests.lines().take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
     let head = head.collect::<io::Result<Vec<_>>>()?;
@@ -81,7 +83,7 @@ fn run(start: StartMode) -> io::Result<()> {
     match start {
         StartMode::Nothing => return Ok(()),
         StartMode::Process => {}
-        // It ends with the thread of this connection.
+        // The namespace is destroyed when this connection's thread exits.
         StartMode::Namespace => gantry_linux::netns::unshare_network().map_err(io::Error::other)?,
     }
     // This is the image's own /bin/true.

@@ -1,4 +1,4 @@
-//! Builds, imports and commits with the stock client: Gantry and Debian's newest Docker in turn.
+//! Compares `docker build`, `import` and `commit` on Gantry and on Debian's latest Docker.
 
 use super::dockerd::Dockerd;
 use super::engine::import;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const ROUNDS: usize = 5;
-/// The large context: so many folders with so many files of 100 bytes.
+/// The large build context has `DIRS` directories, each with `FILES` 100-byte files.
 const DIRS: usize = 200;
 const FILES: usize = 100;
 
@@ -27,7 +27,7 @@ const CASES: [&str; 10] = [
     "docker commit of the same",
 ];
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let tree = forky::docker();
     let debian = fixtures::debian("python3");
@@ -50,7 +50,7 @@ pub fn run() -> Result<(), String> {
     let mut cached = Vec::new();
     for round in 0..ROUNDS {
         for side in &mut sides {
-            // What an engine does after a build counts for its own next case.
+            // Background work after a build is charged to the same engine's next case.
             side.many_files(round)?;
             side.twenty_steps(round)?;
             side.layers(6, &nodes.path("large.tar"))?;
@@ -81,11 +81,11 @@ fn size(archive: &Path) -> Result<String, String> {
     Ok(format!("{entries} entries in {} MB", bytes.len() / 1_000_000))
 }
 
-/// An engine with projects of its own.
+/// An engine under test, with its own build contexts.
 struct Side {
     docker: Docker,
     dir: PathBuf,
-    /// By case.
+    /// Timings, indexed by case.
     times: Vec<Vec<Duration>>,
 }
 
@@ -119,7 +119,7 @@ impl Side {
         write(&small.join("f7"), &format!("start {round}\n"))?;
         let (at, changed) = (small.display().to_string(), small.join("f7"));
         self.time(0, &["build", "-t", "small", &at])?;
-        // Nearly all of this is the client's time, which varies by more than the two engines differ.
+        // Client overhead dominates here, and its variance exceeds the difference between the engines.
         for _ in 0..ROUNDS {
             self.time(1, &["build", "-t", "small", &at])?;
         }
@@ -138,10 +138,10 @@ impl Side {
         self.time(5, &["build", "-t", "tree", &at])
     }
 
-    /// Imports an archive, and commits the same files. These are this case and the next one.
+    /// Times importing an archive (as `case`) and committing the same files (as `case + 1`).
     fn layers(&mut self, case: usize, archive: &Path) -> Result<(), String> {
         self.time(case, &["import", &archive.display().to_string(), "large:1"])?;
-        // The container has the same files as a change of its own.
+        // Put the same files in the container's writable layer.
         expect(&self.docker, &["create", "--name", "changed", "bench:1", "/bin/true"])?;
         let unpacked = self.docker.with_input("cp - changed:/home", &read(archive)?);
         if unpacked.code != 0 {

@@ -1,6 +1,6 @@
-//! Many short-lived containers at once, as a CI system starts them: how long until all have exited, and how
-//! much memory the daemon keeps afterwards. If `GANTRY_BEFORE` names the `gantry` of an older build, that
-//! build is measured first.
+//! Starts a burst of short-lived containers, as a CI system would. Measures the time until all have exited
+//! and the memory that the daemon retains. If `GANTRY_BEFORE` points to an older `gantry` binary, that build
+//! is measured first.
 
 use super::baseline::{MockDaemon, StartMode};
 use super::{api, memory, table, timed};
@@ -12,11 +12,10 @@ use std::time::{Duration, Instant};
 /// Containers started at once.
 const BURST_SIZE: usize = 300;
 const ROUNDS: usize = 3;
-/// Pause between a round and the measurement of memory. The daemon releases what it does not need within this
-/// time.
+/// Delay before measuring memory, long enough for the daemon to release unused pages.
 const SETTLE_DELAY: Duration = Duration::from_secs(15);
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     super::with_previous_build("burst")?;
     let nodes = up_with_image(1);

@@ -1,6 +1,6 @@
-//! What somebody notices who switches from the newest Docker: pulls, `docker logs`, and the memory of idle containers.
+//! Compares pulls, `docker logs` and idle memory usage with the latest Docker.
 //!
-//! `GANTRY_BENCH_PERCENT` makes everything smaller, to try the benchmark itself.
+//! `GANTRY_BENCH_PERCENT` scales the workloads down for testing the benchmark itself.
 
 use super::dockerd::{Dockerd, children};
 use super::memory::{MemoryKind, processes_with, sum};
@@ -18,22 +18,22 @@ const IMAGES: usize = 10;
 const LOG_BYTES: usize = 1_000_000_000;
 const LOG_LINE: &str = r#"192.0.2.17 - - [25/Dec/2026:18:04:05 +0000] "GET /api/orders/184467?expand=items HTTP/1.1" 200 5123 "https://shop.example/cart" "Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0""#;
 const CONTAINERS: usize = 1000;
-/// Clients that start or remove containers at the same time.
+/// Number of clients that start or remove containers concurrently.
 const CLIENTS: usize = 4;
-/// Within this time both daemons give back the memory that the starts needed, if they ever do.
+/// Time allowed for both daemons to release memory after starting containers.
 const SETTLE_DELAY: Duration = Duration::from_secs(15);
 
-/// Measures all three, and prints the results.
+/// Runs all three benchmarks and prints the results.
 pub fn run() -> Result<(), String> {
     [pulls(), logs(), idle()].into_iter().collect()
 }
 
-/// A node with the newest dockerd beside it.
+/// A Gantry node and the latest dockerd, running side by side.
 pub(super) struct Pair {
-    /// Ends before the node, in whose network it runs.
+    /// Must be dropped before `nodes`, because it runs in the node's network namespace.
     dockerd: Dockerd,
     pub nodes: Nodes,
-    /// The same client for Gantry and for Docker.
+    /// Clients for Gantry and Docker, in that order, using the same CLI binary.
     pub sides: [Docker; 2],
     version: String,
 }
@@ -52,14 +52,14 @@ impl Pair {
         Ok(Pair { dockerd, nodes, sides, version })
     }
 
-    /// What stands in the command lines of each side's own processes.
+    /// Returns the command-line substring that identifies each engine's processes.
     pub fn marks(&self) -> [String; 2] {
-        // Shims name the socket of their containerd, which lies beside that of dockerd.
+        // Shim command lines include the containerd socket, which is next to dockerd's.
         [self.nodes.run_dir(1), self.dockerd.socket().with_file_name("")]
             .map(|path| path.display().to_string())
     }
 
-    /// Prints rows of a name, Gantry's figure and Docker's.
+    /// Prints a table in which each row has a name, Gantry's result and Docker's result.
     pub fn print(&self, rows: &[(&str, [f64; 2])], goal: &str) {
         let row = |(name, [own, other]): &(&str, [f64; 2])| {
             vec![
@@ -73,7 +73,8 @@ impl Pair {
         table(&["what", "Gantry", &self.version, &ratio], &rows.iter().map(row).collect::<Vec<_>>());
     }
 
-    /// The median milliseconds of some work on each side, in turn. `after` is not counted.
+    /// Runs `work` on each engine alternately and returns the median times in milliseconds. `after` is not
+    /// timed.
     fn in_turn(
         &self,
         work: impl Fn(&Docker) -> Result<(), String>,
@@ -82,7 +83,7 @@ impl Pair {
         let mut times = [Vec::new(), Vec::new()];
         for _ in 0..ROUNDS {
             for (side, times) in self.sides.iter().zip(&mut times) {
-                // Nobody pays for what the other side has left to write.
+                // Flush dirty pages so that neither engine pays for the other's writes.
                 rustix::fs::sync();
                 times.push(timed(|| work(side))?);
                 after(side);
@@ -97,12 +98,12 @@ fn scaled(amount: usize) -> usize {
     amount * percent.unwrap_or(100) / 100
 }
 
-/// Ten images with two layers in common, and one of their own each.
+/// Measures pulling ten images, each with two shared layers and one unique layer.
 pub fn pulls() -> Result<(), String> {
     let pair = Pair::start()?;
     let shares: Vec<usize> =
         [70_000_000, 40_000_000].into_iter().chain([9_000_000; IMAGES]).map(scaled).collect();
-    // Large files would fit into no layer.
+    // Large files would not fit in any layer.
     let files = images::of_this_machine(usize::MAX, 2_000_000)?;
     let archives = deal(&files, &shares).map_err(|e| format!("make layers: {e}"))?;
     let layers: Vec<Layer> = archives.iter().map(|archive| Layer::packed(archive)).collect();
@@ -123,7 +124,8 @@ pub fn pulls() -> Result<(), String> {
     Ok(())
 }
 
-/// Deals the files of an archive to several of at most these sizes, each to the one with the most room.
+/// Splits an archive into archives of at most the sizes in `shares`. Each file is added to the one with the
+/// most space left.
 fn deal(archive: &[u8], shares: &[usize]) -> std::io::Result<Vec<Vec<u8>>> {
     let mut hands: Vec<_> =
         shares.iter().map(|share| (*share as u64, tar::Builder::new(Vec::new()))).collect();
@@ -138,7 +140,7 @@ fn deal(archive: &[u8], shares: &[usize]) -> std::io::Result<Vec<Vec<u8>>> {
     hands.into_iter().map(|(_, hand)| hand.into_inner()).collect()
 }
 
-/// Does some work for each number, with so many threads.
+/// Processes the indices `0..count` on `threads` threads.
 fn together(
     threads: usize,
     count: usize,
@@ -152,7 +154,7 @@ fn together(
     })
 }
 
-/// A gigabyte of a web server's lines, in plain files of the same size on both sides.
+/// Measures reading 1 GB of access logs, stored in uncompressed files of the same size by both engines.
 pub fn logs() -> Result<(), String> {
     let pair = Pair::start()?;
     let lines = scaled(LOG_BYTES) / (LOG_LINE.len() + 1);
@@ -178,7 +180,7 @@ pub fn logs() -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that a side has the whole log.
+/// Checks that an engine returns the complete log.
 fn check_length(side: &Docker, bytes: usize) -> Result<(), String> {
     let mut client = side.spawn("logs chatty");
     let read =
@@ -189,7 +191,7 @@ fn check_length(side: &Docker, bytes: usize) -> Result<(), String> {
     }
 }
 
-/// All processes of each engine with a thousand sleeping containers, without the containers' own.
+/// Measures each engine's total memory with 1,000 idle containers, excluding the container processes.
 pub fn idle() -> Result<(), String> {
     let (pair, count) = (Pair::start()?, scaled(CONTAINERS));
     let mut metrics = [[0.0; 2]; 2];
@@ -197,7 +199,7 @@ pub fn idle() -> Result<(), String> {
         let ask = |method: &str, path: String, body: &Value| {
             api::call(side.socket(), method, &path, body).map(drop)
         };
-        // Docker's default bridge here has too few addresses, and networks cost only the kernel's memory.
+        // Docker's default bridge has too few addresses here, and networking only uses kernel memory.
         let config =
             json!({"Image": "bench:1", "Cmd": ["/bin/sleep", "3600"], "HostConfig": {"NetworkMode": "none"}});
         let started = together(CLIENTS, count, |number| {

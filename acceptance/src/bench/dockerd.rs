@@ -1,5 +1,5 @@
-//! Debian's dockerd beside a node: it runs in the node's network namespace with its own data directory and
-//! socket, and stops on drop.
+//! Runs Debian's dockerd in a node's network namespace, with its own data directory and socket. It is stopped
+//! on drop.
 
 use crate::http;
 use gantry_linux::netns::NetNs;
@@ -14,12 +14,12 @@ pub struct Dockerd {
 }
 
 impl Dockerd {
-    /// Starts the system's dockerd in a network namespace and waits until it answers.
+    /// Starts the system's dockerd in a network namespace and waits until it is ready.
     pub fn start(netns: &NetNs, insecure_registry: &str) -> Result<Self, String> {
         Self::start_from(Path::new("/"), netns, insecure_registry)
     }
 
-    /// The same for the one in a folder that stands for `/`.
+    /// Like [`Self::start`], but uses the dockerd installed under `tree`.
     pub fn start_from(tree: &Path, netns: &NetNs, insecure_registry: &str) -> Result<Self, String> {
         let dir = tempfile::tempdir().map_err(|e| format!("make a folder: {e}"))?;
         let at = |name: &str| dir.path().join(name).display().to_string();
@@ -62,12 +62,12 @@ impl Dockerd {
         }
     }
 
-    /// Path of its API socket.
+    /// Returns the API socket path.
     pub fn socket(&self) -> PathBuf {
         self.dir.path().join("sock")
     }
 
-    /// Process ids of dockerd and its containerd.
+    /// Returns the PIDs of dockerd and its containerd.
     pub fn pids(&self) -> Vec<u32> {
         let own = self.child.id();
         let mut all = vec![own];
@@ -76,7 +76,7 @@ impl Dockerd {
     }
 }
 
-/// The direct children of a process.
+/// Returns the PIDs of a process's direct children.
 pub fn children(parent: u32) -> Vec<u32> {
     let path = format!("/proc/{parent}/task");
     let tasks = std::fs::read_dir(path).into_iter().flatten().flatten();

@@ -1,5 +1,5 @@
-//! Create, start, wait and remove over the API, for a container on a bridge network: Gantry and dockerd in
-//! turn.
+//! Compares Gantry and dockerd on the API lifecycle (create, start, wait, remove) of a container on a bridge
+//! network.
 
 use super::dockerd::Dockerd;
 use super::{api, median_ms, table, timed};
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 const ROUNDS: usize = 30;
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let nodes = Nodes::up(1);
     let netns = nodes.playground().netns(1).map_err(|e| e.to_string())?;

@@ -1,4 +1,4 @@
-//! A call of a function, beside `docker run` with Docker's daemon: each starts a container, gives it a line, and gets it back.
+//! Compares a function invocation with `docker run` on dockerd. Both start a container that echoes one line.
 
 use super::dockerd::Dockerd;
 use super::engine::import;
@@ -12,7 +12,7 @@ use std::time::Duration;
 const ROUNDS: usize = 30;
 const IMAGE: &str = "bench:1";
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let nodes = Nodes::up(1);
     let netns = nodes.playground().netns(1).map_err(|e| e.to_string())?;
@@ -53,7 +53,7 @@ pub fn run() -> Result<(), String> {
         times[0].push(timed(|| call("cold"))?);
         times[1].push(timed(|| call("warm"))?);
         times[2].push(timed(docker_run)?);
-        // The next warm container needs a moment.
+        // Give the warm pool time to refill.
         std::thread::sleep(Duration::from_millis(50));
     }
     let medians = times.map(|mut times| median_ms(&mut times));

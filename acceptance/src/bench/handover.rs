@@ -1,4 +1,5 @@
-//! How long players wait while a server hands over its memory and their 500 connections, beside times without an update.
+//! Measures client latency while a server hands over its state and 500 connections, against a baseline
+//! without updates.
 
 use super::table;
 use crate::cluster::{WAIT_TIMEOUT, up_with_image};
@@ -10,12 +11,12 @@ use std::time::{Duration, Instant};
 const PLAYERS: usize = 500;
 const RATE: u32 = 10_000;
 const UPDATES: u64 = 10;
-/// How long each update is watched from its command on, and each time without one.
+/// Length of each measurement, starting at the update command. The baseline uses the same length.
 const MEASUREMENT_WINDOW: Duration = Duration::from_secs(2);
-/// Messages that are due so soon before or after a change of the version count for the change itself.
+/// Messages scheduled within this margin of a version switch are attributed to the switch.
 const SWITCH_MARGIN: Duration = Duration::from_millis(10);
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let nodes = up_with_image(1);
     nodes.docker(1).ok(&format!("swarm init --advertise-addr {}", nodes.address(1)));

@@ -1,4 +1,4 @@
-//! A hundred whole nodes on this machine, each with a service of its own that the routing mesh leads to.
+//! Runs 100 full nodes on one machine, each with its own service published through the routing mesh.
 
 use super::{memory, table, timed};
 use crate::cluster::{image, up_with_image};
@@ -9,7 +9,7 @@ const NODES: usize = 100;
 const FIRST_PORT: usize = 8000;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let begun = Instant::now();
     let nodes = up_with_image(NODES);

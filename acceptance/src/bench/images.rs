@@ -1,5 +1,5 @@
-//! Pulling and unpacking an image of about 200 MB from a registry on the loopback interface: Gantry and
-//! dockerd in turn, and tar, which only unpacks.
+//! Compares Gantry and dockerd pulling and unpacking an image of about 200 MB from a loopback registry, with
+//! tar as an unpack-only baseline.
 
 use super::dockerd::Dockerd;
 use super::{median_ms, table, timed};
@@ -11,7 +11,7 @@ use std::time::Duration;
 const ROUNDS: usize = 3;
 const FILES: usize = 3_000;
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let nodes = Nodes::up(1);
     let netns = nodes.playground().netns(1).map_err(|e| e.to_string())?;
@@ -69,12 +69,12 @@ fn expect_of(command: &mut Command) -> Result<(), String> {
     }
 }
 
-/// An image made of this machine's libraries and programs, which compress as well as those of real images.
+/// Builds an image from the host's libraries and executables, which compress like real image contents.
 pub(super) fn large() -> Result<Vec<u8>, String> {
     of_this_machine(FILES, u64::MAX)
 }
 
-/// An archive of this machine's files, until it has 200 MB or so many of them. None has more than `largest` bytes.
+/// Archives host files, stopping at 200 MB or `files` entries. Skips files larger than `largest` bytes.
 pub(super) fn of_this_machine(files: usize, largest: u64) -> Result<Vec<u8>, String> {
     let mut archive = tar::Builder::new(Vec::new());
     let (mut size, mut count) = (0u64, 0);

@@ -1,4 +1,5 @@
-//! Jobs: how punctually they start, beside Debian's cron with `docker run`, and what a hundred thousand cost while they rest.
+//! Compares job start latency with Debian's cron plus `docker run`, and measures the overhead of 100,000 idle
+//! jobs.
 
 use super::dockerd::Dockerd;
 use super::services::cost;
@@ -13,14 +14,14 @@ use serde_json::{Value, json};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Starts in each second.
+/// Job starts per second.
 const RATE: usize = 30;
 const SECONDS: usize = 20;
 const IDLE_JOBS: usize = 100_000;
 const RESTARTS: usize = 5;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let rows = [
         ("30 a second, evenly", delays(|number| format!("*:*:0.{:03}/1", number * 1000 / RATE))?),
@@ -47,7 +48,7 @@ pub fn run() -> Result<(), String> {
     Ok(())
 }
 
-/// The sorted delays of jobs that run every second.
+/// Returns the sorted start delays of jobs that run every second.
 fn delays(schedule: fn(usize) -> String) -> Result<Vec<f64>, String> {
     let (witness, nodes) = (Recorder::default(), Nodes::up(3));
     (1..=3).for_each(|number| nodes.import_quick_to_stop(number));
@@ -59,7 +60,7 @@ fn delays(schedule: fn(usize) -> String) -> Result<Vec<f64>, String> {
             &witness.service(&format!("j{number}"), IMAGE, 0, &labels),
         )?;
     }
-    // The first containers of a node make its bridge.
+    // Skip the first runs, which also create the node's bridge.
     let from = Timestamp::now() + SignedDuration::from_secs(5);
     let counted = from..from + Duration::from_secs(SECONDS as u64);
     Ok(gather(RATE * SECONDS, || {
@@ -68,7 +69,7 @@ fn delays(schedule: fn(usize) -> String) -> Result<Vec<f64>, String> {
     }))
 }
 
-/// Waits for so many pairs of a due time and a start. Returns their sorted differences in milliseconds.
+/// Waits for `count` pairs of scheduled and actual start times. Returns the sorted delays in milliseconds.
 fn gather(count: usize, read: impl Fn() -> Vec<(Timestamp, Timestamp)>) -> Vec<f64> {
     let pairs = wait::until("all have started", WAIT_TIMEOUT, || {
         std::thread::sleep(Duration::from_secs(1));
@@ -81,7 +82,8 @@ fn gather(count: usize, read: impl Fn() -> Vec<(Timestamp, Timestamp)>) -> Vec<f
     delays
 }
 
-/// The same for one minute of Debian's cron. It runs in mounts of its own, and sees none of the machine's tables.
+/// Measures start delays over one minute with Debian's cron. A private mount namespace hides the host's
+/// crontabs.
 fn with_cron() -> Result<Vec<f64>, String> {
     let (witness, nodes) = (Recorder::default(), Nodes::up(1));
     let dockerd =
@@ -109,7 +111,7 @@ fn with_cron() -> Result<Vec<f64>, String> {
     Ok(gather(RATE, || witness.starts().iter().map(|start| (minute(start.at), start.at)).collect()))
 }
 
-/// One of many jobs with different cron expressions, none of which is due in this month or the next.
+/// Returns a job whose cron expression depends on `number` and is not due this month or next.
 fn idle_job(number: usize) -> Value {
     let month = (Timestamp::now() + SignedDuration::from_hours(24 * 90)).strftime("%-m");
     let schedule = format!("{} {} {} {month} *", number % 60, number / 60 % 24, 1 + number / 1440 % 28);
@@ -117,7 +119,7 @@ fn idle_job(number: usize) -> Value {
     json!({"Name": format!("j{number}"), "Labels": labels, "TaskTemplate": {"ContainerSpec": {"Image": IMAGE}}})
 }
 
-/// What jobs cost while none is due.
+/// Measures the overhead of jobs that are not due.
 pub fn idle() -> Result<(), String> {
     let nodes = Nodes::up(1);
     let docker = nodes.docker(1);
@@ -153,8 +155,8 @@ pub fn idle() -> Result<(), String> {
     Ok(())
 }
 
-/// Kills the daemon for so long that a run is due, and starts it again. Returns when it shows the time of the last resting job,
-/// and when it has made that run.
+/// Kills the daemon, waits until a run is due and restarts it. Returns how long it takes to schedule the last
+/// idle job and to start the missed run.
 fn restart(nodes: &Nodes) -> Result<(Duration, Duration), String> {
     let get = |path: String| {
         api::call(nodes.docker(1).socket(), "GET", &path, &Value::Null).map(|reply| reply.json())

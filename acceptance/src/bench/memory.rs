@@ -1,4 +1,4 @@
-//! Memory of the idle daemon, and of the processes that stay beside each running container.
+//! Measures the memory usage of the idle daemon and of the per-container helper processes.
 
 use super::dockerd::{Dockerd, children};
 use super::{api, table};
@@ -8,7 +8,7 @@ use serde_json::json;
 
 const CONTAINERS: usize = 10;
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let nodes = Nodes::up(1);
     let netns = nodes.playground().netns(1).map_err(|e| e.to_string())?;
@@ -53,26 +53,26 @@ pub fn run() -> Result<(), String> {
     Ok(())
 }
 
-/// The line of smaps_rollup that is read.
+/// Selects the `smaps_rollup` field to read.
 #[derive(Clone, Copy)]
 pub(super) enum MemoryKind {
     Resident,
     Private,
-    /// Each page is divided among the processes that have it.
+    /// Proportional set size: shared pages are divided among the processes that map them.
     Proportional,
 }
 
-/// The sum over all these processes, in KiB.
+/// Returns the total memory usage of `pids`, in KiB.
 pub(super) fn sum(pids: &[u32], part: MemoryKind) -> u64 {
     pids.iter().map(|pid| memory(*pid, part)).sum()
 }
 
-/// The private memory of a process, in KiB.
+/// Returns a process's private memory, in KiB.
 pub fn private_kib(pid: u32) -> u64 {
     memory(pid, MemoryKind::Private)
 }
 
-/// In KiB.
+/// Returns a process's memory usage, in KiB.
 fn memory(pid: u32, part: MemoryKind) -> u64 {
     let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap_or_default();
     let wanted: &[&str] = match part {
@@ -84,7 +84,7 @@ fn memory(pid: u32, part: MemoryKind) -> u64 {
     lines.filter_map(|l| l.split_whitespace().nth(1)?.parse::<u64>().ok()).sum()
 }
 
-/// Ids of the processes whose command line contains this text.
+/// Returns the PIDs of processes whose command line contains `text`.
 pub(super) fn processes_with(text: &str) -> Vec<u32> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|e| e.file_name().to_str()?.parse().ok());

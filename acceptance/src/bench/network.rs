@@ -1,5 +1,5 @@
-//! The virtual IP against the direct address: connections per second and throughput, in turn, on one node and
-//! between two.
+//! Compares connection rate and throughput via the virtual IP and via the task's address, within a node and
+//! across nodes.
 
 use super::table;
 use crate::cluster::{image, running, up_with_image};
@@ -7,7 +7,7 @@ use crate::nodes::Nodes;
 
 const ROUNDS: usize = 5;
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let nodes = up_with_image(2);
     let docker = nodes.docker(1);
@@ -38,7 +38,7 @@ fn compare(
     direct: &str,
 ) -> Result<Vec<Vec<String>>, String> {
     let mut rows = Vec::new();
-    // Few enough connections that closed ones fill up neither the ports nor the connection tracking table.
+    // Limit the count so that closed connections exhaust neither the ephemeral ports nor the conntrack table.
     for (what, command, amount) in [("connections/s", "connects", 1000), ("Gbit/s", "blast", 2)] {
         let mut values = [Vec::new(), Vec::new()];
         for _ in 0..ROUNDS {

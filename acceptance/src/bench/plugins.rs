@@ -1,4 +1,5 @@
-//! The start of a container whose volume is a plug-in's. Both engines ask the same plug-in, the example of docs/plugins.md.
+//! Measures starting a container with a plugin volume. Both engines use the example plugin from
+//! docs/plugins.md.
 
 use super::docker_comparison::Pair;
 use super::{api, median_ms, timed};
@@ -10,10 +11,10 @@ use std::process::Command;
 use std::time::Duration;
 
 const ROUNDS: usize = 30;
-/// Docker looks nowhere else for sockets.
+/// The only directory in which Docker discovers plugin sockets.
 const DIR: &str = "/run/docker/plugins";
 
-/// Measures, and prints the results.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let (pair, name) = (Pair::start()?, format!("gantry-bench-{}", std::process::id()));
     let (socket, store) = (Path::new(DIR).join(format!("{name}.sock")), tempfile::tempdir());

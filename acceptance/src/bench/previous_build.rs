@@ -1,4 +1,4 @@
-//! The life of a container and an exec, in turn with the older build whose `gantry` is named by `GANTRY_BEFORE`.
+//! Compares container lifecycle and exec latency with the older `gantry` binary at `GANTRY_BEFORE`.
 
 use super::baseline::{MockDaemon, StartMode};
 use super::engine::import;
@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 const ROUNDS: usize = 20;
-/// A side does so many in a row, so it pays for the work that it leaves to the background.
+/// Consecutive operations per build, so that each build pays for its own background work.
 const BATCH_SIZE: usize = 10;
-/// What is left of that work ends within this time, before the other side begins.
+/// Time allowed for background work to finish before switching builds.
 const SETTLE_DELAY: Duration = Duration::from_millis(100);
 
 type Case = (&'static str, fn(&Docker) -> Result<(), String>);
@@ -23,11 +23,11 @@ const CASES: [Case; 4] = [
     }),
     ("exec of /bin/true over the API", exec),
     ("docker exec of /bin/true", docker_exec),
-    // It starts no process, so this is nearly all the client's own time.
+    // `docker port` starts no container process, so this mostly measures client overhead.
     ("docker port, for comparison", |docker| by_client(docker, "port host")),
 ];
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let before = std::env::var_os("GANTRY_BEFORE").ok_or("GANTRY_BEFORE must name the older gantry")?;
     let sides = [Setup::new(1).run_by(before.into()).up(), Nodes::up(1)];
@@ -52,7 +52,7 @@ pub fn run() -> Result<(), String> {
     Ok(())
 }
 
-/// Measures a case with both daemons in turn, and gives its row.
+/// Measures a case on both daemons alternately and returns its table row.
 fn compare((name, case): Case, sides: [&Docker; 2]) -> Result<Vec<String>, String> {
     let mut times = [Vec::new(), Vec::new()];
     for _ in 0..ROUNDS {
@@ -76,7 +76,7 @@ fn by_client(docker: &Docker, line: &str) -> Result<(), String> {
     if output.status.success() { Ok(()) } else { Err(format!("docker {line}: {}", output.status)) }
 }
 
-/// The requests with which `docker exec` runs a program and learns its exit code.
+/// Sends the requests that `docker exec` uses to run a command and get its exit code.
 fn exec(docker: &Docker) -> Result<(), String> {
     let socket = docker.socket();
     let config = json!({"Cmd": ["/bin/true"], "AttachStdout": true, "AttachStderr": true});

@@ -1,4 +1,4 @@
-//! What a class costs where its limits are not reached: throughput and round trips against no class, in turn.
+//! Measures the throughput and latency overhead of a QoS class whose limits are never reached.
 
 use super::table;
 use crate::cluster::with_image;
@@ -7,13 +7,13 @@ use crate::nodes::{Nodes, Setup};
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 
-/// The speed of a shared machine drifts by more than a class costs. So rounds are many and short, and each has its own ratio.
+/// Noise on a shared machine exceeds the QoS overhead, so use many short rounds and compute a ratio for each.
 const ROUNDS: usize = 101;
 const ROUND_DURATION: Duration = Duration::from_millis(200);
-/// More than this machine can carry.
+/// Limits above the machine's maximum throughput.
 const LIMITS: &str = "--network-in-limit 400gbit --network-out-limit 400gbit";
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let plain = with_image(Setup::new(2).up());
     let shaped = with_image(Setup::new(2).flags(&["--network-rate=eth0=900gbit"]).up());
@@ -72,7 +72,7 @@ fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
-/// The median time of a byte there and back, in µs. One thread has both ends, so no wake-up is measured.
+/// Returns the median one-byte round-trip time in µs. One thread drives both ends to exclude wakeup latency.
 fn round_trip(Flow { mut sender, mut receiver }: Flow) -> std::io::Result<f64> {
     let mut once = |_| {
         let begin = Instant::now();

@@ -1,4 +1,5 @@
-//! `docker ps` through a scoped socket and through the daemon's own, in a cluster with 1 000 users and 10 000 grants.
+//! Compares `docker ps` on a scoped socket and on the main socket, in a cluster with 1,000 users and 10,000
+//! grants.
 
 use super::{api, median_ms, table, timed};
 use crate::nodes::{IMAGE, Nodes};
@@ -8,13 +9,13 @@ use std::path::Path;
 const ROUNDS: usize = 200;
 const CONTAINERS: usize = 100;
 
-/// Measures, and prints the results.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let nodes = Nodes::up(1);
     nodes.import_quick_to_stop(1);
     let own = nodes.docker(1);
     nodes.cli(1).ok("user create admin --grant administrator");
-    // Each change reads all rules again, so the grants come last.
+    // Every change reloads all rules, so add the grants last.
     for user in 0..1000 {
         let count = if user < 990 { 0 } else { 1000 };
         let grants: Vec<String> = (0..count).map(|one| format!("deployer,label=team={user}-{one}")).collect();

@@ -1,4 +1,4 @@
-//! `run --rm` of an ordinary user, from the start of the client to its end: Gantry and the newest Podman in turn.
+//! Compares end-to-end rootless `run --rm` latency with the latest Podman.
 
 use super::{median_ms, table, timed};
 use crate::machine::{Machine, Owner};
@@ -8,18 +8,19 @@ use crate::{fixtures, image};
 use std::time::Duration;
 
 const ROUNDS: usize = 20;
-/// Podman needs a newer C library than the system may have, so it gets a Debian of its own.
+/// Bootstraps a separate Debian tree, because Podman may need a newer libc than the host has.
 const BOOTSTRAP_COMMAND: &str = "mmdebstrap --quiet --variant=essential --dpkgopt=force-unsafe-io \
                     --aptopt=\"$(apt-config dump Acquire::Check-Valid-Until)\" --include=podman,crun,passt,uidmap \
                     forky \"$1\" http://deb.debian.org/debian";
-/// It sees the machine's accounts and the user's home. A process in a chroot may make no user namespace, so the root is moved.
-/// Its crun refuses cgroups of both versions at once.
+/// Enters the Podman tree with the host's accounts and the user's home mounted. It switches the root mount
+/// because chrooted processes cannot create user namespaces, and hides the unified hierarchy because crun
+/// rejects hybrid cgroups.
 const ENTER_SCRIPT: &str = r#"set -e; mount --bind "$1" /mnt; mkdir -p "/mnt$HOME"
 for path in /proc /sys /dev /run /tmp /etc/passwd /etc/group /etc/subuid /etc/subgid; do mount --rbind $path /mnt$path; done
 umount -l /mnt/sys/fs/cgroup/unified || true
 cd /mnt; pivot_root . mnt; echo $$ > "$HOME/podman.pid"; exec sleep infinity"#;
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let tree = fixtures::built_by("forky-podman", |path| {
         let mut command = fixtures::with_private_mounts("sh");

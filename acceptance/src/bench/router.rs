@@ -1,5 +1,5 @@
-//! Requests through the router, haproxy (Debian's newest) and traefik, in turn: wrk asks, and nginx answers with a short
-//! page. All of them share the processors of this machine.
+//! Compares the reverse proxy with HAProxy (Debian's latest) and Traefik. wrk generates the load and nginx
+//! serves a small page. All processes share the machine's CPUs.
 
 use super::table;
 use crate::children::ChildGuard;
@@ -13,16 +13,16 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 const ROUNDS: usize = 15;
-/// How many connections wrk keeps open, and for how long it asks.
+/// Connection count and duration for wrk.
 const WRK_ARGS: [&str; 4] = ["-t1", "-c64", "-d2s", "--latency"];
 const BACKEND_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 11));
 const BACKEND_PORT: u16 = 8471;
 const PORTS: [u16; 4] = [8472, 8473, 8474, 8475];
 const HOST: &str = "bench.example";
-/// What the router and traefik tell a container beside X-Forwarded-For, in haproxy's words.
+/// The headers that Gantry and Traefik add besides `X-Forwarded-For`, in HAProxy syntax.
 const HEADERS: [&str; 4] =
     ["X-Real-IP %[src]", "X-Forwarded-Proto http", "X-Forwarded-Port 80", "X-Forwarded-Host %[hdr(host)]"];
-/// Haproxy with its libraries.
+/// Debian packages for HAProxy and its libraries.
 const HAPROXY: [&str; 13] = [
     "haproxy",
     "libc6",
@@ -39,7 +39,7 @@ const HAPROXY: [&str; 13] = [
     "zlib1g",
 ];
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let dir = tempfile::tempdir().map_err(|e| format!("make a folder: {e}"))?;
     let dir = dir.path();
@@ -62,13 +62,13 @@ pub fn run() -> Result<(), String> {
     for round in 0..=ROUNDS {
         for (side, (_, port)) in sides.iter().enumerate() {
             let measured = ask(*port)?;
-            // The first round warms up.
+            // Discard the warm-up round.
             if round > 0 {
                 seen[side].push(measured);
             }
         }
     }
-    // A router without services ends.
+    // The reverse proxy exits once it has no services.
     front.learn(|wanted| wanted.services.clear());
     front.follow().map_err(|e| gantry_model::error::chain(&e))?;
     let median = |values: &mut Vec<f64>| {
@@ -139,7 +139,7 @@ fn nginx(dir: &Path) -> Result<Child, String> {
 }
 
 fn haproxy(dir: &Path) -> Result<Child, String> {
-    // It needs a newer C library than this system has.
+    // HAProxy needs a newer libc than the host has.
     let tree = forky::unpacked("haproxy", &HAPROXY);
     let libraries = tree.join("usr/lib/x86_64-linux-gnu");
     let config = dir.join("haproxy.cfg");
@@ -212,7 +212,7 @@ fn router(dir: &Path) -> Result<HttpIngress, String> {
     Ok(front)
 }
 
-/// Requests in a second, and the time within which 99 of 100 were answered, in ms.
+/// Runs wrk and returns requests per second and p99 latency in milliseconds.
 fn ask(port: u16) -> Result<(f64, f64), String> {
     let mut command = Command::new("wrk");
     command.args(WRK_ARGS).arg("-H").arg(format!("Host: {HOST}")).arg(format!("http://127.0.0.1:{port}/"));
@@ -227,7 +227,7 @@ fn ask(port: u16) -> Result<(f64, f64), String> {
     rate.zip(p99).ok_or_else(|| format!("wrk said nothing that can be read:\n{text}"))
 }
 
-/// Reads `812.00us`, `3.21ms` or `1.02s`.
+/// Parses a duration such as `812.00us`, `3.21ms` or `1.02s`.
 fn milliseconds(text: &str) -> Option<f64> {
     let (number, factor) = match text {
         text if text.ends_with("us") => (&text[..text.len() - 2], 0.001),

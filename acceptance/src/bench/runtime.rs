@@ -1,4 +1,4 @@
-//! The runtime alone against crun and runc: containers from the same bundle, in turn, within one run.
+//! Compares the OCI runtime with crun and runc, alternating between them on the same bundle.
 
 mod bundle;
 mod memory;
@@ -17,10 +17,9 @@ const WARM_UP_ROUNDS: usize = 3;
 const BURST_SIZE: usize = 200;
 const BURST_ROUNDS: usize = 3;
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
-    // crun refuses a hybrid cgroup layout. In this private mount namespace it does not see the unified
-    // hierarchy.
+    // crun rejects hybrid cgroups, so hide the unified hierarchy in a private mount namespace.
     std::thread::spawn(|| {
         hide_unified()?;
         measure()
@@ -75,7 +74,7 @@ impl Runtime {
     }
 }
 
-/// One measurement. It gets the runtime and a unique container name.
+/// A measurement, called with the runtime and a unique container name.
 type Case<'c> = &'c dyn Fn(&Runtime, &str) -> Result<Duration, String>;
 
 fn measure() -> Result<(), String> {
@@ -115,8 +114,8 @@ fn measure() -> Result<(), String> {
     memory::measure(&runtimes, short, long)
 }
 
-/// The runtime protects its executable before the C library starts. If it cannot, the program itself does so
-/// later. Release builds must not need this fallback.
+/// Checks that the runtime protects its executable before libc initializes. Release builds must not rely on
+/// the fallback that does so later.
 fn protects_itself_first(runtime: &Runtime) -> Result<(), String> {
     let output = runtime.command(&["create", "of-no-bundle"]).env("_GANTRY_RUNTIME_PROTECTED", "1").output();
     let output = output.map_err(|e| format!("start {}: {e}", runtime.program.display()))?;
@@ -165,14 +164,13 @@ fn exec(runtimes: &[Runtime; 3], bundle: &str) -> Result<Vec<String>, String> {
             })
         });
     for runtime in runtimes {
-        // If the container was never created, there is nothing to delete. The error that prevented it has
-        // been reported.
+        // Fails if the container was never created, and that error has already been reported.
         let _ = runtime.call(&["delete", "--force", &id]);
     }
     measured
 }
 
-/// The time until the last of many containers is running.
+/// Starts a burst of containers and returns the time until all are running.
 fn start_burst(runtime: &Runtime, bundle: &str, id: &str) -> Result<Duration, String> {
     let names: Vec<String> = (0..BURST_SIZE).map(|number| format!("{id}-{number}")).collect();
     let begin = Instant::now();

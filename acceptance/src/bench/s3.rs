@@ -1,4 +1,5 @@
-//! The registry on S3: pulls from MinIO against pulls from a folder, and its memory while many clients push.
+//! Benchmarks the registry's S3 backend: pulls from MinIO versus local storage, and memory usage under
+//! concurrent pushes.
 
 mod message;
 mod sink;
@@ -20,21 +21,21 @@ use std::time::{Duration, Instant};
 
 const ROUNDS: usize = 5;
 const CLIENTS: u8 = 50;
-/// A blob consists of pieces of a megabyte.
+/// Blobs are built from 1 MB chunks.
 const CHUNK_SIZE: usize = 1_000_000;
-/// Each way to a blob, with the port of its registry and the flags.
+/// The name, registry port and flags of each storage configuration.
 const BACKENDS: [(&str, u16, &[&str]); 3] = [
     ("folder", 5601, &[]),
     ("S3, redirected", 5602, &["--storage=s3://tests/one"]),
     ("S3, through the registry", 5603, &["--storage=s3://tests/two", "--no-redirect"]),
 ];
 
-/// Measures and prints both.
+/// Runs both benchmarks and prints the results.
 pub fn run() -> Result<(), String> {
     pulls().and(pushes())
 }
 
-/// A blob of so many pieces and one more byte, which makes it one of its kind.
+/// A blob of repeated chunks, plus a final byte that makes its digest unique.
 #[derive(Clone)]
 struct Blob {
     piece: Vec<u8>,
@@ -50,7 +51,7 @@ impl Blob {
         Blob { piece, pieces, hashed }
     }
 
-    /// Pushes it as Docker does, with the digest at the end.
+    /// Pushes the blob like Docker does, sending the digest last.
     fn push(&self, connection: TcpStream, last: u8) -> io::Result<Digest> {
         let digest = Digest::from_bytes(self.hashed.clone().chain_update([last]).finalize().into());
         let mut link = BufReader::new(connection);
@@ -65,7 +66,7 @@ impl Blob {
     }
 }
 
-/// Fetches an address, and follows a redirect.
+/// Fetches a URL, following a redirect.
 fn fetch(nodes: &Nodes, url: &str) -> io::Result<u64> {
     let (host, path) = url.trim_start_matches("http://").split_once('/').unwrap_or_default();
     let mut link = BufReader::with_capacity(CHUNK_SIZE, nodes.connect_on(1, host)?);
@@ -77,7 +78,7 @@ fn fetch(nodes: &Nodes, url: &str) -> io::Result<u64> {
     }
 }
 
-/// Pulls of an image, and downloads of a blob.
+/// Measures image pulls and blob downloads.
 pub fn pulls() -> Result<(), String> {
     let nodes = Nodes::up(1);
     let store = ObjectStore::start(&nodes, Transport::Plain);
@@ -122,7 +123,7 @@ pub fn pulls() -> Result<(), String> {
     Ok(())
 }
 
-/// A line of a process's status, in megabytes.
+/// Returns a field of `/proc/PID/status` in megabytes.
 fn megabytes(process: u32, name: &str) -> f64 {
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
     let value = status
@@ -131,7 +132,8 @@ fn megabytes(process: u32, name: &str) -> f64 {
     value.unwrap_or_default() * 1024.0 / 1e6
 }
 
-/// Many pushes at once, of a gigabyte each, or of `GANTRY_MEGABYTES`. No disk holds all that, so the bucket forgets the bytes.
+/// Measures concurrent pushes of 1 GB (or `GANTRY_MEGABYTES`) each. The bucket discards the data, which would
+/// not fit on disk.
 pub fn pushes() -> Result<(), String> {
     let failed = |e: io::Error| format!("push to a registry on S3: {e}");
     let (dir, bucket) = (tempfile::tempdir().map_err(failed)?, sink::start().map_err(failed)?);

@@ -1,6 +1,6 @@
-//! Adding one service to an overlay network of three nodes, with few and with many services in it: how long
-//! until the new one runs, how much processor time it takes, and how large the daemon gets. If
-//! `GANTRY_BEFORE` names the `gantry` of an older build, that build is measured first.
+//! Measures the latency, CPU time and daemon memory of adding a service to a three-node overlay network with
+//! few or many existing services. If `GANTRY_BEFORE` points to an older `gantry` binary, that build is
+//! measured first.
 
 use super::{api, memory, table};
 use crate::cluster::{image, up_with_image};
@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 /// Number of services before the new one is added.
 const SIZES: [usize; 2] = [10, 500];
 const ROUNDS: usize = 7;
-/// How long processor time is still counted after the change.
+/// How long to keep sampling CPU time after the change.
 const CPU_SAMPLE_WINDOW: Duration = Duration::from_secs(2);
-/// A build that slows down with the number of services needs long to create them all.
+/// Generous, because a build that scales poorly takes a long time to create all services.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(1500);
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     super::with_previous_build("services")?;
     let sizes = match std::env::var("GANTRY_BENCH_SERVICES") {
@@ -81,8 +81,8 @@ pub fn run() -> Result<(), String> {
     Ok(())
 }
 
-/// Prints the memory of three daemons that manage and run a thousand services with five tasks each. They are spread over ten
-/// networks, because a bridge has at most 1023 ports.
+/// Prints the memory of three daemons that manage and run a thousand services with five tasks each. They are
+/// spread over ten networks, because a bridge has at most 1023 ports.
 pub fn thousand() -> Result<(), String> {
     let nodes = up_with_image(3);
     let (socket, begun) = (nodes.docker(1).socket().to_owned(), Instant::now());
@@ -130,7 +130,7 @@ fn running(socket: &Path, service: &str) -> Result<usize, String> {
     Ok(tasks.as_array().map_or(0, |tasks| tasks.iter().filter(state).count()))
 }
 
-/// Waits until this many services have all their tasks running.
+/// Waits until `count` services have all their tasks running.
 fn until_running(socket: &Path, count: usize) -> Result<(), String> {
     let begun = Instant::now();
     loop {
@@ -149,7 +149,7 @@ fn until_running(socket: &Path, count: usize) -> Result<(), String> {
     }
 }
 
-/// Processor time that the daemons, resolvers and monitors of the playground use during some work.
+/// Returns the CPU time used by the playground's daemons, resolvers and monitors during `work`.
 pub(super) fn cost(nodes: &Nodes, work: impl FnOnce() -> Result<(), String>) -> Result<Duration, String> {
     let before = spent(nodes);
     work()?;
@@ -160,11 +160,11 @@ fn spent(nodes: &Nodes) -> Duration {
     let pids = memory::processes_with(&format!("gantry-playground/{}/", name(nodes)));
     let ticks = |pid: u32| -> u64 {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        // The fields after the name, which may contain spaces. The 12th to 15th are utime, stime, and the
-        // same of exited children.
+        // Skip `comm`, which may contain spaces. The 12th to 15th fields after it are utime, stime, cutime
+        // and cstime.
         let fields = stat.rsplit(") ").next().unwrap_or_default();
         fields.split(' ').skip(11).take(4).filter_map(|field| field.parse::<u64>().ok()).sum()
     };
-    // The unit is 1/100 s on every Linux that Gantry supports.
+    // A clock tick is 10 ms on every supported platform.
     Duration::from_millis(pids.into_iter().map(ticks).sum::<u64>() * 10)
 }

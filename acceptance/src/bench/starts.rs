@@ -1,4 +1,4 @@
-//! Thousands of container starts in a row: none may fail, and none may leak a resource.
+//! Starts thousands of containers in sequence and checks for failures and resource leaks.
 
 use super::memory::{MemoryKind, processes_with, sum};
 use super::{api, table};
@@ -9,13 +9,13 @@ use gantry_linux::netns::NetNs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Number of starts unless the user names another.
+/// Number of starts when `--count` is not given.
 pub const DEFAULT_COUNT: usize = 10_000;
-/// Starts before the first measurement. After them, pools, caches and tables have reached their size.
+/// Number of starts before the baseline measurement, so that pools, caches and tables reach steady state.
 const WARM_UP: usize = 50;
-/// The kernel removes network interfaces and namespaces some time after their last user is gone.
+/// The kernel destroys network interfaces and namespaces asynchronously.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// At most this many causes of failures are printed.
+/// Maximum number of failure reasons to print.
 const MAX_REASONS: usize = 5;
 
 /// Measures and prints the result. Fails if a start failed or something leaked.
@@ -53,7 +53,7 @@ pub fn run(count: usize) -> Result<(), String> {
     Err(format!("{} starts failed; left behind: {}", failures.len(), leaked.join(", ")))
 }
 
-/// The resources of the machine that a node uses.
+/// Host resources used by a node.
 struct ResourceUsage {
     /// Resident memory in KiB.
     memory: u64,
@@ -66,7 +66,7 @@ struct ResourceUsage {
 }
 
 impl ResourceUsage {
-    /// Measures what the node holds, until it is no more than before or [`SETTLE_TIMEOUT`] has passed.
+    /// Samples the node's resource usage until it is no higher than `before` or [`SETTLE_TIMEOUT`] expires.
     fn settled(node: &Node, netns: &NetNs, before: Option<&Self>) -> Result<Self, String> {
         let began = Instant::now();
         loop {
@@ -92,7 +92,7 @@ impl ResourceUsage {
             files: below(&node.run) + below(&node.data),
             cgroups: cgroups(&node.cgroup),
             mounts: lines(&format!("/proc/{pid}/mountinfo")),
-            // The first two lines are the table's head.
+            // Skip the two header lines.
             links: links.saturating_sub(2),
         })
     }
@@ -109,8 +109,7 @@ impl ResourceUsage {
         ]
     }
 
-    /// The resources of which there are more than before. Memory is printed but does not count, because an
-    /// allocator keeps what it once had.
+    /// Returns the resources whose count grew. Ignores memory, because allocators retain freed pages.
     fn leaked(&self, after: &Self) -> Vec<String> {
         let counted = self.beside(after);
         let more = counted[1..].iter().filter(|(name, before, after)| {
@@ -126,7 +125,7 @@ fn entries(dir: &Path) -> u64 {
     std::fs::read_dir(dir).map_or(0, |entries| entries.flatten().count() as u64)
 }
 
-/// Number of files and directories below a directory. Symbolic links are not followed.
+/// Counts files and directories recursively, without following symlinks.
 fn below(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let each = entries.map(|entry| {
@@ -136,7 +135,7 @@ fn below(dir: &Path) -> u64 {
     each.sum()
 }
 
-/// Number of cgroups below the node's own, in every hierarchy.
+/// Counts the descendants of the node's cgroup in all hierarchies.
 fn cgroups(parent: &str) -> u64 {
     fn dirs(dir: &Path) -> u64 {
         let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();

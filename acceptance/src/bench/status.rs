@@ -1,5 +1,5 @@
-//! `gantry status` and `gantry service ls` with 1,000 services on three nodes. No node can take the tasks of every second
-//! service, so those have an alert. The others have no replicas.
+//! Measures `gantry status` and `gantry service ls` with 1,000 services on three nodes. Half of the services
+//! are unschedulable and raise an alert; the rest have no replicas.
 
 use super::{api, median_ms, table, timed};
 use crate::nodes::{IMAGE, Nodes};
@@ -10,7 +10,7 @@ use std::time::Duration;
 const SERVICES: usize = 1000;
 const ROUNDS: usize = 50;
 
-/// Measures, and prints the results.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let nodes = Nodes::up(3);
     for number in 0..SERVICES {

@@ -1,4 +1,5 @@
-//! 100 000 lines in a second to syslog: the processor time of Gantry and of the newest Docker, both with their caches.
+//! Compares the CPU time of Gantry and the latest Docker sending 100,000 lines per second to syslog, with the
+//! local log cache enabled.
 
 use super::docker_comparison::Pair;
 use super::memory::processes_with;
@@ -13,13 +14,13 @@ use std::time::{Duration, Instant};
 const ADDRESS: &str = "127.0.0.1:5514";
 const LINE: &str =
     "10.0.0.1 - - [25/Dec/2026:10:00:00 +0000] GET /index.html?page=17 HTTP/1.1 200 5120 - Mozilla/5.0";
-/// A container writes so many lines a hundred times in a second.
+/// Lines written every 10 ms.
 const BURST: usize = 1000;
 const LINES: usize = 1_000_000;
-/// Datagrams may be lost, so a run ends when no line has come for this time.
+/// Datagrams may be lost, so a run ends after this long without a new line.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run() -> Result<(), String> {
     let (pair, count) = (Pair::start()?, Arc::new(AtomicUsize::new(0)));
     let netns = pair.nodes.playground().netns(1).map_err(|e| e.to_string())?;
@@ -29,7 +30,8 @@ pub fn run() -> Result<(), String> {
         "{LINES} lines of {} bytes at 100 000 a second; daemon, and monitor or containerd with its shim",
         LINE.len()
     );
-    // Datagrams of one length pass the kernel together. Real lines seldom have one, so the last run has many.
+    // Equal-sized datagrams are batched in the kernel. Real log lines vary in length, so the last run does
+    // too.
     let even = format!("{LINE}\n").repeat(BURST);
     let mut random = Random::new(1);
     let uneven: String =
@@ -50,7 +52,7 @@ pub fn run() -> Result<(), String> {
     Ok(())
 }
 
-/// Counts lines until the program ends.
+/// Counts received lines until the process exits.
 fn receive(tcp: TcpListener, udp: UdpSocket, count: &Arc<AtomicUsize>) {
     let (of_tcp, of_udp) = (Arc::clone(count), Arc::clone(count));
     let _small = rustix::net::sockopt::set_socket_recv_buffer_size_force(&udp, 64 << 20);
@@ -72,7 +74,7 @@ fn receive(tcp: TcpListener, udp: UdpSocket, count: &Arc<AtomicUsize>) {
     });
 }
 
-/// Processor time in milliseconds, lines that arrived, and their rate.
+/// Returns the CPU time in milliseconds, the number of lines received and their rate.
 fn measure(
     side: &Docker,
     mark: &str,
@@ -85,7 +87,7 @@ fn measure(
     );
     side.ok(&format!("{flags} bench:1 /bin/cat"));
     let pid = side.ok("inspect --format {{.State.Pid}} talker");
-    // The lines go to the container's output from here, so that no client is attached to it.
+    // Write directly to the container's stdout so that no client has to attach.
     let output = std::fs::File::options().write(true).open(format!("/proc/{pid}/fd/1"));
     let mut output = output.map_err(|e| format!("open the output of the container: {e}"))?;
     let processes = processes_with(mark);
@@ -109,7 +111,7 @@ fn measure(
     Ok([used, arrived as f64, arrived as f64 / (last - begun).as_secs_f64()])
 }
 
-/// User and system time: fields 14 and 15 of proc_pid_stat(5), in hundredths of a second.
+/// Returns user plus system time in milliseconds, from proc_pid_stat(5) fields 14 and 15 (10 ms ticks).
 fn cpu_ms(processes: &[u32]) -> f64 {
     let of = |pid: &u32| {
         let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();

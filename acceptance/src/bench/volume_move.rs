@@ -1,4 +1,5 @@
-//! `gantry volume move` beside `rsync -aHAXS` between the same nodes, while the service keeps rewriting 1 % of its files.
+//! Compares `gantry volume move` with `rsync -aHAXS` between the same nodes, while the service keeps
+//! rewriting 1% of its files.
 
 use super::table;
 use crate::children::ChildGuard;
@@ -11,13 +12,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// The size of the volume in MiB, unless `--count` gives another. Each file has one MiB.
+/// Volume size in MiB when `--count` is not given. Each file is 1 MiB.
 pub const DEFAULT_MEBIBYTES: usize = 2048;
 const SOURCE: usize = 2;
 const TARGET: usize = 3;
 const RSYNC_PORT: u16 = 8730;
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn run(mebibytes: usize) -> Result<(), String> {
     let nodes = Nodes::up(3);
     for node in [SOURCE, TARGET] {
@@ -48,7 +49,7 @@ pub fn run(mebibytes: usize) -> Result<(), String> {
         let emptied = std::fs::remove_dir_all(&copy).and_then(|()| std::fs::create_dir(&copy));
         emptied.map(|()| times).map_err(|e| format!("remove rsync's copy: {e}"))
     };
-    // In a virtual machine, the first copy also pays for memory and disk blocks that the host has not provided yet.
+    // In a VM, the first copy also pays for the host's lazy allocation of memory and disk blocks.
     let (copied, synced) = baseline()?.min(baseline()?);
     rustix::fs::sync();
     let begun = Instant::now();
@@ -86,7 +87,7 @@ fn fill(dir: &Path, files: usize) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Returns how long rsync takes, and how long until its copy is on the disk. A move includes the latter.
+/// Returns rsync's duration without and with flushing to disk. A volume move includes the flush.
 fn rsync(nodes: &Nodes, source: &Path, copy: &Path) -> Result<(Duration, Duration), String> {
     let config = nodes.path("rsyncd.conf");
     let module = format!(

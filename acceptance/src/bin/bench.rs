@@ -1,5 +1,4 @@
-//! `gantry-bench`: prints tables that compare both sides within one run. Benchmarks only measure; they never
-//! fail for being slow.
+//! `gantry-bench` runs benchmarks and prints comparison tables. Slow results never cause a failure.
 
 use acceptance::bench::{
     applications, autoscaling, build, burst, docker_comparison, engine, functions, handover, hundred_nodes,
@@ -8,7 +7,7 @@ use acceptance::bench::{
 };
 use std::process::ExitCode;
 
-/// Name, description and measurement.
+/// A benchmark's name and entry point.
 type Bench = (&'static str, fn() -> Result<(), String>);
 
 const ALL: &[Bench] = &[
@@ -40,7 +39,8 @@ const ALL: &[Bench] = &[
     ("volume-move", || volume_move::run(count(volume_move::DEFAULT_MEBIBYTES)?)),
 ];
 
-/// These run only if they are named: parts of other benchmarks, and those that need an older build or many minutes.
+/// Benchmarks that run only on request because they are part of another one, need an older build or take many
+/// minutes.
 const OPT_IN: &[Bench] = &[
     ("previous-build", previous_build::run),
     ("thousand-services", services::thousand),

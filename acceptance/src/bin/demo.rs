@@ -1,5 +1,5 @@
-//! `gantry-demo`: starts three nodes on this machine with a service on them, then kills one node. Each step
-//! checks what it claims.
+//! `gantry-demo` starts a local three-node cluster, deploys a service and kills one node. Every step verifies
+//! its result.
 
 use acceptance::demo::{Demo, Failure};
 use std::process::ExitCode;

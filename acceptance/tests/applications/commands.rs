@@ -1,4 +1,4 @@
-//! The commands that people know from docker compose, on all nodes.
+//! The standard `docker compose` subcommands, across all nodes.
 
 use crate::applications::Fixture;
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -23,7 +23,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a command runs under the names of its service", aliases),
 ];
 
-/// Two containers on each node's side, one of them with a volume without a name.
+/// Two services, one of which has two replicas and an anonymous volume.
 const TWO_SERVICES: &str = "services:
   a: {image: sample:1, command: [sleep, '1000'], volumes: [/kept, 'data:/data'], scale: 2}
   b: {image: sample:1, command: [sleep, '1000']}
@@ -46,7 +46,7 @@ fn step_by_step(bench: &Fixture) {
     assert_eq!(volumes.lines().count(), 3, "{volumes}");
     assert_eq!(bench.done(&["volumes", "-q", "b"]), "");
     let told = bench.compose(&["rm", "-f"]);
-    assert!(told.code == 0 && told.err.contains("no service is stopped"), "{}", told.err);
+    assert!(told.code == 0 && told.err.contains("no stopped services"), "{}", told.err);
     bench.done(&["stop", "a"]);
     bench.done(&["rm", "-f", "-v"]);
     assert_eq!(running(), "app-b-1", "what runs stays");
@@ -101,7 +101,7 @@ fn waits(bench: &Fixture) {
     bench.up(&format!("services: {{a: {{image: sample:1, command: [sh, -c, '{program}'], restart: 'no'}}}}"));
     let file = bench.nodes.path("app").join("compose.yaml").display().to_string();
     let mut waiting = bench.gantry().spawn(&format!("compose -f {file} wait --down-project a"));
-    // The container may end before the command has.
+    // The container may exit before the exec returns.
     bench.compose(&["exec", "-T", "a", "touch", "/end"]);
     let ended = answer(wait::finish(&mut waiting).unwrap_or_else(|e| panic!("wait for the client: {e}")));
     assert!(
@@ -157,7 +157,7 @@ fn one_container(bench: &Fixture) {
 }
 
 fn impatience(bench: &Fixture) {
-    // It would take its whole minute.
+    // By default, stopping this container would take its full one-minute grace period.
     let text = "services:
   deaf:
     image: sample:1
@@ -176,7 +176,7 @@ fn impatience(bench: &Fixture) {
     quickly(&["restart", "-t", "0", "--no-deps", "deaf"]);
     assert_eq!(id("app-other-1"), other);
     quickly(&["restart", "-t", "0", "deaf"]);
-    // On another node, the old one may still be ending.
+    // The old container may still be stopping on another node.
     wait::until("it starts again with the one that it needs", WAIT_TIMEOUT, || {
         wait::that(id("app-other-1") != other, "it is the same")
     });
@@ -246,13 +246,13 @@ fn attached(bench: &Fixture) {
 fn refusals(bench: &Fixture) {
     bench.up("services: {a: {image: sample:1, command: sleep 1000}}");
     for (words, told) in [
-        (&["--dry-run", "stop"][..], "only `up`, `create`, `rollback` and `down`"),
+        (&["--dry-run", "stop"][..], "only by `up`, `create`, `rollback` and `down`"),
         (&["--compatibility", "down"], "shop-web-1"),
         (&["up", "--menu"], "--watch"),
         (&["build", "--print"], "gantry compose config"),
         (&["publish", "--app", "x"], "gantry compose export"),
         (&["bridge", "convert", "-o", "x"], "Kubernetes"),
-        (&["alpha", "viz"], "experiments"),
+        (&["alpha", "viz"], "experimental"),
     ] {
         let refused = bench.compose(words);
         assert!(refused.code != 0 && refused.err.contains(told), "{words:?}: {}", refused.err);

@@ -1,4 +1,4 @@
-//! What people who come from docker compose expect, and what strangers have broken.
+//! Behavior that Docker Compose users expect, and regression tests for problems found by outside testers.
 
 use crate::applications::Fixture;
 use acceptance::suite::{Case, case, full};
@@ -32,12 +32,12 @@ pub const SHARED_CASES: &[Case<Fixture>] = &[
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A web server of the files in /etc, and this in its service.
+/// Returns a service that serves /etc over HTTP, with the extra keys in `more`.
 fn server(more: &str) -> String {
     format!("{{image: sample:1, command: [/bin/busybox, httpd, -f, -p, '80', -h, /etc]{more}}}")
 }
 
-/// The first task states of a service.
+/// Returns the name, state and error of each task.
 fn history(bench: &Fixture) -> String {
     bench.compose(&["ps", "-a", "--no-trunc", "--format", "{{.Name}} {{.State}} {{.Error}}"]).out
 }
@@ -45,7 +45,7 @@ fn history(bench: &Fixture) -> String {
 fn replaced(bench: &Fixture) {
     let check = ", healthcheck: {test: 'test ! -e /sick', interval: 200ms, retries: 2}";
     let lifecycle = ", x-gantry: {lifecycle: swarm}";
-    // It ends with 0 when it is told to stop, which is no success.
+    // The process exits with 0 on SIGTERM, which must not count as successful completion.
     let program = "trap \"exit 0\" TERM; while :; do sleep 0.1; done";
     bench.up(&format!(
         "services: {{a: {{image: sample:1, command: [sh, -c, '{program}'], stop_signal: SIGTERM{check}{lifecycle}}}}}"
@@ -60,7 +60,7 @@ fn replaced(bench: &Fixture) {
     bench.docker_of("app-a-1").ok("stop app-a-1");
     wait::until("the stopped container is replaced", WAIT_TIMEOUT, || {
         let history = history(bench);
-        let is_new = history.contains("running") && history.contains("stopped by somebody else");
+        let is_new = history.contains("running") && history.contains("stopped outside the orchestrator");
         wait::that(is_new, history)
     });
 }
@@ -110,16 +110,17 @@ fn failed_job(bench: &Fixture) {
     let answer = bench.try_up(&text("false"), &[]);
     assert_eq!(answer.code, 1);
     assert!(answer.err.contains("service job: task: non-zero exit (1)"), "{}", answer.err);
-    assert!(answer.err.contains("not started, because they need it: after"), "{}", answer.err);
+    assert!(answer.err.contains("not started because a dependency failed: after"), "{}", answer.err);
     let running = bench.compose(&["ps"]).out;
     assert!(running.contains("app-web-1") && running.contains("app-db-1"), "{running}");
     bench.up(&text("true"));
-    // The image of a migration often has the health check of the application.
+    // Migration jobs often inherit the application image's health check.
     bench.up(&text("true").replace("restart: 'no'", "restart: 'no', healthcheck: {test: 'false'}"));
-    // A new job that fails does not bring the old one back, and a part of the application is no reason to miss the rest.
+    // A failed job is not rolled back, and deploying a subset of the services does not report the rest as
+    // orphans.
     let answer = bench.try_up(&text("false"), &["--no-deps", "job"]);
     assert!(answer.code == 1 && answer.err.contains("non-zero exit (1)"), "{}", answer.err);
-    assert!(!answer.err.contains("are not in the files"), "{}", answer.err);
+    assert!(!answer.err.contains("are not in the Compose files"), "{}", answer.err);
 }
 
 fn own_network(bench: &Fixture) {
@@ -237,7 +238,7 @@ fn replacements(bench: &Fixture) {
     assert_eq!(answer.code, 0, "the new service gets the port of the old one: {}", answer.err);
     bench.up(&format!("services: {{new: {}}}", server(", ports: ['8083:80'], deploy: {mode: global}")));
     assert!(!bench.nodes.from_outside("http://NODE1:8083/hostname").is_empty());
-    // Somebody's change by hand does not last.
+    // The next `up` reverts manual changes.
     let docker = bench.nodes.docker(1);
     docker.ok("service update -d --env-add BY=hand app_new");
     bench.up(&format!("services: {{new: {}}}", server(", ports: ['8083:80'], deploy: {mode: global}")));
@@ -253,7 +254,7 @@ fn leftovers(bench: &Fixture) {
     ));
     let kept = bench.compose(&["run", "-T", "-q", "--no-deps", "a", "true"]);
     assert_eq!(kept.code, 0, "{}", kept.err);
-    // This is what an interrupted `down` leaves.
+    // Simulate an interrupted `down`.
     docker.ok("service rm app_a");
     let down = bench.compose(&["down", "--volumes"]);
     assert_eq!(down.code, 0, "{}", down.err);
@@ -290,9 +291,9 @@ fn ended(bench: &Fixture) {
     let text =
         "services: {db: {image: sample:1, command: [sh, -c, 'while [ ! -e /end ]; do sleep 0.1; done']}}";
     bench.up(text);
-    // The container may end before the command has.
+    // The container may exit before the exec returns.
     bench.compose(&["exec", "-T", "db", "touch", "/end"]);
-    // `up` asks the managers, who hear of it later than `ps`, which asks the node.
+    // `ps` queries the node, but `up` queries the managers, which learn of the exit later.
     wait::until("it ends", WAIT_TIMEOUT, || {
         let tasks = bench.nodes.docker(1).list("tasks")?;
         let has_ended = tasks.iter().any(|task| task["Status"]["State"] == "complete");
@@ -345,11 +346,11 @@ networks:
         bench.nodes.uplink(1)
     );
     let refused = bench.try_up(&text.replace("networks: [lan]", "networks: [lan], scale: 2"), &[]);
-    assert!(refused.err.contains("services.a.mac_address: several containers"), "{}", refused.err);
+    assert!(refused.err.contains("services.a.mac_address: multiple containers"), "{}", refused.err);
     let told = bench.up(&text);
-    assert!(told.contains("services.b.networks.default.mac_address: in a network that spans"), "{told}");
+    assert!(told.contains("services.b.networks.default.mac_address: overlay networks derive"), "{told}");
     assert_eq!(
-        told.contains("default.link_local_ips: only containers on the same node"),
+        told.contains("default.link_local_ips: these addresses are only reachable"),
         bench.is_cluster(),
         "{told}"
     );

@@ -1,5 +1,5 @@
-//! Which case shows what each key of the Compose Specification does. A key fails here unless its case runs on one node
-//! and on three.
+//! Maps every Compose Specification key to the test that covers it, and checks that the test runs on both one
+//! and three nodes.
 
 use crate::applications::Fixture;
 use acceptance::suite::{Case, case};
@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const CASES: &[Case<Fixture>] =
     &[case("every key of the Compose Specification has a case on one node and on three", complete)];
 
-/// A case, the path above its keys, and the keys.
+/// Entries of test name, parent path and covered keys.
 const COVERED: &[(&str, &str, &str)] = &[
-    // The files themselves.
+    // File structure.
     ("files include others, extend them and read variables", "", "version name include services"),
     ("files include others, extend them and read variables", "include", "path env_file project_directory"),
     (
@@ -18,7 +18,7 @@ const COVERED: &[(&str, &str, &str)] = &[
         "services",
         "extends extends.service extends.file env_file env_file.path env_file.format env_file.required profiles",
     ),
-    // Programs.
+    // Process settings.
     (
         "programs, users, names and files arrive",
         "services",
@@ -73,7 +73,7 @@ const COVERED: &[(&str, &str, &str)] = &[
         "services",
         "cpu_count cpu_percent credential_spec credential_spec.config credential_spec.file credential_spec.registry isolation",
     ),
-    // What containers share and see.
+    // Sharing between containers.
     ("services use what others have", "services", "external_links links use_api_socket volumes_from"),
     ("a service shares the network of another one, also after an update", "services", "network_mode"),
     (
@@ -127,7 +127,7 @@ const COVERED: &[(&str, &str, &str)] = &[
     ),
     ("ports and filters mean what they mean on one host", "networks", "internal"),
     ("services use what others have", "", "networks networks.external"),
-    // Objects beside the services.
+    // Top-level resources.
     (
         "volumes, secrets and configs have their names, labels and drivers",
         "",
@@ -140,7 +140,7 @@ const COVERED: &[(&str, &str, &str)] = &[
     ("secrets come from files and variables, and never into the environment", "secrets", "file"),
     ("programs, users, names and files arrive", "configs", "content template_driver"),
     ("configs and secrets may be folders, and empty", "configs", "file"),
-    // Clusters.
+    // Cluster deployment.
     (
         "rules for updates, restarts and places arrive",
         "services",
@@ -167,7 +167,7 @@ const COVERED: &[(&str, &str, &str)] = &[
         "generic_resources generic_resources.discrete_resource_spec generic_resources.discrete_resource_spec.kind \
          generic_resources.discrete_resource_spec.value",
     ),
-    // Sources.
+    // Builds and sources.
     (
         "builds follow their settings",
         "services",
@@ -196,7 +196,7 @@ const COVERED: &[(&str, &str, &str)] = &[
     ("changed sources are carried into the containers", "services", "develop.watch.initial_sync"),
 ];
 
-/// The text of the function that a case names, and the constants at the top of its file.
+/// Returns the source of a test's function, plus the constants at the top of its file.
 fn source_of(case: &str) -> String {
     let files =
         std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/applications")).expect("the sources");

@@ -1,4 +1,4 @@
-//! Deployments run on the managers, and get along with scale to zero and with Docker's client.
+//! Manager-driven deployments and their interaction with scale-to-zero and the Docker CLI.
 
 use crate::applications::Fixture;
 use acceptance::children::ChildGuard;
@@ -23,7 +23,7 @@ pub const CLUSTER_CASES: &[Case<Fixture>] =
     &[case("a deployment finishes after the client and the leader are killed", killed)];
 
 fn killed(bench: &Fixture) {
-    // The first service becomes healthy when this case says so.
+    // The test controls when the first service becomes healthy.
     let text = "services:
   db:
     image: sample:1
@@ -110,7 +110,7 @@ fn dry_run(bench: &Fixture) {
         back.out.contains("roll back to release 1") && back.out.contains("environment.VERSION: 2 -> 1"),
         "{back:?}"
     );
-    assert!(back.err.contains("service web gets an earlier version of the secret"), "{back:?}");
+    assert!(back.err.contains("service web will use an earlier version of the secret"), "{back:?}");
     assert_eq!(bench.done(&["releases", "-q"]), "2\n1");
     let secrets = bench.nodes.docker(1).ok("secret ls -q").replace('\n', " ");
     let refusal = bench.nodes.docker(1).fails(&format!("secret rm {secrets}")).err;
@@ -140,7 +140,7 @@ fn scaled_to_zero(bench: &Fixture) {
     let told = bench.up(&text("user: root"));
     assert!(told.contains("web: up to date (scaled to zero)"), "{told}");
     let failed = bench.try_up(&text("command: ['false']"), &[]);
-    assert!(failed.code == 1 && failed.err.contains("the old one is back"), "{}", failed.err);
+    assert!(failed.code == 1 && failed.err.contains("failed and was rolled back"), "{}", failed.err);
     asleep();
     docker.ok("service update -d --args false app_web");
     wait::until("an update by Docker's client is rolled back, too", WAIT_TIMEOUT, || {
@@ -160,7 +160,7 @@ fn scaled_to_zero(bench: &Fixture) {
         bench.done(&["stop"]);
         assert_eq!(stored(), (Some(0), true));
         bench.done(&[start]);
-        // The API shows the count of the autoscaler, which returns to zero after a second.
+        // The API reports the autoscaler's replica count, which returns to zero after a second.
         assert!(!stored().1, "{start}");
     }
 }
@@ -295,10 +295,7 @@ fn external_names_are_exact(bench: &Fixture) {
         let answer = up(id.trim());
         assert_eq!(answer.code, i32::from(kind != "network"), "{answer:?}");
         let answer = up(prefix);
-        assert!(
-            answer.code == 1 && answer.err.contains(&format!("there is no {kind} {prefix}")),
-            "{answer:?}"
-        );
+        assert!(answer.code == 1 && answer.err.contains(&format!("{kind} {prefix} not found")), "{answer:?}");
 
         let mut template = json!({"ContainerSpec": {"Image": "sample:1"}});
         match kind {

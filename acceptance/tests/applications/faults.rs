@@ -1,4 +1,4 @@
-//! Wrong files, interrupted deployments, two at once, and containers that do not run.
+//! Invalid files, interrupted and concurrent deployments, and containers that fail to start.
 
 use crate::applications::Fixture;
 use crate::applications::updates::site;
@@ -46,14 +46,14 @@ fn wrong_files(bench: &Fixture) {
         ),
         (
             "services: {a: {image: sample:1, networks: [n]}}\nnetworks: {n: {external: true}}",
-            "there is no network n",
+            "network n not found",
         ),
         (
             "services: {a: {image: sample:1, secrets: [s]}}\nsecrets: {s: {file: ./none}}",
-            "none can't be read",
+            "none cannot be read",
         ),
         ("services: {a: {image: sample:1, ipc: mine}}", "ipc"),
-        ("web: {image: sample:1}", "services stand below `services:`"),
+        ("web: {image: sample:1}", "must be defined under `services:`"),
         ("services: {a: {image: 'localhost:1/none:1'}}", "localhost:1/none"),
     ] {
         let answer = bench.try_up(text, &[]);
@@ -64,7 +64,7 @@ fn wrong_files(bench: &Fixture) {
     }
 }
 
-/// All objects of the cluster, with their specifications.
+/// Returns all cluster objects with their specs.
 fn objects(bench: &Fixture) -> Vec<String> {
     let docker = bench.nodes.docker(1);
     let kinds = ["services", "secrets", "configs", "networks"];
@@ -79,9 +79,9 @@ fn refusals(bench: &Fixture) {
     bench.up("name: other\nservices: {web: {image: sample:1, ports: ['8110:80']}}");
     if !bench.is_cluster() {
         let taken = bench.try_up("services: {a: {image: sample:1, container_name: other-web-1}}", &[]);
-        assert!(taken.err.contains("services.a.container_name: the container name"), "{}", taken.err);
+        assert!(taken.err.contains("services.a.container_name: container name"), "{}", taken.err);
     }
-    // This brings the image to each node.
+    // Distribute the image to every node.
     bench.up("name: each\nservices: {web: {image: sample:1, deploy: {mode: global}}}");
     for number in 1..=bench.nodes.all().len() {
         bench.nodes.docker(number).ok("run -d --name plain -p 8111:80 sample:1");
@@ -124,7 +124,7 @@ fn refusals(bench: &Fixture) {
             ("logging: {driver: nope}", "services.b.logging: "),
             ("volumes: ['data:/v']", "services.b.volumes: "),
         ] {
-            // A single machine ignores a constraint that it does not meet.
+            // A standalone node ignores constraints that it cannot satisfy.
             if key.contains("constraints") && !bench.is_cluster() {
                 continue;
             }
@@ -151,7 +151,7 @@ volumes: {{data: {{driver: nope}}}}
     are_refused();
     bench.up("services: {a: {image: sample:1}, old: {image: sample:1}}");
     are_refused();
-    // Only the port changes, and the containers are as before.
+    // Only the port changes; the container configuration stays the same.
     let on = |port: u16| {
         format!(
             "services: {{a: {{image: sample:1, ports: [{{target: 80, published: {port}, mode: host}}]}}}}"
@@ -163,7 +163,11 @@ volumes: {{data: {{driver: nope}}}}
     let rival =
         ", b: {image: sample:1, ports: [{target: 80, published: 8112, mode: host}], deploy: {mode: global}}}";
     let both = bench.try_up(&format!("{}{rival}", on(8112).strip_suffix('}').unwrap_or_default()), &[]);
-    assert!(both.err.contains("services.b.ports: service app_a has port 8112"), "{}", both.err);
+    assert!(
+        both.err.contains("services.b.ports: service app_a also publishes host port 8112"),
+        "{}",
+        both.err
+    );
     assert_eq!(objects(bench), before);
 }
 
@@ -181,13 +185,13 @@ fn handed_on(bench: &Fixture) {
     bench.up(&text([1, 2], [101, 102]));
     let before = objects(bench);
     let scaled = bench.nodes.docker(1).try_run(["service", "scale", "-d", "app_a=2"]);
-    assert!(scaled.err.contains("can't have the one address 10.96.0.101"), "{}", scaled.err);
+    assert!(scaled.err.contains("cannot share the address 10.96.0.101"), "{}", scaled.err);
     for (wrong, key) in
         [(text([2, 1], [101, 102]), "a.container_name: "), (text([1, 2], [102, 101]), "a.networks: ")]
     {
         let answer = bench.try_up(&wrong, &[]);
         assert!(
-            answer.err.contains(key) && answer.err.contains("change that service first"),
+            answer.err.contains(key) && answer.err.contains("update that service first"),
             "{}",
             answer.err
         );
@@ -198,12 +202,12 @@ fn handed_on(bench: &Fixture) {
     let service =
         bench.nodes.docker(1).inspect("name2")["Config"]["Labels"]["com.docker.compose.service"].clone();
     assert_eq!(service, "a");
-    // Without a fixed address, the old container ends after the new one has begun. It must not give it the old name.
+    // Without a static IP, the old and new containers overlap. The new one must not inherit the old name.
     for name in ["first", "second"] {
         bench.up(&format!("name: renamed\nservices: {{a: {{image: sample:1, container_name: {name}}}}}"));
     }
     let scaled = bench.compose(&["scale", "a=2"]);
-    assert!(scaled.err.contains("can't have the one name second"), "{}", scaled.err);
+    assert!(scaled.err.contains("cannot share the name second"), "{}", scaled.err);
     wait::until("only the new one runs", WAIT_TIMEOUT, || {
         let names = bench
             .nodes
@@ -228,7 +232,7 @@ fn passed_on(bench: &Fixture) {
     assert_eq!(owner(), "app_new*:8110->80/tcp");
     bench.done(&["rollback"]);
     assert_eq!(owner(), "app_old*:8110->80/tcp");
-    // Neither is refused for the port that the other one takes first.
+    // Neither service is rejected when the other takes the first port of the range.
     let ranged = "{image: sample:1, ports: ['8111-8112:80']}";
     bench.up(&format!("services: {{a: {ranged}, b: {ranged}}}"));
 }
@@ -247,7 +251,10 @@ fn swapped(bench: &Fixture) {
         }
     };
     let told = bench.up(&text(8101, 8102));
-    assert!(told.contains("app runs as release 1: created a, b") && told.contains("b answers at "), "{told}");
+    assert!(
+        told.contains("app deployed as release 1: created a, b") && told.contains("b is available at "),
+        "{told}"
+    );
     let containers = bench.done(&["ps", "-q"]);
     for (a, b) in [(8102, 8101), (8101, 8103), (8103, 8104)] {
         bench.write("compose.yaml", &text(a, b));
@@ -262,9 +269,10 @@ fn swapped(bench: &Fixture) {
     let refusal = bench.try_up(&text(8101, 8101), &[]);
     assert!(refusal.code != 0 && refusal.err.contains("services.b.ports: port 8101"), "{}", refusal.err);
     answer_at(8102, 8101);
-    // Who fails and goes back has a port all the same.
+    // A service that fails and is rolled back still gets a port.
     let failed = bench.try_up(&(text(8101, 8102) + "    command: ['false']\n    expose: ['80']\n"), &[]);
-    let is_told = failed.err.contains("old one is back") && failed.err.contains("Ports have moved");
+    let is_told = failed.err.contains("failed and was rolled back")
+        && failed.err.contains("Published ports were moved");
     assert!(failed.code != 0 && is_told, "{}", failed.err);
     answer_at(8101, 8102);
     bench.done(&["rollback"]);
@@ -308,14 +316,15 @@ fn lacking(bench: &Fixture) {
         for mount in ["'../shared:/d'".to_owned(), format!("'{}:/d'", shared.display())] {
             let answer =
                 remote.fails(&format!("up -f {}", bench.write("compose.yaml", &text(&mount)).display()));
-            let told = ["compose.yaml:2:", "cannot tell which node has host path", "node.hostname == NAME"];
+            let told =
+                ["compose.yaml:2:", "cannot determine which node has host path", "node.hostname == NAME"];
             assert!(told.iter().all(|part| answer.err.contains(part)), "{}", answer.err);
             assert!(!answer.err.contains("passwd"), "each node has it: {}", answer.err);
             assert_eq!(bench.nodes.docker(1).ok("service ls -q"), "");
         }
         let told =
             bench.up(&text("{type: bind, source: ../shared, target: /d, bind: {create_host_path: false}}"));
-        assert!(told.contains("each node needs"), "{told}");
+        assert!(told.contains("will not start on nodes that lack"), "{told}");
     } else {
         let told = bench.up(&text("'../shared:/d'"));
         assert!(!told.contains("WARNING"), "{told}");
@@ -361,7 +370,7 @@ fn taken_back(bench: &Fixture) {
 }
 
 fn last_words(bench: &Fixture) {
-    // Without a port to wait for, it would count as running until the managers hear of its end.
+    // Without a port to probe, the task would count as running until the managers learn of its exit.
     let text = "services:
   a: {image: sample:1, command: [sh, -c, 'echo no configuration found; exit 4'], restart: 'no', expose: ['80']}
 ";
@@ -372,7 +381,7 @@ fn last_words(bench: &Fixture) {
 }
 
 fn two_at_once(bench: &Fixture) {
-    // The first one is not done until this case makes the container healthy.
+    // The first deployment blocks until the test makes the container healthy.
     let slow = "services:
   slow:
     image: sample:1
@@ -383,10 +392,10 @@ fn two_at_once(bench: &Fixture) {
     let mut clients = ChildGuard(vec![bench.gantry().spawn(&format!("up -f {file}"))]);
     let (node, id) =
         wait::until("the first one has begun", WAIT_TIMEOUT, || bench.nodes.try_container_of("app_slow"));
-    // The other client asks another manager.
+    // The second client connects to a different manager.
     let other = bench.nodes.cli(bench.nodes.all().len());
     let refused = other.try_run(["up", "-f", &file, "--no-wait-for-others"]);
-    assert!(refused.code == 1 && refused.err.contains("somebody else is changing"), "{}", refused.err);
+    assert!(refused.code == 1 && refused.err.contains("is already being deployed"), "{}", refused.err);
     let path = bench.nodes.path("app/told");
     let errors = std::fs::File::create(&path).unwrap_or_else(|e| panic!("make {}: {e}", path.display()));
     let second = other.command(["up", "-f", &file]).stderr(errors).spawn();
@@ -417,7 +426,7 @@ fn daemon_dies(bench: &Fixture) {
 fn orphans(bench: &Fixture) {
     bench.up("services: {a: {image: sample:1}, b: {image: sample:1}}");
     let told = bench.up("services: {a: {image: sample:1}}");
-    assert!(told.contains("not in the files: b"), "{told}");
+    assert!(told.contains("not in the Compose files: b"), "{told}");
     let listed = |flag: &str| bench.compose(&["ps", "--services", flag]).out;
     assert_eq!((listed("--orphans"), listed("--orphans=false")), ("a\nb\n".to_owned(), "a\n".to_owned()));
     let answer = bench.try_up("services: {a: {image: sample:1}}", &["--remove-orphans"]);
@@ -438,7 +447,7 @@ fn failed_again(bench: &Fixture) {
     for is_first in [true, false] {
         let answer = bench.try_up(&version("exit 5", "1003"), &[]);
         assert_eq!(answer.code, 1, "{}", answer.err);
-        assert!(answer.err.contains("the old one is back: task: non-zero exit (5)"), "{}", answer.err);
+        assert!(answer.err.contains("failed and was rolled back: task: non-zero exit (5)"), "{}", answer.err);
         assert_eq!(answer.err.contains("gantry rollback"), is_first, "the worker is new: {}", answer.err);
     }
     let back = bench.compose(&["rollback"]);
@@ -447,7 +456,7 @@ fn failed_again(bench: &Fixture) {
     assert_eq!(worker, "[sleep 1002]", "the last release was good");
     let listed = bench.done(&["releases", "--format", "{{.Number}} {{.State}} {{.User}} {{.Reason}}"]);
     let failed =
-        "failed root service web: the new version failed, and the old one is back: task: non-zero exit (5)";
+        "failed root service web: the new version failed and was rolled back: task: non-zero exit (5)";
     assert_eq!(
         listed,
         format!("5 current root \n4 {failed}\n3 {failed}\n2 succeeded root \n1 succeeded root")
@@ -468,7 +477,7 @@ fn unmet_constraints(bench: &Fixture) {
     let text = format!(
         "services: {{a: {{image: sample:1, deploy: {{placement: {{constraints: [node.role == worker, {pin}]}}}}}}}}"
     );
-    // The first `up` runs before the node exists, and the second one reads it.
+    // The node object does not exist during the first `up`, but does during the second.
     for _ in 0..2 {
         let warnings = bench.up(&text);
         assert!(warnings.contains("\"node.role == worker\" is ignored"), "{warnings}");
@@ -506,7 +515,7 @@ fn cpus(bench: &Fixture) {
         )
     };
     if !bench.is_cluster() {
-        // Compose files ask for more processors than there are.
+        // Compose files may request more CPUs than the host has.
         bench.up(&text("500"));
         return;
     }
@@ -529,7 +538,7 @@ volumes: {{data: {{driver_opts: {{type: tmpfs, device: tmpfs}}}}}}"
         )
     };
     let count = bench.nodes.all().len();
-    // The node that is asked, and another one.
+    // Test both the node that receives the request and a remote one.
     for number in [1, count] {
         let (docker, host) = (bench.nodes.docker(number), bench.nodes.hostname(number));
         docker.ok("volume create app_data");
@@ -540,7 +549,7 @@ volumes: {{data: {{driver_opts: {{type: tmpfs, device: tmpfs}}}}}}"
         assert_eq!(anywhere.code == 0, bench.is_cluster(), "{}", anywhere.err);
         docker.ok("volume rm app_data");
     }
-    // The scheduler does not know where a container is. It tries each node once.
+    // The scheduler does not know which node has the container, so it tries each node once.
     for number in [1, count] {
         let docker = bench.nodes.docker(number);
         bench.up("name: each\nservices: {web: {image: sample:1, deploy: {mode: global}}}");
@@ -563,7 +572,7 @@ volumes: {{data: {{external: true, name: precious}}}}",
         bench.nodes.hostname(last)
     );
     let answer = bench.try_up(&text, &[]);
-    assert!(answer.code != 0 && answer.err.contains("there is no volume precious"), "{}", answer.err);
+    assert!(answer.code != 0 && answer.err.contains("volume precious not found"), "{}", answer.err);
     let docker = bench.nodes.docker(last);
     docker.ok("volume create precious");
     bench.up(&text);

@@ -1,4 +1,4 @@
-//! Keys for which Docker's services have no field, and those whose meaning needs a real container.
+//! Compose keys that have no equivalent in Docker's service spec, or that need a real container to verify.
 
 use crate::applications::Fixture;
 use acceptance::docker::answer;
@@ -102,7 +102,7 @@ fn shared_network(bench: &Fixture) {
     };
     let begun = Instant::now();
     bench.up(&text("1"));
-    // The port is that of the other one.
+    // The port belongs to the other service, so the deployment must not wait for it.
     assert!(begun.elapsed() < Duration::from_secs(20), "it took {:?}", begun.elapsed());
     wait::until("both are one host", Duration::from_secs(10), is_shared);
     bench.up(&text("2"));
@@ -177,7 +177,7 @@ secrets:
     bench.write("token.txt", "another");
     bench.up(text);
     assert_eq!(bench.exec("a", &["cat", "/run/secrets/token"]), "another");
-    // The old one is kept for a roll-back, and goes with the application.
+    // The old secret is kept for rollbacks and removed with the application.
     assert_eq!(bench.compose(&["down"]).code, 0);
     assert_eq!(bench.nodes.docker(1).list("secrets").map(|all| all.len()), Ok(0));
 }
@@ -235,7 +235,7 @@ secrets: {{s: {{environment: PATH}}}}
     assert_eq!(bench.compose(&["down"]).code, 0);
 }
 
-/// A description of a device, as vendors write them.
+/// A vendor-style CDI spec file.
 struct CdiSpec(PathBuf);
 
 impl CdiSpec {
@@ -257,7 +257,7 @@ impl Drop for CdiSpec {
     }
 }
 
-/// Writes a program that records how it is called.
+/// Writes a script that logs its arguments.
 fn program(bench: &Fixture, name: &str, text: &str) -> PathBuf {
     let path = bench.write(name, &format!("#!/bin/sh\necho \"$@\" >> $0.log\n{text}\n"));
     let runs = std::fs::set_permissions(&path, Permissions::from_mode(0o755));
@@ -332,7 +332,7 @@ compose --project-name app down --size=5 db
     await_devices(bench, &[]);
 }
 
-/// Waits until each node has told the managers of these devices, and of no others.
+/// Waits until every node has reported exactly the `wanted` devices to the managers.
 fn await_devices(bench: &Fixture, wanted: &[&str]) {
     wait::until("each node has told of its devices", Duration::from_secs(20), || {
         let nodes = bench.nodes.docker(1).list("nodes")?;

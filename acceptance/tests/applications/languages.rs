@@ -1,5 +1,5 @@
-//! Sources without a Dockerfile are built and run. Packages of Debian and conda-forge stand in for the official images
-//! (`images/Dockerfile`), which are not to be had here.
+//! Building and running source trees without a Dockerfile. The official base images are unavailable in tests,
+//! so `images/Dockerfile` builds stand-ins from Debian and conda-forge packages.
 
 use crate::applications::Fixture;
 use crate::builds::proxy::Proxy;
@@ -24,7 +24,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("the ten lines for an unknown source run it", ten_lines),
 ];
 
-/// A Debian: the name of its archive, and its packages.
+/// A Debian base system: its archive name and packages.
 type System = (&'static str, &'static str);
 
 const PLAIN: System = ("debian-12", "apt");
@@ -35,7 +35,7 @@ const COMPILERS: System = (
      libmaven-jar-plugin-java,libmaven-resources-plugin-java,libsurefire-java",
 );
 
-/// Gives the node a Debian under this name.
+/// Imports a Debian base system as `image`.
 fn import(bench: &Fixture, (name, packages): System, image: &str) {
     let docker = bench.nodes.docker(1);
     if docker.get(&format!("images/{name}/json")).is_err() {
@@ -44,7 +44,7 @@ fn import(bench: &Fixture, (name, packages): System, image: &str) {
     docker.ok(&format!("tag {name} {image}"));
 }
 
-/// Lets builds reach the registries until the proxy is dropped.
+/// Gives builds access to package registries until the proxy is dropped.
 fn way_out(bench: &Fixture) -> Proxy {
     let proxy = Proxy::start(bench.nodes.outside_address());
     let ways = json!({"httpProxy": proxy.to_string(), "httpsProxy": proxy.to_string()});
@@ -52,7 +52,7 @@ fn way_out(bench: &Fixture) -> Proxy {
     proxy
 }
 
-/// Builds the stand-in for an image. `tools` is a folder with programs that Debian lacks.
+/// Builds a stand-in for `image`. `tools` is a directory of executables that Debian lacks.
 fn stand_in(bench: &Fixture, image: &str, system: System, tools: Option<PathBuf>) {
     import(bench, system, system.0);
     let _proxy = way_out(bench);
@@ -66,7 +66,7 @@ fn stand_in(bench: &Fixture, image: &str, system: System, tools: Option<PathBuf>
     ));
 }
 
-/// Writes a source, and deploys it with a way to the registries. Fails unless it is taken for this kind.
+/// Writes and deploys a source tree with registry access, and asserts that it is detected as `kind`.
 fn deploy(bench: &Fixture, kind: &str, publish: &str, files: &[(&str, &str)]) {
     for (name, text) in files.iter().chain(&[(".env", "PASSWORD=geheim"), (".git/config", "")]) {
         bench.write(name, text);
@@ -82,19 +82,20 @@ fn deploy(bench: &Fixture, kind: &str, publish: &str, files: &[(&str, &str)]) {
     );
 }
 
-/// Removes the source, so that another one can take its place.
+/// Removes the source tree.
 fn clear(bench: &Fixture) {
     std::fs::remove_dir_all(bench.nodes.path("app")).expect("the source is removed");
 }
 
-/// It is asked for only once. But servers such as gunicorn listen before their workers have loaded the program.
+/// Fetches a page without retrying. The timeout is long because servers such as gunicorn listen before their
+/// workers are ready.
 fn page(bench: &Fixture, path: &str) -> String {
     let address = format!("{}:8080", bench.nodes.address(1));
     let answer = request::get_within(WAIT_TIMEOUT, &address, &address, path.trim_start_matches('/'));
     answer.unwrap_or_else(|reason| panic!("GET {path}: {reason}")).trim().to_owned()
 }
 
-/// Fails if the application shows what is private.
+/// Asserts that the application does not serve private files.
 fn hides_secrets(bench: &Fixture) {
     for path in [".env", ".git/config"] {
         let answer = bench.nodes.try_from_outside(&format!("http://NODE1:8080/{path}"));
@@ -171,7 +172,7 @@ fn built_pages(bench: &Fixture) {
         ("index.html", r#"<script type="module" src="/src/a.js"></script>"#),
         ("src/a.js", "alert(1)"),
     ];
-    deploy(bench, "static pages that Node builds", "8080", &files);
+    deploy(bench, "static pages built with Node", "8080", &files);
     let shown = page(bench, "/");
     assert!(shown.contains("/assets/index-"), "{shown}");
 }
@@ -185,7 +186,7 @@ func main() {
 }
 "#;
     stand_in(bench, "golang:1.19", COMPILERS, None);
-    // It has no C library either that a program of Debian could use.
+    // Like Alpine, the sample image has no libc that a Debian-linked executable could use.
     bench.nodes.docker(1).ok("tag sample:1 alpine");
     deploy(bench, "Go", "8080", &[("go.mod", "module shop\n\ngo 1.19\n"), ("cmd/shop/main.go", PROGRAM)]);
     assert_eq!(page(bench, "/"), "plums");
@@ -269,7 +270,7 @@ fn php(bench: &Fixture) {
     const PROGRAM: &str = "<?php require '../vendor/autoload.php'; echo fruit(), ' ', file_put_contents('../storage/cache', 'x');";
     stand_in(bench, "php:8-apache", PHP, None);
     import(bench, PHP, "composer:2");
-    // Packagist's packages come as such archives.
+    // Packagist distributes packages as zip archives.
     bench.write("fruit.php", "<?php function fruit() { return 'dates'; }");
     let zip = ["-m", "zipfile", "-c", "fruit.zip", "fruit.php"];
     wait::stdout(Command::new("python3").args(zip).current_dir(bench.nodes.path("app")));
@@ -299,6 +300,6 @@ while (my $client = $listener->accept) {
     let lines: Vec<&str> =
         refusal.lines().map(str::trim).skip_while(|line| !line.starts_with("FROM ")).collect();
     assert_eq!(lines.len(), 10, "{refusal}");
-    deploy(bench, "it has its own Dockerfile", "8080", &[("Dockerfile", &lines.join("\n"))]);
+    deploy(bench, "using its own Dockerfile", "8080", &[("Dockerfile", &lines.join("\n"))]);
     assert_eq!(page(bench, "/"), "kiwis");
 }

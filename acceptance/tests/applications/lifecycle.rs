@@ -1,5 +1,5 @@
-//! Under `gantry up`, a Compose file keeps Compose's lifecycle. [`differential`] compares that with Docker. The other
-//! cases cover what Docker does not have: rollbacks, load balancing, tasks and alerts.
+//! `gantry up` preserves Compose's container lifecycle. [`differential`] compares it with Docker. The other
+//! tests cover features that Docker lacks: rollbacks, load balancing, tasks and alerts.
 
 mod differential;
 
@@ -30,7 +30,8 @@ const CASES: &[Case<Fixture>] = &[
     full("restart delays double, and restarts are counted", backoff),
 ];
 
-/// Passes once the program has created `/ok`. It takes too many retries to ever report `unhealthy`.
+/// A health check that passes once `/ok` exists. The high retry count keeps it from ever reporting
+/// `unhealthy`.
 const READY_CHECK: &str = "healthcheck: {test: test -e /ok, interval: 200ms, retries: 1000}";
 
 /// Registers the tests of this module.
@@ -49,7 +50,7 @@ fn written(bench: &Fixture, name: &str) -> String {
     fs::read_to_string(bench.nodes.path("app").join(name)).unwrap_or_default()
 }
 
-/// Waits until the managers count this many running and desired containers.
+/// Waits until the managers report the `wanted` running and desired container counts.
 fn await_containers(bench: &Fixture, wanted: &str) {
     wait::until(&format!("the application has {wanted} containers"), WAIT_TIMEOUT, || {
         let listed = bench.compose(&["ls", "--format", "{{.Containers}}"]);
@@ -85,7 +86,7 @@ fn stop_and_start(bench: &Fixture) {
     assert_eq!(bench.done(&["ps", "-q"]), "");
     assert_eq!(
         bench.done(&["ps", "-a", "--format", "{{.State}}: {{.Error}}"]),
-        "exited: a user has stopped container app-web-1"
+        "exited: container app-web-1 was stopped by a user"
     );
     docker.ok("start app-web-1");
     await_containers(bench, "1/1");
@@ -107,19 +108,19 @@ fn stopped_status(bench: &Fixture) {
     // The alert fires after 30 seconds.
     wait::until("the status names the container", 3 * WAIT_TIMEOUT, || {
         let status = bench.nodes.gantry(1, &["status"]);
-        let expected = ["TasksMissing: app_web", "a user has stopped container app-web-1"];
+        let expected = ["TasksMissing: app_web", "container app-web-1 was stopped by a user"];
         wait::that(status.code == 2 && expected.iter().all(|part| status.out.contains(part)), status.out)
     });
     assert_eq!(docker.ok("ps -a --format {{.State}}"), "exited");
     docker.ok("start app-web-1");
     wait::until("the status is clean", WAIT_TIMEOUT, || {
         let status = bench.nodes.gantry(1, &["status"]);
-        // The machine's disk may raise warnings.
+        // The host's disk usage may raise unrelated warnings.
         wait::that(status.code <= 1 && !status.out.contains("TasksMissing"), status.out)
     });
 }
 
-/// Deploys a version of the service `db` that works, and returns its file.
+/// Deploys a working version of the `db` service and returns its Compose file.
 fn deploy_version_one(bench: &Fixture, keys: &str) -> String {
     let db = writer("echo 1 >> /w/log; touch /ok; exec sleep 1000", &format!("{READY_CHECK}, {keys}"));
     let file = format!("services:\n  db: {db}\n");
@@ -135,11 +136,14 @@ fn with_failing_version(file: &str) -> String {
 fn rollback_hazard(bench: &Fixture) {
     let file = deploy_version_one(bench, "");
     let unstartable = bench.try_up(&file.replace("[sh,", "[/missing,"), &[]);
-    assert!(unstartable.code == 1 && unstartable.err.contains("the old one is back"), "{unstartable:?}");
+    assert!(
+        unstartable.code == 1 && unstartable.err.contains("failed and was rolled back"),
+        "{unstartable:?}"
+    );
     assert_eq!(written(bench, "log"), "1\n1\n");
 
     let failed = bench.try_up(&with_failing_version(&file), &[]);
-    let reason = "only `gantry rollback` starts the old one again: task: non-zero exit (3)";
+    let reason = "run `gantry rollback` to restore the previous one: task: non-zero exit (3)";
     assert!(failed.code == 1 && failed.err.contains(reason), "{failed:?}");
     assert_eq!(bench.done(&["ps", "-q"]), "");
     assert_eq!(written(bench, "log"), "1\n1\n2\n");
@@ -152,7 +156,7 @@ fn timeout(bench: &Fixture) {
         + "  sick: {image: sample:1, healthcheck: {test: 'false', interval: 200ms, retries: 1}}\n";
     let failed = bench.try_up(&file, &["--wait-timeout", "10"]);
     let expected =
-        ["service sick: it did not become healthy in time, and keeps running", "non-zero exit (3)"];
+        ["service sick: it did not become healthy in time and was left running", "non-zero exit (3)"];
     assert!(failed.code == 1 && expected.iter().all(|part| failed.err.contains(part)), "{failed:?}");
     assert_eq!(bench.done(&["ps", "-a", "--format", "{{.State}} {{.Health}}", "sick"]), "running unhealthy");
     let service = bench.nodes.docker(1).get("services/app_db").expect("the service");
@@ -169,7 +173,7 @@ fn sick_update(bench: &Fixture) {
     let traffic =
         Traffic::start(vec![ask], |_, page| (page.as_deref() != Ok("good")).then(|| format!("{page:?}")));
     let failed = bench.try_up(&site("bad").replace("wget -qO- http://127.0.0.1/", "'false'"), &[]);
-    let reason = "the new version failed, and the old one is back: task: unhealthy container";
+    let reason = "the new version failed and was rolled back: task: unhealthy container";
     assert!(failed.code == 1 && failed.err.contains(reason), "{failed:?}");
     assert_eq!(bench.done(&["ps", "-q"]), id);
     let (asked, wrong) = traffic.stop_after(50);
@@ -223,7 +227,7 @@ fn lose_power(nodes: &Nodes) {
 }
 
 fn reboot(bench: &Fixture, go_down: fn(&Nodes)) {
-    // An exit code of 0 at a shutdown must not count as finished work.
+    // Exiting with 0 during host shutdown must not count as completion.
     let service = |name: &str, restart: &str| {
         let script = format!("trap \"exit 0\" TERM; echo start >> /w/{name}; while :; do sleep 0.2; done");
         writer(&script, &format!("network_mode: none, stop_signal: SIGTERM, {restart}"))
@@ -253,7 +257,7 @@ fn reboot(bench: &Fixture, go_down: fn(&Nodes)) {
     go_down(&bench.nodes);
     bench.nodes.start_daemon(1);
     await_starts([2, 1, 1]);
-    // A restart would have created its task in the batch that changed the desired state of the old one.
+    // Any replacement task would be created in the same batch that changes the old task's desired state.
     wait::until("the managers have given up the one-off writer", WAIT_TIMEOUT, || {
         let tasks = bench.gantry().try_run(["service", "ps", "--format", "{{.DesiredState}}", "app_once"]);
         wait::that(tasks.out.trim() == "Shutdown", tasks.out + &tasks.err)

@@ -1,4 +1,4 @@
-//! The keys below others: options of mounts, ports, checks, hooks and builds, each where it acts.
+//! Nested Compose keys: verifies the effect of mount, port, health check, hook and build options.
 
 use crate::applications::Fixture;
 use acceptance::suite::{Case, case, full};
@@ -31,12 +31,12 @@ pub const CASES: &[Case<Fixture>] = &[
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The fields of a container's host configuration.
+/// Returns a container's `HostConfig`.
 fn host(bench: &Fixture, container: &str) -> Value {
     bench.docker_of(container).inspect(container)["HostConfig"].take()
 }
 
-/// A control group above those of containers. It goes with the last of them.
+/// A parent cgroup for containers, removed on drop once it is empty.
 struct ParentCgroup(&'static str);
 
 impl ParentCgroup {
@@ -51,7 +51,7 @@ impl ParentCgroup {
 impl Drop for ParentCgroup {
     fn drop(&mut self) {
         let begun = Instant::now();
-        // The kernel may still hold the groups of containers that have just ended.
+        // The cgroups of containers that just exited may still be busy.
         for dir in self.dirs().collect::<Vec<_>>() {
             while dir.exists() && std::fs::remove_dir(&dir).is_err() && begun.elapsed() < WAIT_TIMEOUT {
                 std::thread::sleep(Duration::from_millis(20));
@@ -79,7 +79,7 @@ fn groups(bench: &Fixture) {
     let path = bench.exec("a", &["cat", "/proc/self/cgroup"]);
     assert!(path.contains("/gantry-acceptance/"), "{path}");
     let host = host(bench, "app-a-1");
-    // Weights need a scheduler of disks that this kernel may lack. The node then drops them, as Docker does.
+    // Weights need an I/O scheduler that the kernel may lack. Like Docker, the node then ignores them.
     let asked = bench.nodes.docker(1).get("services/app_a").expect("the service");
     let asked = &asked["Spec"]["TaskTemplate"]["ContainerSpec"]["GantryHostConfig"];
     assert_eq!(asked["BlkioWeight"], 300);
@@ -106,7 +106,7 @@ fn real_time(bench: &Fixture) {
         assert!(answer.code != 0 && answer.err.contains("real-time"), "{}", answer.err);
         return;
     }
-    // Somebody must give the group above its share.
+    // The parent cgroup needs a real-time budget first.
     let given = std::fs::create_dir(share.with_file_name("")).and_then(|()| std::fs::write(&share, "10000"));
     given.unwrap_or_else(|e| panic!("write {}: {e}", share.display()));
     bench.up(text);
@@ -149,7 +149,7 @@ fn refreshed(bench: &Fixture) {
     };
     bench.up(&text("1h"));
     assert_eq!(bench.exec("a", &["cat", "/version"]), "one");
-    // Another machine publishes the next version.
+    // Simulate another machine pushing a new version.
     let old = docker.ok(&format!("image inspect --format {{{{.Id}}}} {name}"));
     publish("two");
     docker.ok(&format!("tag {old} {name}"));
@@ -163,8 +163,8 @@ fn refreshed(bench: &Fixture) {
 
 fn storage(bench: &Fixture) {
     let answer = bench.try_up("services: {a: {image: sample:1, storage_opt: {size: 1G}}}", &[]);
-    // The quota itself holds in a virtual machine (`cargo xtask vm engine`).
-    assert!(answer.code != 0 && answer.err.contains("enforces no project quotas"), "{}", answer.err);
+    // Quota enforcement is tested in a VM (`cargo xtask vm engine`).
+    assert!(answer.code != 0 && answer.err.contains("does not enforce project quotas"), "{}", answer.err);
     bench.compose(&["down"]);
     let answer = bench.try_up("services: {a: {image: sample:1, storage_opt: {colour: red}}}", &[]);
     assert!(answer.code != 0 && answer.err.contains("services.a.storage_opt.colour"), "{}", answer.err);
@@ -253,7 +253,7 @@ fn mounted_images(bench: &Fixture) {
 "
     );
     let missing = bench.try_up(&text, &["--pull", "never"]);
-    assert!(missing.code != 0 && missing.err.contains("is not on this node"), "{}", missing.err);
+    assert!(missing.code != 0 && missing.err.contains("is not present on this node"), "{}", missing.err);
     for version in ["one", "two"] {
         build("-t near:1", version);
         bench.up(&text);
@@ -324,7 +324,8 @@ fn restarts(bench: &Fixture) {
     bench.up(&format!("services:\n{services}"));
     let tasks =
         |name: &str| bench.gantry().ok(&format!("service ps --format {{{{.DesiredState}}}} app_{name}"));
-    // Those that stay down end first, so the managers have decided about them when the others run again.
+    // Stop the non-restarting services first, so the managers have handled them by the time the others
+    // restart.
     for starts_again in [false, true] {
         for (name, ..) in all.iter().filter(|one| one.3 == starts_again) {
             bench.compose(&["exec", "-T", name, "touch", "/end"]);
@@ -430,7 +431,7 @@ services:
 fn resources(bench: &Fixture) {
     let docker = bench.nodes.docker(1);
     bench.write("greeting", "I am {{.Task.Slot}}");
-    // The configs of a cluster need one.
+    // Configs require a cluster, which the first `up` creates.
     bench.up("services: {first: {image: sample:1}}");
     docker.with_input("config create given -", b"from outside");
     docker.with_input("secret create given -", b"a word");

@@ -1,4 +1,4 @@
-//! Published ports: ranges, and where tools look for them.
+//! Published ports: port ranges and their representation in inspect output.
 
 use crate::applications::Fixture;
 use acceptance::suite::{Case, case, full};

@@ -1,4 +1,4 @@
-//! What the command line chooses of an application: services, profiles and variables. And commands that only read.
+//! Selecting services, profiles and variables on the command line, and read-only commands.
 
 use crate::applications::Fixture;
 use acceptance::children::ChildGuard;
@@ -76,7 +76,7 @@ fn without_running(bench: &Fixture) {
     let service = &model["services"]["b"];
     assert_eq!((&service["image"], &service["ports"][0]["target"]), (&name.as_str().into(), &80.into()));
     let lost = bench.gantry().fails("convert").err;
-    assert!(lost.contains("for an application, it is 'gantry compose convert'"), "{lost}");
+    assert!(lost.contains("did you mean 'gantry compose convert'"), "{lost}");
     let is_here = || docker.get(&format!("images/{name}/json")).is_ok();
     let failed = bench.compose(&["pull", "a"]);
     assert!(failed.code != 0 && failed.err.contains("none") && !is_here(), "{}", failed.err);

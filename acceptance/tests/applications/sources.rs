@@ -1,4 +1,4 @@
-//! From a source to a running release, and back; an application in one file; sources that are watched.
+//! Deploying from source, rolling back releases, single-file application packages and watch mode.
 
 use crate::applications::Fixture;
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -32,7 +32,7 @@ fn releases(bench: &Fixture) {
     bench.write("Dockerfile", DOCKERFILE);
     let dir = bench.nodes.path("app").display().to_string();
     let count = bench.nodes.all().len();
-    // Then a node that has not built the image needs it, too.
+    // With two replicas, a node other than the builder needs the image.
     let replicas = count.min(2);
     let page = || {
         let ask = |number| bench.nodes.from_outside(&format!("http://NODE{number}:8080/"));
@@ -46,7 +46,7 @@ fn releases(bench: &Fixture) {
         gantry.ok(&format!("deploy --quiet --name site --publish 8080 --replicas {replicas} {dir}"));
         assert_eq!(page(), text);
     }
-    // The last old container may still be answering what it was asked.
+    // The last old container may still be draining requests.
     wait::until("each container has its own node", WAIT_TIMEOUT, || {
         let busy = bench.nodes.all().iter().filter(|docker| !docker.ok("ps -q").is_empty()).count();
         wait::that(busy == replicas, format!("{busy} nodes have containers"))
@@ -57,7 +57,7 @@ fn releases(bench: &Fixture) {
         "{told}"
     );
     assert_eq!(page(), "one");
-    // Images of releases survive a cleaning.
+    // Release images survive a prune.
     bench.nodes.docker(1).ok("image prune -f");
     gantry.ok("rollback -q -p site 2");
     assert_eq!(page(), "two");
@@ -69,7 +69,7 @@ fn releases(bench: &Fixture) {
     assert_eq!(images, "latest", "the names of releases are gone");
 }
 
-/// Runs git in the application's folder.
+/// Runs git in the application directory.
 fn git(bench: &Fixture, words: &[&str]) -> String {
     let mut command = Command::new("git");
     command.args(["-c", "user.name=t", "-c", "user.email=t@t.test", "-c", "init.defaultBranch=main", "-C"]);
@@ -110,12 +110,15 @@ fn data_in_checkout(bench: &Fixture) {
     let gantry = bench.gantry().with("XDG_DATA_HOME", bench.nodes.path("home").display().to_string());
     let deploy = || gantry.fails(&format!("deploy file://{}", bench.nodes.path("app").display())).err;
     for said in [deploy(), deploy()] {
-        assert!(said.contains("writes to /data would be lost") && !said.contains("that is kept"), "{said}");
+        assert!(
+            said.contains("written to /data would be lost") && !said.contains("keeping the checkout"),
+            "{said}"
+        );
     }
-    // An earlier release has allowed such a mount.
+    // An earlier release allowed this kind of mount.
     let row = std::fs::File::create(bench.nodes.path("home/gantry/sources/app/row")).expect("a file");
     row.set_modified(std::time::SystemTime::now()).expect("a later time than that of the clone");
-    assert!(deploy().contains("that is kept"));
+    assert!(deploy().contains("keeping the checkout"));
     assert!(bench.nodes.path("home/gantry/sources/app/row").exists());
 }
 
@@ -143,7 +146,7 @@ fn repository(bench: &Fixture) {
     assert_eq!(gantry.ok("releases -p app --format {{.Source}}"), format!("{url}@{main}\n{url}@{next}"));
     for (part, told) in [
         ("#none:site", "none"),
-        ("#main:none", "open the folder none"),
+        ("#main:none", "open directory none"),
         ("#main:outside", "not in the repository"),
     ] {
         let refusal = gantry.fails(&format!("deploy {url}{part}")).err;
@@ -191,7 +194,7 @@ secrets: {token: {file: '${TOKEN:-./conf/token}'}}
     let install =
         |set: &str| bench.gantry().try_run(["compose", "install", "-q", "--set", set, &file, &bare]);
     let renamed = install("COMPOSE_PROJECT_NAME=second");
-    assert!(renamed.code != 0 && renamed.err.contains("keeps its name app"), "{}", renamed.err);
+    assert!(renamed.code != 0 && renamed.err.contains("cannot rename application app"), "{}", renamed.err);
     let word = r#"C:\new\$HOME $$ "a" 'b' # \"#;
     let waits = install(&format!("WORD={word}"));
     let told = format!("run `gantry up` in {bare}:\n  {bare}/conf/token (secret token)");
@@ -232,7 +235,7 @@ configs: {{page: {{file: ./page}}}}
     assert!(refused.code != 0 && refused.err.contains("--with-env"), "{}", refused.err);
     let published = bench.compose(&["publish", "--with-env", &name]);
     assert!(published.code == 0 && published.out.contains("@sha256:"), "{}{}", published.out, published.err);
-    // Another machine has neither the files nor the image.
+    // Simulate a machine that has neither the sources nor the image.
     let _removed = std::fs::remove_dir_all(bench.nodes.path("app"));
     bench.nodes.docker(1).ok(&format!("rmi {image}"));
     let gantry = |words: &[&str]| {
@@ -255,7 +258,8 @@ configs: {{page: {{file: ./page}}}}
     bench.write("vars.env", "");
     let refused = (bench.write("compose.yaml", &secret), bench.compose(&["publish", "--with-env", &name])).1;
     assert!(
-        refused.code != 0 && refused.err.contains("secrets.page.file: a secret is not published"),
+        refused.code != 0
+            && refused.err.contains("secrets.page.file: file-based secrets cannot be published"),
         "{}",
         refused.err
     );
@@ -325,7 +329,7 @@ fn rules(bench: &Fixture) {
         });
     };
     reads("/list", "one");
-    // The watch begins when everything runs, so the first changes may come too early for it.
+    // Watching starts only once all services are running, so early changes may be missed.
     let mut number = 0;
     wait::until("a page is carried, and the command runs", Duration::from_secs(30), || {
         number += 1;

@@ -1,4 +1,4 @@
-//! The keys of the Compose Specification that no other case needs: each one arrives where it acts.
+//! Verifies that the Compose Specification keys not covered by other tests take effect.
 
 use crate::applications::Fixture;
 use acceptance::suite::{Case, case};
@@ -14,7 +14,7 @@ pub const CASES: &[Case<Fixture>] = &[
     case("what has no effect is told with its line", told),
 ];
 
-/// Compares the fields of a document with what they must be.
+/// Asserts that `found` has every field of `wanted` with the same value.
 fn assert_fields(found: &Value, wanted: &Value) {
     for (key, value) in wanted.as_object().into_iter().flatten() {
         assert_eq!(&found[key], value, "{key}");
@@ -305,7 +305,10 @@ fn told(bench: &Fixture) {
     deploy: {placement: {constraints: [node.hostname == NODE]}}
 "
     .replace("NODE", &bench.nodes.hostname(1)));
-    assert!(said.contains("no-such-file.conf is not there, and becomes an empty folder"), "{said}");
+    assert!(
+        said.contains("no-such-file.conf does not exist and will be created as an empty directory"),
+        "{said}"
+    );
     for (line, key) in
         [(5, "cpu_count"), (6, "cpu_percent"), (7, "isolation"), (8, "mac_address"), (9, "credential_spec")]
     {

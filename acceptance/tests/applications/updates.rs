@@ -1,4 +1,4 @@
-//! An application starts in its order, and is updated without an interruption.
+//! Dependency-ordered startup and zero-downtime updates.
 
 use crate::applications::Fixture;
 use acceptance::suite::{Case, case, full};
@@ -20,7 +20,7 @@ pub const CASES: &[Case<Fixture>] = &[
 pub const SHARED_CASES: &[Case<Fixture>] =
     &[case("a service starts when others are healthy or done", conditions)];
 
-/// A web server that shows this text.
+/// Returns a Compose file for a web server that serves `text`.
 pub fn site(text: &str) -> String {
     format!(
         "name: shop
@@ -51,7 +51,7 @@ fn without_a_port(bench: &Fixture) {
     assert_eq!(bench.nodes.docker(1).ok("ps -aq"), "");
 }
 
-/// The client sends back what it knows of the specification. That is less than there is.
+/// The Docker CLI omits unknown spec fields when it sends an update.
 fn scaled_by_docker(bench: &Fixture) {
     bench.up("name: shop
 services:
@@ -85,14 +85,14 @@ fn order(bench: &Fixture) {
     depends_on: {migrate: {condition: service_completed_successfully}}
 volumes: {data: {}}
 ");
-    assert!(told.contains("web: waits for migrate") && told.contains("migrate: done"), "{told}");
+    assert!(told.contains("web: waiting for migrate") && told.contains("migrate: done"), "{told}");
     let logs = bench.compose(&["logs", "migrate"]);
     assert_eq!(logs.out.trim(), "migrate-1 | migrated", "{}", logs.err);
     let ps = bench.compose(&["ps"]).out;
     assert!(ps.contains("app-web-1") && !ps.contains("app-migrate"), "{ps}");
 }
 
-/// Each one ends for good if it starts too early.
+/// Each service exits permanently if it starts too early.
 fn conditions(bench: &Fixture) {
     bench.up("services:
   db:
@@ -109,7 +109,7 @@ fn conditions(bench: &Fixture) {
     command: [sh, -c, 'cat /proc/uptime > /started; sleep 1000']
     depends_on: {migrate: {condition: service_completed_successfully}}
 ");
-    // All nodes are on this machine.
+    // All nodes share the host's clock.
     let seconds = |text: String| -> f64 {
         text.split(' ').next().and_then(|word| word.parse().ok()).unwrap_or_else(|| panic!("no time: {text}"))
     };
@@ -118,7 +118,7 @@ fn conditions(bench: &Fixture) {
     assert!(ended <= started, "web has started at {started}, and migrate has ended at {ended}");
 }
 
-/// Clients that ask all the time.
+/// Starts clients that send requests continuously.
 fn visitors(bench: &Fixture) -> Traffic {
     let url = format!("http://{}:8080/", bench.nodes.address(1));
     let ask = || -> RequestFn {
@@ -131,7 +131,7 @@ fn visitors(bench: &Fixture) -> Traffic {
 fn update(bench: &Fixture) {
     bench.up(&site("one"));
     let visitors = visitors(bench);
-    // The last two have no health check, as the file in docs/applications.md.
+    // The last two versions have no health check, like the example in docs/applications.md.
     let unchecked = |text| site(text).replace("healthcheck:", "x-healthcheck:");
     for (text, file) in [("two", site("two")), ("three", unchecked("three")), ("four", unchecked("four"))] {
         bench.up(&file);
@@ -148,7 +148,7 @@ fn bad_version(bench: &Fixture) {
     let visitors = visitors(bench);
     let answer = bench.try_up(&site("bad").replace("httpd", "no-such-program"), &[]);
     assert_eq!(answer.code, 1, "{}", answer.err);
-    assert!(answer.err.contains("the new version failed, and the old one is back"), "{}", answer.err);
+    assert!(answer.err.contains("the new version failed and was rolled back"), "{}", answer.err);
     assert_eq!(bench.nodes.from_outside("http://NODE1:8080/"), "good");
     let (asked, lost) = visitors.stop();
     assert!(lost.is_empty(), "{} of {asked} requests were lost: {lost:?}", lost.len());
@@ -190,5 +190,5 @@ fn unused_port(bench: &Fixture) {
     }
     let told =
         bench.try_up("services: {web: {image: sample:1, ports: ['8443:443']}}", &["--wait-timeout", "4"]);
-    assert!(told.code != 0 && told.err.contains("nothing listens yet on port 443"), "{}", told.err);
+    assert!(told.code != 0 && told.err.contains("nothing is listening on port 443 yet"), "{}", told.err);
 }

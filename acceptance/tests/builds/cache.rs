@@ -1,4 +1,4 @@
-//! Results of steps serve later builds, until somebody removes them.
+//! Build cache reuse and pruning.
 
 use crate::builds::Fixture;
 use crate::builds::project::Project;
@@ -9,7 +9,7 @@ use acceptance::wait;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Fixture>] = &[
     case("only_what_has_changed_runs_again", only_what_has_changed_runs_again),
     full("builds_at_the_same_time_share_their_steps", builds_at_the_same_time_share_their_steps),
@@ -24,12 +24,12 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a_prune_makes_as_much_room_as_is_asked_for", a_prune_makes_as_much_room_as_is_asked_for),
 ];
 
-/// How often each step was cached, by its title.
+/// Counts the cached steps in the progress output.
 fn cached(told: &str) -> usize {
     told.lines().filter(|line| line.ends_with(" CACHED")).count()
 }
 
-/// Whether `/system/df` lists a step with this word.
+/// Returns whether `/system/df` lists a build cache record containing `word`.
 fn is_kept(docker: &Docker, word: &str) -> bool {
     let usage = docker.get("system/df").expect("the use of the disk");
     let mut records = usage["BuildCache"].as_array().into_iter().flatten();
@@ -97,7 +97,7 @@ fn a_prune_takes_the_files_from_the_disk(bench: &Fixture) {
     Project::new(&text).build(&docker, "-o type=cacheonly");
     let data = bench.nodes.playground().node(1).expect("the node").data.clone();
     let found = || {
-        // It fails for folders that the trash deletes meanwhile.
+        // Ignore the exit code: `find` fails on directories that are being deleted in the background.
         let search = wait::output(Command::new("find").arg(&data).args(["-name", "pruned-*"]));
         String::from_utf8_lossy(&search.expect("start find").stdout).into_owned()
     };
@@ -131,10 +131,10 @@ fn caches_outside_the_node_save_the_steps_of_others(bench: &Fixture) {
             let name = format!("{registry}/{client}/inline");
             project.build(&docker, &format!("-t {name} --push --cache-to {to}"));
             docker.ok(&format!("rmi {name}"));
-            // The node knows nothing any more, as if it were another one.
+            // Clear the local cache to simulate a different node.
             bench.gantry().ok("builder prune --all --force");
             let told = project.build(&docker, &format!("-t other --cache-from {from}"));
-            // The five steps, and the FROM of the one stage that is needed.
+            // Five steps, plus the FROM of the only required stage.
             assert_eq!(cached(&told), 6, "{client} {from}:\n{told}");
             assert_eq!(docker.ok("run --rm other cat /a /made /last"), "1made\nlast");
             bench.gantry().ok("rmi other");
@@ -174,14 +174,14 @@ fn equal_inputs_give_equal_images(bench: &Fixture) {
         let copied = format!("FROM {IMAGE}\nCOPY a /d/a\nWORKDIR /w\nENV A=1\n");
         let (first, second) = twice(&copied, "");
         assert_eq!(first, second);
-        // A process gives its files the time of the day, unless that is replaced.
+        // Files created by RUN have the current time unless timestamps are rewritten.
         let made = format!("FROM {IMAGE}\nCOPY a /d/a\nRUN mkdir /e && cp /d/a /e/b\n");
         let (first, second) = twice(&made, "-o type=image,rewrite-timestamp=true");
         assert_eq!(first, second);
     }
 }
 
-/// Whether a new step, alone in the cache, outlives a prune with these flags.
+/// Returns whether a fresh cache record, alone in the cache, survives a prune with `flags`.
 fn outlives(docker: &Docker, flags: &str) -> bool {
     docker.ok("buildx prune --all --force");
     Project::new(&format!("FROM {IMAGE}\nRUN echo young-and-small >/f\n")).build(docker, "-o type=cacheonly");

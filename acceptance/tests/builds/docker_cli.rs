@@ -1,20 +1,20 @@
-//! Docker's client with its plug-ins, from conda-forge. Debian 12 has no buildx.
+//! The Docker CLI and its plugins from conda-forge, because Debian 12 has no buildx.
 
 use acceptance::fixtures;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-/// A new version of a client may want something else, so somebody has to look at it first.
+/// Pinned, because new client versions may change the protocol and need review.
 const PACKAGES: &[&str] = &["docker-cli=29.5.2", "docker-buildx=0.34.1", "docker-compose=5.5.1"];
 
-/// The directory with the programs.
+/// Returns the directory containing the client executables.
 pub fn clients() -> PathBuf {
     fixtures::conda(PACKAGES).join("bin")
 }
 
-/// Tells the client where its plugins are.
+/// Configures the client's plugin directory.
 pub fn configure(config: &Path, programs: &Path) {
-    // The package's buildx does not know its own version, and Compose refuses to build with it.
+    // The packaged buildx does not report its version, which makes Compose reject it.
     let buildx = format!(
         "#!/bin/sh\n[ \"$1\" = docker-cli-plugin-metadata ] || exec {}/docker-buildx \"$@\"\n\
          echo '{{\"SchemaVersion\":\"0.1.0\",\"Vendor\":\"Docker Inc.\",\"Version\":\"v0.34.1\"}}'\n",

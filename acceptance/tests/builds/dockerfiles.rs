@@ -1,8 +1,9 @@
-//! Small Dockerfiles give the images that BuildKit makes of them.
+//! Snapshot tests that compare images built from small Dockerfiles with BuildKit's output.
 //!
-//! A file in `dockerfiles/` has many samples. Each begins with `=== ` and what it shows. Lines with `$ ` are a script that makes its
-//! context, and a line with `> ` has arguments for the build. The Dockerfile follows. After `---` stands what Docker 28.5.2 has made.
-//! With `GANTRY_ASK_DOCKER=1`, Debian's newest Docker builds the samples, and that part is written anew.
+//! Each file in `dockerfiles/` holds many samples. A sample starts with `=== ` and a title. Lines starting
+//! with `$ ` form a script that creates the context, and a line starting with `> ` holds build arguments. The
+//! Dockerfile follows, then `---` and the result from Docker 28.5.2. Set `GANTRY_ASK_DOCKER=1` to regenerate
+//! the results with Debian's latest Docker.
 
 mod snapshot;
 
@@ -17,7 +18,7 @@ use snapshot::ImageSnapshot;
 use std::path::Path;
 use std::process::Command;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Fixture>] = &[
     full("words_are_read_as_by_buildkit", |bench| samples(bench, "words.txt")),
     full("files_are_copied_as_by_buildkit", |bench| samples(bench, "copy.txt")),
@@ -41,7 +42,7 @@ fn samples(bench: &Fixture, name: &str) {
         let recorded = record(bench, samples.iter().map(|(sample, _)| *sample));
         return std::fs::write(&path, recorded).unwrap_or_else(|e| panic!("write {}: {e}", path.display()));
     }
-    // The second client would find all steps of the first one.
+    // Without `--no-cache`, the second client would reuse the first one's results.
     let clients = [("docker", bench.docker(), ""), ("gantry", bench.gantry(), "--no-cache")];
     let (base, mut wrong) = (import_base(&clients[0].1), Vec::new());
     for (sample, expected) in samples {
@@ -58,7 +59,7 @@ fn samples(bench: &Fixture, name: &str) {
     assert!(wrong.is_empty(), "{} builds differ:\n{}", wrong.len(), wrong.join("\n"));
 }
 
-/// The text of a file with these samples.
+/// Builds the samples with Docker and returns the new snapshot file contents.
 fn record<'a>(bench: &Fixture, samples: impl Iterator<Item = &'a str>) -> String {
     let tree = forky::docker();
     let netns = bench.nodes.playground().netns(1).unwrap_or_else(|e| panic!("{e}"));
@@ -78,7 +79,7 @@ fn import_base(docker: &Docker) -> ImageSnapshot {
     ImageSnapshot::capture(docker, "base:latest")
 }
 
-/// What a sample makes, and what the client has said if it fails.
+/// Builds a sample. Returns its snapshot and, on failure, the client's output.
 fn build(docker: &Docker, flags: &str, sample: &str, base: &ImageSnapshot) -> (String, String) {
     let lines = || sample.lines().skip(1);
     let marked = |mark| lines().filter_map(|line| line.strip_prefix(mark)).collect::<Vec<_>>().join("\n");

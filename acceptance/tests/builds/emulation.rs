@@ -1,4 +1,4 @@
-//! Steps for another processor run in the emulator that the kernel has for it.
+//! Build steps for other architectures run in the emulator registered with `binfmt_misc`.
 
 use crate::builds::Fixture;
 use crate::builds::project::Project;
@@ -7,7 +7,7 @@ use acceptance::{fixtures, wait};
 use std::path::Path;
 use std::process::Command;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Fixture>] = &[full(
     "a_foreign_step_runs_in_the_hosts_emulator",
     a_foreign_step_runs_in_the_hosts_emulator,
@@ -19,16 +19,17 @@ pub const CASES: &[Case<Fixture>] = &[full(
 const HANDLERS: &str = "/proc/sys/fs/binfmt_misc";
 const NAME: &str = "gantry-acceptance-arm64";
 
-/// The start of an executable for arm64, and the bits of it that count, as in Debian's package.
+/// The arm64 ELF magic and mask, as in Debian's package.
 const MAGIC: &str = r"\x7fELF\x02\x01\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x02\x00\xb7\x00";
 const MASK: &str = r"\xff\xff\xff\xff\xff\xff\xff\x00\xff\xff\xff\xff\xff\xff\xff\xff\xfe\xff\xff\xff";
 
-/// The package is not installed, for then it would register all its emulators.
+/// Extracts the emulator without installing the package, which would register all of its emulators.
 const FETCH: &str = r#"set -e; mkdir -p "$0"; cd "$0"
 apt-get -qq -o APT::Sandbox::User=root download qemu-user-static
 dpkg --fsys-tarfile *.deb | tar x ./usr/bin/qemu-aarch64-static; rm *.deb"#;
 
-/// The kernel's handler for arm64, until this is dropped. Its folder is mounted for the node only.
+/// An arm64 `binfmt_misc` handler, unregistered on drop. The filesystem is mounted only in the node's
+/// namespace.
 struct Handler {
     /// A process in the node's namespaces.
     holder: u32,
@@ -44,9 +45,9 @@ impl Handler {
         let dir = fixtures::built_by("qemu-arm64", fetch);
         let emulator = dir.join("usr/bin/qemu-aarch64-static");
         let handler = Self { holder: bench.nodes.playground().node(1).expect("the node").holder() };
-        // With the flag F the kernel opens the emulator now, and does not look for it in the image.
+        // The F flag makes the kernel open the emulator now rather than look it up in the image.
         let rule = format!(":{NAME}:M::{MAGIC}:{MASK}:{}:F", emulator.display());
-        // A run that was killed may have left its handler.
+        // Remove any handler left by a killed test run.
         wait::stdout(&mut handler.on_node(&format!(
             "set -e; mount -t binfmt_misc none {HANDLERS}; cd {HANDLERS}
              [ ! -e {NAME} ] || echo -1 >{NAME}; printf %s '{rule}' >register"
@@ -71,14 +72,14 @@ impl Drop for Handler {
     }
 }
 
-/// An executable for arm64 that prints a text. See elf(5).
+/// Builds an arm64 executable that prints `text`. See elf(5).
 fn program(text: &str) -> Vec<u8> {
     const ADDRESS: u64 = 0x40_0000;
     const HEADERS: u64 = 64 + 56;
     let length = u32::try_from(text.len()).expect("a short text");
     let code: [u32; 8] = [
         0xd280_0020,                 // mov x0, 1
-        0x1000_00e1,                 // adr x1, the text behind the code
+        0x1000_00e1,                 // adr x1, text (follows the code)
         0xd280_0002 | (length << 5), // mov x2, length
         0xd280_0808,                 // mov x8, write
         0xd400_0001,                 // svc 0
@@ -88,13 +89,13 @@ fn program(text: &str) -> Vec<u8> {
     ];
     let size = HEADERS + 32 + u64::from(length);
     let mut file = b"\x7fELF\x02\x01\x01\0\0\0\0\0\0\0\0\0".to_vec();
-    // An executable, for arm64, of version 1.
+    // ET_EXEC, EM_AARCH64, version 1.
     file.extend([2, 183, 1, 0].into_iter().flat_map(u16::to_le_bytes));
-    // Where the code, the segments and the sections begin.
+    // Entry point, program header offset, section header offset.
     file.extend([ADDRESS + HEADERS, 64, 0].into_iter().flat_map(u64::to_le_bytes));
     // No flags, the sizes of the headers, one segment, no sections.
     file.extend([0, 0, 64, 56, 1, 0, 0, 0].into_iter().flat_map(u16::to_le_bytes));
-    // The segment is the whole file, to be read and run.
+    // A single readable and executable segment covers the whole file.
     file.extend([1, 5].into_iter().flat_map(u32::to_le_bytes));
     file.extend([0, ADDRESS, ADDRESS, size, size, 0x1000].into_iter().flat_map(u64::to_le_bytes));
     file.extend(code.into_iter().flat_map(u32::to_le_bytes));

@@ -1,4 +1,4 @@
-//! Builds that are given up, or whose daemon dies, leave nothing behind.
+//! Canceled builds and daemon crashes leak no resources.
 
 use crate::builds::Fixture;
 use crate::builds::project::Project;
@@ -15,7 +15,7 @@ use std::os::unix::fs::FileExt;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Fixture>] = &[
     case("a_client_that_goes_ends_its_step_at_once", a_client_that_goes_ends_its_step_at_once),
     full("a_build_goes_on_after_the_death_of_the_daemon", a_build_goes_on_after_the_death_of_the_daemon),
@@ -35,7 +35,7 @@ pub const CASES: &[Case<Fixture>] = &[
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Starts a build whose last step sleeps for this odd time, and waits until it does.
+/// Starts a build and waits for its last step to run `sleep`. `seconds` must be unique across tests.
 fn sleeping(docker: &Docker, project: &Project, seconds: &str) -> Child {
     let path = project.path().display().to_string();
     let mut command = docker.command(["build", "--progress", "plain", &path]);
@@ -45,7 +45,7 @@ fn sleeping(docker: &Docker, project: &Project, seconds: &str) -> Child {
     child
 }
 
-/// Fails unless nothing of a build is mounted any more.
+/// Asserts that the step has exited and no build mounts remain.
 fn nothing_is_left(bench: &Fixture, seconds: &str) {
     wait::until("the step has ended", WAIT_TIMEOUT, || wait::that(!wait::is_sleeping(seconds), "it sleeps"));
     let node = bench.nodes.playground().node(1).unwrap_or_else(|e| panic!("{e}")).clone();
@@ -70,7 +70,7 @@ fn a_registry_that_stalls_holds_nobody(bench: &Fixture) {
     kill_process(Pid::from_child(client), Signal::INT).expect("interrupt the client");
     assert!(wait::finish(client).is_ok_and(|output| !output.status.success()));
     nothing_is_left(bench, "none");
-    // This time the client has patience, and the daemon gives the connection up.
+    // This time the client keeps waiting, and the daemon times out the stalled connection.
     registry.stall(&layer);
     project.build(&bench.gantry(), "-t stalled:1");
     assert!(!registry.will_stall());
@@ -81,13 +81,13 @@ fn a_repository_that_stalls_is_left_with_its_client(bench: &Fixture) {
     let netns = bench.nodes.playground().netns(1).unwrap_or_else(|e| panic!("{e}"));
     let silent = netns.run(|| TcpListener::bind("127.0.0.1:0")).expect("enter the node").expect("listen");
     let address = silent.local_addr().expect("an address");
-    // buildx 0.34 goes on waiting after the first Ctrl-C.
+    // buildx 0.34 keeps waiting after the first Ctrl-C.
     let client = ChildGuard(vec![bench.debians().spawn(&format!("build http://{address}/r.git"))]);
     silent.set_nonblocking(true).expect("accept without waiting");
     let (mut git, _) =
         wait::until("git asks", 3 * WAIT_TIMEOUT, || silent.accept().map_err(|e| e.to_string()));
     kill_process(Pid::from_child(&client.0[0]), Signal::INT).expect("interrupt the client");
-    // Work that does not stop by itself is dropped after ten seconds.
+    // Stay below the ten-second timeout after which canceled work is forcibly dropped.
     git.set_read_timeout(Some(Duration::from_secs(8))).expect("a time limit");
     let ended = std::io::copy(&mut git, &mut std::io::sink());
     assert!(!ended.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock), "git still waits");
@@ -112,7 +112,7 @@ fn a_client_that_goes_ends_its_step_at_once(bench: &Fixture) {
 
 fn a_build_goes_on_after_the_death_of_the_daemon(bench: &Fixture) {
     let docker = bench.docker();
-    // What ended within the last second may be lost.
+    // Steps that finished less than a second before the crash may be lost.
     let text = |last: &str| format!("FROM {IMAGE}\nRUN echo done-before >/f\nRUN sleep 2\n{last}\n");
     let project = Project::new(&text("RUN sleep 8642"));
     let mut client = sleeping(&docker, &project, "8642");
@@ -133,7 +133,7 @@ fn no_kill_of_the_daemon_leaves_half_a_step(bench: &Fixture) {
         let text = format!("FROM {IMAGE}\nENV ROUND={round}\n{}COPY c /c\n{}", step("a"), step("b"));
         let project = (0..FILES).fold(Project::new(&text), |all, n| all.with(&format!("c/{n}"), &text));
         let mut client = bench.gantry().spawn(&format!("build -t whole {}", project.path().display()));
-        // This chooses the moment. Nothing is awaited.
+        // The sleep randomizes the crash point; it is not synchronization.
         std::thread::sleep(Duration::from_millis(random.below(400)));
         bench.nodes.kill_daemon(1);
         wait::finish(&mut client).expect("the client");
@@ -179,8 +179,12 @@ fn a_context_that_changes_while_it_is_copied_is_an_error(bench: &Fixture) {
         (1..).take_while(|_| !build.is_finished()).for_each(write);
         build.join().unwrap_or_else(|_| panic!("the build has panicked"))
     });
-    assert!(answer.code != 0 && answer.err.contains("context changed while it was copied"), "{}", answer.err);
-    // The stock client sends what it reads, whatever that is. The next build must not take that for the file.
+    assert!(
+        answer.code != 0 && answer.err.contains("context changed while it was being copied"),
+        "{}",
+        answer.err
+    );
+    // The Docker CLI sends whatever it reads. The next build must not mistake that copy for the current file.
     let docker = bench.docker();
     std::thread::scope(|scope| {
         let build = scope.spawn(|| project.build(&docker, ""));

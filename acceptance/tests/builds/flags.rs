@@ -1,4 +1,4 @@
-//! The flags of `docker build` act, and buildx's other commands answer.
+//! `docker build` flags and the other buildx subcommands.
 
 use crate::builds::Fixture;
 use crate::builds::project::Project;
@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Fixture>] = &[
     full("flags_shape_the_steps", flags_shape_the_steps),
     full(
@@ -58,7 +58,7 @@ fn flags_shape_the_steps(bench: &Fixture) {
         has(&first[2], &["192.0.2.7\tdb", "size=3072k", "\n321"]);
         assert!(!first[2].contains("eth0"), "{}", first[2]);
     }
-    // Only --pull sees that the registry has another image under the name.
+    // Only `--pull` notices that the tag points to a different image in the registry.
     let (docker, base) = (bench.docker(), format!("{}/base:1", bench.nodes.registry()));
     Project::new(&format!("FROM {IMAGE}\nRUN echo there >/f\n"))
         .build(&docker, &format!("-o type=registry,name={base}"));
@@ -77,9 +77,9 @@ fn an_old_client_limits_its_steps_and_names_a_cache(bench: &Fixture) {
     old.ok(&format!("build -t limited --memory 48m --cpuset-cpus 0 {}", limited.path().display()));
     has(&old.ok("run --rm limited cat /seen"), &["\n50331648", "Cpus_allowed_list:\t0\n"]);
     for (query, reason) in [
-        ("squash=1", "layers are not merged"),
-        ("isolation=hyperv", "Linux has only"),
-        ("memory=much", "a whole number"),
+        ("squash=1", "squash is not supported"),
+        ("isolation=hyperv", "Linux supports only"),
+        ("memory=much", "an integer"),
     ] {
         let answer = http::request(old.socket(), "POST", &format!("/v1.41/build?{query}"), "");
         assert!(answer.status == 400 && answer.body.contains(reason), "{query}: {}", answer.body);
@@ -93,7 +93,7 @@ fn an_old_client_limits_its_steps_and_names_a_cache(bench: &Fixture) {
     bench.gantry().ok("builder prune --all --force");
     let caches = format!("{name},{name}:missing,{}", "7".repeat(64));
     let told = old.ok(&format!("build -t again --cache-from {caches} {}", drawn.path().display()));
-    has(&told, &["drawn:missing can't be read"]);
+    has(&told, &["drawn:missing; continuing without it"]);
     assert_eq!(old.ok("run --rm again cat /drawn"), first);
 }
 
@@ -112,11 +112,11 @@ fn an_insecure_step_has_more_capabilities_if_it_is_allowed(bench: &Fixture) {
 }
 
 fn steps_run_below_the_given_cgroup(bench: &Fixture) {
-    // What is below the node's cgroup is removed with the node.
+    // Descendants of the node's cgroup are removed with the node.
     let parent = format!("{}/steps", bench.nodes.playground().node(1).expect("the node").cgroup);
     let project = Project::new(&format!("FROM {IMAGE}\nRUN cat /proc/self/cgroup\n"));
     let told = project.build(&bench.docker(), &format!("--no-cache --cgroup-parent /{parent}"));
-    // With cgroup v2 a namespace hides the path from the step.
+    // On cgroup v2, the cgroup namespace hides the path from the step.
     let is_made = Path::new("/sys/fs/cgroup").join(&parent).exists();
     assert!(told.contains(&format!(":/{parent}/")) || is_made, "{told}");
 }
@@ -132,7 +132,7 @@ fn questions_are_answered_without_a_build(bench: &Fixture) {
         has(&project.build(&docker, "--call outline"), &["LEVEL", "says how much"]);
         has(&project.build(&docker, "--call targets"), &["tools (default)", "makes the tools"]);
     }
-    // Nothing listens at this registry.
+    // This registry is unreachable.
     let project =
         Project::new(&format!("FROM 127.0.0.1:1/x AS other\nARG OTHER\nFROM {IMAGE} AS own\nARG OWN\n"));
     for docker in [bench.docker(), bench.gantry()] {
@@ -184,7 +184,7 @@ fn a_foreign_step_says_what_to_install(bench: &Fixture) {
     let project = Project::new("FROM scratch\nCOPY --chmod=755 program /\nRUN [\"/program\"]\n")
         .with("program", "\x7fELF");
     let answer = project.try_build(&bench.docker(), "--platform linux/mips");
-    has(&answer.err, &["can't run programs for linux/mips", "qemu-user-static"]);
+    has(&answer.err, &["cannot run linux/mips executables", "qemu-user-static"]);
 }
 
 fn buildx_shows_the_builder(bench: &Fixture) {

@@ -1,4 +1,4 @@
-//! `docker buildx history` shows builds that run, and those that have ended, also after the death of the daemon.
+//! `docker buildx history` lists running and finished builds, even after a daemon crash.
 
 use crate::builds::Fixture;
 use crate::builds::project::Project;
@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Fixture>] = &[
     full("the_history_outlives_the_daemon", the_history_outlives_the_daemon),
     case("the_history_shows_a_build_that_runs", the_history_shows_a_build_that_runs),
@@ -22,7 +22,7 @@ pub const CASES: &[Case<Fixture>] = &[
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The ids of builds with this status, the newest first.
+/// Returns the IDs of builds with `status`, newest first.
 fn builds(docker: &Docker, status: &str) -> Vec<String> {
     let listed = docker.ok(&format!("buildx history ls --format {{{{.Ref}}}} --filter status={status}"));
     listed.lines().map(|id| id.rsplit('/').next().unwrap_or_default().to_owned()).collect()
@@ -33,7 +33,7 @@ fn said(docker: &Docker, question: &str, build: &str) -> String {
     answer.out + &answer.err
 }
 
-/// The file with the record of a build.
+/// Returns the path of a build's history record.
 fn record(bench: &Fixture, id: &str) -> PathBuf {
     let name =
         format!("builds/history/{}.json", gantry_model::digest::Digest::from_content(id.as_bytes()).hex());
@@ -59,7 +59,7 @@ fn the_history_outlives_the_daemon(bench: &Fixture) {
     bench.nodes.start_daemon(1);
     let log = said(&docker, "logs", &good);
     assert!(
-        log.contains("42-kept") && log.contains("earlier output of this build is not kept"),
+        log.contains("42-kept") && log.contains("earlier output of this build was truncated"),
         "{log:.2000}"
     );
     let failure = said(&docker, "inspect", &bad);
@@ -76,7 +76,7 @@ fn the_history_shows_a_build_that_runs(bench: &Fixture) {
         wait::that(builds(&docker, "running").len() == 1, "it is not")
     });
     let build = builds(&docker, "running").remove(0);
-    assert!(said(&docker, "rm", &build).contains("still runs"));
+    assert!(said(&docker, "rm", &build).contains("is still running"));
     let interrupt = rustix::process::Signal::INT;
     rustix::process::kill_process(rustix::process::Pid::from_child(&client.0[0]), interrupt)
         .expect("interrupt");
@@ -87,7 +87,7 @@ fn the_history_shows_a_build_that_runs(bench: &Fixture) {
     assert!(said(&docker, "inspect", &build).contains("Canceled"));
 }
 
-/// The history keeps a failure as its client was told it.
+/// The history stores the same error that the client received.
 fn no_excerpt_of_a_dockerfile_has_a_login(bench: &Fixture) {
     // The first line gives a warning, and the second one fails.
     let project = Project::new("FROM scratch as a\nADD http://me:hush@127.0.0.1:1/f /\n");

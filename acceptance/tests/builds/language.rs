@@ -1,11 +1,11 @@
-//! What a Dockerfile says becomes an image.
+//! Dockerfile instructions and the images they produce.
 
 use crate::builds::Fixture;
 use crate::builds::project::Project;
 use acceptance::nodes::IMAGE;
 use acceptance::suite::{Case, case, full};
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Fixture>] = &[
     case("stages_give_files_to_each_other", stages_give_files_to_each_other),
     case("all_clients_build_the_same_image", all_clients_build_the_same_image),

@@ -1,4 +1,4 @@
-//! Builds pull from and push to a registry that wants a password.
+//! Builds that pull from and push to an authenticated registry.
 
 use crate::builds::Fixture;
 use crate::builds::project::Project;
@@ -12,13 +12,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use serde_json::json;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Fixture>] = &[
     full("a_build_has_the_logins_of_its_client", a_build_has_the_logins_of_its_client),
     case("a_build_has_the_logins_of_its_request", a_build_has_the_logins_of_its_request),
 ];
 
-/// What the registry's client says of a request without a login.
+/// The registry client's error for an unauthenticated request.
 const REFUSED: &str = "no basic auth credentials";
 
 fn log_in(docker: &Docker, registry: &PrivateRegistry) {
@@ -27,7 +27,7 @@ fn log_in(docker: &Docker, registry: &PrivateRegistry) {
     assert_eq!(answer.code, 0, "{answer:?}");
 }
 
-/// A project that begins with an image that only the registry has. Nobody is logged in afterwards.
+/// Creates a project whose base image exists only in the registry. Leaves the client logged out.
 fn private_project(docker: &Docker, registry: &PrivateRegistry, name: &str) -> Project {
     let base = registry.image(&format!("{name}/base:1"));
     Project::new(&format!("FROM {IMAGE}\nRUN echo {name} >/base\n")).build(docker, &format!("-t {base}"));
@@ -39,7 +39,7 @@ fn private_project(docker: &Docker, registry: &PrivateRegistry, name: &str) -> P
     Project::new(&format!("FROM {base}\nRUN cat /base >/f\n"))
 }
 
-/// The file `/f` of an image as the registry has it.
+/// Pulls an image from the registry and returns the contents of its `/f`.
 fn pushed_file(docker: &Docker, registry: &PrivateRegistry, image: &str) -> String {
     log_in(docker, registry);
     docker.ok(&format!("run --rm --pull always {image} cat /f"))

@@ -1,4 +1,4 @@
-//! Two nodes, each with its own daemon and files, build the same thing.
+//! Reproducibility and cache sharing between two independent nodes.
 
 use crate::builds::Fixture;
 use crate::builds::project::Project;
@@ -7,13 +7,13 @@ use acceptance::suite::{Case, full};
 use acceptance::wait;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Fixture>] = &[
     full("two_nodes_build_equal_images_from_equal_inputs", two_nodes_build_equal_images_from_equal_inputs),
     full("a_node_uses_the_cache_that_another_has_written", a_node_uses_the_cache_that_another_has_written),
 ];
 
-/// Two nodes, and the name of an image in their registry.
+/// Starts two nodes and returns them with the reference of a base image in their registry.
 fn pair() -> (Nodes, String) {
     let nodes = Nodes::up(2);
     let base = format!("{}/{IMAGE}", nodes.registry());
@@ -56,7 +56,7 @@ fn a_node_uses_the_cache_that_another_has_written(bench: &Fixture) {
         ("local", format!("type=local,dest={dir}"), format!("type=local,src={dir}")),
         ("inline", "type=inline".to_owned(), format!("{registry}/inline")),
     ] {
-        // A step that runs again writes another number.
+        // A cache miss produces a different UUID.
         let draw = "cat /proc/sys/kernel/random/uuid";
         let text = format!("FROM {base}\nRUN {draw} >/{kind}\nCOPY a /a\nRUN {draw} >>/{kind}\n");
         let project = || Project::new(&text).with("a", "same");

@@ -1,4 +1,4 @@
-//! Where the result of a build can go.
+//! Build outputs and exporters.
 
 use crate::builds::Fixture;
 use crate::builds::project::Project;
@@ -14,7 +14,7 @@ use std::time::{Duration, UNIX_EPOCH};
 const PROVENANCE: &str = "https://slsa.dev/provenance/v1";
 const PACKAGES: &str = "https://spdx.dev/Document";
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Fixture>] = &[
     case("results_become_files_of_the_client", results_become_files_of_the_client),
     full("images_become_archives_that_can_be_loaded", images_become_archives_that_can_be_loaded),
@@ -94,7 +94,7 @@ fn what_has_no_effect_is_told(bench: &Fixture) {
     }
     let dir = bench.nodes.path("mistyped");
     let mode = told(&bench.gantry(), &format!("--cache-to type=local,mode=maxx,dest={}", dir.display()));
-    assert!(mode.contains("WARNING: mode=maxx of a cache has no effect. Use min or max."), "{mode}");
+    assert!(mode.contains("WARNING: unknown cache mode=maxx has no effect. Use min or max."), "{mode}");
     let attribute = told(&bench.docker(), "-o type=image,name=told,store=false");
     assert!(attribute.contains("store=false has no effect"), "{attribute}");
 }
@@ -112,7 +112,11 @@ fn the_client_says_whether_platforms_have_dirs(bench: &Fixture) {
     for kind in ["local", "tar"] {
         let output = format!("type={kind},platform-split=false,dest={}", dir.join(kind).display());
         let clash = project.try_build(&bench.docker(), &format!("{both} --build-arg NAME=same -o {output}"));
-        assert!(clash.code != 0 && clash.err.contains("several have /bin/same"), "{}", clash.err);
+        assert!(
+            clash.code != 0 && clash.err.contains("multiple platforms contain /bin/same"),
+            "{}",
+            clash.err
+        );
     }
 }
 
@@ -207,7 +211,7 @@ fn an_image_becomes_a_dir_with_which_a_build_begins(bench: &Fixture) {
         assert_eq!(reader.ok("images -q base"), "", "it is no image of the node");
         reader.ok("rmi user:1");
         writer.ok("builder prune -af");
-        // The node still has the lowest layer. It is given only to those who have it themselves.
+        // The node still has the base layer, but must not expose it to a client that cannot supply it.
         let blobs = std::fs::read_dir(format!("{dir}/blobs/sha256")).expect("blobs").flatten();
         let largest = blobs.max_by_key(|blob| blob.metadata().map_or(0, |data| data.len())).expect("a blob");
         std::fs::remove_file(largest.path()).expect("remove a blob");
@@ -228,13 +232,14 @@ fn an_image_is_pushed_to_the_clusters_registry(bench: &Fixture) {
     }
 }
 
-/// An image with a Debian package, and a further line in its Dockerfile.
+/// Creates a project with one Debian package and an extra Dockerfile `line`.
 fn packaged(line: &str) -> Project {
     let status = "Package: hello\nStatus: install ok installed\nVersion: 2.10-3\nArchitecture: amd64\n";
     Project::new(&format!("FROM {IMAGE}\n{line}COPY status /var/lib/dpkg/status\n")).with("status", status)
 }
 
-/// The statements about an image of this name in the cluster's registry, by their kind. The image leaves the node.
+/// Returns an image's attestations from the cluster registry, keyed by predicate type. Removes the local
+/// image.
 fn statements(bench: &Fixture, docker: &Docker, repository: &str) -> BTreeMap<String, Value> {
     let registry = bench.nodes.registry();
     let get = |path: &str| -> Value {
@@ -295,7 +300,7 @@ fn an_image_that_is_pushed_later_still_says_how_it_was_made(bench: &Fixture) {
         project.build(&docker, &format!("-t {first} {flags}"));
         bench.nodes.kill_daemon(1);
         bench.nodes.start_daemon(1);
-        // What the client asks for by itself changes nothing.
+        // The attestations that the client requests by default have no effect.
         project.build(&docker, &format!("-t {first} --secret id=word,src={}", secret.display()));
         let name = format!("{}/{repository}:1", bench.nodes.registry());
         docker.ok(&format!("tag {first} {name}"));

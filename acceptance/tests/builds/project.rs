@@ -1,20 +1,20 @@
-//! A project: a folder with a Dockerfile, to be built.
+//! Temporary build contexts.
 
 use acceptance::docker::{CommandOutput, Docker};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-/// A folder that is removed with this.
+/// A build context directory, removed on drop.
 pub struct Project(tempfile::TempDir);
 
 impl Project {
-    /// A folder with this Dockerfile.
+    /// Creates a context containing `dockerfile`.
     pub fn new(dockerfile: &str) -> Self {
         let dir = tempfile::tempdir().unwrap_or_else(|e| panic!("make a folder: {e}"));
         Self(dir).with("Dockerfile", dockerfile)
     }
 
-    /// Writes a file into it. A new one has mode 644.
+    /// Writes a file into the context. New files get mode 644.
     pub fn with(self, name: &str, content: &str) -> Self {
         let path = self.path().join(name);
         let written = path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| {
@@ -25,12 +25,12 @@ impl Project {
         self
     }
 
-    /// Where it is.
+    /// Returns the context directory.
     pub fn path(&self) -> &Path {
         self.0.path()
     }
 
-    /// Builds it with further arguments, and gives what the client says.
+    /// Builds the project with extra arguments and returns the client's output.
     pub fn try_build(&self, docker: &Docker, arguments: &str) -> CommandOutput {
         let mut words = vec!["build", "--progress", "plain"];
         words.extend(arguments.split_whitespace());
@@ -39,7 +39,7 @@ impl Project {
         docker.try_run(words)
     }
 
-    /// Builds it, which must succeed. Gives the progress.
+    /// Builds the project and returns the progress output. Panics on failure.
     pub fn build(&self, docker: &Docker, arguments: &str) -> String {
         let answer = self.try_build(docker, arguments);
         assert_eq!(answer.code, 0, "build {arguments}: {}{}", answer.out, answer.err);

@@ -1,4 +1,4 @@
-//! Real projects, built from start to end. Their packages come from the registries of their languages.
+//! End-to-end builds of realistic projects with dependencies from public package registries.
 
 use crate::builds::Fixture;
 use crate::builds::project::Project;
@@ -8,7 +8,7 @@ use acceptance::{fixtures, wait};
 use std::process::Command;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Fixture>] = &[
     full("a_rust_service_is_compiled_with_crates", a_rust_service_is_compiled_with_crates),
     full("a_node_application_gets_packages_from_npm", a_node_application_gets_packages_from_npm),
@@ -16,7 +16,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("an_image_gets_debian_packages", an_image_gets_debian_packages),
 ];
 
-/// Authorities that this machine trusts. The registries may be behind a cache with its own.
+/// The host's trusted CAs. Registries may be behind a cache that uses a private CA.
 const CA_BUNDLE: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 /// Time for a service to start.
@@ -133,7 +133,7 @@ CMD ["python3", "shop.py"]
 }
 
 fn an_image_gets_debian_packages(bench: &Fixture) {
-    // apt keeps what it has downloaded, as Docker's documentation recommends.
+    // Cache apt downloads, as Docker's documentation recommends.
     const DOCKERFILE: &str = r#"
 FROM debian:12
 RUN --mount=type=cache,target=/var/cache/apt,sharing=locked \
@@ -153,23 +153,23 @@ CMD ["jq", ".apples", "/stock.json"]
     assert_eq!(bench.docker().ok("run --rm shop"), "41");
 }
 
-/// Builds the image `shop` with a way to the registries. Gives the progress.
+/// Builds the `shop` image with registry access and returns the progress output.
 fn build(bench: &Fixture, project: &Project, arguments: &str) -> String {
-    // It has another port each time, which must not matter to the cache.
+    // The proxy port changes on every build, which must not invalidate the cache.
     let proxy = Proxy::start(bench.nodes.outside_address());
     let way = format!("--build-arg HTTP_PROXY={proxy} --build-arg HTTPS_PROXY={proxy}");
     let trust = format!("--secret id=authorities,src={CA_BUNDLE}");
     project.build(&bench.docker(), &format!("-t shop {way} {trust} {arguments}"))
 }
 
-/// Whether the step whose title contains this text was cached.
+/// Returns whether the step whose title contains `step` was cached.
 fn is_cached(told: &str, step: &str) -> bool {
     let title = told.lines().find(|line| line.contains("] RUN ") && line.contains(step));
     let number = title.and_then(|line| line.split(' ').next());
     number.is_some_and(|number| told.lines().any(|line| line == format!("{number} CACHED")))
 }
 
-/// What the service in the image `shop` answers.
+/// Runs the `shop` image and returns its HTTP response.
 fn served(bench: &Fixture) -> String {
     let docker = bench.docker();
     let id = docker.ok("run -d -p 8080:80 shop");
@@ -180,7 +180,7 @@ fn served(bench: &Fixture) -> String {
     answer
 }
 
-/// Gives the node the image `debian:12`.
+/// Imports the `debian:12` image.
 fn import_debian(bench: &Fixture) {
     bench.docker().ok(&format!("import {} debian:12", fixtures::debian("apt").display()));
 }

@@ -1,4 +1,4 @@
-//! A way out for builds. The nodes themselves reach nothing outside.
+//! An egress proxy for builds, because the nodes have no external connectivity.
 
 use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::thread::{JoinHandle, spawn};
 use std::time::Duration;
 
-/// All that can be reached.
+/// The allowed destinations.
 const REGISTRIES: &[&str] = &[
     "deb.debian.org:80",
     "index.crates.io:443",
@@ -16,13 +16,12 @@ const REGISTRIES: &[&str] = &[
     "files.pythonhosted.org:443",
 ];
 
-/// A longer request is refused.
+/// Maximum size of the request headers.
 const MAX_HEAD_BYTES: usize = 1 << 16;
 
-/// A connection on which nothing comes for this long is given up.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An HTTP proxy that accepts connections until it is dropped. It is shown as its URL.
+/// An HTTP proxy that accepts connections until dropped. `Display` prints its URL.
 pub struct Proxy {
     address: SocketAddr,
     listener: TcpListener,
@@ -30,7 +29,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Listens on some port of this address.
+    /// Listens on an ephemeral port at `address`.
     pub fn start(address: Ipv4Addr) -> Self {
         let started = TcpListener::bind((address, 0))
             .and_then(|listener| Ok((listener.local_addr()?, listener.try_clone()?, listener)));
@@ -47,7 +46,7 @@ impl fmt::Display for Proxy {
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        // This also ends the thread's wait for a connection.
+        // This also unblocks the thread's `accept` call.
         let _ended = rustix::net::shutdown(&self.listener, rustix::net::Shutdown::Both);
         let _joined = self.thread.take().map(JoinHandle::join);
     }
@@ -60,7 +59,7 @@ fn serve(listener: &TcpListener) {
     }
 }
 
-/// Connects a client with the registry that its first request names.
+/// Relays a connection to the registry named in its first request.
 fn carry(mut client: TcpStream) -> io::Result<()> {
     client.set_read_timeout(Some(IDLE_TIMEOUT))?;
     let head = head(&mut client)?;
@@ -83,7 +82,7 @@ fn carry(mut client: TcpStream) -> io::Result<()> {
     client.shutdown(Shutdown::Both)
 }
 
-/// Reads until the client waits for an answer. apt sends several requests at once.
+/// Reads until the input ends with a complete header block. apt pipelines several requests.
 fn head(client: &mut TcpStream) -> io::Result<Vec<u8>> {
     let (mut head, mut part) = (Vec::new(), [0; 4096]);
     while !head.ends_with(b"\r\n\r\n") {
@@ -96,7 +95,7 @@ fn head(client: &mut TcpStream) -> io::Result<Vec<u8>> {
     Ok(head)
 }
 
-/// The registry that a request is for, if it is one: `CONNECT host:port …` or `GET http://host/path …`.
+/// Returns the allowed registry targeted by `CONNECT host:port …` or `GET http://host/path …`, if any.
 fn registry(head: &[u8]) -> Option<&'static str> {
     let head = String::from_utf8_lossy(head);
     let target = head.split(' ').nth(1)?;

@@ -1,4 +1,4 @@
-//! Contexts that are no folder on the daemon's machine.
+//! Build contexts other than a local directory.
 
 use crate::builds::Fixture;
 use crate::builds::project::Project;
@@ -10,7 +10,7 @@ use serde_json::Value;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Fixture>] = &[
     full("a_context_is_a_repository_a_url_or_the_input", a_context_is_a_repository_a_url_or_the_input),
     case("bake_reads_a_remote_definition", bake_reads_a_remote_definition),
@@ -34,7 +34,7 @@ pub const CASES: &[Case<Fixture>] = &[
 const GIT: &str = "git://127.0.0.1:9419/shop.git";
 const WEB: &str = "http://127.0.0.1:8419";
 
-/// A project that the node reaches as a repository, as an archive, and file by file.
+/// A project served to the node as a Git repository, an archive and individual files.
 struct RemoteProject {
     files: Project,
     servers: [Child; 2],
@@ -60,7 +60,7 @@ impl RemoteProject {
         let made = wait::output(Command::new("sh").args(["-c", script]).current_dir(files.path()));
         assert!(made.as_ref().is_ok_and(|made| made.status.success()), "{made:?}");
         let exec_path = wait::output(Command::new("git").arg("--exec-path")).expect("git").stdout;
-        // `git daemon` would start this as a child, which a kill does not reach.
+        // `git daemon` would run this as a child process, which would survive the kill.
         let mut git = Command::new(format!("{}/git-daemon", String::from_utf8_lossy(&exec_path).trim()));
         git.args(["--listen=127.0.0.1", "--port=9419", "--reuseaddr", "--export-all"]);
         git.arg(format!("--base-path={}", files.path().display())).stderr(Stdio::null());
@@ -156,7 +156,7 @@ fn a_request_without_a_session_gets_buildkits_messages(bench: &Fixture) {
             .expect("a whole answer")
             .body
     };
-    // A download and this mount ask for secrets that only a session could have.
+    // Both the download and the mount request secrets, which only a session can provide.
     let text =
         format!("FROM {IMAGE}\nCOPY f /f\nADD {WEB}/shop.tgz /\nRUN --mount=type=secret,id=none true\n");
     let sent = archive(&Project::new(&text).with("f", "raw"));
@@ -167,15 +167,16 @@ fn a_request_without_a_session_gets_buildkits_messages(bench: &Fixture) {
         let image = aux("moby.image.id")["ID"].as_str().expect("an id");
         assert_eq!(docker.ok(&format!("run --rm {image} cat /f")), expected);
     }
-    // This client writes all before it reads, and more than a socket holds.
+    // This client writes its whole request, larger than the socket buffer, before reading.
     let large = [sent, vec![0; 8 << 20]].concat();
     let unknown = ask("outputs=%5B%7B%22Type%22:%22paper%22%7D%5D", &large);
-    assert!(unknown.contains(r#"output type \"paper\" does not exist"#), "{unknown}");
-    assert!(ask("networkmode=inner", &[]).contains("version 2 takes default, host and none"));
-    assert!(ask("buildid=upload-request:none", &[]).contains("no such build waits"));
+    assert!(unknown.contains(r#"unknown output type \"paper\""#), "{unknown}");
+    assert!(ask("networkmode=inner", &[]).contains("version 2 supports default, host and none"));
+    assert!(ask("buildid=upload-request:none", &[]).contains("is waiting for a context upload"));
 }
 
-/// A Dockerfile that needs its context, the context `more` and the secret `word`. A check does not like its `as`.
+/// Returns a Dockerfile that needs its main context, the context `more` and the secret `word`. The lowercase
+/// `as` triggers a lint warning.
 fn needy() -> String {
     format!(
         "FROM {IMAGE} as needy\nCOPY f /own\nCOPY --from=more f /more\n\
@@ -236,7 +237,7 @@ fn gantry_has_all_its_flags_with_a_url(bench: &Fixture) {
     }
 }
 
-/// The files of a project as an archive.
+/// Packs a project into a tar archive.
 pub fn archive(project: &Project) -> Vec<u8> {
     let mut archive = tar::Builder::new(Vec::new());
     archive.append_dir_all(".", project.path()).and_then(|()| archive.into_inner()).expect("an archive")

@@ -1,4 +1,4 @@
-//! What only the client has: secrets, agents, further contexts, other builds.
+//! Client-provided build inputs: secrets, SSH agents, named contexts and other builds.
 
 use crate::builds::Fixture;
 use crate::builds::project::Project;
@@ -7,7 +7,7 @@ use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::process::Command;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Fixture>] = &[
     case("a_secret_is_seen_by_its_step_only", a_secret_is_seen_by_its_step_only),
     full("contexts_can_have_names", contexts_can_have_names),
@@ -67,7 +67,8 @@ fn a_file_that_is_missing_may_be_ignored(bench: &Fixture) {
     }
 }
 
-/// The client names a context by the last part of its path, and tells size and time of its files. All can be equal.
+/// The client sends only the context's basename and file sizes and mtimes, all of which can match across
+/// projects.
 fn projects_that_look_alike_keep_their_files(bench: &Fixture) {
     let docker = bench.docker();
     let text = format!("FROM {IMAGE}\nCOPY f /f\n");

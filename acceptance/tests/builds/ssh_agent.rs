@@ -1,4 +1,4 @@
-//! A step, or `git`, talks to the SSH agent of the client.
+//! SSH agent forwarding to build steps and `git`.
 
 use crate::builds::Fixture;
 use crate::builds::project::Project;
@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Fixture>] = &[
     case("a_step_gets_answers_from_the_clients_agent", a_step_gets_answers_from_the_clients_agent),
     full("the_socket_of_the_clients_agent_stays_as_it_is", the_socket_of_the_clients_agent_stays_as_it_is),
@@ -23,18 +23,19 @@ pub const CASES: &[Case<Fixture>] = &[
     full("git_logs_in_with_the_clients_key", git_logs_in_with_the_clients_key),
 ];
 
-/// Puts `ssh-add` with its libraries into a context, and makes a key beside it.
+/// Copies `ssh-add` and its libraries into the context and generates a key outside it.
 const SETUP_SCRIPT: &str = r#"set -e; mkdir tools; ssh-keygen -q -t ed25519 -N '' -f "$0"
 ldd /usr/bin/ssh-add | grep -o '/[^ ]*' | xargs cp -L --parents -t tools /usr/bin/ssh-add"#;
 
-/// A key, and a project whose step asks an agent for its keys.
+/// An SSH key and a project whose build step lists the agent's keys.
 struct AgentProject {
     project: Project,
     keys: tempfile::TempDir,
 }
 
 impl AgentProject {
-    /// `ssh-add -L` sends the request 11 of the agent's protocol, and prints the keys in the answer 12.
+    /// Creates the project. `ssh-add -L` sends agent message 11 (request identities) and prints the keys from
+    /// reply 12.
     fn new(options: &str, user: &str) -> Self {
         let project = Project::new(&format!(
             "FROM {IMAGE}\nCOPY tools /\nUSER {user}\nRUN --mount=type=ssh,required=true{options} ssh-add -L >/tmp/keys\n"
@@ -49,7 +50,7 @@ impl AgentProject {
         self.keys.path().join("key")
     }
 
-    /// Starts an agent that has the key. Gives its socket, too.
+    /// Starts an agent holding the key and returns it with its socket path.
     fn agent(&self) -> (ChildGuard, PathBuf) {
         let socket = self.keys.path().join("agent.sock");
         let agent = Command::new("ssh-agent").arg("-Da").arg(&socket).stdout(Stdio::null()).spawn();
@@ -60,12 +61,12 @@ impl AgentProject {
         (agent, socket)
     }
 
-    /// Builds with this value of `--ssh`. The step must see the key.
+    /// Builds with the given `--ssh` value and asserts that the step sees the key.
     fn sees_the_key(&self, docker: &Docker, ssh: &str) {
         self.project.build(docker, &format!("-t asked --no-cache --ssh {ssh}"));
         let public = std::fs::read_to_string(self.key().with_extension("pub")).expect("the public key");
         let seen = docker.ok("run --rm asked cat /tmp/keys");
-        // The kind of the key comes first, and a comment last.
+        // Compare only the key data, not the type or comment.
         assert_eq!(seen.split(' ').nth(1), public.split(' ').nth(1), "{ssh}");
         docker.ok("rmi asked");
     }
@@ -88,7 +89,7 @@ fn the_socket_of_the_clients_agent_stays_as_it_is(bench: &Fixture) {
     for (options, user) in [("", "0"), (",mode=0666,uid=5", "5")] {
         let asking = AgentProject::new(options, user);
         let (_agent, socket) = asking.agent();
-        // It differs in all from what the steps ask for.
+        // Use an owner, group and mode that differ from those the steps request.
         std::os::unix::fs::chown(&socket, Some(7), Some(8)).expect("give the socket away");
         std::fs::set_permissions(&socket, Permissions::from_mode(0o700)).expect("change the socket's mode");
         asking.sees_the_key(&bench.gantry(), &format!("default={}", socket.display()));
@@ -104,7 +105,7 @@ fn a_key_file_serves_in_place_of_an_agent(bench: &Fixture) {
     }
 }
 
-/// Serves the repositories of its folder to the holder of one key. Each start has another host key.
+/// A Git SSH server for its working directory that accepts a single key. The host key changes on every start.
 const SERVER: &str = r#"
 import asyncio, asyncssh, shlex, sys
 async def upload(client):
@@ -148,7 +149,7 @@ fn git_logs_in_with_the_clients_key(bench: &Fixture) {
             assert_eq!(docker.ok("run --rm cloned cat /f"), "private");
             docker.ok("rmi cloned");
         }
-        // What is kept of the repository is not for a client without the key.
+        // The cached repository must not be served to a client without the key.
         let refused = adding.try_build(&docker, "");
         assert!(refused.code != 0 && refused.err.contains("Permission denied"), "{refused:?}");
     }

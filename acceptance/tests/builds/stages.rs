@@ -1,4 +1,4 @@
-//! A cache outside the node saves the stages that an image only copies from.
+//! An external cache avoids rebuilding stages that the final image only copies from.
 
 use crate::builds::Fixture;
 use crate::builds::project::Project;
@@ -8,7 +8,7 @@ use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::process::Command;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Fixture>] = &[
     full(
         "a_cache_without_a_stage_saves_it_until_it_changes",
@@ -19,7 +19,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("only_mode_max_has_the_layers_of_other_stages", only_mode_max_has_the_layers_of_other_stages),
 ];
 
-/// A step that runs says its name. The image has the numbers that they have drawn.
+/// Creates a project in which each executed step prints its name and adds a random UUID to the image.
 fn project() -> Project {
     let run = |name: &str| format!("echo ran-$((1))-{name}; cat /proc/sys/kernel/random/uuid >>/drawn");
     let [tools, compile, pack, mount] = ["tools", "compile", "pack", "mount"].map(run);
@@ -33,7 +33,7 @@ fn project() -> Project {
     Project::new(&text).with("source", "private-source").with("first", "1").with("last", "1")
 }
 
-/// Builds as a new node would. Gives the names of the steps that ran, and the numbers in the image.
+/// Builds with an empty local cache. Returns the names of the executed steps and the UUIDs in the image.
 fn build_anew(docker: &Docker, project: &Project, flags: &str) -> (String, String) {
     docker.ok("builder prune --all --force");
     let told = project.build(docker, &format!("-t staged {flags}"));
@@ -52,7 +52,7 @@ fn a_cache_without_a_stage_saves_it_until_it_changes(bench: &Fixture) {
     let from = |name: &str| format!("--cache-from type=local,src={}/{name}", dir.path().display());
     let (ran, drawn) = build_anew(&bench.docker(), &project(), &to("first"));
     assert_eq!(ran, ALL);
-    // A build that runs nothing writes a cache that is as good.
+    // A fully cached build exports an equivalent cache.
     let saved = (String::new(), drawn);
     assert_eq!(
         build_anew(&bench.docker(), &project(), &format!("{} {}", from("first"), to("second"))),
@@ -74,7 +74,7 @@ fn a_cache_without_a_stage_saves_it_until_it_changes(bench: &Fixture) {
         assert!(ran == ALL && drawn != saved.1, "{reason}: {ran}");
     }
 
-    // The cache lists layers that have gone.
+    // Make the cache refer to missing layers.
     let blobs = std::fs::read_dir(dir.path().join("second/blobs/sha256")).expect("the blobs");
     for path in blobs.flatten().map(|blob| blob.path()) {
         if !std::fs::read(&path).expect("a blob").starts_with(b"{") {
@@ -86,7 +86,8 @@ fn a_cache_without_a_stage_saves_it_until_it_changes(bench: &Fixture) {
     }
 }
 
-/// Two stages draw numbers. The image copies from the first one, then a file, and then from the stage `second`.
+/// Creates a project with two stages that generate UUIDs. The image copies from the first stage, then from
+/// the context, then from the stage `second`.
 fn two_copies(second: &str) -> Project {
     let draw = "RUN cat /proc/sys/kernel/random/uuid >/drawn";
     let text = format!(
@@ -109,7 +110,7 @@ fn an_image_has_files_of_one_run_of_a_stage(bench: &Fixture) {
         let old = drawn(&two_copies(second), "--cache-to type=local,dest");
         let new = drawn(&two_copies(second).with("between", "2"), "--cache-from type=local,src");
         assert_ne!(new[1], old[1], "{second}");
-        // Only a stage that has nothing to do with the second copy is saved.
+        // The first stage is skipped only if the second copy does not depend on it.
         assert_eq!(new[0], *if second == "two" { &old[0] } else { &new[1] }, "{second}");
     }
 }
@@ -142,7 +143,7 @@ fn only_mode_max_has_the_layers_of_other_stages(bench: &Fixture) {
     build_anew(&docker, &project(), &max("max"));
     build_anew(&docker, &project(), &min);
     assert_eq!((has_source("min"), has_source("max")), (false, true));
-    // The next cache has the stages, too, although the image needs none of them.
+    // The re-exported cache includes the stages even though the build needed none of them.
     assert_eq!(build_anew(&docker, &project(), &format!("{} {}", from("max"), max("next"))).0, "");
     let changed = project().with("source", "other");
     assert_eq!(build_anew(&docker, &changed, &from("next")).0, "compile pack mount");

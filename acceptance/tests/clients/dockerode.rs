@@ -1,5 +1,5 @@
-//! dockerode, for Node.js. Its package contains no tests, so `dockerode.js` uses the library as its
-//! documentation shows. The tests of dockerode-compose, by the same author, use it too.
+//! Compatibility with dockerode (Node.js). Its npm package has no tests, so `dockerode.js` exercises the
+//! documented usage. The test suite of dockerode-compose, by the same author, adds coverage.
 
 use super::expected_failures::{Outcome, compare};
 use super::fixture::Fixture;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// The environment variable that names a checkout of dockerode. The checkout contains dockerode's own tests.
+/// Environment variable that points to a dockerode checkout, which contains the upstream tests.
 const CHECKOUT: &str = "DOCKERODE_CHECKOUT";
 
 pub const CASES: &[Case<()>] = &[
@@ -40,7 +40,7 @@ fn dockerode_works_as_documented(_: &()) {
 
 fn dockerode_compose_passes_its_own_tests(_: &()) {
     let package = packages::node().join("dockerode-compose");
-    // The excluded tests build images, and what one of them leaves behind makes the next one fail.
+    // The excluded tests build images, and each one's leftovers break the next.
     let outcomes = run(&package, "test/compose.js", &["--grep", "build|complex", "--invert"]);
     compare("dockerode-compose", &outcomes, "");
 }

@@ -1,18 +1,18 @@
-//! The outcomes of a client's tests, and the comparison with the list of expected failures.
+//! Compares the results of a client's test suite with a list of expected failures.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// The outcome of a test, as `record.py` and `record.js` write it.
+/// A test result, as written by `record.py` or `record.js`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
-    /// The test's name in the client.
+    /// The test's name in the client's suite.
     pub test: String,
-    /// Why the test failed or was skipped. `None`: it passed.
+    /// Why the test failed or was skipped, or `None` if it passed.
     pub trouble: Option<String>,
 }
 
-/// Reads a record with one JSON object per line. If the run was killed, the last line may be incomplete.
+/// Reads a JSON Lines result file. The last line may be truncated if the run was killed.
 pub fn read(record: &Path) -> Vec<Outcome> {
     let text = std::fs::read_to_string(record).unwrap_or_default();
     let lines = text.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
@@ -24,13 +24,13 @@ pub fn read(record: &Path) -> Vec<Outcome> {
         .collect()
 }
 
-/// A reason that begins with this says that a test may also pass.
+/// Reason prefix for flaky tests, which may pass or fail.
 const FLAKY_PREFIX: &str = "sometimes: ";
-/// A reason that begins with this says that a test runs only if it is asked for. It may pass then.
+/// Reason prefix for tests that run only on request, and are then allowed to pass.
 const SKIPPED_PREFIX: &str = "left out: ";
 
-/// The tests of a list, each with its reason. Lines without indentation are reasons, and the indented lines below name the
-/// tests to which they apply. `#` starts a comment.
+/// Parses a list into a map from test name to reason. Unindented lines are reasons, and the indented lines
+/// below them name the affected tests. `#` starts a comment.
 fn listed(list: &str) -> BTreeMap<&str, &str> {
     let mut reason = "";
     let mut tests = BTreeMap::new();
@@ -44,12 +44,12 @@ fn listed(list: &str) -> BTreeMap<&str, &str> {
     tests
 }
 
-/// Whether a list says that a test is not run.
+/// Returns whether `list` marks `test` as skipped.
 pub fn is_left_out(list: &str, test: &str) -> bool {
     listed(list).get(test).is_some_and(|reason| reason.starts_with(SKIPPED_PREFIX))
 }
 
-/// Panics with every test whose outcome differs from the list.
+/// Panics if any results differ from `list`, naming each mismatch.
 pub fn compare(client: &str, outcomes: &[Outcome], list: &str) {
     let wrong = differences(outcomes, list);
     let passed = outcomes.iter().filter(|o| o.trouble.is_none()).count();

@@ -1,5 +1,4 @@
-//! The environment of a client's tests: a node, the images that the tests expect, a home directory, and a
-//! time limit.
+//! The environment for a client's test suite: a node, the required images, a home directory and a timeout.
 
 use super::expected_failures::{self, Outcome};
 use super::images::{self, Kind, Mirror};
@@ -22,7 +21,7 @@ pub struct Fixture {
 }
 
 impl Fixture {
-    /// Starts a node and gives it the images.
+    /// Starts a node with the given images.
     pub fn new(images: &[(&str, Kind)]) -> Self {
         let nodes = Setup::new(1).flags(&[images::FLAG]).up();
         let mirror = Mirror::start(&nodes, images);
@@ -36,16 +35,16 @@ impl Fixture {
         Self { _mirror: mirror, _relay: relay, nodes }
     }
 
-    /// Runs a client's tests in the node's network namespace, where published ports are reachable on the
-    /// loopback interface, and reads their record. The tests get the path of the record as `GANTRY_RECORD`,
-    /// and a home directory of their own.
+    /// Runs a client's tests and returns the results. They run in the node's network namespace, where
+    /// published ports are reachable on loopback, with a private home directory and the result file's path in
+    /// `GANTRY_RECORD`.
     pub fn run(&self, dir: &Path, tests: &Command, limit: Duration) -> Vec<Outcome> {
         let outcomes = expected_failures::read(&self.record_of(dir, tests, limit));
         assert!(!outcomes.is_empty(), "{tests:?} recorded nothing, see {}", self.log().display());
         outcomes
     }
 
-    /// Like [`Fixture::run`], but returns the path of the record instead of its content.
+    /// Like [`Fixture::run`], but returns the path of the result file.
     pub fn record_of(&self, dir: &Path, tests: &Command, limit: Duration) -> PathBuf {
         let record = self.nodes.path("record");
         let _none_yet = std::fs::remove_file(&record);
@@ -83,7 +82,7 @@ impl Fixture {
         record
     }
 
-    /// Writes a script to a directory for programs, and returns that directory.
+    /// Installs a script in the fixture's `bin` directory and returns that directory.
     pub fn put_program(&self, name: &str, script: &str) -> PathBuf {
         use std::os::unix::fs::PermissionsExt;
         let dir = self.nodes.path("bin");
@@ -95,7 +94,7 @@ impl Fixture {
         dir
     }
 
-    /// The file with the output of the client's test runner. It is kept for debugging.
+    /// Returns the path of the test runner's log, which is kept for debugging.
     fn log(&self) -> PathBuf {
         let name = self.nodes.docker(1).socket().parent().and_then(Path::file_name).unwrap_or_default();
         let name = format!("{}-clients-{}.log", std::process::id(), name.to_string_lossy());

@@ -1,5 +1,5 @@
-//! Substitutes for the images that clients' tests pull from Docker Hub. They are built from this machine's
-//! programs and served by a registry mirror.
+//! Stand-ins for the Docker Hub images that client test suites pull, built from host executables and served
+//! by a registry mirror.
 
 use acceptance::image::{Rootfs, busybox};
 use acceptance::nodes::{Nodes, gantry};
@@ -26,7 +26,7 @@ pub enum Kind {
     Python,
     /// Busybox and Gantry's registry, which accepts the settings of Docker's.
     Registry,
-    /// No image, but a volume plug-in. Only the mirror has it.
+    /// A volume plugin rather than an image. It exists only in the mirror.
     Plugin,
 }
 
@@ -34,8 +34,7 @@ pub enum Kind {
 pub struct Mirror(Child);
 
 impl Mirror {
-    /// Starts the mirror on the first node and pushes these images to it. The node then has the images as
-    /// well.
+    /// Starts the mirror on the first node and pushes `images` to it. The images also remain on the node.
     pub fn start(nodes: &Nodes, images: &[(&str, Kind)]) -> Self {
         let log = nodes.path("mirror.log");
         let output = std::fs::File::create(&log).unwrap_or_else(|e| panic!("make {}: {e}", log.display()));
@@ -129,7 +128,7 @@ fn add_python(rootfs: &mut Rootfs) {
 /// Adds `gantry registry`, configured by the environment variables of Docker's registry image.
 fn add_registry(rootfs: &mut Rootfs) {
     let small = tempfile::NamedTempFile::new().unwrap_or_else(|e| panic!("make a file: {e}"));
-    // Nine tenths of the executable are symbols.
+    // Symbols make up 90% of the executable.
     output(Command::new("strip").arg("-o").arg(small.path()).arg(gantry()));
     add_program(rootfs, small.path(), "usr/bin/gantry");
     let script = br#"#!/bin/sh

@@ -1,5 +1,5 @@
-//! moby's own integration tests. Each runs as a process of its own, and most in namespaces of their own. So a daemon that a
-//! test starts has a machine to itself, and what it leaves ends with the test.
+//! Runs moby's integration tests. Each test runs in its own process, and most in their own namespaces, which
+//! isolates and cleans up any daemons that they start.
 
 mod programs;
 
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// If set, only the tests run whose names contain one of these words, and all their output is printed.
+/// If set, runs only the tests whose names contain one of the listed words, and prints their full output.
 const FILTER_ENV: &str = "MOBY_TESTS";
 const PACKAGES: &[&str] = &[
     "container",
@@ -27,7 +27,7 @@ const PACKAGES: &[&str] = &[
     "build",
     "session",
 ];
-/// These look at the network, the mounts or the processes of the daemon that all tests share.
+/// Tests that inspect the shared daemon's network, mounts or processes.
 const ON_THE_NODE: &[&str] = &[
     "TestContainerBindMountNonRecursive",
     "TestContainerBindMountRecursivelyReadOnly",
@@ -38,7 +38,7 @@ const ON_THE_NODE: &[&str] = &[
     "TestNetworkLoopbackNat",
     "TestNetworkNat",
 ];
-/// The images, under the names that moby's tests look for before they pull.
+/// Images under the names that moby's tests check for before pulling.
 const IMAGES: &[(&str, Kind)] = &[
     ("busybox:latest", Kind::Busybox),
     ("busybox:glibc", Kind::Busybox),
@@ -47,7 +47,6 @@ const IMAGES: &[(&str, Kind)] = &[
     ("hello-world:arm64", Kind::Hello),
     ("debian:bookworm-slim", Kind::Bash),
 ];
-/// How long one test may take.
 const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub const CASES: &[Case<()>] = &[full("moby_passes_its_own_tests", moby_passes_its_own_tests).serial()];
@@ -82,19 +81,19 @@ fn moby_passes_its_own_tests(_: &()) {
     expected_failures::compare("moby", &outcomes, &chosen.collect::<Vec<_>>().join("\n"));
 }
 
-/// Whose network, mounts and processes a test sees.
+/// Whether a test shares the node's network, mount and PID namespaces.
 #[derive(Clone, Copy)]
 enum Isolation {
     Node,
     Apart,
 }
 
-/// Runs a package's program with an argument, and returns what it has printed.
+/// Runs a package's test binary with `argument` and returns its output.
 fn run(lab: &Fixture, dir: &Path, argument: &str, place: Isolation, stand_ins: &Path) -> String {
     let node = lab.nodes.playground().nodes[0].holder().to_string();
     let (program, flags, machine) = match place {
         Isolation::Node => ("nsenter", vec!["--mount", "--wd=.", "--target", &node], ""),
-        // All processes end with the shell, which is the first one.
+        // The shell is PID 1, so its exit kills all remaining processes.
         Isolation::Apart => (
             "unshare",
             vec!["--net", "--uts", "--pid", "--kill-child", "--mount-proc"],
@@ -113,18 +112,18 @@ fn run(lab: &Fixture, dir: &Path, argument: &str, place: Isolation, stand_ins: &
     String::from_utf8_lossy(&std::fs::read(record).unwrap_or_default()).into_owned()
 }
 
-/// Why a test has not passed, from the output of Go's test runner.
+/// Extracts the failure reason from `go test` output. Returns `None` if the test passed.
 fn trouble(name: &str, said: &str) -> Option<String> {
     let has_passed = said.lines().any(|line| line.starts_with(&format!("--- PASS: {name} ")));
     let reasons =
         said.lines().map(str::trim).filter(|line| line.contains(".go:") || line.starts_with("panic"));
-    // The sources have moved since they were compiled, so assertions can't quote them.
+    // The sources were moved after compilation, so assertions cannot quote them.
     let reasons = reasons.filter(|line| !line.contains("failed to parse source file"));
     (!has_passed).then(|| reasons.take(3).collect::<Vec<_>>().join(" | ").chars().take(400).collect())
 }
 
-/// Creates a `dockerd` for tests that start their own daemon. It runs Gantry's daemon, without the flags for containerd. Its
-/// cgroups are removed with the playground's.
+/// Creates a `dockerd` for tests that start their own daemon. It runs Gantry's daemon, without the flags for
+/// containerd. Its cgroups are removed with the playground's.
 fn put_dockerd_stand_in(lab: &Fixture) -> PathBuf {
     let script = format!(
         "#!/bin/bash

@@ -5,11 +5,9 @@ use acceptance::{fixtures, wait};
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The versions are pinned: a new version of a client may behave differently, so somebody has to look at it
-/// first.
+/// Pinned, because new client versions may behave differently and need review.
 const PYTHON: &str = include_str!("python-packages.txt");
-/// The package of dockerode-compose contains its tests, that of dockerode does not. The others are packages
-/// that the tests need.
+/// The clients and their test dependencies. Unlike dockerode, dockerode-compose ships its tests.
 const NODE: &[&str] = &[
     "dockerode@5.0.1",
     "dockerode-compose@1.4.0",
@@ -19,7 +17,7 @@ const NODE: &[&str] = &[
     "memorystream@0.3.1",
 ];
 
-/// Directory of the Python packages, for `PYTHONPATH`.
+/// Returns the Python package directory, for `PYTHONPATH`.
 pub fn python() -> PathBuf {
     fixtures::cached("python-clients", PYTHON, |dir| {
         std::fs::create_dir(dir).unwrap_or_else(|e| panic!("create {}: {e}", dir.display()));
@@ -36,8 +34,7 @@ pub fn python() -> PathBuf {
     })
 }
 
-/// Directory of a client's source package, which contains its tests. `package` is written as in the list,
-/// `NAME==VERSION`.
+/// Returns the unpacked source distribution of `package` (`NAME==VERSION`), which contains its tests.
 pub fn python_source(package: &str) -> PathBuf {
     let dir = fixtures::cached("python-source", package, |dir| {
         wait::stdout(
@@ -49,7 +46,7 @@ pub fn python_source(package: &str) -> PathBuf {
     dir.join(package.replace("==", "-"))
 }
 
-/// Directory of the Node.js packages, for `NODE_PATH`.
+/// Returns the Node.js package directory, for `NODE_PATH`.
 pub fn node() -> PathBuf {
     fixtures::npm("node-clients", NODE).join("node_modules")
 }

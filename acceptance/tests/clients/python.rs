@@ -10,7 +10,7 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<()>] = &[
     full("docker_py_passes_its_own_tests", docker_py_passes_its_own_tests),
     full("aiodocker_passes_its_own_tests", aiodocker_passes_its_own_tests),
@@ -31,9 +31,8 @@ const FOR_AIODOCKER: &[(&str, Kind)] = &[
     ("python:3.14-alpine", Kind::Python),
     ("registry:2", Kind::Registry),
 ];
-/// More than there are processors, because the tests spend most of their time waiting.
+/// Exceeds the CPU count, because the tests spend most of their time waiting.
 const NODES: u32 = 3;
-/// Time limit for one test file.
 const TEST_FILE_TIMEOUT: Duration = Duration::from_secs(240);
 
 fn docker_py_passes_its_own_tests(_: &()) {
@@ -49,14 +48,13 @@ fn aiodocker_passes_its_own_tests(_: &()) {
     let files = test_files(&source, "tests", ".py");
     let outcomes = spread(FOR_AIODOCKER, files, &|lab, file| {
         let mut tests = pytest();
-        // aiodocker's settings require a pytest plug-in that measures coverage. One of its libraries warns
-        // about another.
+        // aiodocker's settings require a pytest coverage plugin, and one of its dependencies triggers a
+        // deprecation warning.
         tests.args(["-o", "addopts=", "-W", "ignore:DSA is deprecated"]).arg(file);
         let path = std::env::var("PATH").unwrap_or_default();
         tests.env("PATH", format!("{}:{path}", put_compose_stand_in(lab).display()));
-        // aiodocker starts registries through testcontainers. These variables disable its clean-up container
-        // and make it look for published ports on the loopback interface, even if the machine looks like a
-        // container.
+        // aiodocker starts registries through testcontainers. These variables disable its cleanup container
+        // and make it use loopback for published ports, even if the host looks like a container.
         tests.env("TESTCONTAINERS_RYUK_DISABLED", "true");
         tests
             .env("TESTCONTAINERS_CONNECTION_MODE", "docker_host")
@@ -91,8 +89,8 @@ fn pytest() -> Command {
     let plug_in = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients");
     let mut command = Command::new("python3");
     command.args(["-m", "pytest", "-p", "record", "-p", "no:cacheprovider", "--timeout=60"]);
-    // aiodocker's settings turn warnings into errors. Whether Python collects a forgotten connection during a
-    // test is random.
+    // aiodocker's settings turn warnings into errors, and leaked connections are garbage-collected at
+    // unpredictable times.
     command.args(["-W", "ignore::pytest.PytestUnraisableExceptionWarning"]);
     command
         .env("PYTHONPATH", format!("{}:{}", packages::python().display(), plug_in.display()))
@@ -100,7 +98,7 @@ fn pytest() -> Command {
     command
 }
 
-/// The test files of a client. The slowest come last, because files are taken from the end.
+/// Lists a client's test files. The slowest come last, because files are popped from the end.
 fn test_files(source: &Path, dir: &str, end: &str) -> Vec<PathBuf> {
     const SLOW_FILES: &[&str] = &["networks", "services", "service", "images", "container", "containers"];
     let entries = std::fs::read_dir(source.join(dir)).unwrap_or_else(|e| panic!("read {dir}: {e}"));
@@ -111,8 +109,8 @@ fn test_files(source: &Path, dir: &str, end: &str) -> Vec<PathBuf> {
     names.into_iter().map(|name| Path::new(dir).join(name)).collect()
 }
 
-/// aiodocker tests services against a Docker that compose starts in a container. Here the node takes that
-/// role: this `docker` reports so, and passes every other command to the real one.
+/// Installs a `docker` wrapper that substitutes the node for the Docker-in-Docker daemon that aiodocker's
+/// service tests start with Compose. Other commands are passed to the real CLI.
 fn put_compose_stand_in(lab: &Fixture) -> PathBuf {
     let script = format!(
         "#!/bin/sh

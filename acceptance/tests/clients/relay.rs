@@ -1,5 +1,5 @@
-//! Offers a node's API over plain TCP, for clients that support nothing else. The daemon itself offers TCP
-//! only with TLS.
+//! Relays a node's API over plain TCP for clients that support nothing else. The daemon itself requires TLS
+//! on TCP.
 
 use acceptance::nodes::Nodes;
 use std::io;
@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::thread::{JoinHandle, spawn};
 
-/// Accepts connections until it is dropped.
+/// A relay that accepts connections until dropped.
 pub struct Relay {
     listener: TcpListener,
     thread: Option<JoinHandle<()>>,
@@ -26,7 +26,7 @@ impl Relay {
 
 impl Drop for Relay {
     fn drop(&mut self) {
-        // This also ends the thread's wait for a connection.
+        // This also unblocks the thread's `accept` call.
         let _ended = rustix::net::shutdown(&self.listener, rustix::net::Shutdown::Both);
         let _joined = self.thread.take().map(JoinHandle::join);
     }
@@ -39,7 +39,7 @@ fn serve(listener: &TcpListener, socket: &Path) {
     }
 }
 
-/// Copies both directions, each until its end, because a client may close its half first.
+/// Copies each direction independently until EOF, because clients may half-close the connection.
 fn carry(client: TcpStream, socket: PathBuf) -> io::Result<()> {
     let daemon = UnixStream::connect(socket)?;
     let (mut from_client, mut to_daemon) = (client.try_clone()?, daemon.try_clone()?);

@@ -1,11 +1,11 @@
-//! Locked managers: after a restart the daemon waits for the key, while its containers keep running.
+//! Autolock: a restarted manager waits for the unlock key while its containers keep running.
 
 use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::nodes::Nodes;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case("autolock_asks_for_the_key_after_a_restart", autolock_asks_for_the_key_after_a_restart),
     full("a_new_unlock_key_replaces_the_old_one", a_new_unlock_key_replaces_the_old_one),
@@ -30,7 +30,7 @@ fn state(nodes: &Nodes) -> String {
     nodes.docker(NODE).ok_args(&["info", "--format", "{{.Swarm.LocalNodeState}}"])
 }
 
-/// A cluster whose managers are locked with this key. Autolock is switched off on drop.
+/// An autolocked cluster and its unlock key. Autolock is disabled on drop.
 struct Locked<'a> {
     nodes: &'a Nodes,
     key: String,
@@ -111,7 +111,7 @@ fn a_new_unlock_key_replaces_the_old_one(nodes: &Nodes) {
     restart(nodes);
     let refused = nodes.docker(NODE).with_input("swarm unlock", format!("{}\n", locked.key).as_bytes());
     assert!(refused.err.contains("invalid key"), "{refused:?}");
-    // Gantry's own command line also asks for the key.
+    // Gantry's CLI also prompts for the key.
     let open = nodes.cli(NODE).with_input("swarm unlock", format!("{new}\n").as_bytes());
     assert_eq!(open.code, 0, "{open:?}");
     wait::until("the node is active", WAIT_TIMEOUT, || {

@@ -1,11 +1,11 @@
-//! Managers: the list of nodes, join tokens, roles, and that every manager answers requests.
+//! Managers: node listing, join tokens, roles and request handling on every manager.
 
 use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::nodes::Nodes;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full("three_managers_one_leader", three_managers_one_leader),
     case("join_tokens_are_shown_and_rotate", join_tokens_are_shown_and_rotate),

@@ -1,17 +1,17 @@
-//! Leaving and joining the cluster with the commands that a user types.
+//! Leaving and joining the cluster from the CLI.
 
 use acceptance::cluster::{WAIT_TIMEOUT, image};
 use acceptance::nodes::Nodes;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case("a_manager_leaves_and_is_removed", a_manager_leaves_and_is_removed),
     full("it_joins_again_by_the_printed_line_and_works", it_joins_again_by_the_printed_line_and_works),
 ];
 
-/// The third node leaves, and the others remove it from the cluster.
+/// Makes the third node leave and removes it from the cluster.
 fn leave(nodes: &Nodes) {
     let (docker, gone) = (nodes.docker(1), nodes.docker(3));
     let refused = gone.fails("swarm leave");
@@ -58,7 +58,7 @@ fn it_joins_again_by_the_printed_line_and_works(nodes: &Nodes) {
             nodes.try_from_outside(&format!("http://NODE{number}:8090/"))
         });
     }
-    // A worker refuses cluster requests, but it can run containers on cluster networks.
+    // A worker rejects cluster API requests, but can run containers on overlay networks.
     assert!(nodes.docker(3).fails("service ls").err.contains("not a swarm manager"));
     let _shared = nodes.overlay("shared", "--attachable");
     nodes.docker(3).ok(&format!("run -d --name from-worker --network shared {} sleep 300", image(nodes)));

@@ -1,11 +1,11 @@
-//! The routing mesh: every node answers on a published port, and the task sees the client's address.
+//! The routing mesh: every node serves published ports, and tasks see the client's address.
 
 use acceptance::cluster::{WAIT_TIMEOUT, image, values};
 use acceptance::nodes::Nodes;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case(
         "every_node_answers_for_all_tasks_and_keeps_the_client",
@@ -38,8 +38,7 @@ fn every_node_answers_for_all_tasks_and_keeps_the_client(nodes: &Nodes) {
     }
 }
 
-/// This includes tasks on the node that sends the request. Its packets then return to the node that they came
-/// from.
+/// Includes the hairpin case, in which the task runs on the requesting node.
 fn a_node_reaches_all_tasks_through_another_node(nodes: &Nodes) {
     let _around = nodes.service("around").global().publish("8064:80").publish("8064:80/udp").create();
     for number in 1..=3 {

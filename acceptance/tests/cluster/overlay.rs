@@ -5,7 +5,7 @@ use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full("overlay_create_ls_inspect_rm", overlay_create_ls_inspect_rm),
     case("a_service_is_reached_by_name_from_every_node", a_service_is_reached_by_name_from_every_node),
@@ -51,7 +51,7 @@ fn a_service_has_addresses_of_both_families(nodes: &Nodes) {
         assert_eq!(values(&answers, "host").len(), 6, "from node {number}: {answers}");
         let clients = values(&answers, "client");
         assert!(clients.iter().all(|client| client.starts_with(&format!("[{own}]:"))), "{own}: {clients:?}");
-        // The routing mesh answers at every address of the node. This one belongs to its bridge.
+        // The routing mesh listens on all of the node's addresses, including this bridge address.
         assert!(nodes.on_node(number, "http://[fd95::1]:8095/").contains("host="));
     }
     for number in 1..=3 {
@@ -246,7 +246,7 @@ fn a_vip_follows_its_tasks(nodes: &Nodes) {
     docker.ok("rm -f watcher");
 }
 
-/// Clustered programs announce the host name that they see to their peers.
+/// Clustered applications advertise their own hostname to peers.
 fn tasks_are_found_by_the_host_names_that_they_have(nodes: &Nodes) {
     let docker = nodes.docker(1);
     let _mesh = nodes.overlay("mesh6", "");
@@ -267,7 +267,7 @@ fn tasks_are_found_by_the_host_names_that_they_have(nodes: &Nodes) {
             )
         });
     }
-    // Reverse proxies use the network's id to find the tasks' addresses.
+    // Reverse proxies use the network ID to find task addresses.
     let task = docker.ok("service ps -q named").lines().next().unwrap_or_default().to_owned();
     let attachment = docker.inspect(&task)["NetworksAttachments"][0].clone();
     assert_eq!(attachment["Network"]["Spec"]["Name"], "mesh6", "{attachment}");

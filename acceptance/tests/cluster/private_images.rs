@@ -6,7 +6,7 @@ use acceptance::private_registry::{PASSWORD, PrivateRegistry};
 use acceptance::suite::{Case, case};
 use acceptance::wait;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] =
     &[case("credentials_of_a_service_reach_its_nodes", credentials_of_a_service_reach_its_nodes)];
 
@@ -25,7 +25,7 @@ fn credentials_of_a_service_reach_its_nodes(nodes: &Nodes) {
     assert!(!shown.contains("Auth"), "{shown}");
     drop(private);
 
-    // With another name for the same image, node 2 has to contact the registry.
+    // A new tag for the same image forces node 2 to contact the registry.
     let other = registry.image("private/other:1");
     docker.ok(&format!("tag {name} {other}"));
     docker.ok(&format!("push {other}"));

@@ -6,7 +6,7 @@ use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::{Duration, Instant};
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full("create_converges_ps_shows_tasks_rm_removes", create_converges_ps_shows_tasks_rm_removes),
     full(
@@ -254,8 +254,8 @@ fn an_image_that_is_not_there_is_tried_at_the_restart_delay(nodes: &Nodes) {
         let table = docker.ok("service ps patient --no-trunc");
         wait::that(table.lines().filter(|line| line.contains("Rejected")).count() >= 4, table)
     });
-    // There may be no pause between the first two: the second task is prepared during the delay after the
-    // first. The third follows after 2 s, and the fourth after twice that.
+    // The second task may appear immediately, because it is prepared during the restart delay. The third
+    // follows after 2 s and the fourth after another 4 s.
     let took = began.elapsed();
     assert!(took >= Duration::from_secs(5), "four tasks in {took:?}");
 }

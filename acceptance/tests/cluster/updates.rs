@@ -7,7 +7,7 @@ use acceptance::traffic::{RequestFn, Traffic};
 use acceptance::{request, wait};
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full("update_replaces_and_rollback_returns", update_replaces_and_rollback_returns),
     full(
@@ -149,7 +149,7 @@ fn start_first_keeps_answering(nodes: &Nodes) {
 fn requests_are_finished_by_the_tasks_that_are_replaced(nodes: &Nodes) {
     let docker = nodes.docker(1);
     let _polite = nodes.overlay("polite", "");
-    // A server that continues to answer after its stop signal, because SIGCONT does nothing to it.
+    // The server keeps responding after its stop signal, because SIGCONT has no effect.
     let waiter = nodes.service("waiter").replicas(3).network("polite").publish("8066:80");
     let waiter = waiter.flags("--stop-signal SIGCONT --stop-grace-period 8s").create();
     docker.ok(&format!("run -d --name patron --network polite {} sleep 300", image(nodes)));
@@ -189,8 +189,8 @@ fn requests_are_finished_by_the_tasks_that_are_replaced(nodes: &Nodes) {
     docker.ok("rm -f patron");
 }
 
-/// A server that has just started may not listen yet. It then refuses the connection at once, so no client
-/// waits.
+/// Flags slow requests only. A server that is not listening yet refuses connections immediately, which is
+/// acceptable.
 fn hung(took: Duration, answer: &Result<String, String>) -> Option<String> {
     (took > Duration::from_millis(900)).then(|| format!("{took:?}: {answer:?}"))
 }
@@ -198,8 +198,8 @@ fn hung(took: Duration, answer: &Result<String, String>) -> Option<String> {
 fn no_connection_hangs_while_a_service_is_updated(nodes: &Nodes) {
     let docker = nodes.docker(1);
     let _rolls = nodes.overlay("rolls", "");
-    // With two replicas on three nodes, each update takes the last task from one node. The tasks exit as soon
-    // as they are told to stop.
+    // With two replicas on three nodes, each update removes some node's last task. Tasks exit immediately on
+    // their stop signal.
     let roll = nodes.service("roll").replicas(2).network("rolls").publish("8067:80");
     let _roll = roll.flags("--update-order start-first --update-monitor 200ms").create();
     docker.ok(&format!("run -d --name roller --network rolls {} sleep 300", image(nodes)));

@@ -8,7 +8,7 @@ use acceptance::wait;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full("a_killed_daemon_keeps_its_tasks", a_killed_daemon_keeps_its_tasks),
     case("daemons_that_die_are_not_called_blocked_ports", daemons_that_die_are_not_called_blocked_ports),
@@ -46,17 +46,20 @@ fn a_killed_daemon_keeps_its_tasks(nodes: &Nodes) {
 
 fn daemons_that_die_are_not_called_blocked_ports(nodes: &Nodes) {
     let before: Vec<usize> = (1..=3).map(|number| nodes.daemon_log(number).len()).collect();
-    // Short outages, at different moments of the interval at which nodes probe one another.
+    // Cause short outages at different phases of the nodes' probe interval.
     for round in 0..6 {
         let number = round % 3 + 1;
         nodes.kill_daemon(number);
         nodes.start_daemon(number);
     }
-    // Then an outage that is long enough to be noticed.
+    // Then cause an outage long enough to be detected.
     nodes.kill_daemon(2);
     wait::until("the other nodes miss node 2", WAIT_TIMEOUT, || {
         let log = nodes.daemon_log(3);
-        wait::that(log[before[2]..].contains("node2 (") && log[before[2]..].contains("does not answer"), log)
+        wait::that(
+            log[before[2]..].contains("node2 (") && log[before[2]..].contains("is unreachable from node"),
+            log,
+        )
     });
     nodes.start_daemon(2);
     wait::until("all nodes are ready and manage", WAIT_TIMEOUT, || {
@@ -70,8 +73,7 @@ fn daemons_that_die_are_not_called_blocked_ports(nodes: &Nodes) {
     }
 }
 
-/// Sends requests to a service until it is told to stop. Returns the number of requests, and those that
-/// failed.
+/// Sends requests to a service until `stop` is set. Returns the request count and the failures.
 fn requests(eye: &Observer, stop: &AtomicBool) -> (usize, Vec<String>) {
     let (mut count, mut failed) = (0, Vec::new());
     while !stop.load(Ordering::Relaxed) {
@@ -93,7 +95,7 @@ fn no_request_fails_while_nodes_are_drained(nodes: &Nodes) {
         let asking = eyes.map(|eye| scope.spawn(|| requests(eye, &stop)));
         // The client threads must stop even if this panics.
         let moved = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            // The image exits as soon as it is told to stop, so only the order of the steps protects its
+            // The server exits immediately on its stop signal, so only correct drain ordering protects
             // clients.
             for drained in [3, 2, 3, 2] {
                 docker.ok(&format!("node update --availability drain {}", nodes.hostname(drained)));

@@ -1,4 +1,4 @@
-//! Loss of managers: of one, of two, and of one permanently.
+//! Manager failures: losing one or two temporarily, or one permanently.
 
 use crate::cluster_faults::observer::ObservedService;
 use acceptance::cluster::{WAIT_TIMEOUT, running, values};
@@ -7,7 +7,7 @@ use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::{Duration, Instant};
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full(
         "one_of_three_managers_lost_others_write_within_5_s",
@@ -17,7 +17,7 @@ pub const CASES: &[Case<Nodes>] = &[
     case("a_node_that_dies_is_replaced_by_the_others", a_node_that_dies_is_replaced_by_the_others),
 ];
 
-/// The number of the leading node, as node `ask` reports it.
+/// Returns the leader's node number, as reported by node `ask`.
 pub fn leader(nodes: &Nodes, ask: usize) -> usize {
     let table = nodes.docker(ask).ok_args(&["node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}"]);
     (1..=3)
@@ -31,7 +31,7 @@ fn one_of_three_managers_lost_others_write_within_5_s(nodes: &Nodes) {
     let other = lost % 3 + 1;
     nodes.kill_daemon(lost);
     let start = Instant::now();
-    // The request waits for the next leader, so the user need not try again.
+    // The request waits for the next leader, so no retry is needed.
     nodes.docker(other).ok("service update -d --label-add written=yes base");
     assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
     println!("  a write was taken {:.1} s after the leader was killed", start.elapsed().as_secs_f64());
@@ -47,12 +47,12 @@ fn one_of_three_managers_lost_others_write_within_5_s(nodes: &Nodes) {
 
 fn two_lost_reads_go_on_and_writes_fail_at_once(nodes: &Nodes) {
     let base = ObservedService::new(nodes, nodes.service("base").replicas(3));
-    // With etcd, it is etcd's majority that counts.
+    // With etcd, availability depends on etcd's quorum.
     match nodes.etcd() {
         Some(etcd) => (0..2).for_each(|member| etcd.kill(member)),
         None => (2..=3).for_each(|number| nodes.kill_daemon(number)),
     }
-    let cause = if nodes.etcd().is_some() { "it has no majority" } else { "too few managers" };
+    let cause = if nodes.etcd().is_some() { "no quorum" } else { "too few managers" };
     let docker = nodes.docker(1);
     wait::until("writes fail with a clear error", WAIT_TIMEOUT, || {
         let start = Instant::now();
@@ -63,8 +63,8 @@ fn two_lost_reads_go_on_and_writes_fail_at_once(nodes: &Nodes) {
             format!("{:?} {said}", start.elapsed()),
         )
     });
-    // As long as the others may still elect a leader, a write waits. After that it fails at once, and no node
-    // is shown as the leader.
+    // Writes wait while an election is still possible. After that, they fail immediately and no leader is
+    // shown.
     let start = Instant::now();
     let answer = docker.try_run(["service", "scale", "-d", "base=4"]);
     assert!(answer.code != 0 && start.elapsed() < Duration::from_secs(1), "{:?} {answer:?}", start.elapsed());
@@ -85,8 +85,7 @@ fn two_lost_reads_go_on_and_writes_fail_at_once(nodes: &Nodes) {
     running(nodes, 2, "base", 4);
 }
 
-/// Eight seconds until the tasks run elsewhere, plus the time that a busy machine needs to answer the
-/// queries.
+/// Eight seconds for rescheduling, plus slack for queries on a busy machine.
 const RESCHEDULE_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn a_node_that_dies_is_replaced_by_the_others(nodes: &Nodes) {

@@ -8,7 +8,7 @@ use acceptance::wait;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// How long a name or virtual IP may be outdated after a path has healed.
+/// Maximum time that DNS records or virtual IPs may stay stale after a partition heals.
 const MAX_STALENESS: Duration = Duration::from_secs(2);
 
 /// The service and its observers. All are removed on drop.
@@ -38,12 +38,12 @@ impl<'a> ObservedService<'a> {
         watched
     }
 
-    /// The observer on a node.
+    /// Returns the observer on a node.
     pub fn from(&self, node: usize) -> &Observer {
         &self.eyes[node - 1]
     }
 
-    /// Checks that every node has the correct addresses soon after the path has healed.
+    /// Asserts that every node has the correct addresses soon after the partition heals.
     pub fn is_right_soon(&self, healed: Instant, truth: &BTreeSet<String>) {
         let times: Vec<_> = std::thread::scope(|scope| {
             let asking: Vec<_> =
@@ -69,7 +69,7 @@ impl<'a> ObservedService<'a> {
 impl Drop for ObservedService<'_> {
     fn drop(&mut self) {
         for (number, eye) in (1..).zip(&self.eyes) {
-            // If the case failed, the next one cleans up before it starts.
+            // Best effort: the playground teardown removes anything left over.
             self.nodes.docker(number).try_run(["rm", "-f", &eye.container]);
         }
     }
@@ -80,7 +80,7 @@ pub struct Observer {
     service: String,
     /// Name of the container.
     pub container: String,
-    /// Its first process.
+    /// Host PID of the container's init process.
     pub process: i64,
 }
 
@@ -92,20 +92,20 @@ impl Observer {
         Self { service: service.to_owned(), container, process }
     }
 
-    /// Sends this many requests to the service's name.
+    /// Sends `count` requests to the service by name.
     pub fn ask(&self, count: usize) -> CommandOutput {
         let address = format!("http://{}/", self.service);
         client_of(self.process, &["/sample-server", "get", &address, &count.to_string()])
     }
 
-    /// Addresses of the running tasks, as the node's DNS resolver returns them.
+    /// Resolves the running tasks' addresses through the node's DNS resolver.
     pub fn names(&self) -> BTreeSet<String> {
         let question = format!("tasks.{}", self.service);
         let answer = client_of(self.process, &["/sample-server", "dns", &question]);
         answer.out.lines().map(str::to_owned).collect()
     }
 
-    /// Waits until the node's resolver returns this many addresses, and returns them.
+    /// Waits until the node's resolver returns `count` addresses, and returns them.
     pub fn await_names(&self, count: usize) -> BTreeSet<String> {
         wait::until(&format!("{count} tasks have names"), Duration::from_secs(20), || {
             let seen = self.names();
@@ -113,8 +113,8 @@ impl Observer {
         })
     }
 
-    /// How long after `healed` the node first gave a correct answer: by name, and by virtual IP. The time is
-    /// taken when the query is sent.
+    /// Returns the delays from `healed` to the first correct response via DNS and via the virtual IP,
+    /// measured when each query is sent.
     fn right_after(&self, healed: Instant, truth: &BTreeSet<String>) -> Result<(Duration, Duration), String> {
         let first = |right: &dyn Fn() -> Result<(), String>| -> Result<Duration, String> {
             loop {

@@ -1,5 +1,4 @@
-//! Broken paths between nodes: they are reported within seconds, and no outdated state remains when they
-//! heal.
+//! Connectivity failures between nodes are reported within seconds and leave no stale state after recovery.
 
 use crate::cluster_faults::observer::ObservedService;
 use acceptance::nodes::Nodes;
@@ -7,7 +6,7 @@ use acceptance::suite::{Case, full};
 use acceptance::wait;
 use std::time::{Duration, Instant};
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full("a_blocked_vxlan_port_is_named", a_blocked_vxlan_port_is_named),
     full("an_underlay_mtu_that_is_too_small_is_named", an_underlay_mtu_that_is_too_small_is_named),
@@ -18,12 +17,11 @@ pub const CASES: &[Case<Nodes>] = &[
     full("a_path_that_flaps_leaves_no_stale_names", a_path_that_flaps_leaves_no_stale_names),
 ];
 
-/// Ten seconds to report the path, plus the time that a busy machine needs to answer the queries.
+/// Ten seconds to report the failure, plus slack for queries on a busy machine.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Waits until every place where an operator would look names both nodes and the cause: the status of each
-/// node, the list of nodes, `gantry doctor`, and the logs on both ends. The two ends notice the fault
-/// independently, so each place is awaited.
+/// Waits until both nodes and `cause` appear in each node's status, the node list, `gantry doctor` and both
+/// daemon logs. Each is polled separately because the nodes detect the fault independently.
 fn named(nodes: &Nodes, cause: &str) {
     let (one, two) = (nodes.hostname(1), nodes.hostname(2));
     // `docker node inspect --pretty` prints messages in lower case.
@@ -70,7 +68,7 @@ fn an_underlay_mtu_that_is_too_small_is_named(nodes: &Nodes) {
     healed(nodes);
 }
 
-/// The leader, another manager, and the third one, which will be cut off from the leader.
+/// Returns the leader, a follower, and the follower that will be partitioned from the leader.
 fn roles(nodes: &Nodes) -> (usize, usize, usize) {
     let (leader, other) = match super::managers::leader(nodes, 1) {
         1 => (1, 2),
@@ -81,7 +79,7 @@ fn roles(nodes: &Nodes) -> (usize, usize, usize) {
 
 fn two_nodes_cut_off_from_each_other_heal_without_stale_names(nodes: &Nodes) {
     let watched = ObservedService::new(nodes, nodes.service("part").replicas(3).flags("--restart-delay 0s"));
-    // The third manager hears nothing from the other managers meanwhile, and its tasks are replaced.
+    // The partitioned manager receives no updates meanwhile, and its tasks are replaced.
     let (leader, third, lost) = roles(nodes);
     nodes.playground().cut(leader, lost).unwrap_or_else(|e| panic!("{e}"));
     wait::until("the tasks of the node that is cut off are replaced", Duration::from_secs(45), || {
@@ -96,7 +94,7 @@ fn two_nodes_cut_off_from_each_other_heal_without_stale_names(nodes: &Nodes) {
     watched.is_right_soon(Instant::now(), &truth);
 }
 
-/// How often the path flaps. Each time it is cut for [`DOWN_DURATION`], then whole for [`UP_DURATION`].
+/// Number of link flaps. Each is down for [`DOWN_DURATION`], then up for [`UP_DURATION`].
 const FLAPS: usize = 12;
 const DOWN_DURATION: Duration = Duration::from_millis(700);
 const UP_DURATION: Duration = Duration::from_millis(400);
@@ -106,12 +104,12 @@ fn a_path_that_flaps_leaves_no_stale_names(nodes: &Nodes) {
     let (leader, third, lost) = roles(nodes);
     for _ in 0..FLAPS {
         nodes.playground().cut(leader, lost).unwrap_or_else(|e| panic!("{e}"));
-        // These sleeps are the durations of the flaps. No condition is awaited here.
+        // These sleeps set the flap timing; they are not synchronization.
         std::thread::sleep(DOWN_DURATION);
         nodes.playground().heal(leader, lost).unwrap_or_else(|e| panic!("{e}"));
         std::thread::sleep(UP_DURATION);
     }
-    // The last cut lasts until the others have reached their decisions.
+    // Keep the last partition in place until the other nodes have converged.
     nodes.playground().cut(leader, lost).unwrap_or_else(|e| panic!("{e}"));
     nodes.docker(third).ok("service scale -d flap=6");
     let truth = watched.from(third).await_names(6);

@@ -1,4 +1,4 @@
-//! A client that changes its own objects, one after the other, and remembers what the daemon acknowledged.
+//! A client that mutates its own objects sequentially and tracks which changes the daemon acknowledged.
 
 use acceptance::http::{Response, try_request};
 use acceptance::image;
@@ -8,20 +8,20 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// What a client knows about an object.
+/// Whether the client expects an object to exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Presence {
     There,
     Gone,
-    /// The answer to the last change never arrived.
+    /// The last change was never acknowledged.
     Unsure,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Volume {
     fact: Option<Presence>,
-    /// Content of the volume's one file; the inner `None` means that there is no file. The outer `None`:
-    /// unknown.
+    /// Contents of the volume's only file. `None` means unknown, and `Some(None)` means that there is no
+    /// file.
     token: Option<Option<String>>,
 }
 
@@ -33,7 +33,7 @@ struct Container {
     auto_remove: bool,
 }
 
-/// One client.
+/// A randomized API client and its model of the daemon's state.
 pub struct Client {
     number: u64,
     socket: PathBuf,
@@ -99,8 +99,9 @@ impl Client {
         let name = self.name("c", 3);
         match self.containers.get(&name).cloned() {
             Some(known) if known.fact == Presence::There => self.use_container(&name, &known),
-            // It may still be there: one with auto-remove that was stopped before it ever ran, for example. A new one would
-            // be refused, and the client would take the old one for it, with the wrong volume.
+            // The container may still exist, for example an auto-remove one that was stopped before it ran.
+            // Creating it again would fail, and the model would then associate the old container with the
+            // wrong volume.
             Some(known) if known.fact == Presence::Unsure => self.remove(&name, &[204, 404]),
             _ => self.run(&name),
         }
@@ -147,7 +148,7 @@ impl Client {
         let set = |client: &mut Self, running: Option<bool>| {
             if let Some(container) = client.containers.get_mut(name) {
                 container.running = running;
-                // A container with auto-remove disappears some time after it exits, and no answer says when.
+                // Auto-removal is asynchronous, and no response confirms it.
                 if container.auto_remove && running != Some(true) {
                     container.fact = Presence::Unsure;
                 }
@@ -179,7 +180,7 @@ impl Client {
         }
     }
 
-    /// `gone` are the answers after which the container must not come back.
+    /// Removes a container. `gone` lists the status codes that confirm permanent removal.
     fn remove(&mut self, name: &str, gone: &[u16]) -> OperationResult {
         self.set_container(name, Presence::Unsure);
         let reply = self.ask("DELETE", &format!("/containers/{name}?force=1&v=1"), "", b"")?;
@@ -197,7 +198,7 @@ impl Client {
         }
     }
 
-    /// Copies a file into the container's volume with `docker cp`. An acknowledged copy is on disk.
+    /// Copies a file into the container's volume with `docker cp`. An acknowledged copy must be durable.
     fn copy_into(&mut self, name: &str, volume: &str) -> OperationResult {
         let token = self.random.below(u64::MAX).to_string();
         let known = self.volumes.entry(volume.to_owned()).or_default();
@@ -298,7 +299,7 @@ impl Client {
         Ok(())
     }
 
-    /// Prunes this client's own objects. Afterwards it looks which of them are gone.
+    /// Prunes this client's objects, then checks which ones were removed.
     fn prune(&mut self) -> OperationResult {
         let own = format!("{{\"label\":[\"client={}\"]}}", self.number).replace('"', "%22");
         for container in self.containers.values_mut().filter(|container| container.running != Some(true)) {
@@ -309,8 +310,7 @@ impl Client {
         Ok(())
     }
 
-    /// Called after a restart. Returns every acknowledged change that was lost, and updates what the client
-    /// knows.
+    /// Returns the acknowledged changes that were lost in a restart, and resynchronizes the model.
     pub fn compare(&mut self) -> Vec<String> {
         let mut wrong = std::mem::take(&mut self.violations);
         let get = |path: &str| match try_request(&self.socket, "GET", path, "", b"") {
@@ -380,7 +380,7 @@ fn by_name(list: &Value, name: impl Fn(&Value) -> Option<&str>) -> BTreeMap<Stri
     all.filter_map(|object| Some((name(object)?.to_owned(), object.clone()))).collect()
 }
 
-/// An archive that contains one file.
+/// Builds a tar archive containing one file.
 fn archive(name: &str, content: &[u8]) -> Vec<u8> {
     let mut archive = tar::Builder::new(Vec::new());
     let mut header = tar::Header::new_gnu();

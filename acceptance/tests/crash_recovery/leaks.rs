@@ -1,5 +1,5 @@
-//! Containers, volumes, layers and networks on disk and in the kernel, compared with those that the daemon
-//! knows.
+//! Detects leaks by comparing the containers, volumes, layers and networks on disk and in the kernel with
+//! those that the daemon lists.
 
 use acceptance::http;
 use acceptance::nodes::Nodes;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 type Names = BTreeSet<String>;
 
-/// The daemon's data folder.
+/// Returns the daemon's data directory.
 pub fn data(nodes: &Nodes) -> PathBuf {
     node(nodes).data
 }
@@ -19,13 +19,13 @@ fn node(nodes: &Nodes) -> gantry_cli::playground::Node {
     nodes.playground().node(1).unwrap_or_else(|e| panic!("{e}")).clone()
 }
 
-/// The names in a directory, or none if it does not exist.
+/// Lists a directory. A missing directory is treated as empty.
 pub fn names(dir: &Path) -> Names {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
 
-/// Returns an error that names the first place where the two sides differ.
+/// Compares the daemon's state with the disk and kernel, and reports the first mismatch.
 pub fn compare(nodes: &Nodes) -> Result<(), String> {
     let known = ListedObjects::ask(nodes);
     let node = node(nodes);
@@ -34,8 +34,8 @@ pub fn compare(nodes: &Nodes) -> Result<(), String> {
     same("folders of containers", names(&data.join("containers")), &known.containers)?;
     same("root file systems", names(&data.join("images/containers")), &known.containers)?;
     same("folders of volumes", names(&data.join("volumes")), &known.volumes)?;
-    // There may be more layers than the daemon uses: those that an interrupted load or pull has finished stay
-    // for a second attempt, or until a prune.
+    // Extra layers are allowed: layers completed by an interrupted load or pull are kept for a retry until
+    // pruned.
     let lost = known.layers.difference(&names(&data.join("images/layers"))).cloned().collect();
     same("lost layers", lost, &Names::new())?;
     for empty in ["leaving", "trash", "images/tmp", "images/trash"] {
@@ -74,7 +74,7 @@ struct ListedObjects {
     /// Containers with a process, which therefore have a sandbox.
     running: Names,
     volumes: Names,
-    /// Chain ids of layers.
+    /// Layer chain IDs.
     layers: Names,
     bridges: Names,
     endpoints: usize,
@@ -122,12 +122,12 @@ impl ListedObjects {
     }
 }
 
-/// The chain ids in paths like `…/layers/0123…/diff`.
+/// Extracts chain IDs from paths like `…/layers/0123…/diff`.
 fn layers_in(text: &str) -> Names {
     text.split("/layers/").skip(1).filter_map(|rest| rest.get(..64)).map(str::to_owned).collect()
 }
 
-/// The directories below the node's run directory for which a monitor runs.
+/// Returns the directories under `run` that have a running monitor.
 fn monitors(run: &Path) -> Names {
     let processes = names(Path::new("/proc")).into_iter().filter(|name| name.parse::<u32>().is_ok());
     let directory = |pid: String| {
@@ -141,7 +141,7 @@ fn monitors(run: &Path) -> Names {
     processes.filter_map(directory).collect()
 }
 
-/// The containers that have a mount below the node's directories, in the daemon's mount namespace.
+/// Returns the containers that have mounts under the node's directories in the daemon's mount namespace.
 fn mounts(nodes: &Nodes, node: &gantry_cli::playground::Node) -> Names {
     let name = nodes.playground().name.clone();
     let status = gantry_cli::playground::status(&name).unwrap_or_else(|e| panic!("{e}"));

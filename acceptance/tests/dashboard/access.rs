@@ -1,4 +1,4 @@
-//! Requests without a browser: those that the panel must refuse, and those whose browser goes.
+//! Raw HTTP tests of the dashboard: requests that must be rejected, and client disconnects.
 
 use super::{Dashboard, Fixture};
 use acceptance::http::request;
@@ -7,7 +7,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// Sends a request, whose answer is still to come.
+/// Sends a request without reading the response.
 fn begin(port: &str, head: &str, body: &str) -> TcpStream {
     let mut stream = TcpStream::connect(format!("127.0.0.1:{port}")).expect("reach the panel");
     let length = body.len();
@@ -18,7 +18,7 @@ fn begin(port: &str, head: &str, body: &str) -> TcpStream {
     stream
 }
 
-/// The status of the answer, and the whole of it.
+/// Sends a request and returns the status code and the raw response.
 fn send(port: &str, head: &str, body: &str) -> (u16, String) {
     let mut stream = begin(port, head, body);
     let mut answer = String::new();
@@ -27,13 +27,13 @@ fn send(port: &str, head: &str, body: &str) -> (u16, String) {
     (status.unwrap_or_default(), answer)
 }
 
-/// The session in the answer to a log-in.
+/// Extracts the session token from a login response.
 fn session(answer: &str) -> &str {
     let rest = answer.split("\"Session\":\"").nth(1);
     rest.and_then(|rest| rest.split('"').next()).expect("a session")
 }
 
-/// Somebody who has used the link of a panel.
+/// A session opened with the dashboard's login link.
 pub struct Visitor {
     port: String,
     headers: String,
@@ -52,7 +52,7 @@ impl Visitor {
         }
     }
 
-    /// The name of the node that answers, if one does.
+    /// Returns the name of the node that serves the request, or `None` on failure.
     pub fn node(&self) -> Option<String> {
         let mut answer = String::new();
         let head = format!("GET /api/here/info HTTP/1.0\r\n{}", self.headers);
@@ -62,7 +62,7 @@ impl Visitor {
     }
 }
 
-/// A deployment finishes although the browser has gone.
+/// A deployment completes even if the browser disconnects.
 pub fn deserted(bench: &Fixture) {
     let dashboard = Dashboard::open(&bench.nodes, "");
     let Visitor { port, headers } = Visitor::enter(&dashboard);
@@ -70,7 +70,7 @@ pub fn deserted(bench: &Fixture) {
     let order = serde_json::json!({"Name": "blog", "File": file}).to_string();
     let head = format!("POST /deploy HTTP/1.1\r\n{headers}");
     let mut stream = begin(&port, &head, &order);
-    // It has begun when it says something.
+    // The first response bytes show that the deployment has started.
     stream.read_exact(&mut [0; 64]).expect("read the beginning of the answer");
     drop(stream);
     wait::until("the release", Duration::from_secs(60), || {
@@ -79,7 +79,7 @@ pub fn deserted(bench: &Fixture) {
     });
 }
 
-/// The paths of the live picture, of a log and of a terminal.
+/// Returns the paths of the live state, log and terminal streams.
 fn streams(bench: &Fixture) -> [String; 3] {
     let docker = bench.nodes.docker(1);
     docker.ok("run -d --name heard sample:1");
@@ -92,7 +92,7 @@ fn streams(bench: &Fixture) -> [String; 3] {
     ]
 }
 
-/// Other machines get the panel by TLS or not at all.
+/// Remote access to the dashboard requires TLS.
 fn needs_tls(bench: &Fixture) {
     let settings = bench.nodes.path("empty.json");
     std::fs::write(&settings, "{}").expect("write the settings");
@@ -132,7 +132,7 @@ pub fn refused(bench: &Fixture) {
     assert_eq!(code, 200, "{answer}");
     assert_eq!(status(&enter, &key), 403, "a link is good once");
     let own = format!("{host}\r\nAuthorization: Bearer {}", session(&answer));
-    // Browsers send cookies to everything that listens on the same machine.
+    // Cookies would leak to servers on other ports of the same host.
     assert!(!answer.to_ascii_lowercase().contains("set-cookie"), "{answer}");
     let info = format!("GET /api/here/info HTTP/1.1\r\n{own}");
     assert_eq!(status(&info, ""), 200);

@@ -1,4 +1,5 @@
-//! Those who collect logs, traces and alerts: stand-ins that listen on the nodes, and OpenTelemetry's own receiver.
+//! Receivers for logs, traces and alerts: fakes that listen on the nodes, and the real OpenTelemetry
+//! receiver.
 
 use super::Fixture;
 use acceptance::{fixtures, wait};
@@ -11,15 +12,15 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Where the nodes send logs and traces.
+/// The endpoint to which nodes export logs and traces.
 const COLLECTOR: &str = "127.0.0.1:4318";
 
-/// The container's words and the request that made it.
+/// A container's logs and the trace of its create request are exported.
 pub fn telemetry(bench: &Fixture) {
     let listeners = listen(bench, &[1]);
     let program = "echo spoken; sleep 600";
     bench.nodes.docker(1).ok_args(&["run", "-d", "--name", "speaker", "sample:1", "sh", "-c", program]);
-    // Logs and traces come in turn, and what has waited for the collector comes together.
+    // Log and trace exports are interleaved, and any backlog arrives as a batch.
     let mut missing = vec![
         ("POST /v1/traces ", "\"POST /containers/create\""),
         ("POST /v1/logs ", "\"spoken\""),
@@ -33,7 +34,7 @@ pub fn telemetry(bench: &Fixture) {
     });
 }
 
-/// What follows from a request has its trace, on every node. Nothing of it is a secret.
+/// A request's trace ID propagates to the resulting work on every node, and spans contain no secrets.
 pub fn traces(bench: &Fixture) {
     let (listeners, receiver) = (listen(bench, &[1, 2, 3]), Receiver::start(bench));
     let docker = bench.nodes.docker(1);
@@ -75,11 +76,11 @@ fn spans_of(message: &str) -> Vec<Value> {
         .collect()
 }
 
-/// OpenTelemetry's own receiver on the first node, in a program that shows on a terminal what it gets.
+/// The OpenTelemetry receiver, embedded in a terminal UI that runs on the first node.
 struct Receiver<'a> {
     bench: &'a Fixture,
     terminal: Child,
-    /// Has the program's process id.
+    /// Path of the receiver's PID file.
     id: PathBuf,
 }
 
@@ -108,7 +109,7 @@ impl Receiver<'_> {
         receiver
     }
 
-    /// Sends it a message, which it must understand.
+    /// Sends a message and asserts that the receiver accepts it.
     fn takes(&self, message: &str) {
         let mut stream = self.bench.nodes.connect_on(1, Self::ADDRESS).expect("reach the receiver");
         stream.write_all(message.as_bytes()).expect("send a message");
@@ -122,7 +123,7 @@ impl Receiver<'_> {
 
 impl Drop for Receiver<'_> {
     fn drop(&mut self) {
-        // Without a terminal, the program would go on.
+        // The process would survive the loss of its terminal.
         if let Ok(id) = std::fs::read_to_string(&self.id) {
             let _ended = Command::new("kill").args(["-KILL", id.trim()]).status();
         }
@@ -136,7 +137,7 @@ fn listen(bench: &Fixture, nodes: &[usize]) -> Vec<TcpListener> {
     listeners.inspect(|listener| listener.set_nonblocking(true).expect("don't block")).collect()
 }
 
-/// The next message that somebody sends, if there is one now.
+/// Returns the next request, or `None` if no connection is pending.
 pub fn next(listeners: &[TcpListener]) -> Result<Option<String>, String> {
     let Some((mut stream, _)) = listeners.iter().find_map(|listener| listener.accept().ok()) else {
         return Ok(None);
@@ -150,7 +151,7 @@ pub fn next(listeners: &[TcpListener]) -> Result<Option<String>, String> {
     read().map(Some).map_err(|error| error.to_string())
 }
 
-/// A request or an answer with its body. What has waited for a collector makes a long one.
+/// Reads a complete HTTP message. The body can be large if the exporter had a backlog.
 fn whole(stream: &mut TcpStream) -> std::io::Result<String> {
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     let mut stream = BufReader::new(stream);

@@ -1,4 +1,4 @@
-//! The manager of the panel dies.
+//! Dashboard failover when its manager dies.
 
 use super::{Dashboard, Fixture, access, browser};
 use acceptance::wait;
@@ -7,7 +7,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::Stdio;
 
-/// The flags by which daemons and clients prove who they are. All have the same certificate.
+/// Returns the mutual TLS flags. All daemons and clients share one certificate.
 fn tls_flags(dir: &Path) -> [String; 4] {
     let flag = |name: &str, file: &str| format!("--{name}={}", dir.join(file).display());
     [
@@ -18,7 +18,7 @@ fn tls_flags(dir: &Path) -> [String; 4] {
     ]
 }
 
-/// Makes the certificates, and returns the flags by which daemons serve their API on TCP.
+/// Generates certificates and returns the daemon flags for serving the API over TCP.
 pub fn api_flags(dir: &Path) -> Vec<String> {
     let make = || -> Result<(), Box<dyn std::error::Error>> {
         let (mut authority, key) = (CertificateParams::new([])?, KeyPair::generate()?);
@@ -37,7 +37,8 @@ pub fn api_flags(dir: &Path) -> Vec<String> {
     tls_flags(dir).into_iter().chain(["--host=tcp://0.0.0.0:2376".to_owned()]).collect()
 }
 
-/// `gantry dashboard` finds the others by itself, by their sockets or by TLS, and prefers those that the user has named.
+/// `gantry dashboard` discovers other managers over Unix sockets or TLS, preferring those that the user
+/// specified.
 pub fn loss(bench: &Fixture) {
     let nodes = &bench.nodes;
     let tls = tls_flags(&nodes.path("panel"));
@@ -54,7 +55,7 @@ pub fn loss(bench: &Fixture) {
             Dashboard::open(nodes, &format!("--fallback-host unix://{}", nodes.docker(3).socket().display())),
             Some(3),
         ),
-        // Nobody checks certificates here, so anybody could be at an address that the user has not named.
+        // Without certificate verification, discovered addresses cannot be trusted.
         (far(&[&["--tls".to_owned()], &tls[1..]].concat()), None),
     ];
     let sessions = others.each_ref().map(|(dashboard, _)| access::Visitor::enter(dashboard));

@@ -1,4 +1,4 @@
-//! The figures behind the panel: alerts by rules of the user's, metrics, and the histories of services.
+//! The dashboard's data sources: user-defined alert rules, metrics and service history.
 
 use super::{Fixture, RULES, collector};
 use acceptance::http::request;
@@ -13,7 +13,7 @@ fn get(bench: &Fixture, path: &str) -> Value {
     request(bench.nodes.docker(1).socket(), "GET", path, "").json()
 }
 
-/// Waits until the node tells this alert, and returns its summary.
+/// Waits until the node reports an alert for `rule` and returns its summary.
 fn alert(bench: &Fixture, rule: &str) -> String {
     wait::until(&format!("the alert {rule}"), WAIT_TIMEOUT, || {
         let all = get(bench, "/gantry/alerts");
@@ -22,7 +22,7 @@ fn alert(bench: &Fixture, rule: &str) -> String {
     })
 }
 
-/// Waits until web hooks were told each of these rules with these words in its summary.
+/// Waits until webhooks have received each of `alerts`, given as a rule name and a summary substring.
 fn told(listeners: &[TcpListener], status: &str, alerts: &[(&str, &str)]) {
     let mut missing = alerts.to_vec();
     wait::until(&format!("alerts that are {status}"), WAIT_TIMEOUT, || {
@@ -43,7 +43,8 @@ fn told(listeners: &[TcpListener], status: &str, alerts: &[(&str, &str)]) {
     });
 }
 
-/// The leader tells about services, each node about itself. With these limits every disk is full, and every certificate ends soon.
+/// The leader raises service alerts, and each node raises its own node alerts. These thresholds make the disk
+/// and certificate expiry alerts always fire.
 pub fn rules(bench: &Fixture) {
     let listeners: Vec<_> = (1..=3).map(|number| bench.nodes.listen_on(number, "127.0.0.1:9999")).collect();
     for listener in &listeners {
@@ -61,7 +62,7 @@ pub fn rules(bench: &Fixture) {
     let by_rules = [
         ("Busy", "spinner uses "),
         ("DiskFull", "on node2 is nearly full"),
-        ("CertificateExpires", "The certificate of the panel on node3 expires in"),
+        ("CertificateExpires", "The certificate of the dashboard on node3 expires in"),
     ];
     told(&listeners, "firing", &[&by_rules[..], &[("TaskFails", "non-zero exit (3)")]].concat());
     write("{\n\"limits\": {\"DiskFul\": 1}}");
@@ -74,7 +75,7 @@ pub fn rules(bench: &Fixture) {
     assert!(!all.contains("Busy") && !all.contains("RulesRefused"), "{all}");
 }
 
-/// What the managers, a registry with one image, and the application's network put into `/metrics`.
+/// `/metrics` covers the managers, a registry with one image and the application's network.
 pub fn metrics(bench: &Fixture) {
     let texts: Vec<String> =
         bench.nodes.all().iter().map(|docker| request(docker.socket(), "GET", "/metrics", "").body).collect();
@@ -128,7 +129,7 @@ pub fn history(bench: &Fixture) {
         wait::that(!second.is_empty() && !second.contains(first.trim()), second)
     });
     docker.ok(&format!("rm --force {}", first.trim()));
-    // The reading that adds the next point also forgets the first container.
+    // The next sample also evicts the first container.
     let after = points(times().len() + 1);
     assert_eq!(after.first(), before.first(), "{after:?}");
 }

@@ -24,27 +24,27 @@ pub fn obstacles((): &()) {
 
     let refused = gantry.fails(&machine.line("--yes --skip nothing")).out;
     for expected in [
-        "container twin: Gantry has a container of this name",
+        "container twin: a container with this name already exists in Gantry",
         "container passing: it runs with --rm",
-        "volume data: Gantry has a volume of this name",
-        "container user: its volume data is not taken over",
-        "--skip nothing: Docker has nothing of this name",
+        "volume data: a volume with this name already exists in Gantry",
+        "container user: it needs volume data, which is not being migrated",
+        "--skip nothing: Docker has no object with this name",
     ] {
         assert!(refused.contains(expected), "{expected} is missing in {refused}");
     }
     let skip = "--skip twin --skip passing --skip data --skip user";
     assert!(gantry.fails(&machine.line(skip)).out.contains("Nothing was changed"), "nobody has agreed");
     let own = gantry.fails(&format!("migrate docker --from {}", gantry.socket().display()));
-    assert!(own.err.contains("Gantry itself answers"), "{}", own.err);
+    assert!(own.err.contains("served by Gantry itself"), "{}", own.err);
     let running = gantry.fails(&format!("migrate docker --data-root {}", machine.root().display()));
-    assert!(running.err.contains("name its socket with --from"), "{}", running.err);
-    assert!(gantry.fails("migrate --finish --yes").err.contains("nothing was taken over"));
+    assert!(running.err.contains("is not responding; specify its socket with --from"), "{}", running.err);
+    assert!(gantry.fails("migrate --finish --yes").err.contains("nothing has been migrated"));
     assert_eq!(machine.fingerprint(), before);
 
     machine.migrate(&format!("--yes {skip}"));
     machine.answers("http://NODE1:8080/");
-    assert!(gantry.fails(&machine.line("--yes")).err.contains("a migration is open"));
-    assert!(gantry.ok("migrate --finish --yes").contains("something was left with it"));
+    assert!(gantry.fails(&machine.line("--yes")).err.contains("a migration is pending"));
+    assert!(gantry.ok("migrate --finish --yes").contains("some objects were not migrated"));
     gantry.ok("restart sideways");
     assert_eq!(gantry.ok("exec sideways ls /far"), "file", "the volume's old path still leads to it");
     std::fs::remove_file(docker.socket()).expect("the link");
@@ -58,7 +58,7 @@ pub fn failure((): &()) {
     let docker = machine.docker();
     machine.import_sample();
     docker.ok("run -d --stop-signal KILL --name fine -p 8080:80 sample:1");
-    // It works only where its cgroup is Docker's.
+    // This container only runs in a Docker cgroup.
     let script = "grep -q docker /proc/self/cgroup || exit 9; sleep 1000";
     docker.ok_args(&[
         "run",
@@ -73,8 +73,7 @@ pub fn failure((): &()) {
     ]);
     let failed = machine.gantry().fails(&machine.line("--yes")).err;
     assert!(
-        failed
-            .contains("Docker is as it was before: container picky does not work: it ends with exit code 9"),
+        failed.contains("(rolled back to Docker): failed to run container picky: it exited with code 9"),
         "{failed}"
     );
     assert_eq!((machine.engine(), docker.ok("ps --format {{.Names}}")), ("docker", "picky\nfine".to_owned()));
@@ -82,9 +81,14 @@ pub fn failure((): &()) {
     machine.gantry_is_empty();
 }
 
-/// The daemon is killed as soon as the client has printed one of these.
-const STEPS: [&str; 5] =
-    ["Copying", "Stopping Docker's containers", "Stopping Docker.", "Making the networks", "Waiting until"];
+/// Progress messages at which the daemon is killed.
+const STEPS: [&str; 5] = [
+    "Copying",
+    "Stopping Docker's containers",
+    "Stopping Docker.",
+    "Creating networks",
+    "Waiting for workloads",
+];
 
 pub fn kills((): &()) {
     let machine = Machine::new(Kind::Debian);
@@ -110,7 +114,7 @@ pub fn kills((): &()) {
         }
         engine
     };
-    // Kills the client, and perhaps the daemon before it.
+    // Kills the client, optionally killing the daemon first.
     let interrupt = |line: &str, step: &str, also_daemon: bool| {
         let mut client = gantry.spawn(line);
         let mut lines =

@@ -1,4 +1,4 @@
-//! A machine with both engines: a node of a playground, and a dockerd in the same namespaces.
+//! A host with both engines: a playground node and a dockerd in the same namespaces.
 
 use acceptance::docker::Docker;
 use acceptance::image::{self, Image};
@@ -11,12 +11,12 @@ use std::time::Duration;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Which Docker it is.
+/// The Docker version and storage backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// Debian 12's 20.10.
     Debian,
-    /// The same with the storage driver vfs.
+    /// Debian 12's 20.10 with the vfs storage driver.
     Vfs,
     /// 28.5.2 with the classic store.
     Classic,
@@ -27,16 +27,16 @@ pub enum Kind {
 pub struct Machine {
     pub nodes: Nodes,
     kind: Kind,
-    /// Docker's folders, socket and log. They go with the playground, and are on Gantry's file system.
+    /// Holds Docker's data, socket and log. It is on Gantry's filesystem and is removed with the playground.
     dir: PathBuf,
-    /// The parent of Docker's cgroups. Its name makes it one of the playground's.
+    /// Docker's cgroup parent, named so that it is removed with the playground.
     cgroup: String,
     /// The process that holds the node's namespaces.
     holder: u32,
     daemon: RefCell<Option<Child>>,
 }
 
-/// The folder that stands for `/` with the newest Docker and its plug-ins.
+/// Returns a root directory containing the latest Docker and its CLI plugins.
 pub fn newest() -> PathBuf {
     forky::docker()
 }
@@ -49,7 +49,7 @@ impl Machine {
             (node.data.with_file_name("docker"), format!("/{}-docker", node.cgroup), node.holder());
         std::fs::create_dir(&dir).expect("a folder for Docker");
         let machine = Self { nodes, kind, dir, cgroup, holder, daemon: RefCell::default() };
-        // As on a machine that has just booted. Docker then lets the firewall drop what it has not allowed itself.
+        // Simulate a fresh boot, after which Docker sets the firewall's forwarding policy to drop.
         wait::stdout(machine.inside("sh").args(["-c", "echo 0 > /proc/sys/net/ipv4/ip_forward"]));
         machine.start_docker();
         machine
@@ -100,7 +100,7 @@ impl Machine {
         self.until("Docker ends", || wait::that(std::fs::read_link(&program).is_err(), self.log()));
     }
 
-    /// As after a restart of the machine, or by somebody who has forgotten.
+    /// Asserts that dockerd cannot start, as a reboot or an operator might attempt.
     pub fn docker_is_kept_from_starting(&self) {
         let output = wait::output(&mut self.dockerd("other")).expect("dockerd ends");
         let told = String::from_utf8_lossy(&output.stderr);
@@ -115,22 +115,22 @@ impl Machine {
         self.dir.join("data")
     }
 
-    /// What purging Docker's package does.
+    /// Removes Docker's data directory, as purging the package would.
     pub fn remove_dockers_dir(&self) {
         wait::stdout(self.inside("sh").args(["-c", "umount \"$0\"; rm -r \"$0\""]).arg(self.root()));
     }
 
-    /// The stock client at Docker's socket, whoever answers there.
+    /// Returns a Docker CLI client for Docker's socket, which either engine may be serving.
     pub fn docker(&self) -> Docker {
         self.nodes.docker(1).at(&self.dir.join("sock"))
     }
 
-    /// Gantry's client at Gantry's socket.
+    /// Returns a Gantry CLI client for Gantry's socket.
     pub fn gantry(&self) -> Docker {
         self.nodes.cli(1)
     }
 
-    /// Who answers at Docker's socket: `docker`, `gantry` or `nobody`.
+    /// Returns the engine serving Docker's socket: `docker`, `gantry` or `nobody`.
     pub fn engine(&self) -> &'static str {
         let told = self.docker().try_run(["info", "--format", "{{.DockerRootDir}}"]);
         match told.out.trim() {
@@ -140,7 +140,7 @@ impl Machine {
         }
     }
 
-    /// The command line of a migration with these flags.
+    /// Builds a `migrate docker` command line.
     pub fn line(&self, flags: &str) -> String {
         format!("migrate docker --from {} {flags}", self.docker().socket().display())
     }
@@ -160,18 +160,18 @@ impl Machine {
         wait::until(what, WAIT_TIMEOUT, ask)
     }
 
-    /// The answer to a request from another machine.
+    /// Polls `url` from outside the node until it responds, and returns the body.
     pub fn answers(&self, url: &str) -> String {
         self.until(url, || self.nodes.try_from_outside(url))
     }
 
-    /// Docker's containers, with their processes.
+    /// Returns the names and PIDs of Docker's containers.
     pub fn fingerprint(&self) -> String {
         let ids = self.docker().ok("ps -aq");
         self.docker().ok(&format!("inspect --format {{{{.Name}}}}={{{{.State.Pid}}}} {ids}"))
     }
 
-    /// The checksums of all that Docker has outside the content of volumes.
+    /// Returns checksums of Docker's state files, excluding volume contents.
     pub fn records(&self) -> String {
         let script = "cd \"$0\" && find . -type f ! -path '*/_data/*' ! -path ./plugins/tmp -size -1024k -print0 | sort -z | xargs -0 cksum";
         wait::stdout(Command::new("sh").args(["-c", script]).arg(self.root()))
@@ -194,7 +194,7 @@ impl Drop for Machine {
                 &log[log.floor_char_boundary(log.len().saturating_sub(3000))..]
             );
         }
-        // The playground ends all processes in its namespaces, also a Docker that Gantry has started.
+        // The playground kills all processes in its namespaces, including a dockerd started by Gantry.
         if let Some(mut daemon) = self.daemon.take() {
             let _ended = daemon.kill().and_then(|()| daemon.wait());
         }

@@ -1,5 +1,5 @@
-//! A server as people have it: PostgreSQL with data, a Compose project of five services behind nginx, a private registry, a
-//! container in the host's network, and one with a fixed address.
+//! A realistic server: PostgreSQL with data, a five-service Compose project behind nginx, a private registry,
+//! a host-network container and a container with a static IP.
 
 use crate::docker_migration::machine::{self, Machine};
 use acceptance::docker::Docker;
@@ -35,7 +35,7 @@ const REGISTRY: &str =
 const POSTGRES: &str =
     "[ -s /data/db/PG_VERSION ] || initdb --no-sync -D /data/db; exec postgres -D /data/db -k /tmp";
 
-/// Debian's servers, with the libraries that they need.
+/// Downloads Debian's server packages and their libraries.
 const FETCH_PACKAGES: &str = r#"set -e; mkdir -p "$0/tree" "$0/packages"; cd "$0/packages"
 apt-get -qq -o APT::Sandbox::User=root download nginx docker-registry
 for package in *.deb; do dpkg -x "$package" .; done
@@ -58,9 +58,9 @@ fn servers() -> PathBuf {
 pub struct Server<'m> {
     machine: &'m Machine,
     docker: Docker,
-    /// The digest under which the registry has the small image.
+    /// Digest of the small image pushed to the registry.
     pushed: String,
-    /// The containers' ids, names and addresses.
+    /// Container IDs, names and addresses.
     containers: String,
 }
 
@@ -125,7 +125,7 @@ impl<'m> Server<'m> {
         compose.ok(&format!("-f {} {line}", self.machine.nodes.path("compose.yaml").display()));
     }
 
-    /// Makes the project's containers and networks anew.
+    /// Recreates the project's containers and networks.
     pub fn renew_project(&self) {
         self.compose("down");
         self.compose("up -d");
@@ -152,7 +152,7 @@ impl<'m> Server<'m> {
         self.docker.ok(&format!("inspect --format {{{{.Id}}}},{{{{.State.Status}}}},{{{{.HostConfig.RestartPolicy.Name}}}} {names}"))
     }
 
-    /// Everything works through Docker's socket, at which this engine answers. The database has these rows.
+    /// Asserts that `engine` serves Docker's socket, all workloads work and the database contains `rows`.
     pub fn works_under(&self, engine: &str, rows: &[&str]) {
         let machine = self.machine;
         assert_eq!(machine.engine(), engine);
@@ -164,7 +164,7 @@ impl<'m> Server<'m> {
         machine.answers("http://NODE1:8081/");
         machine.nodes.on_node(1, "http://10.77.0.99:80/");
         self.docker.ok("exec shop-worker-1 /sample-server get http://store/");
-        // The way out, to a port of the machine outside.
+        // Check outbound connectivity.
         let outside = std::net::TcpListener::bind((machine.nodes.outside_address(), 0)).expect("a port");
         let address = outside.local_addr().expect("its address");
         std::thread::spawn(move || outside.accept().map(drop));
@@ -172,7 +172,7 @@ impl<'m> Server<'m> {
         assert!(machine.answers("http://NODE1:5001/v2/small/tags/list").contains(r#"["1"]"#));
         self.docker.ok(&format!("image inspect {}", self.pushed));
         self.docker.ok(&format!("pull {}", self.pushed));
-        // docker compose takes the project for its own, and finds nothing to do.
+        // Docker Compose recognizes the project as up to date.
         self.compose("up -d");
         machine.until("all containers run", || wait::that(self.list() == self.containers, self.list()));
     }

@@ -1,4 +1,4 @@
-//! A swarm of one node.
+//! Migration of a single-node swarm.
 
 use crate::docker_migration::machine::{Kind, Machine};
 use acceptance::wait;
@@ -40,7 +40,7 @@ pub fn services((): &()) {
     let refused = gantry.fails(&machine.line("--yes"));
     assert!(refused.out.contains("service once: it is a job"), "{}", refused.out);
     let refused = gantry.fails(&machine.line("--yes --skip once"));
-    assert!(refused.err.contains("secret key can't be read from Docker"), "{}", refused.err);
+    assert!(refused.err.contains("secret key cannot be read from Docker"), "{}", refused.err);
     let (code, screen) = gantry.typed(&machine.line("--yes --skip once"), "Secret key", b"hush\n");
     assert!(code == 0 && !screen.contains("hush"), "{screen}");
 
@@ -59,13 +59,13 @@ pub fn services((): &()) {
     machine.until("Docker runs the services again", are_up);
     assert_eq!(docker.inspect("guest")["State"]["Status"], "running");
 
-    // The daemon dies when it has founded its cluster.
+    // Kill the daemon after it has initialized the cluster.
     let secret = machine.nodes.path("key");
     std::fs::write(&secret, "hush").expect("a file");
     let mut client =
         gantry.spawn(&machine.line(&format!("--yes --skip once --secret key={}", secret.display())));
     let mut lines = BufReader::new(client.stdout.take().expect("its output")).lines().map_while(Result::ok);
-    assert!(lines.any(|line| line.contains("Making the services")));
+    assert!(lines.any(|line| line.contains("Creating services")));
     machine.nodes.kill_daemon(1);
     let _ended = client.kill().and_then(|()| client.wait());
     machine.nodes.start_daemon(1);
@@ -82,5 +82,5 @@ pub fn services((): &()) {
 
     machine.stop_docker();
     let refused = gantry.fails(&format!("migrate docker --yes --data-root {}", machine.root().display()));
-    assert!(refused.out.contains("keeps its services encrypted"), "{}", refused.out);
+    assert!(refused.out.contains("services are encrypted while Docker is stopped"), "{}", refused.out);
 }

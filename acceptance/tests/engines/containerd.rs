@@ -1,4 +1,4 @@
-//! containerd with its own client ctr. Its runc shim calls our runtime.
+//! Tests with containerd and ctr, using gantry-runtime behind the runc shim.
 
 use crate::engines::Engines;
 use acceptance::docker::CommandOutput;
@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Engines>] = &[
     case("containerd_runs_and_gives_output_and_exit_code", runs_and_gives_output_and_exit_code),
     full("containerd_execs_in_a_running_task", execs_in_a_running_task),
@@ -18,7 +18,7 @@ pub const CASES: &[Case<Engines>] = &[
     full("containerd_maps_ids_limits_and_filters", maps_ids_limits_and_filters),
 ];
 
-/// The name that images from docker.io get.
+/// The fully qualified image name.
 const IMAGE: &str = "docker.io/library/sample:1";
 
 /// A running containerd.
@@ -70,7 +70,7 @@ impl Containerd {
         answer.out.trim_end().to_owned()
     }
 
-    /// The arguments of `ctr run` with these options, for a container with this name.
+    /// Builds the `ctr run` arguments for a container.
     fn run_words(&self, options: &str, name: &str, program: &[&str]) -> Vec<String> {
         let group = format!("{}/{name}", self.pen.parent());
         let mut words = vec!["run".to_owned()];

@@ -1,5 +1,4 @@
-//! An engine with the command line of `docker run`: Debian's dockerd or Podman, in a pen, configured to use
-//! one runtime.
+//! A sandboxed dockerd or Podman from Debian, configured to use a given OCI runtime.
 
 use acceptance::docker::{self, CommandOutput};
 use acceptance::sandbox::{Sandbox, finish};
@@ -8,10 +7,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// The image of all cases.
+/// The image used by all tests.
 pub const IMAGE: &str = "localhost/sample:1";
 
-/// Which engine it is, for the cases in which they differ.
+/// The engine type, for tests in which the engines behave differently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// Debian's dockerd with the docker command.
@@ -20,10 +19,10 @@ pub enum Kind {
     Podman,
 }
 
-/// The unprivileged user of [`Engine::rootless`], who exists only in its pen.
+/// The unprivileged user for [`Engine::rootless`], which exists only in the sandbox.
 const USER: &str = "4242";
 
-/// Creates that user with a home directory and a range of subordinate ids. The host's files stay unchanged.
+/// Creates [`USER`] with a home directory and subordinate ID range, without modifying host files.
 const ADD_USER: &str = "\
     cd \"$1\" && (cat /etc/passwd; echo \"gty-user:x:4242:4242::$1/user:/bin/sh\") > passwd && \
     (cat /etc/group; echo 'gty-user:x:4242:') > group && echo gty-user:200000:65536 > ids && \
@@ -34,11 +33,11 @@ const ADD_USER: &str = "\
 
 /// A running engine.
 pub struct Engine {
-    /// Which one.
+    /// The engine type.
     pub kind: Kind,
     pen: Sandbox,
     runtime: String,
-    /// Whether it runs as an unprivileged user.
+    /// Whether the engine runs as an unprivileged user.
     rootless: bool,
 }
 
@@ -96,7 +95,7 @@ impl Engine {
         self.ok_args(&["import", "-c", "ENV PATH=/usr/bin:/bin", &path, IMAGE]);
     }
 
-    /// A command of the engine's client.
+    /// Builds a command for the engine's CLI.
     pub fn command(&self, args: &[&str]) -> Command {
         let at = |name: &str| self.pen.path(name).display().to_string();
         let (first, rest) = args.split_first().unwrap_or((&"version", &[]));
@@ -141,7 +140,7 @@ impl Engine {
         command
     }
 
-    /// Podman, run as the engine's user.
+    /// Builds a `podman` command that runs as the engine's user.
     fn podman_command(&self) -> Command {
         if !self.rootless {
             return self.pen.command("podman");
@@ -154,7 +153,7 @@ impl Engine {
         command
     }
 
-    /// Runs a line, split at spaces, and returns its result, whether it succeeds or fails.
+    /// Runs a whitespace-separated command line and returns its output, even on failure.
     pub fn run(&self, line: &str) -> CommandOutput {
         self.run_args(&line.split_whitespace().collect::<Vec<_>>())
     }
@@ -164,7 +163,7 @@ impl Engine {
         finish(&mut self.command(args))
     }
 
-    /// Runs a line that must succeed, and returns its trimmed output.
+    /// Runs a command line and returns its trimmed stdout. Panics on failure.
     pub fn ok(&self, line: &str) -> String {
         self.ok_args(&line.split_whitespace().collect::<Vec<_>>())
     }
@@ -194,8 +193,7 @@ impl Engine {
         self.ok_args(&args)
     }
 
-    /// Starts a container that does nothing until it is told to stop. It is removed when the guard is
-    /// dropped.
+    /// Starts a container that idles until stopped. It is removed when the guard is dropped.
     pub fn sleeper<'e>(&'e self, name: &'e str, options: &str) -> ContainerGuard<'e> {
         let script = "trap 'exit 0' TERM; echo ready; while true; do sleep 1 & wait; done";
         let mut args = vec!["run", "-d", "--name", name];
@@ -207,8 +205,8 @@ impl Engine {
         guard
     }
 
-    /// Waits until a sleeper has reported this many times that it is ready. Before that, signals have no
-    /// effect, because process 1 ignores those for which it has no handler.
+    /// Waits until a sleeper container has logged `ready` the given number of times. Earlier signals would be
+    /// lost, because PID 1 ignores signals that have no handler.
     pub fn await_ready(&self, name: &str, times: usize) {
         wait::until("the sleeper is ready", Duration::from_secs(20), || {
             let logs = self.ok(&format!("logs {name}"));
@@ -216,7 +214,7 @@ impl Engine {
         });
     }
 
-    /// A field of `inspect`.
+    /// Runs `inspect` with a format template.
     pub fn inspect(&self, name: &str, format: &str) -> String {
         self.ok_args(&["inspect", "--format", format, name])
     }
@@ -226,7 +224,7 @@ impl Engine {
         terminal::typed(&self.command(&line.split_whitespace().collect::<Vec<_>>()), input)
     }
 
-    /// Content of a file in a container's cgroup, on the host. Works for v1 (`memory/…`) and v2.
+    /// Reads a file in a container's cgroup from the host. Supports v1 (`memory/…`) and v2.
     pub fn cgroup_file(&self, id: &str, controller: &str, file: &str) -> String {
         let name = if self.kind == Kind::Podman { format!("libpod-{id}") } else { id.to_owned() };
         let below = |root: &str| format!("{root}{}/{name}/{file}", self.pen.parent());
@@ -237,7 +235,7 @@ impl Engine {
     }
 }
 
-/// Writes Podman's configuration, with its storage below a directory of the pen.
+/// Writes Podman's configuration, placing its storage under `dir` in the sandbox.
 fn set_up_podman(pen: &Sandbox, dir: &str) {
     // By default Podman requests a million file descriptors and processes, which a machine without
     // CAP_SYS_RESOURCE cannot grant.
@@ -254,7 +252,7 @@ fn write(pen: &Sandbox, name: &str, text: &str) {
     std::fs::write(&path, text).unwrap_or_else(|e| panic!("write {}: {e}", path.display()));
 }
 
-/// A container that is removed at the end of its case.
+/// A guard that removes a container on drop.
 pub struct ContainerGuard<'e> {
     engine: &'e Engine,
     name: &'e str,

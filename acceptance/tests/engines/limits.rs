@@ -11,8 +11,7 @@ crate::engines::for_both! {
     cpus_are_those_asked_for,
 }
 
-/// Reads the cgroup file of whichever version the machine has. A test that reads only v1 would show nothing
-/// on newer machines.
+/// Reads the v1 or v2 cgroup file, whichever the host uses.
 fn limit(engine: &Engine, id: &str, controller: &str, v1: &str, v2: &str) -> String {
     let file = if std::path::Path::new(&format!("/sys/fs/cgroup/{controller}")).exists() { v1 } else { v2 };
     engine.cgroup_file(id, controller, file)

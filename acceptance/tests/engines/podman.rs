@@ -1,11 +1,10 @@
-//! Features that Podman has and Docker lacks: pods, a user namespace for each container, engines of
-//! unprivileged users.
+//! Podman-specific features: pods, per-container user namespaces and rootless mode.
 
 use crate::engines::Engines;
 use crate::engines::engine::IMAGE;
 use acceptance::suite::{Case, full};
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Engines>] = &[
     full("podman_maps_ids_into_a_user_namespace", maps_ids_into_a_user_namespace),
     full("podman_pods_share_namespaces", pods_share_namespaces),
@@ -43,7 +42,7 @@ fn rootless_maps_ids(engines: &Engines) {
     let map = "tr -s ' ' < /proc/self/uid_map; id -u";
     assert_eq!(engine.sh("", map), " 0 4242 1\n 1 200000 65536\n0");
     assert_eq!(engine.sh("--user 7:8", "id -u; id -g"), "7\n8");
-    // The user has the same id inside as outside.
+    // The UID is the same inside and outside the container.
     assert_eq!(engine.sh("--userns keep-id", "id -u"), "4242");
 }
 

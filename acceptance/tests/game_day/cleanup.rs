@@ -1,4 +1,4 @@
-//! Nothing is left behind, whoever dies.
+//! Injected faults are cleaned up no matter which process dies.
 
 use crate::game_day::packets::answered;
 use crate::game_day::processes::{on_disk, ticker, ticks_ahead, write_time, writes_fast};
@@ -20,7 +20,7 @@ pub const CASES: &[Case<Nodes>] = &[
     full("without managers the stop button works, and faults end by themselves", managers),
 ];
 
-/// Victims on the third node, with one fault of each mechanism.
+/// Target containers on the third node, with one fault per injection mechanism.
 struct Victims {
     neighbour: Container,
     cut_off: Container,
@@ -69,14 +69,14 @@ impl Victims {
         files.filter_map(|file| std::fs::read_to_string(file).ok()).any(|text| text.contains("524288"))
     }
 
-    /// What the kernel takes back when an injector dies.
+    /// Waits until the pause and network faults are lifted, which the kernel does when an injector dies.
     fn run_and_talk(&self) {
         wait::until("they run and talk", WAIT_TIMEOUT, || {
             wait::that(!self.is_paused() && !has_rules(&self.cut_off), "not yet")
         });
     }
 
-    /// This needs no daemon.
+    /// Waits until all faults are lifted. Works without the daemon.
     fn are_free(&self) {
         self.run_and_talk();
         ticks_ahead(&self.ticker, 0);
@@ -89,12 +89,12 @@ fn has_rules(guest: &Container) -> bool {
     chains.iter().any(|chain| chain.table.starts_with("gantry-fault"))
 }
 
-/// A file of a process or thread in /proc; empty if that is gone.
+/// Reads a process's or thread's /proc file. Returns an empty string if it has exited.
 fn read(pid: Pid, name: &str) -> String {
     std::fs::read_to_string(format!("/proc/{}/{name}", pid.as_raw_pid())).unwrap_or_default()
 }
 
-/// The processes or threads in a folder of /proc.
+/// Lists the process or thread IDs in a /proc directory.
 fn pids_in(dir: &str) -> impl Iterator<Item = Pid> + use<> {
     let entries = std::fs::read_dir(dir).expect("processes").flatten();
     entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?))
@@ -106,7 +106,7 @@ fn parent_of(pid: Pid) -> Option<Pid> {
     )
 }
 
-/// Stops a process, and waits until none of its threads runs.
+/// Sends SIGSTOP and waits until all of the process's threads have stopped.
 fn stop(pid: Pid) {
     kill_process(pid, Signal::STOP).expect("the process");
     wait::until("its threads have stopped", WAIT_TIMEOUT, || {
@@ -115,7 +115,7 @@ fn stop(pid: Pid) {
     });
 }
 
-/// The injectors of the third node's daemon.
+/// Returns the PIDs of the third node's injectors.
 fn injector_pids(nodes: &Nodes) -> Vec<Pid> {
     let socket = nodes.docker(3).socket().display().to_string();
     let is_own = |pid: &Pid| {
@@ -137,7 +137,7 @@ fn daemon(nodes: &Nodes) {
         wait::that(nodes.gantry(1, &["fault", "stop", "--all"]).err.contains("node3"), "no")
     });
     nodes.start_daemon(3);
-    has(&noted(nodes, "cut", 1, why_ended)[0], &["the daemon died"]);
+    has(&noted(nodes, "cut", 1, why_ended)[0], &["the previous daemon exited unexpectedly"]);
     wait::until("packets pass", WAIT_TIMEOUT, || {
         wait::that(answered(&victims.neighbour, &victims.cut_off) == 50, "not all")
     });
@@ -152,12 +152,12 @@ fn injectors(nodes: &Nodes) {
     assert_eq!(pids.len(), 4);
     signal(&pids, Signal::KILL);
     victims.are_free();
-    NAMES.iter().for_each(|name| assert_eq!(noted(nodes, name, 1, why_ended), ["its injector was killed"]));
+    NAMES.iter().for_each(|name| assert_eq!(noted(nodes, name, 1, why_ended), ["the injector was killed"]));
 
     inject(nodes, "clock2", 1, "--target container=ticker --clock 7h");
     inject(nodes, "disk2", 1, "--target container=victim --disk-rate 512k");
-    // Neither may see the other's death. It is the daemon that is stopped for this: the kernel would continue stopped
-    // injectors when their process group loses its daemon (exit(3)).
+    // Neither side may observe the other's death. Suspend the daemon rather than the injectors, because the
+    // kernel would resume them once their process group is orphaned (exit(3)).
     let pids = injector_pids(nodes);
     stop(parent_of(pids[0]).expect("their daemon"));
     signal(&pids, Signal::KILL);
@@ -183,7 +183,7 @@ fn managers(nodes: &Nodes) {
     nodes.kill_daemon(2);
     let stopped = nodes.gantry(3, &["fault", "stop", "pause"]);
     assert!(stopped.code == 1 && !victims.is_paused(), "{}", stopped.err);
-    has(&stopped.err, &["can't store the stop"]);
+    has(&stopped.err, &["failed to record the stop"]);
     victims.are_free();
     nodes.start_daemon(1);
     nodes.start_daemon(2);
@@ -191,5 +191,5 @@ fn managers(nodes: &Nodes) {
         wait::that(report(nodes, 1, "pause")?.fault.state == FaultState::Stopped, "not yet")
     });
     assert_eq!(noted(nodes, "pause", 1, why_ended), ["the fault was stopped"]);
-    assert_eq!(noted(nodes, "cut", 1, why_ended), ["the managers do not answer"]);
+    assert_eq!(noted(nodes, "cut", 1, why_ended), ["the managers are unreachable"]);
 }

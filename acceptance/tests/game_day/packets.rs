@@ -1,4 +1,4 @@
-//! Faults of the network, as a neighbour measures them.
+//! Network faults, measured from a neighboring container.
 
 use crate::game_day::{Container, during, fault, has, inject, noted, why_not};
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -19,7 +19,7 @@ pub const CASES: &[Case<Nodes>] = &[
     case("DNS is wrong, slow or silent for the named names", dns),
 ];
 
-/// Two containers in a network of the first node.
+/// Starts two containers on a shared network on the first node.
 fn pair(nodes: &Nodes) -> (Container, Container) {
     nodes.docker(1).ok("network create --ipv6 yard");
     (
@@ -28,16 +28,16 @@ fn pair(nodes: &Nodes) -> (Container, Container) {
     )
 }
 
-/// What has come back of numbered datagrams, in the order of arrival: their numbers, and how long they took in ms.
+/// Sequence numbers and round-trip times (ms) of echoed datagrams, in arrival order.
 pub struct Echoes(pub Vec<(u32, f64)>);
 
-/// Datagrams that a neighbour sends to a port.
+/// Parameters for a series of UDP probes.
 pub struct Pings {
     pub port: u16,
     pub count: u32,
-    /// So many in a millisecond.
+    /// Datagrams per millisecond.
     pub pace: u32,
-    /// For so long after the last one, answers count.
+    /// How long to wait for replies after the last datagram.
     pub timeout: Duration,
 }
 
@@ -54,7 +54,7 @@ impl Pings {
         let (own, echo) = (from.inside(|| open(0)), to.inside(|| open(self.port)));
         let begin = Instant::now();
         let end = begin + Duration::from_millis(u64::from(self.count / self.pace)) + self.timeout;
-        // The threads inherit this. Other work on this machine would count as latency.
+        // Raise the priority, which the threads inherit, so that host load does not show up as latency.
         let nice = |value| rustix::process::setpriority_process(None, value).expect("a priority");
         let usual = rustix::process::getpriority_process(None).expect("a priority");
         nice(-19);
@@ -71,7 +71,7 @@ impl Pings {
                     std::thread::sleep(due.saturating_duration_since(Instant::now()));
                     let bytes =
                         [&number.to_ne_bytes()[..], &begin.elapsed().as_secs_f64().to_ne_bytes()].concat();
-                    // What can't be sent is missing in the result.
+                    // Send failures count as packet loss.
                     drop(own.send_to(&bytes, (address, self.port)));
                 }
             });
@@ -93,7 +93,7 @@ impl Pings {
 }
 
 impl Echoes {
-    /// The time within which this part has come back.
+    /// Returns the round-trip time at quantile `part`, in milliseconds.
     pub fn within(&self, part: f64) -> f64 {
         let mut times: Vec<f64> = self.0.iter().map(|(_, time)| *time).collect();
         times.sort_by(f64::total_cmp);
@@ -110,7 +110,7 @@ impl Echoes {
     }
 }
 
-/// How many of a few datagrams come back.
+/// Sends a few datagrams and returns the number of replies.
 pub fn answered(from: &Container, to: &Container) -> usize {
     Pings::FEW.send(from, to, to.ip()).0.len()
 }
@@ -124,11 +124,12 @@ fn latency(nodes: &Nodes) {
             victim.ip(),
         )
     };
-    // The least of three, because other work on this machine only adds to it.
+    // Take the minimum of three runs, because host load only adds latency.
     let plain = (0..3).map(|_| measure(0).within(0.25)).fold(f64::MAX, f64::min);
     for ms in [10, 600, 2000] {
-        // Other work on this machine delays many packets, and never hurries one. So the median is only printed, and the fastest
-        // packet decides. Two wake-ups of a shared machine may take most of the 0.5 ms that 10 ms allow.
+        // Host load only delays packets, so assert on the fastest one and merely print the median. On a
+        // shared machine, two wakeups can use up most of a 5% tolerance (0.5 ms at 10 ms), hence the 2 ms
+        // floor.
         let holds = |lost, least: f64| lost == 0 && (least - ms as f64).abs() < (ms as f64 * 0.05).max(2.0);
         let (lost, late, added, slow, least) = during(nodes, &format!("--latency {ms}ms"), || {
             let echoes = measure(ms);
@@ -156,7 +157,7 @@ fn parts(nodes: &Nodes) {
         let pings = Pings { count: 2000, pace: 5, timeout: Duration::from_millis(500), ..Pings::FEW };
         ["IPAddress", "GlobalIPv6Address"].map(|field| pings.send(&neighbour, &victim, victim.address(field)))
     };
-    // The first packets find the neighbours.
+    // The first packets trigger neighbor discovery.
     assert!(both().iter().all(|echoes| echoes.0.len() > 1900));
     for (flags, expected) in
         [("--loss 20%", 1600), ("--loss 50% --direction both", 500), ("--duplicate 25%", 2500)]
@@ -172,7 +173,7 @@ fn bandwidth(nodes: &Nodes) {
     let (neighbour, victim) = pair(nodes);
     let rate = |from: &Container, to: &Container| from.flow_to(&to.listen()).rate(Duration::from_secs(2));
     let both = || [rate(&neighbour, &victim), rate(&victim, &neighbour)];
-    // After a loss TCP hands over at once what it has kept back, so one try may show too much or too little.
+    // TCP delivers buffered data in a burst after a loss, so a single sample may be too high or too low.
     let shows = |flags: &str, wanted: [Range<f64>; 2]| {
         let once = || {
             let rates = both();
@@ -193,7 +194,7 @@ fn cut(nodes: &Nodes) {
     let db = nodes.service("db").network("town").flags("--label side=b").create();
     let _cache = nodes.service("cache").network("town").create();
     let web = nodes.service("web").replicas(2).network("town").flags("--container-label side=a").create();
-    // A refused connection would come back at once. A cut says nothing.
+    // A partition drops packets silently, whereas a refused connection would fail immediately.
     let reach = |name: &str| -> Vec<bool> {
         let all = (1..=3).flat_map(|node| {
             web.containers_on(node).into_iter().map(move |id| Container::find(nodes, node, &id))
@@ -225,7 +226,7 @@ fn cut(nodes: &Nodes) {
 }
 
 fn zones(nodes: &Nodes) {
-    // The leader stays out of it, so that no election comes between.
+    // Exclude the leader to avoid triggering an election.
     let mut numbers = [1, 2, 3];
     numbers.sort_by_key(|node| {
         nodes.docker(*node).ok("node inspect self -f {{.ManagerStatus.Leader}}") == "true"
@@ -276,5 +277,5 @@ fn dns(nodes: &Nodes) {
 
     nodes.docker(1).ok(&format!("run -d --name open --network host {IMAGE} sleep 600"));
     fault(nodes, "create whole --target container=open --cut --for 1m");
-    has(&noted(nodes, "whole", 1, why_not)[0], &["the whole node would be hit"]);
+    has(&noted(nodes, "whole", 1, why_not)[0], &["would affect the whole node"]);
 }

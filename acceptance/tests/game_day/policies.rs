@@ -20,7 +20,7 @@ fn budget(nodes: &Nodes) {
     let first = inject(nodes, "slow", 1, "--target service=web --latency 50ms --min-healthy 2");
     assert_eq!(inject(nodes, "lossy", 1, "--target service=web --loss 1%"), first);
     fault(nodes, "create more --target service=web --pause --max all --min-healthy 3 --for 1m");
-    has(&noted(nodes, "more", 1, why_not)[0], &["of 3 of web", "min-healthy is 3"]);
+    has(&noted(nodes, "more", 1, why_not)[0], &["web would have", "of 3 healthy", "below min-healthy 3"]);
     assert_eq!(fault(nodes, "ps -q"), format!("{0}\n{0}", first[0]));
     has(&fault(nodes, "ls"), &["slow", "latency 50ms", "service=web", "running"]);
 
@@ -29,7 +29,7 @@ fn budget(nodes: &Nodes) {
     let (node, other) = all.find(|(node, id)| !name_of(*node, id).contains(&first[0])).expect("another task");
     nodes.docker(node).ok(&format!("kill {other}"));
     noted(nodes, "slow", 1, why_ended);
-    has(&noted(nodes, "slow", 1, why_not)[0], &["is let go", "min-healthy is 2"]);
+    has(&noted(nodes, "slow", 1, why_not)[0], &["fault lifted from", "below min-healthy 2"]);
     assert_eq!(fault(nodes, "stop --all").lines().count(), 3);
     assert_eq!(
         (fault(nodes, "ps -q"), fault(nodes, "ls -q -f state=stopped").lines().count()),
@@ -37,7 +37,7 @@ fn budget(nodes: &Nodes) {
     );
 }
 
-/// Writes a file, and plays it.
+/// Writes a game day file and runs it.
 fn play(nodes: &Nodes, text: &str) -> acceptance::docker::CommandOutput {
     let path = nodes.path("day.yml");
     std::fs::write(&path, text).expect("the file");
@@ -58,7 +58,7 @@ fn game_day(nodes: &Nodes) {
         .nth(1)
         .and_then(|rest| rest.split("```").next())
         .expect("the file");
-    // Its minutes are played in seconds.
+    // Scale minutes down to seconds.
     let file = [("2m", "12s"), ("1m", "6s"), ("10s", "2s"), ("30s", "5s")]
         .iter()
         .fold(file.to_owned(), |file, (long, short)| {
@@ -73,10 +73,11 @@ fn game_day(nodes: &Nodes) {
         report.requests.iter().find(|row| row.subject.starts_with("http://")).expect("the probe")
     });
     assert!(rounds == 2 && probe.in_rounds.count > 10 && probe.otherwise.count > 20, "{slow:?}");
-    // The front door gives a slow task one request at a time. Those few may all come from the probe of the later fault.
+    // The reverse proxy sends a slow task one request at a time, so all slow requests may belong to the later
+    // fault's probe.
     assert!(probe.in_rounds.slowest.max(later.otherwise.slowest) > 0.5, "{probe:?} {later:?}");
     assert!(
-        slow.requests.iter().any(|row| row.subject == "shop at the front door" && row.in_rounds.count > 0),
+        slow.requests.iter().any(|row| row.subject == "shop via HTTP ingress" && row.in_rounds.count > 0),
         "{slow:?}"
     );
 }
@@ -87,7 +88,7 @@ fn expectations(nodes: &Nodes) {
         nodes,
         "faults:\n  a: {target: service=web, cut: true, for: 5s}\n  b: {target: service=wbe, cut: true, for: 5s}",
     );
-    has(&wrong.err, &["day.b", "there is no service wbe"]);
+    has(&wrong.err, &["day.b", "no such service: wbe"]);
     has(
         &play(nodes, "faults: {a: {target: service=web, latency: 5}}").err,
         &["day.yml: faults.a.latency: invalid duration"],
@@ -101,7 +102,7 @@ fn expectations(nodes: &Nodes) {
         ),
     );
     assert_eq!(failed.code, 1);
-    has(&failed.out, &["and max-answer-time is", "FAILED: the fault has hit nobody"]);
+    has(&failed.out, &["exceeding max-answer-time", "FAILED: the fault did not affect any target"]);
 }
 
 fn compose(nodes: &Nodes) {
@@ -153,12 +154,12 @@ fn node_down(nodes: &Nodes) {
     wait::until("the new leader keeps the majority", WAIT_TIMEOUT, || {
         let entries = report(nodes, other, "second")?.entries;
         wait::that(
-            entries.iter().filter_map(|entry| why_not(&entry.what)).any(|reason| reason.contains("majority")),
+            entries.iter().filter_map(|entry| why_not(&entry.what)).any(|reason| reason.contains("quorum")),
             format!("{entries:?}"),
         )
     });
     ask("rm second");
-    // The button of the node that is cut off.
+    // Trigger the emergency stop on the partitioned node.
     assert_eq!(nodes.gantry(leader, &["fault", "stop", "--all"]).out.trim(), "dead");
     wait::until("the cluster learns of the stop", WAIT_TIMEOUT * 2, || {
         let report = report(nodes, other, "dead")?;

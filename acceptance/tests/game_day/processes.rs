@@ -1,4 +1,4 @@
-//! Faults of disks, processors, memory, clocks and processes.
+//! Disk, CPU, memory, clock and process faults.
 
 use crate::game_day::{Container, during, fault, has, inject, noted, victim, why_ended, why_not};
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -44,7 +44,7 @@ fn full_disk(nodes: &Nodes) {
     has(&noted(nodes, "nowhere", 1, why_not)[0], &["/missing", "No such file"]);
 }
 
-/// How long it takes to write two megabytes past the cache.
+/// Returns the time taken to write 2 MB, bypassing the page cache.
 pub fn write_time(guest: &Container) -> Duration {
     let begin = Instant::now();
     has(
@@ -54,14 +54,14 @@ pub fn write_time(guest: &Container) -> Duration {
     begin.elapsed()
 }
 
-/// A folder on a real disk, as flags of `run`. The nodes may have their data in memory.
+/// Creates a directory on a real disk and returns the `run` flags to mount it. Node data may be on tmpfs.
 pub fn on_disk() -> (tempfile::TempDir, String) {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let flags = format!("-v {}:/store", dir.path().display());
     (dir, flags)
 }
 
-/// Waits until writing is not slowed down. Two megabytes at 512k take four seconds.
+/// Waits until writes are no longer throttled. Writing 2 MB at 512 kB/s takes four seconds.
 pub fn writes_fast(guest: &Container) {
     wait::until("the disk is fast", WAIT_TIMEOUT, || {
         wait::that(write_time(guest) < Duration::from_secs(3), "it is slow")
@@ -101,20 +101,20 @@ fn pressure(nodes: &Nodes) {
     assert_eq!(guest.sh("echo alive"), "alive");
 }
 
-/// How far ahead a time is that a container has printed, in hours.
+/// Returns how many hours a Unix timestamp is ahead of the host clock.
 fn hours_ahead(seconds: &str) -> i64 {
     let seconds: i64 = seconds.trim().parse().unwrap_or_else(|_| panic!("{seconds:?} is no time"));
     ((seconds - Timestamp::now().as_second()) as f64 / 3600.0).round() as i64
 }
 
-/// A container whose first process writes the time again and again, and starts programs that do.
+/// Starts a container that repeatedly records the time, both from PID 1 and from new child processes.
 pub fn ticker(nodes: &Nodes, node: usize, name: &str) -> Container {
     let script = r#"BEGIN { while (1) { print systime() > "/tmp/new"; close("/tmp/new"); system("busybox date +%s >> /tmp/new; busybox mv /tmp/new /tmp/now; busybox usleep 20000") } }"#;
     nodes.docker(node).ok_args(&["run", "-d", "--name", name, IMAGE, "busybox", "awk", script]);
     Container::find(nodes, node, name)
 }
 
-/// Waits until both times of a ticker are so many hours ahead. It needs no daemon.
+/// Waits until both of a ticker's timestamps are `hours` ahead. Works without the daemon.
 pub fn ticks_ahead(guest: &Container, hours: i64) {
     wait::until(&format!("the clock is {hours} hours ahead"), WAIT_TIMEOUT, || {
         let text = std::fs::read_to_string(format!("/proc/{}/root/tmp/now", guest.pid))
@@ -145,7 +145,7 @@ fn pause(nodes: &Nodes) {
     );
     inject(nodes, "held", 1, "--target container=victim --pause");
     victim.docker.ok("kill victim");
-    assert_eq!(noted(nodes, "held", 1, why_ended), ["the container has ended"]);
+    assert_eq!(noted(nodes, "held", 1, why_ended), ["the container exited"]);
 }
 
 fn kill(nodes: &Nodes) {

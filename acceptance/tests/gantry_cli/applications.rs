@@ -3,14 +3,14 @@
 use acceptance::nodes::Nodes;
 use acceptance::suite::{Case, case, full};
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case("an_image_that_was_built_on_one_node_runs_on_all", an_image_that_was_built_on_one_node_runs_on_all),
     full("commands_reach_every_node_through_a_manager", commands_reach_every_node_through_a_manager),
     full("a_folder_that_other_nodes_lack_is_refused_before", a_dir_that_other_nodes_lack_is_refused_before),
 ];
 
-/// Bytes that do not fit in any buffer on the way.
+/// Larger than any intermediate buffer.
 const LARGE_OUTPUT_BYTES: usize = 5_000_000;
 
 /// Writes a Compose file, and returns its path.
@@ -61,9 +61,9 @@ volumes: {data: {}}
     for number in 1..=3 {
         let there = format!("--node {}", nodes.hostname(number));
         let container = cli.ok(&format!("{there} ps -q --filter label=com.docker.compose.project=reach"));
-        // Much input, much output and the exit code arrive.
+        // Large input, large output and the exit code are all forwarded.
         for _ in 0..5 {
-            // The last piece arrives although the program has ended.
+            // The last chunk must arrive even though the process has exited.
             let copied =
                 cli.with_input(&format!("{there} exec -i {container} cat"), &[b'x'; LARGE_OUTPUT_BYTES]);
             assert_eq!((copied.code, copied.out.len()), (0, LARGE_OUTPUT_BYTES), "{}", copied.err);
@@ -78,7 +78,7 @@ volumes: {data: {}}
         assert!(cli.ok(&format!("{there} volume ls -q")).contains("reach_data"));
         containers.push(container);
     }
-    // A container's host name is the start of its id.
+    // A container's hostname is its short ID.
     let hostname = |number: usize| cli.ok(&format!("compose -p reach exec -T --index {number} web hostname"));
     let mut seen: Vec<String> = (1..=3).map(hostname).collect();
     seen.sort();

@@ -1,4 +1,5 @@
-//! Gantry's client under the name `docker`, beside the stock client and with the stock plug-ins of Debian's newest suite.
+//! Gantry's CLI installed as `docker`, alongside the real Docker CLI and the plugins from Debian's latest
+//! suite.
 
 use acceptance::docker::{CommandOutput, answer};
 use acceptance::nodes::{IMAGE, Nodes, gantry};
@@ -11,7 +12,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case("as_docker_it_says_that_name", as_docker_it_says_that_name),
     full(
@@ -24,7 +25,8 @@ pub const CASES: &[Case<Nodes>] = &[
     full("as_docker_it_passes_stacks_to_the_stock_client", as_docker_it_passes_stacks_to_the_stock_client),
 ];
 
-/// A user's home. In its path `docker` is Gantry, and `stock` is Docker's client. `$NODE` is the first node's address.
+/// A user's home directory. On its `PATH`, `docker` is Gantry and `stock` is the Docker CLI. `$NODE` is the
+/// first node's address.
 struct Home {
     dir: TempDir,
     node: String,
@@ -138,7 +140,7 @@ fn as_docker_it_shares_contexts_with_the_stock_client(nodes: &Nodes) {
 
 fn as_docker_it_is_both_ends_of_ssh(nodes: &Nodes) {
     let home = Home::new(nodes);
-    // As sshd does, this gives the words after the host to a shell.
+    // Like sshd, this fake passes the arguments after the host to a shell.
     home.write("ssh", "#!/bin/sh\necho \"$*\" >called\nwhile [ \"$1\" != -- ]; do shift; done\nshift 2\nexec sh -c \"$*\"\n");
     home.ok("docker context create far --docker host=ssh://anna@far:2222${NODE#unix://}");
     for client in ["docker", "stock"] {
@@ -182,12 +184,12 @@ fn as_docker_it_runs_compose_and_buildx(nodes: &Nodes) {
         home.ok("docker compose version; docker buildx version"),
         home.ok("stock compose version; stock buildx version")
     );
-    // The plug-ins know nothing of this variable.
+    // The plugins do not read `GANTRY_HOST`.
     home.ok("export GANTRY_HOST=$NODE; docker buildx build -t plugged .; docker compose up -d --build");
     home.ok("docker context create near --docker host=$NODE");
     assert_eq!(home.ok("docker --context near compose exec -T web cat /note"), "built");
     assert_eq!(home.try_run("docker -H $NODE compose exec -T web sh -c 'exit 7'").code, 7);
-    // So the plug-in reaches the daemon only by calling the client back.
+    // Force the plugin to reach the daemon through the CLI's `dial-stdio`.
     home.ok("export DOCKER_CLI_PLUGIN_USE_DIAL_STDIO=1; docker context use near; docker compose down");
     assert_eq!(home.ok("docker ps -aq --filter label=com.docker.compose.project=plugged"), "");
     let plugins = home.ok("docker info --format '{{range .ClientInfo.Plugins}}{{.Name}} {{end}}'");
@@ -203,7 +205,7 @@ fn as_docker_it_passes_stacks_to_the_stock_client(nodes: &Nodes) {
     assert!(alone.code != 0 && alone.err.contains("install the package docker-cli"), "{alone:?}");
     home.ok("ln -s stock docker.distrib");
     assert_eq!(home.ok("docker stack config -c stack.yaml"), home.ok("stock stack config -c stack.yaml"));
-    // Both ask the same daemon.
+    // Both clients query the same daemon.
     let (passed, stock) =
         (home.try_run("GANTRY_HOST=$NODE docker stack ls"), home.try_run("stock -H $NODE stack ls"));
     assert_eq!((passed.code, passed.out, passed.err), (stock.code, stock.out, stock.err));

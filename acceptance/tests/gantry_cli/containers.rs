@@ -1,11 +1,11 @@
-//! Commands for existing containers: logs, exec, cp, events, stats, and all that change a container.
+//! Commands for existing containers: logs, exec, cp, events, stats and all mutating commands.
 
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full("logs_follow_tail_and_stamp", logs_follow_tail_and_stamp),
     full("exec_passes_codes_users_and_folders", exec_passes_codes_users_and_dirs),

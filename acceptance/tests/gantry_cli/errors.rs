@@ -1,10 +1,10 @@
-//! Errors: each is reported in full, with the next step if there is one.
+//! CLI errors include the full cause and, where possible, a hint.
 
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case, full};
 use std::path::Path;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full("a_daemon_that_is_not_there_is_named_with_a_hint", a_daemon_that_is_not_there_is_named_with_a_hint),
     full("wrong_lines_name_the_word_and_the_usage", wrong_lines_name_the_word_and_the_usage),

@@ -1,14 +1,14 @@
-//! Every flag of the stock `docker` command also exists in `gantry`, for all commands that both have, and every command and
-//! flag of `docker compose` in `gantry compose`.
+//! Flag parity: `gantry` accepts every `docker` flag on the commands that both have, and `gantry compose` has
+//! every `docker compose` command and flag.
 //!
-//! No daemon is needed. The flags of `docker compose` are recorded.
+//! No daemon is needed. The `docker compose` flags come from a recorded snapshot.
 
 use acceptance::suite::{Case, case};
 use clap::CommandFactory;
 use std::collections::BTreeSet;
 use std::process::Command;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<()>] = &[
     case("every_flag_of_the_stock_client_exists_here", every_flag_of_the_stock_client_exists_here),
     case(
@@ -60,7 +60,7 @@ fn commands() -> Vec<Vec<&'static str>> {
     single.chain(management.split('|').map(|words| words.split_whitespace().collect())).collect()
 }
 
-/// Short and long flags that `docker … --help` prints.
+/// Parses the short and long flags from `docker … --help`.
 fn flags_of_docker(words: &[&str]) -> BTreeSet<(Option<char>, String)> {
     let output = Command::new(acceptance::docker::executable())
         .args(words)
@@ -74,7 +74,7 @@ fn flags_of_docker(words: &[&str]) -> BTreeSet<(Option<char>, String)> {
         let (first, second) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
         let short = first.strip_suffix(',').and_then(|s| s.strip_prefix('-')).and_then(|s| s.chars().next());
         let long = if short.is_some() { second } else { first };
-        // Flags begin at the seventh column. Deeper lines are their explanations.
+        // Flags start by column 7. Lines indented further continue a description.
         let indent = line.len() - line.trim_start().len();
         if let Some(long) = long.strip_prefix("--").filter(|_| indent <= 6) {
             flags.insert((short, long.to_owned()));
@@ -83,7 +83,7 @@ fn flags_of_docker(words: &[&str]) -> BTreeSet<(Option<char>, String)> {
     flags
 }
 
-/// The flag, if a command does not have it.
+/// Returns the flag's name if `command` does not accept it.
 fn lacks(command: &clap::Command, short: Option<char>, long: &str) -> Option<String> {
     let argument = command
         .get_arguments()
@@ -122,7 +122,7 @@ fn every_flag_of_the_stock_client_exists_here(_: &()) {
     assert!(missing.is_empty(), "{} flags are missing:\n{}", missing.len(), missing.join("\n"));
 }
 
-/// Groups of commands that are refused as a whole, with a reason.
+/// Command groups that are rejected entirely, with an explanation.
 const REFUSED: [&str; 2] = ["bridge", "alpha"];
 
 fn every_command_and_flag_of_docker_compose_exists_here(_: &()) {

@@ -1,10 +1,10 @@
-//! Images: pull and push with progress on a terminal and in a file, archives, tags, removal, and why a
-//! removal is refused.
+//! Image commands: pull and push progress with and without a TTY, archives, tags, removal and removal
+//! conflicts.
 
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case, full};
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case("push_and_pull_tell_each_layer", push_and_pull_tell_each_layer),
     full("pull_shows_bars_on_a_terminal", pull_shows_bars_on_a_terminal),

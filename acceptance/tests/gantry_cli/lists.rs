@@ -1,4 +1,4 @@
-//! Lists compared with those of the stock client: the same tables, fields and filters.
+//! List commands match the Docker CLI's tables, fields and filters.
 
 use acceptance::docker::Docker;
 use acceptance::nodes::{IMAGE, Nodes};
@@ -7,7 +7,7 @@ use acceptance::wait;
 use serde_json::Value;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full("ps_looks_as_dockers", ps_looks_as_dockers),
     full("images_and_history_look_as_dockers", images_and_history_look_as_dockers),
@@ -19,8 +19,7 @@ pub const CASES: &[Case<Nodes>] = &[
 /// Ages change every second during an object's first minute, so two slow calls may differ until that is over.
 const AGES_STABLE: Duration = Duration::from_secs(90);
 
-/// Checks that both clients print the same. Ages change between two calls, so the comparison is repeated
-/// until it succeeds.
+/// Asserts that both clients print the same output. Retries, because relative times can change between calls.
 fn same(nodes: &Nodes, line: &str) {
     let words: Vec<&str> = line.split_whitespace().collect();
     same_words(nodes, &words);
@@ -34,7 +33,7 @@ fn same_words(nodes: &Nodes, words: &[&str]) {
     });
 }
 
-/// Checks that our JSON lines have every field of docker's. They may have more.
+/// Asserts that Gantry's JSON output has every field of Docker's. Extra fields are allowed.
 fn same_fields(nodes: &Nodes, line: &str, without: &[&str]) {
     let rows = |client: &Docker| -> Vec<Value> {
         let text = client.ok(&format!("{line} --format json"));

@@ -5,7 +5,7 @@ use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full("run_keeps_the_two_outputs_apart", run_keeps_the_two_outputs_apart),
     full(

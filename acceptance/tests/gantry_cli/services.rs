@@ -1,5 +1,4 @@
-//! Services: progress until they have converged, the output of every list and inspect command, and why a task
-//! is pending.
+//! Service commands: convergence progress, list and inspect output, and pending task reasons.
 
 use acceptance::cluster::{image, remove, running};
 use acceptance::nodes::Nodes;
@@ -7,7 +6,7 @@ use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case("service_create_waits_until_it_has_converged", service_create_waits_until_it_has_converged),
     full("service_progress_has_bars_on_a_terminal", service_progress_has_bars_on_a_terminal),

@@ -5,14 +5,14 @@ use acceptance::nodes::Nodes;
 use acceptance::suite::{Case, case, full};
 use std::process::Command;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full("every_command_has_help", every_command_has_help),
     case("completions_load_in_bash_zsh_and_fish", completions_load_in_bash_zsh_and_fish),
     full("version_and_json_answer", version_and_json_answer),
 ];
 
-/// The commands that a help text lists.
+/// Extracts the subcommand names from help output.
 fn listed(help: &str) -> Vec<String> {
     let rows = help.lines().skip_while(|l| *l != "Commands:").skip(1).take_while(|l| !l.is_empty());
     rows.filter(|l| l.starts_with("  ") && !l.starts_with("   "))

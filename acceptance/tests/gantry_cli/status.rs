@@ -6,7 +6,7 @@ use acceptance::suite::{Case, full};
 use acceptance::wait;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full("status names a service that runs out of memory, and is clean afterwards", out_of_memory),
     full("a manager lists the alerts of other nodes", other_nodes),
@@ -16,7 +16,8 @@ pub const CASES: &[Case<Nodes>] = &[
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Waits until the status of node 1 is complete and has no critical alert. The machine's disk may raise warnings.
+/// Waits until the status of node 1 is complete and has no critical alert. The machine's disk may raise
+/// warnings.
 fn await_healthy(nodes: &Nodes, summary: &str) {
     wait::until("the status is clean", WAIT_TIMEOUT, || {
         let status = nodes.gantry(1, &["status"]);

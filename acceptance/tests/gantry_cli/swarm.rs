@@ -5,7 +5,7 @@ use acceptance::suite::{Case, full};
 use acceptance::wait;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full("tokens_certificate_and_info_are_told", tokens_certificate_and_info_are_told),
     full("availability_labels_and_roles_change", availability_labels_and_roles_change),

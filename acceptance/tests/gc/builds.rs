@@ -1,4 +1,4 @@
-//! Builds that need more than the disk has.
+//! Builds that run out of disk space.
 
 use crate::gc::{MB, Server};
 use acceptance::suite::{Case, case};

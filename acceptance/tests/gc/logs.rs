@@ -1,4 +1,4 @@
-//! Rotated logs are compressed, and read as if they were not.
+//! Rotated logs are compressed and read back transparently.
 
 use crate::gc::Server;
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -18,7 +18,7 @@ fn log_path(docker: &Docker, container: &str) -> PathBuf {
     docker.inspect(container)["LogPath"].as_str().expect("a path").into()
 }
 
-/// The endings of a log's rotated files, in order.
+/// Returns the suffixes of a log's rotated files, in order.
 fn rotated(path: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(path.parent().expect("a folder")).expect("the folder").flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
@@ -28,7 +28,7 @@ fn rotated(path: &Path) -> Vec<String> {
     endings
 }
 
-/// The first and the last of numbers that follow each other without a hole.
+/// Asserts that the lines are consecutive numbers, and returns the first and last.
 #[track_caller]
 fn span(output: &str) -> (u64, u64) {
     let numbers: Vec<u64> = output.lines().map(|line| line.parse().expect("a number")).collect();
@@ -81,7 +81,7 @@ fn under_fire() {
     std::thread::scope(|scope| {
         let followed = scope.spawn(|| wait::finish(&mut follower).expect("the follower"));
         let before = packed();
-        // The follower has to end, also after a failure.
+        // The log follower must be stopped even after a panic.
         let read = catch_unwind(AssertUnwindSafe(|| {
             read_until("the next daemon compresses", &|| packed() > before)
         }));

@@ -1,4 +1,4 @@
-//! What goes, what stays, and what the user is told.
+//! Retention rules and how their decisions are reported.
 
 use crate::gc::{MB, Server, busybox, exists, has, setup};
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -14,14 +14,15 @@ pub const CASES: &[Case<()>] = &[
     full("a worker keeps what services, jobs and releases may need again", |()| on_a_worker()),
 ];
 
-/// Everything is old at once, but only a command collects.
+/// Settings that expire everything immediately but disable automatic garbage collection.
 const ALL_OLD: &str = "enabled=false image-age=1ns container-age=1ns volume-age=1ns build-cache-age=1ns";
 
 fn explanation(gantry: &Docker) -> String {
     gantry.ok_args(&["system", "gc", "--explain", "--format", "{{.Name}} {{.Fate}}: {{.Why}}"])
 }
 
-/// The events of one kind so far. A relative time would be cut to whole seconds.
+/// Returns all `action` events so far. Uses an absolute `--until`, because relative times are truncated to
+/// seconds.
 fn events(docker: &Docker, action: &str) -> String {
     docker.ok(&format!("events --since 1h --until {} --filter event={action}", jiff::Timestamp::now()))
 }
@@ -35,7 +36,7 @@ fn left_volume(docker: &Docker, image: &str) -> String {
     volume
 }
 
-/// Makes things that must stay. Returns the lines that explain them.
+/// Creates objects that must be retained and returns their expected `--explain` lines.
 fn wanted_things(server: &Server) -> Vec<String> {
     let (docker, image) = (server.docker(), server.pull("served", 1));
     let make = |verb: &str, flags: &str| {
@@ -59,7 +60,7 @@ fn wanted_things(server: &Server) -> Vec<String> {
         (bound, "a container or a volume mounts it by its path"),
         (make("run -d", ""), "it is running"),
         (paused, "it is paused"),
-        // `sleep sleep` fails. So it is restarting, and running for moments.
+        // `sleep sleep` fails, so the container alternates between restarting and running.
         (make("run -d", "--restart always --entrypoint sleep"), "it is r"),
         (make("create", "--restart unless-stopped"), "it has a restart policy"),
         (make("create", "--label com.docker.compose.project=shop"), "it belongs to a Compose project"),
@@ -68,10 +69,10 @@ fn wanted_things(server: &Server) -> Vec<String> {
         (giver, "another container refers to it"),
         ("renamed".to_owned(), "it has a name"),
         (image.clone(), "a container uses it"),
-        ("127.0.0.1:5999/retagged:1".to_owned(), "no registry has it under its name"),
-        ("committed:1".to_owned(), "no registry has it under its name"),
+        ("127.0.0.1:5999/retagged:1".to_owned(), "its tag is not known to exist in a registry"),
+        ("committed:1".to_owned(), "its tag is not known to exist in a registry"),
         ("named".to_owned(), "it has a name"),
-        (linked, "its files lie elsewhere"),
+        (linked, "its data is stored externally"),
     ];
     reasons.map(|(name, reason)| format!("{name} stays: {reason}")).into()
 }
@@ -100,7 +101,7 @@ fn by_age() {
     assert!(garbage.iter().all(|(kind, name)| !exists(docker, kind, name)), "{}", explanation(&gantry));
     assert!(server.disk.used() + 14 <= before, "{before} % before, and {} % now", server.disk.used());
 
-    // What the removals have left survives the daemon, and so do the reasons.
+    // The remaining objects and their retention reasons survive a daemon restart.
     let events = events(docker, "collect");
     has(&events, &[&format!("name={unused}"), &format!("container collect {forgotten}"), "builder collect"]);
     let metrics = http::request(docker.socket(), "GET", "/metrics", "").body;
@@ -114,7 +115,7 @@ fn by_age() {
 }
 
 fn room_for_a_pull() {
-    // The watermark is never passed, so only the pull can ask for room.
+    // The high watermark is never exceeded, so only the pull can trigger garbage collection.
     let server = Server::start(128, "high=100 low=95 min-age=0s");
     let (docker, gantry) = (server.docker(), server.nodes.cli(1));
     let base = server.pull("base-of-a-build", 8 * MB);
@@ -142,14 +143,14 @@ fn warning() {
     let (unused, pinned) = (server.pull("unused", MB), server.pull("pinned", MB));
     let (container, volume) = (docker.ok(&format!("create {pinned}")), left_volume(docker, &pinned));
     let warnings = || docker.get("info").map(|info| info["Warnings"].to_string());
-    assert!(!warnings().expect("info").contains("fills up"));
+    assert!(!warnings().expect("info").contains("is filling up"));
 
     let ballast = server.disk.fill(78);
     wait::until("an alert and an event", WAIT_TIMEOUT, || {
         let told = docker.get("gantry/alerts")?.to_string() + &events(docker, "disk-filling");
         wait::that(told.contains("DiskFilling") && told.contains("daemon disk-filling"), told)
     });
-    has(&warnings().expect("info"), &["fills up"]);
+    has(&warnings().expect("info"), &["is filling up"]);
     has(&gantry.try_run(["doctor"]).out, &["daemon disk", "gantry system df"]);
 
     std::fs::remove_file(&ballast).expect("removed");
@@ -158,7 +159,7 @@ fn warning() {
     let all = [("image", &unused), ("image", &pinned), ("container", &container), ("volume", &volume)];
     assert!(all.iter().all(|(kind, name)| exists(docker, kind, name)));
     std::fs::remove_file(ballast).expect("removed");
-    assert!(!warnings().expect("info").contains("fills up"));
+    assert!(!warnings().expect("info").contains("is filling up"));
 }
 
 fn on_a_worker() {
@@ -198,7 +199,7 @@ fn on_a_worker() {
     manager.ok("service rm web");
     nodes.kill_daemon(1);
     worker.ok("system gc --all");
-    has(&explanation(&worker), &[&format!("{now} stays: no manager tells")]);
+    has(&explanation(&worker), &[&format!("{now} stays: cannot check whether a service needs it")]);
     nodes.start_daemon(1);
     wait::until("the images of the removed service go", WAIT_TIMEOUT, || {
         worker.ok("system gc");

@@ -1,8 +1,8 @@
-//! A year in the life of a CI server, as fast as the daemon can play it.
+//! Simulates a year on a CI server, as fast as the daemon allows.
 //!
-//! Each day has ten jobs, each with an image that is never needed again, and two run at a time. Most clean up badly. Some
-//! images are needed every day, one every week, and one by a service without tasks. `GANTRY_YEAR=1` plays all days on a disk
-//! of 2 GB. Otherwise it is six weeks on an eighth of that.
+//! Each day has ten jobs, two at a time, each with a single-use image. Most jobs do not clean up. Some images
+//! are used daily, one weekly, and one by a service with no tasks. `GANTRY_YEAR=1` runs the full year on a 2
+//! GB disk. The default is six weeks on a disk one eighth that size.
 
 use crate::gc::{MB, Server, exists};
 use acceptance::bench::api::call;
@@ -18,7 +18,7 @@ pub const CASES: &[Case<()>] =
 
 const RUNNERS: usize = 2;
 const JOBS_OF_A_RUNNER: usize = 5;
-/// A day passes in less than a second, so ages shrink. The watermarks are the usual ones.
+/// Ages are scaled down because a simulated day takes under a second. The watermarks keep their defaults.
 const SETTINGS: &str = "min-age=0s scratch-min-age=0s volume-age=1s interval=5s";
 
 fn play() {
@@ -64,9 +64,9 @@ fn play() {
     assert_eq!(docker.ok("run --rm --network none -v results:/r app:latest cat /r/f"), "kept");
 }
 
-/// Returns how full the disk was at most during some work.
+/// Returns the peak disk usage during `work`, in percent.
 fn watching(server: &Server, work: impl FnOnce()) -> u64 {
-    /// Ends the watch, also after a panic.
+    /// Stops the sampling on drop, even after a panic.
     struct StopGuard<'a>(&'a AtomicBool);
     impl Drop for StopGuard<'_> {
         fn drop(&mut self) {
@@ -110,7 +110,8 @@ fn one_job(docker: &Docker, registry: &FakeRegistry, base: &Layer, name: &str, n
     registry.forget(&layer);
 }
 
-/// Runs a script as `docker run` does: the image is pulled if it is missing. `removal` is the query of the container's.
+/// Runs a script like `docker run`, pulling the image if it is missing. `removal` is the query string for
+/// deleting the container, or `None` to keep it.
 fn run(docker: &Docker, image: &str, script: &str, removal: Option<&str>) {
     let ask = |method: &str, path: &str, body: &Value| call(docker.socket(), method, path, body);
     let must = |method: &str, path: &str| {

@@ -1,4 +1,5 @@
-//! Running tasks that go to another node, with the criu of Debian's newest suite. That of Debian 12 does not know new kernels.
+//! Live migration of running tasks. Uses CRIU from Debian's latest suite, because Debian 12's does not
+//! support recent kernels.
 
 use crate::handover::assert_nothing_is_left;
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -18,14 +19,14 @@ pub const CASES: &[Case<Nodes>] = &[
     full("what can't move is refused with the reason", refusals),
 ];
 
-/// It has a number in its memory, has changed its files, and serves.
+/// A workload with an in-memory counter, modified files and an HTTP server.
 const PROGRAM: &str = "echo mine > /tmp/file; rm /etc/group; /sample-server > /dev/null & \
                        n=0; while true; do n=$((n + 1)); echo $n; sleep 0.1; done";
 
 /// The name of the script that the daemons run as criu.
 pub const CRIU: &str = "criu";
 
-/// Writes that script. The shell runs `before` first.
+/// Writes the CRIU wrapper script, which runs the shell command `before` first.
 fn set_criu(nodes: &Nodes, before: &str) {
     let tree = fixtures::built_by("forky-criu", |path| {
         let mut command = Command::new("sh");
@@ -65,7 +66,7 @@ impl Caller {
         self.0.write_all(b"GET / HTTP/1.1\r\nHost: web\r\n\r\n").expect("an open connection");
     }
 
-    /// The body of the next answer: the server's host name, and both ends of the connection.
+    /// Reads the next response body, which contains the server's hostname and both connection endpoints.
     fn answer(&mut self) -> String {
         let mut text = String::new();
         while !(text.contains("client=") && text.ends_with('\n')) {
@@ -83,7 +84,7 @@ impl Caller {
     }
 }
 
-/// The numbers that a container has counted, once it has begun.
+/// Waits until a container has started counting and returns the logged values.
 fn counted(nodes: &Nodes, number: usize, id: &str) -> Vec<u64> {
     wait::until("the program counts", WAIT_TIMEOUT, || {
         let log = nodes.docker(number).ok(&format!("logs {id}"));
@@ -105,7 +106,7 @@ fn there_and_back(nodes: &Nodes) {
         let to = 3 - from;
         nodes.docker(from).ok_args(&["exec", &old, "sh", "-c", "echo moved >> /var/file"]);
         let said = nodes.cli(1).ok(&format!("live-migrate {name} {}", nodes.hostname(to)));
-        assert!(said.contains(&format!("runs on {}", nodes.hostname(to))), "{said}");
+        assert!(said.contains(&format!("is now running on {}", nodes.hostname(to))), "{said}");
         println!("  {}", said.trim());
         assert_eq!(callers.each_mut().map(Caller::ask), before);
         wait::until("the old container has ended", WAIT_TIMEOUT, || {
@@ -139,10 +140,10 @@ fn failures(nodes: &Nodes) {
     let mut callers = [1, 2].map(|number| Caller::on(nodes, &neighbours, number));
     let before = callers.each_mut().map(Caller::ask);
     for (trouble, flags, reason) in [
-        ("[ $1 = check ] && echo too old >&2 && exit 1", "", "does not work here"),
+        ("[ $1 = check ] && echo too old >&2 && exit 1", "", "does not work on this node"),
         ("[ $1 = dump ] && exit 1", "", "criu dump"),
         ("[ $1 = restore ] && exit 1", "", "criu restore"),
-        ("[ $1 = restore ] && sleep 3", "--timeout 2s", "not done within 2s"),
+        ("[ $1 = restore ] && sleep 3", "--timeout 2s", "timed out after 2s"),
     ] {
         set_criu(nodes, trouble);
         let refusal = nodes.cli(1).fails(&format!("live-migrate {flags} web {target}")).err;
@@ -153,7 +154,8 @@ fn failures(nodes: &Nodes) {
             wait::that(tasks.lines().count() == 1 && web.containers_on(to).is_empty(), tasks)
         });
     }
-    // The daemon of the frozen container also carries the move out. Its successor knows only the time.
+    // The frozen container's daemon also coordinates the migration. After a restart, it only knows the
+    // deadline.
     set_criu(nodes, "[ $1 = restore ] && sleep 2");
     let mut client = nodes.cli(from).spawn(&format!("live-migrate --timeout 3s web {target}"));
     let is_paused = || nodes.docker(from).inspect(&old)["State"]["Paused"] == true;
@@ -165,11 +167,11 @@ fn failures(nodes: &Nodes) {
     wait::until("the task goes on", WAIT_TIMEOUT, || wait::that(!is_paused(), "it is frozen"));
     assert_eq!(callers.each_mut().map(Caller::answer), before);
     assert_eq!(web.containers_on(from), std::slice::from_ref(&old));
-    // A second command disturbs no move that is under way.
+    // A second command must not disturb a migration in progress.
     let mut client = nodes.cli(1).spawn(&format!("live-migrate web {target}"));
     wait::until("the task is frozen", WAIT_TIMEOUT, || wait::that(is_paused(), "it runs"));
     let refusal = nodes.cli(1).fails(&format!("live-migrate web {target}")).err;
-    assert!(refusal.contains("moving already"), "{refusal}");
+    assert!(refusal.contains("already being migrated"), "{refusal}");
     assert!(wait::finish(&mut client).expect("the client's end").status.success());
     assert_eq!(callers.each_mut().map(Caller::ask), before);
 }
@@ -177,9 +179,9 @@ fn failures(nodes: &Nodes) {
 fn refusals(nodes: &Nodes) {
     set_criu(nodes, "");
     for (flags, reason) in [
-        ("--mount type=volume,target=/data", "its mount at /data would stay"),
+        ("--mount type=volume,target=/data", "the files mounted at /data would stay"),
         ("--network host", "shares a namespace"),
-        ("--label gantry.sockets=81", "belong to its node"),
+        ("--label gantry.sockets=81", "tied to its node"),
         (&format!("--constraint node.hostname=={}", nodes.hostname(1)), "constraints not satisfied"),
     ] {
         let web = nodes.service("web").flags(flags).create();
@@ -195,8 +197,8 @@ fn refusals(nodes: &Nodes) {
     wait::until("the fault has begun", WAIT_TIMEOUT, || {
         wait::that(!nodes.cli(1).ok("fault ps -q").is_empty(), "no")
     });
-    assert!(refusal().contains("traces it"));
+    assert!(refusal().contains("it is being traced"));
     nodes.cli(1).ok("fault rm late");
     nodes.docker(from).ok(&format!("exec {old} busybox truncate -s 8000G /tmp/holes"));
-    assert!(refusal().contains("holes included"));
+    assert!(refusal().contains("including sparse regions"));
 }

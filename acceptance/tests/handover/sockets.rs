@@ -1,4 +1,4 @@
-//! Listening sockets that belong to a slot.
+//! Listening sockets owned by a service slot.
 
 use crate::handover::{HOME, assert_nothing_is_left, await_update, begin_update, game, open, tasks, update};
 use acceptance::cluster::{WAIT_TIMEOUT, image};
@@ -27,7 +27,7 @@ fn pid(nodes: &Nodes, service: &Service<'_>) -> i64 {
     nodes.docker(number).inspect(&id)["State"]["Pid"].as_i64().expect("a process id")
 }
 
-/// The kernel's name of the first socket: `socket:[INODE]`.
+/// Returns the identity of the first inherited socket, as `socket:[INODE]`.
 fn socket(nodes: &Nodes, service: &Service<'_>) -> PathBuf {
     std::fs::read_link(format!("/proc/{}/fd/3", pid(nodes, service))).expect("a descriptor 3")
 }
@@ -67,7 +67,7 @@ fn none_refused(nodes: &Nodes) {
     update(nodes, &game, 3, "--update-order start-first");
     assert_eq!(traffic.stop_after(100).1, [""; 0]);
     assert_eq!(socket(nodes, &game), first);
-    // The container is one like any other, with its own name.
+    // The container has its own DNS name, like any other.
     let (_, id) = game.container();
     let address = nodes.docker(HOME).inspect(&id)["NetworkSettings"]["Networks"]["net"]["IPAddress"].clone();
     assert_eq!(address, nodes.in_container_of(inside, &["sample-server", "dns", &id]).trim());
@@ -120,11 +120,11 @@ fn daemon_dies(nodes: &Nodes) {
     wait::until("the new task fails", WAIT_TIMEOUT, || {
         wait::that(tasks(nodes).contains("/missing"), tasks(nodes))
     });
-    // The service is still there, but the managers may give its task's address to others.
+    // The service still exists, but the managers may reassign its task's address.
     assert_nothing_is_left(nodes);
 }
 
-/// The game does not start without its sockets, and answers datagrams only if it has a second one.
+/// The game requires inherited sockets, and serves UDP only if it gets a second one.
 fn composed(nodes: &Nodes) {
     let file = nodes.path("game.yaml");
     let text = format!(

@@ -1,4 +1,4 @@
-//! State that goes from one program to the next.
+//! State handover from the old process to its successor.
 
 use crate::handover::{HOME, assert_nothing_is_left, await_update, begin_update, game, open, tasks, update};
 use acceptance::cluster::{WAIT_TIMEOUT, image};
@@ -23,7 +23,7 @@ fn players(nodes: &Nodes, number: usize, port: u16, count: usize) -> Players {
     players.unwrap_or_else(|e| panic!("connect the players: {e}"))
 }
 
-/// Stops the players, and checks that the counter has never begun anew. Returns the versions that have answered.
+/// Stops the players, asserts that the counter never reset, and returns the server versions seen.
 fn versions(all: impl IntoIterator<Item = Players>) -> Vec<u64> {
     let stop = |players: Players| players.stop().unwrap_or_else(|e| panic!("play: {e}"));
     let mut answers: Vec<Response> = all.into_iter().flat_map(stop).collect();
@@ -60,10 +60,10 @@ fn new_one_fails(nodes: &Nodes) {
     );
     let (old, players) = (game.containers(), players(nodes, 1, 8080, 50));
     for (trouble, reason) in [
-        ("CRASH_BEFORE=ready", "the new program has ended with exit code 3"),
-        ("CRASH_BEFORE=taken", "hand-over: "),
-        ("WAIT_BEFORE=ready", "the new program was not ready within 2s"),
-        ("WAIT_BEFORE=taken", "the new program did not take the state within 1s"),
+        ("CRASH_BEFORE=ready", "the new process exited with code 3"),
+        ("CRASH_BEFORE=taken", "handover failed: "),
+        ("WAIT_BEFORE=ready", "the new process was not ready within 2s"),
+        ("WAIT_BEFORE=taken", "the new process did not accept the state within 1s"),
     ] {
         let failures = tasks(nodes).matches(reason).count();
         begin_update(nodes, 2, &format!("--env-add {trouble}"));
@@ -81,7 +81,7 @@ fn daemon_dies(nodes: &Nodes) {
     let game = open(nodes, game(nodes).flags(BY_SIGNAL));
     let players = players(nodes, HOME, 8080, 50);
     let docker = nodes.docker(HOME);
-    // The second time, the programs finish it by themselves.
+    // In the second round, the processes complete the handover without the daemon.
     for (version, step, mark) in [(2, "ready", "socket"), (3, "taken", "done")] {
         let old = game.containers();
         begin_update(nodes, version, &format!("--env-add WAIT_BEFORE={step}"));
@@ -101,7 +101,7 @@ fn daemon_dies(nodes: &Nodes) {
 }
 
 fn overtaken(nodes: &Nodes) {
-    // A slow program looks at its folder late, and ignores the signal to stop until then.
+    // Simulate a slow process that checks its handover directory late and ignores the stop signal until then.
     let script = "until [ -z \"$SLOW\" -o -e /tmp/go ]; do sleep 0.02; done; exec /sample-server game";
     let game = open(nodes, game(nodes).flags(BY_SIGNAL).flags("--stop-signal SIGWINCH").runs_script(script));
     let (old, players, docker) = (game.containers(), players(nodes, 1, 8080, 10), nodes.docker(HOME));
@@ -124,7 +124,7 @@ fn overtaken(nodes: &Nodes) {
     docker.try_run(["kill", &second, &third]);
 }
 
-/// The script in docs/handover.md.
+/// Extracts the example script from docs/handover.md.
 fn tutorial_script() -> &'static str {
     let page = include_str!("../../../docs/handover.md");
     page.split("```sh\n").nth(1).and_then(|rest| rest.split("```").next()).expect("a script")

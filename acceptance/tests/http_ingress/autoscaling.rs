@@ -1,4 +1,4 @@
-//! Services whose number of tasks follows their requests.
+//! Request-based autoscaling.
 
 use crate::http_ingress::{answers, ask, told};
 use acceptance::cluster::{WAIT_TIMEOUT, image, values};
@@ -25,7 +25,7 @@ fn number(nodes: &Nodes, service: &str) -> u64 {
 fn to_zero_and_back(nodes: &Nodes) {
     let flags = "--label gantry.http.host=rare.example --label gantry.scale.min=0 --label gantry.scale.max=3";
     let calm = "--label gantry.scale.idle=2s --label gantry.scale.calm=1s";
-    // It may be idle for long enough before its first task runs.
+    // Do not wait for a task: the service may scale to zero before its first one runs.
     let rare = nodes.service("rare").flags(flags).flags(calm).submit();
     answers(nodes, "rare.example");
     wait::until("it has no task", WAIT_TIMEOUT, || {
@@ -42,7 +42,10 @@ fn to_zero_and_back(nodes: &Nodes) {
     let told: Vec<&str> = told.split(' ').chain(["{{json .Actor.Attributes}}"]).collect();
     wait::until("the events say why", WAIT_TIMEOUT, || {
         let events = nodes.docker(1).ok_args(&told);
-        wait::that(events.contains("no request for 2 seconds") && events.contains("a request came"), events)
+        wait::that(
+            events.contains("no requests for 2 seconds") && events.contains("request received"),
+            events,
+        )
     });
     let spec = nodes.docker(1).inspect("rare")["Spec"]["Mode"]["Replicated"]["Replicas"].clone();
     assert_eq!(spec, 1, "the user's number stays");
@@ -63,7 +66,7 @@ fn grows_and_shrinks(nodes: &Nodes) {
     sale.await_tasks(4);
     let told = nodes.cli(1).try_run(["service", "ps", "sale"]).err;
     assert!(told.contains("sale is scaled to 4: ") && told.contains("requests"), "{told}");
-    // The stock client waits for as many tasks as there are, not for the user's number.
+    // The Docker CLI must wait for the autoscaled replica count, not the configured one.
     nodes.docker(1).ok("service update --detach=false --label-add a=b sale");
     let (count, warnings) = traffic.stop();
     assert!(warnings.is_empty(), "{count} requests: {warnings:?}");
@@ -96,7 +99,7 @@ fn woken_by_a_connection(nodes: &Nodes) {
     let answer = nodes.docker(node).ok_args(&["exec", &client, "/sample-server", "get", "http://store/"]);
     assert!(answer.contains("host="), "{answer}");
     println!("  by its name in a container: after {} ms", begun.elapsed().as_millis());
-    // Nobody from another network gets in.
+    // Clients on other networks must not get through.
     let inner = nodes.docker(1).inspect("inner")["Id"].clone();
     let endpoint = nodes.docker(1).inspect("store")["Endpoint"]["VirtualIPs"].clone();
     let vips = endpoint.as_array().cloned().unwrap_or_default();
@@ -110,19 +113,20 @@ fn woken_by_a_connection(nodes: &Nodes) {
     let host = |answer: Result<String, String>| values(&answer.expect("it is answered"), "host");
     let first_host = host(request::get_within(WAIT_TIMEOUT, &address, "store", ""));
     assert_eq!(first_host.len(), 1, "{first_host:?}");
-    // Short connections keep it awake for three idle timeouts. A CLI call in between could take longer than one.
+    // Short connections keep the service awake for three idle timeouts. Avoid CLI calls here, which could
+    // take longer than one timeout.
     for _ in 0..10 {
         std::thread::sleep(Duration::from_millis(600));
         assert_eq!(host(request::get_at(&address, "store", "")), first_host, "it was in use");
     }
-    // So does an open connection.
+    // An open connection also keeps the service awake.
     let mut open = std::net::TcpStream::connect(&address).expect("it is taken");
     std::io::Write::write_all(&mut open, b"GET /?ms=5000 HTTP/1.1\r\nHost: store\r\n\r\n")
         .expect("it is sent");
     let mut first = [0; 15];
     std::io::Read::read_exact(&mut open, &mut first).expect("it is answered in the end");
     assert_eq!(&first, b"HTTP/1.1 200 OK");
-    // The connection is still open, so slow CLI calls cannot let it go idle.
+    // The connection is still open, so the service cannot go idle during slow CLI calls.
     assert_eq!(store.containers(), first_host, "it was in use");
     assert_eq!(number(nodes, "store"), 1);
 }
@@ -134,11 +138,11 @@ fn grows_with_processor_time(nodes: &Nodes) {
         wait::that((2..=3).contains(&number(nodes, "busy")), "not yet")
     });
     let reason = nodes.docker(1).inspect("busy")["GantryScale"]["Reason"].to_string();
-    assert!(reason.contains("processors in use"), "{reason}");
+    assert!(reason.contains("CPUs in use"), "{reason}");
 }
 
 fn follows_a_figure(nodes: &Nodes) {
-    // A web page with a number. The leading manager's node asks for it.
+    // Serve a custom metric over HTTP for the leader to poll.
     let script = "echo 45 > /tmp/index.html; exec busybox httpd -f -h /tmp";
     let figure = nodes.service("figure").publish("7100:80").runs_script(script).create();
     let address = format!("gantry.scale.metric=http://{}:7100/", nodes.address(1));
@@ -149,7 +153,7 @@ fn follows_a_figure(nodes: &Nodes) {
     drop(figure);
     wait::until("it says why it stays as it is", WAIT_TIMEOUT, || {
         let scale = nodes.docker(1).inspect("work")["GantryScale"].to_string();
-        wait::that(scale.contains("metric is not known"), scale)
+        wait::that(scale.contains("metric is unavailable"), scale)
     });
     assert_eq!(number(nodes, "work"), 3);
 }
@@ -167,5 +171,5 @@ fn ready_in_time(nodes: &Nodes) {
 
 fn refused(nodes: &Nodes) {
     let told = told(nodes, "gantry.scale.max=many");
-    assert!(told.code != 0 && told.err.contains("whole number"), "{} {}", told.out, told.err);
+    assert!(told.code != 0 && told.err.contains("non-negative integer"), "{} {}", told.out, told.err);
 }

@@ -1,4 +1,4 @@
-//! Certificates: ordered from a real ACME server (pebble), or brought by the user.
+//! TLS certificates, either issued by a real ACME server (Pebble) or supplied by the user.
 
 use crate::http_ingress::answers;
 use acceptance::children::ChildGuard;
@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// The directory of the ACME server, which runs on the first node.
+/// Directory URL of the ACME server on the first node.
 pub const PEBBLE: &str = "https://127.0.0.1:14000/dir";
-/// Where it can be asked for its authority.
+/// Pebble's management address, which serves its CA certificate.
 pub const AUTHORITY: &str = "127.0.0.1:15000";
-/// Where the DNS server takes orders.
+/// The test DNS server's management address.
 pub const DNS: &str = "127.0.0.1:8055";
-/// How long its certificates are good for, in seconds, unless a case needs less.
+/// Default certificate lifetime in seconds.
 pub const VALIDITY_SECS: u32 = 90 * 86_400;
 
 pub const CASES: &[Case<Nodes>] = &[
@@ -32,8 +32,8 @@ fn write(path: &Path, text: &str) {
     written.unwrap_or_else(|e| panic!("write {}: {e}", path.display()));
 }
 
-/// Starts pebble on the first node, and a DNS server for which every host is node 2. Its certificates are good for `life`
-/// seconds.
+/// Starts Pebble on the first node, with a DNS server that resolves every name to node 2. Certificates are
+/// valid for `life` seconds.
 pub fn pebble(nodes: &Nodes, life: u32) -> ChildGuard {
     let tree = forky::unpacked("pebble", &["pebble"]);
     let key = KeyPair::generate().expect("a key");
@@ -93,7 +93,7 @@ pub fn pebble(nodes: &Nodes, life: u32) -> ChildGuard {
     servers
 }
 
-/// Returns what OpenSSL's client prints about the certificate that a node serves for a host, including its PEM.
+/// Returns the `openssl s_client` output, including the PEM certificate, for `host` on a node.
 pub fn handshake(nodes: &Nodes, node: usize, port: u16, host: &str) -> Result<String, String> {
     let mut command = Command::new("openssl");
     command.args(["s_client", "-connect", &format!("{}:{port}", nodes.address(node)), "-servername", host]);
@@ -106,7 +106,7 @@ pub fn handshake(nodes: &Nodes, node: usize, port: u16, host: &str) -> Result<St
     }
 }
 
-/// Who has signed the certificate that a node shows for a host, by OpenSSL's client.
+/// Returns the issuer of the certificate that a node serves for `host`.
 pub fn issuer(nodes: &Nodes, node: usize, host: &str) -> Result<String, String> {
     let text = handshake(nodes, node, 443, host)?;
     let line = text.lines().find(|line| line.starts_with("issuer=")).map(str::to_owned);
@@ -154,7 +154,7 @@ fn log(nodes: &Nodes) -> String {
     lines[lines.len().saturating_sub(5)..].join("\n")
 }
 
-/// Gives the cluster a certificate for a host, as a secret of this name, and waits until it is shown. Returns its file.
+/// Installs a certificate as a secret named after `host`, waits until it is served, and returns its path.
 pub fn bring(nodes: &Nodes, host: &str) -> PathBuf {
     let key = KeyPair::generate().expect("a key");
     let mut params = CertificateParams::new(vec![host.to_owned()]).expect("a host");

@@ -1,4 +1,4 @@
-//! Functions: a container for each call.
+//! Functions, which run one container per invocation.
 
 use crate::http_ingress::told;
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -17,7 +17,7 @@ pub const CASES: &[Case<Nodes>] = &[
     full("functions are called while their daemon restarts", restarted_daemon),
 ];
 
-/// Where a node takes calls. Other threads can use it.
+/// Returns a node's HTTP ingress address as an owned string that other threads can use.
 fn door(nodes: &Nodes, node: usize) -> String {
     format!("{}:80", nodes.address(node))
 }
@@ -26,7 +26,7 @@ fn call(nodes: &Nodes, node: usize, host: &str, body: &str) -> Result<String, St
     post_at(&door(nodes, node), host, "", body)
 }
 
-/// Waits until a function answers at every node.
+/// Waits until every node returns the expected response from a function.
 fn answers(nodes: &Nodes, host: &str, body: &str, expected: &str) {
     for node in 1..=3 {
         wait::until(&format!("node {node} answers for {host}"), WAIT_TIMEOUT, || {
@@ -91,7 +91,7 @@ fn failures(nodes: &Nodes) {
         let waits = waits.join().unwrap_or_else(|_| panic!("the client panicked"));
         assert_eq!(waits.as_deref(), Ok("fine\n"), "there was only one place");
     });
-    // A client that does not read occupies the place for as long as a call may take.
+    // A client that does not read holds its concurrency slot until the invocation times out.
     let mut deaf = std::net::TcpStream::connect(&doors[0]).expect("it is taken");
     let request = "POST / HTTP/1.1\r\nHost: odd.example\r\nContent-Length: 6\r\n\r\nflood\n";
     std::io::Write::write_all(&mut deaf, request.as_bytes()).expect("it is sent");
@@ -144,7 +144,7 @@ fn restarted_daemon(nodes: &Nodes) {
     let other = door(nodes, 2);
     nodes.kill_daemon(3);
     std::thread::scope(|scope| {
-        // It only reads, so it is sent again if it was on its way to the daemon that died.
+        // GET is safe to retry, so the request is resent if it was in flight to the killed daemon.
         let waits = scope.spawn(|| get_within(Duration::from_secs(14), &other, "steady.example", ""));
         nodes.start_daemon(3);
         let answer = waits.join().unwrap_or_else(|_| panic!("the client panicked"));

@@ -1,4 +1,4 @@
-//! A node whose power goes off while people ask the others.
+//! One node loses power while clients send requests to the others.
 
 use crate::http_ingress::{answers, asks, failed};
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -11,7 +11,7 @@ use std::time::Instant;
 pub const CASES: &[Case<Nodes>] =
     &[full("no request fails once the managers know that a node is dead", dies)];
 
-/// Docker's default.
+/// Restores Docker's default heartbeat period.
 const HEARTBEAT: &str = "swarm update --dispatcher-heartbeat 5s";
 
 fn dies(nodes: &Nodes) {

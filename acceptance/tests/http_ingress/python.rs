@@ -1,5 +1,5 @@
-//! Real servers and clients in Python. The servers run in containers of an image with Debian's Python, the clients outside
-//! of the cluster, both from the programs beside this file.
+//! Python servers and clients, run from the scripts in this directory. Servers run in containers with
+//! Debian's Python, and clients run outside the cluster.
 
 use acceptance::fixtures;
 use acceptance::nodes::Nodes;
@@ -7,9 +7,9 @@ use acceptance::service::ServiceBuilder;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// From PyPI. The versions are pinned, because a new one may behave differently.
+/// PyPI packages, pinned for reproducibility.
 const PACKAGES: [&str; 3] = ["grpcio==1.86.1", "typing-extensions==4.16.0", "websockets==17.4"];
-/// From Debian: what runs in containers.
+/// Debian packages for the container image.
 const PROGRAMS: &str = "--include=python3,nginx-light,haproxy";
 const IMAGE: &str = "python:3";
 const SCRIPT_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/http_ingress");
@@ -18,7 +18,7 @@ fn packages() -> PathBuf {
     fixtures::built_by("grpc-websockets", |path| {
         let mut command = Command::new("python3");
         command.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"]);
-        // Debian 12 has this version, on the machine and in the image.
+        // Debian 12's Python version, used on the host and in the image.
         command.args(["--root-user-action=ignore", "--only-binary=:all:", "--python-version=3.11"]);
         command.arg("--target").arg(path).args(PACKAGES);
         command
@@ -29,14 +29,14 @@ fn debian() -> PathBuf {
     fixtures::built_by("debian-python.tar", |path| {
         let mut command = Command::new("mmdebstrap");
         command.args(["--quiet", "--variant=extract", PROGRAMS]);
-        // nginx looks for its user.
+        // nginx looks up its user account.
         command.arg("--extract-hook=echo root:x:0:0::/: > $1/etc/passwd && echo root:x:0: > $1/etc/group");
         command.arg("bookworm").arg(path).arg("http://deb.debian.org/debian");
         command
     })
 }
 
-/// The image, which only the first node has.
+/// Imports the image on the first node if necessary and returns its name.
 pub fn image(nodes: &Nodes) -> &'static str {
     let docker = nodes.docker(1);
     if docker.try_run(["image", "inspect", IMAGE]).code != 0 {
@@ -47,20 +47,20 @@ pub fn image(nodes: &Nodes) -> &'static str {
     IMAGE
 }
 
-/// The flags with which a container of the image finds packages and programs.
+/// Returns the flags that mount the Python packages and scripts into a container.
 pub fn mounts() -> String {
     let mount = |from: &Path, to| format!("--mount type=bind,source={},target={to},readonly", from.display());
     format!("{} {}", mount(&packages(), "/packages"), mount(Path::new(SCRIPT_DIR), "/programs"))
 }
 
-/// Describes a service whose tasks run `PROGRAM serve` on the first node. No other node has a task.
+/// Returns a builder for a service that runs `PROGRAM serve` on the first node only.
 pub fn service<'a>(nodes: &'a Nodes, name: &str, program: &str) -> ServiceBuilder<'a> {
     let place = format!("--no-resolve-image --constraint node.hostname=={}", nodes.hostname(1));
     let wanted = nodes.service(name).image(image(nodes)).flags(&place).flags(&mounts());
     wanted.runs(&format!("python3 /programs/{program} serve"))
 }
 
-/// The command `PROGRAM visit` outside of the cluster.
+/// Builds a command that runs `PROGRAM visit` outside the cluster.
 pub fn visit(program: &str) -> Command {
     let mut command = Command::new("python3");
     command.arg(Path::new(SCRIPT_DIR).join(program)).arg("visit").env("PYTHONPATH", packages());

@@ -1,4 +1,4 @@
-//! Certificates of the ACME server near their end: a newer one comes in time, or the old one stays.
+//! ACME certificates are renewed before they expire, and kept if renewal fails.
 
 use crate::http_ingress::certificates::{AUTHORITY, DNS, issuer, pebble};
 use crate::http_ingress::python;
@@ -19,7 +19,7 @@ fn has_one(nodes: &Nodes, node: usize, host: &str) -> Result<(), String> {
 }
 
 fn renewed(nodes: &Nodes) {
-    // It is renewed after 28 seconds. The managers look every three seconds, and the order takes some more.
+    // Renewal is due after 28 seconds. Managers check every three seconds, and the order takes a few more.
     let _servers = pebble(nodes, 42);
     let _shop = nodes.service("fresh").flags("--label gantry.http.host=fresh.example").create();
     for node in [2, 3] {
@@ -39,7 +39,9 @@ fn stays(nodes: &Nodes) {
     let says = |host: &str, reason: &str| {
         wait::until(&format!("gantry doctor says {reason:?}"), WAIT_TIMEOUT, || {
             let told = nodes.gantry(1, &["doctor"]).out;
-            let line = told.lines().find(|line| line.contains(&format!("no new certificate for {host}")));
+            let line = told
+                .lines()
+                .find(|line| line.contains(&format!("Failed to obtain a certificate for {host}")));
             wait::that(line.is_some_and(|line| line.contains(reason)), told)
         });
     };

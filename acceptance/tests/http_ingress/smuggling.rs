@@ -1,5 +1,5 @@
-//! Odd requests, as people send them who want a proxy and the service behind it to disagree. nginx and haproxy show what
-//! can be expected of a proxy.
+//! HTTP request smuggling: ambiguous requests that could desynchronize a proxy and its backend. nginx and
+//! HAProxy serve as references.
 
 use crate::http_ingress::{answers, python};
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -13,13 +13,13 @@ use std::time::Duration;
 pub const CASES: &[Case<Nodes>] =
     &[full("a service sees no other requests than the router, whatever a client writes", same_requests)];
 
-/// A request that nobody answers or refuses within this time waits for more.
+/// If there is no response within this time, the proxy is assumed to be waiting for more input.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// One of the requests in `odd.txt`.
 struct AmbiguousRequest {
     name: &'static str,
-    /// What the service may see.
+    /// The interpretation that the backend is allowed to see.
     meant: &'static str,
     bytes: String,
 }
@@ -39,7 +39,7 @@ fn all() -> Vec<AmbiguousRequest> {
     lines.map(odd).collect()
 }
 
-/// Sends the bytes on a new connection, and waits until it ends.
+/// Sends raw bytes on a new connection and waits for it to close.
 fn send(address: &str, bytes: &str) {
     let mut stream = TcpStream::connect(address).unwrap_or_else(|e| panic!("connect to {address}: {e}"));
     stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).unwrap_or_else(|e| panic!("set a time limit: {e}"));
@@ -47,7 +47,7 @@ fn send(address: &str, bytes: &str) {
     let _refused = stream.write_all(bytes.as_bytes()).and_then(|()| stream.read_to_end(&mut Vec::new()));
 }
 
-/// What the service behind a proxy has seen of each request.
+/// Returns each request as received by the proxy's backend.
 fn seen(address: &str, all: &[AmbiguousRequest]) -> Vec<String> {
     let record =
         || request::get_at(address, "odd.example", "record").unwrap_or_else(|reason| panic!("{reason}"));

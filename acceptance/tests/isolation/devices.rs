@@ -12,7 +12,7 @@ pub const CASES: &[Case<()>] = &[
     full("a step of a build gets the devices that are allowed", building),
 ];
 
-/// The nodes are links to devices that every machine has.
+/// Starts a machine whose fake GPU device nodes are symlinks to standard devices.
 fn with_gpus(flags: &str) -> Machine {
     let machine = Machine::up(Owner::Root, flags);
     machine.sh("ln -s /dev/zero gpu0; ln -s /dev/full gpu1");
@@ -45,7 +45,7 @@ fn one_holder((): &()) {
     let train = task_of(&machine, "train");
     assert_eq!(machine.exec(&train, SHOW), "/dev/gpu0 GPU-aa 2");
     let task = &docker.list("tasks").unwrap()[0];
-    // The stock client sends the kinds in any order.
+    // The Docker CLI sends resource kinds in unspecified order.
     let mut assigned = task["AssignedGenericResources"].as_array().into_iter().flatten();
     assert!(assigned.any(|one| one["NamedResourceSpec"]["Value"] == "test.org/gpu=GPU-aa"), "{task}");
     assert_eq!(machine.run("", SHOW), "/dev/gpu*");

@@ -1,4 +1,4 @@
-//! The daemon of an ordinary user.
+//! Rootless mode.
 
 use crate::isolation::{await_text, refuses};
 use acceptance::machine::{HOST, Machine, Owner, ROUTER_ADDRESS, USER};
@@ -13,7 +13,8 @@ pub const CASES: &[Case<()>] = &[
     full("an ordinary user runs an application, and is told what needs root", limits),
 ];
 
-/// More clients than the forwarder has places. Each takes an answer only from the host's second address, which it has asked.
+/// Creates more UDP clients than the port forwarder has slots. Each sends to the host's second address and
+/// accepts replies only from there.
 const UDP_CLIENTS_SCRIPT: &str = "import socket
 for port in range(20000, 21500):
     with socket.socket(type=socket.SOCK_DGRAM) as asker:
@@ -28,7 +29,7 @@ fn get(machine: &Machine, address: &str) -> String {
     machine.try_sh(&format!("bin/sample-server get http://{address}/health")).out
 }
 
-/// Kills a process of this machine by the end of its command line.
+/// Kills the processes whose command line matches `pattern`.
 fn kill(machine: &Machine, pattern: &str) {
     machine.sh(&format!("kill -KILL $(grep -laz '{pattern}' /proc/[0-9]*/cmdline | cut -d/ -f3)"));
 }
@@ -91,14 +92,14 @@ fn limits((): &()) {
     stranger.write("subuid", "");
     let answer = finish(&mut stranger.daemon());
     assert!(
-        answer.code != 0 && answer.err.contains("/etc/subuid has no line such as tenant:"),
+        answer.code != 0 && answer.err.contains("/etc/subuid needs an entry such as tenant:"),
         "{}",
         answer.err
     );
 
     let doctor = |machine: &Machine| finish(machine.of_user().args(["gantry", "doctor"]));
     let told = doctor(&stranger);
-    assert!(told.code == 1 && told.out.contains("/etc/subuid has none for tenant"), "{told:?}");
+    assert!(told.code == 1 && told.out.contains("/etc/subuid has no entry for tenant"), "{told:?}");
 
     let mut machine = Machine::up(Owner::User, "");
     machine.stop("TERM");
@@ -112,10 +113,10 @@ fn limits((): &()) {
     assert!(info.out.contains("rootless") && info.err.contains("No cgroups"), "{info:?}");
     docker.ok("run -d --name box sample:1");
     for line in ["run -m 64m sample:1", "update --cpus 1 box", "pause box", "top box"] {
-        refuses(docker, line, "it needs cgroups");
+        refuses(docker, line, "no cgroups are delegated");
     }
     refuses(docker, "run -p 80:80 sample:1", "ip_unprivileged_port_start");
-    refuses(docker, "create --storage-opt size=1G sample:1", "quotas need root");
+    refuses(docker, "create --storage-opt size=1G sample:1", "quotas are not supported in rootless mode");
     refuses(docker, "swarm init", "need root");
     let text = "services: {web: {image: 'sample:1', ports: ['8080:80']}}";
     machine.cli().ok(&format!("up -f {}", machine.write("app/compose.yaml", text)));

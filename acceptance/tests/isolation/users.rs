@@ -1,4 +1,4 @@
-//! User namespaces: root in a container is nobody on the host, and all owners are as without them.
+//! User namespaces: container root is unprivileged on the host, and file ownership looks unchanged.
 
 use crate::isolation::{await_text, refuses};
 use acceptance::machine::{HOST, Machine, Owner, ROUTER_ADDRESS};
@@ -13,7 +13,8 @@ pub const CASES: &[Case<()>] = &[
     full("isolation that this host lacks is refused", lacking),
 ];
 
-/// The groups that may ping without a capability. Busybox knows only the way with one.
+/// Prints the groups allowed to use unprivileged ping. BusyBox cannot test it directly, because its ping
+/// needs a capability.
 pub const PRINT_PING_GROUPS: &str = "echo $(cat /proc/sys/net/ipv4/ping_group_range) > /dev/stdout";
 const REMAP: &str = "--userns-remap tenant";
 
@@ -48,9 +49,9 @@ fn remapped((): &()) {
     refuses(
         &machine.cli(),
         "run --rm --userns private --pid container:web sample:1 true",
-        "the ids of all others",
+        "the daemon-wide ID mapping",
     );
-    refuses(&docker, "run --rm --user 100000 sample:1 true", "has only the ids 0 to 65535");
+    refuses(&docker, "run --rm --user 100000 sample:1 true", "only maps IDs 0 to 65535");
     machine.write("app/Dockerfile", "FROM sample:1\nRUN true\n");
     let built = machine
         .try_sh(&format!("bin/gantry -H unix://{} build --network host app", docker.socket().display()));
@@ -60,7 +61,7 @@ fn remapped((): &()) {
     assert_eq!(machine.exec("web", "awk '{print $2}' /proc/self/uid_map"), "200000");
 }
 
-/// `--ipc host` works, although the container may not mount the host's queues.
+/// `--ipc host` works even though the container cannot mount the host's message queues.
 pub fn shares_ipc(machine: &Machine) {
     let show = "readlink /proc/self/ns/ipc";
     assert_eq!(machine.run("--ipc host", show), machine.sh(show));
@@ -87,7 +88,7 @@ RUN --mount=from=first,target=/first --mount=type=cache,target=/cache --mount=ta
 RUN rm -r /var && mkdir /var
 ";
 
-/// Volumes, cp, commit, save and build, whoever the ids are outside.
+/// Volumes, cp, commit, save and build preserve file ownership under any ID mapping.
 pub fn owners(machine: &Machine) {
     let docker = &machine.docker;
     let owner = |paths: &str| format!("echo $(stat -c %u:%g {paths})");
@@ -137,7 +138,7 @@ fn secrets((): &()) {
     await_text("ok", || docker.try_run(["exec", &task, "wget", "-qO-", "db/health"]).out);
 }
 
-/// The stock client knows only `--userns host`, so Gantry's creates these.
+/// Uses Gantry's CLI, because the Docker CLI only accepts `--userns host`.
 fn private((): &()) {
     let mut machine = Machine::up(Owner::Root, "");
     let (docker, cli) = (machine.docker.clone(), machine.cli());
@@ -167,15 +168,15 @@ fn private((): &()) {
 fn lacking((): &()) {
     let answer = finish(&mut Machine::new(Owner::Root, "--userns-remap stranger").daemon());
     assert!(
-        answer.code != 0 && answer.err.contains("/etc/subuid has no line such as stranger:"),
+        answer.code != 0 && answer.err.contains("/etc/subuid needs an entry such as stranger:"),
         "{}",
         answer.err
     );
     let machine = Machine::up(Owner::Root, "");
     let docker = &machine.docker;
-    // No machine has this profile, and none keeps its temporary files with project quotas.
+    // Assumes that the host has no such profile and no project quotas on its temporary directory.
     refuses(docker, "run --rm --security-opt apparmor=none-such sample:1 true", "apparmor=none-such: ");
-    refuses(docker, "create --storage-opt size=1G sample:1", "enforces no project quotas");
+    refuses(docker, "create --storage-opt size=1G sample:1", "does not enforce project quotas");
     refuses(docker, "create --storage-opt colour=red sample:1", "expected size=");
     assert_eq!(docker.ok("ps -aq"), "");
 }

@@ -1,6 +1,7 @@
-//! Jobs in a storm on real nodes: the leader is killed every 20 s, nodes are cut off, and the clocks are an hour apart.
+//! Chaos test for jobs on real nodes: the leader is killed every 20 s, nodes are partitioned and clocks are
+//! skewed by an hour.
 //!
-//! `GANTRY_STORM=2000,600` says how many jobs there are, and how many seconds it lasts.
+//! `GANTRY_STORM=2000,600` sets the number of jobs and the duration in seconds.
 
 use crate::jobs::{has, with_sample};
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -22,7 +23,7 @@ const ROUND: Duration = Duration::from_secs(20);
 /// Three managers and two workers.
 const NODES: usize = 5;
 
-/// A `gantry` whose daemons on the second and third node have wrong clocks. Containers have the true one.
+/// Writes a `gantry` wrapper that skews the daemon clocks on nodes 2 and 3. Containers keep the real time.
 fn with_wrong_clocks(dir: &Path) -> PathBuf {
     let script = format!(
         r#"#!/bin/sh
@@ -40,7 +41,8 @@ exec {} "$@"
     path
 }
 
-/// The folder of that script. libfaketime leaves two files in /dev/shm for each process that is killed.
+/// The wrapper's directory. Dropping it also removes the two /dev/shm files that libfaketime leaks per killed
+/// process.
 struct FakeClock(tempfile::TempDir);
 
 impl Drop for FakeClock {
@@ -62,12 +64,13 @@ fn leader(nodes: &Nodes) -> usize {
     })
 }
 
-/// Kills the leader in each round. In turn, a worker is cut off for longer than its lease, and the next leader for a while.
+/// Kills the leader every round. Rounds alternate between partitioning a worker beyond its lease and briefly
+/// partitioning the new leader.
 fn blow(nodes: &Nodes, rounds: u32) {
     let begun = Instant::now();
     let link = |number, up| nodes.playground().set_link(number, up).expect("the link");
     for round in 0..rounds {
-        // The pauses are the timetable of the faults.
+        // These sleeps schedule the faults.
         let at = |second| {
             std::thread::sleep((ROUND * round + Duration::from_secs(second)).saturating_sub(begun.elapsed()))
         };
@@ -142,7 +145,7 @@ fn storm((): &()) {
     has(&(1..=3).map(|number| nodes.daemon_log(number)).collect::<String>(), &["ClockOff"]);
 }
 
-/// Waits until a job has exactly one run for each of its times so far, and all have succeeded.
+/// Waits until a job has exactly one successful run for every scheduled time so far.
 fn due_runs(nodes: &Nodes, name: &str, every: i64, end: Timestamp) -> Vec<Run> {
     wait::until(&format!("all runs of {name} have succeeded"), WAIT_TIMEOUT * 6, || {
         let service = nodes.docker(1).get(&format!("services/{name}"))?;

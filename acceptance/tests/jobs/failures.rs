@@ -1,4 +1,4 @@
-//! Jobs while daemons, nodes and paths fail.
+//! Jobs under daemon, node and network failures.
 
 use crate::jobs::{attempts, begins, create, has, job, ok, runs};
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -38,7 +38,7 @@ fn failover(nodes: &Nodes) {
     assert_eq!(run.attempts().filter(|attempt| attempt.node == nodes.hostname(3)).count(), 2);
     nodes.playground().kill_node(3).expect("the node");
     assert_eq!(attempts(nodes, "work", 4, Succeeded).attempts().count(), 7);
-    has(&ok(nodes, "history work 1"), &["interrupted", "its node does not answer"]);
+    has(&ok(nodes, "history work 1"), &["interrupted", "its node is not responding"]);
     has(&job(nodes, "logs work").err, &["read the log on node3"]);
 }
 
@@ -64,7 +64,7 @@ fn restart(nodes: &Nodes) {
     nodes.start_daemon(3);
     assert_eq!(begins(nodes, "long", "succeeded")[0].attempts().count(), 1);
     assert_eq!(ok(nodes, "logs long"), "begun\nended");
-    has(&begins(nodes, "warm", "succeeded")[0].shards[0].attempts[0].reason, &["has restarted"]);
+    has(&begins(nodes, "warm", "succeeded")[0].shards[0].attempts[0].reason, &["daemon restarted"]);
 }
 
 fn monitor(nodes: &Nodes) {
@@ -133,7 +133,7 @@ fn fenced(nodes: &Nodes, fault: impl FnOnce()) {
     others("active");
     fault();
     started(6);
-    // The job without a lease shows that the witness would see it.
+    // The job without a lease is a control: it proves that the recorder detects overlapping runs.
     let twice: Vec<String> =
         witness.starts().into_iter().filter(|start| start.is_twice).map(|start| start.job).collect();
     assert_eq!(twice, ["plain"]);

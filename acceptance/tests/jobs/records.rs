@@ -1,4 +1,4 @@
-//! What is kept and told of runs: history, logs, web hooks, alerts, figures, the trace.
+//! Job run observability: history, logs, webhooks, alerts, metrics and the trace.
 
 use crate::jobs::{create, has, job, ok, runs, with_sample};
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -57,7 +57,7 @@ fn webhook(nodes: &Nodes) {
         (&mut reader).lines().map_while(Result::ok).find(String::is_empty);
         let message: Value =
             serde_json::Deserializer::from_reader(reader).into_iter().next().expect("a body").expect("JSON");
-        assert_eq!(message["text"], "Run 2 of job hooked has ended as failed: non-zero exit (1)");
+        assert_eq!(message["text"], "Run 2 of job hooked finished with state failed: non-zero exit (1)");
         write!(&stream, "HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
             .expect("an answer");
     }
@@ -113,7 +113,7 @@ fn lines((): &()) {
     }
 }
 
-/// Debian's server, on a socket in a folder.
+/// Debian's PostgreSQL server, listening on a Unix socket in a temporary directory.
 struct Postgres(TempDir);
 
 impl Postgres {

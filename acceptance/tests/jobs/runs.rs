@@ -1,4 +1,4 @@
-//! How runs go: overlaps, retries, priorities, graphs, shards, warm containers.
+//! Job execution: overlap policies, retries, priorities, dependency graphs, shards and warm containers.
 
 use crate::jobs::{attempts, begins, create, has, job, ok};
 use acceptance::nodes::{IMAGE, Nodes};
@@ -29,7 +29,7 @@ fn overlaps(nodes: &Nodes) {
     for (overlap, states) in all {
         begins(nodes, overlap, states);
     }
-    has(&job(nodes, "run skip").err, &["run 1 has not ended"]);
+    has(&job(nodes, "run skip").err, &["run 1 has not finished"]);
     ok(nodes, "stop queue 1");
     begins(nodes, "queue", "stopped running");
     ok(nodes, "pause queue");
@@ -49,7 +49,7 @@ fn retries(nodes: &Nodes) {
     assert_eq!(ok(nodes, "history --format {{.Attempt}}:{{.ExitCode}} flaky 1"), "1:7\n2:7\n3:7");
     create(nodes, "slow", "--timeout 3s", "echo begun; sleep 600");
     let ran = job(nodes, "run slow");
-    has(&(ran.out + &ran.err), &["begun", "it took longer than 3s"]);
+    has(&(ran.out + &ran.err), &["begun", "timed out after 3s"]);
 }
 
 fn priorities(nodes: &Nodes) {
@@ -63,7 +63,7 @@ fn priorities(nodes: &Nodes) {
     ok(nodes, "run urgent");
     attempts(nodes, "batch", 1, Interrupted);
     attempts(nodes, "batch", 3, Running);
-    has(&ok(nodes, "history batch 1"), &["a more urgent job"]);
+    has(&ok(nodes, "history batch 1"), &["a higher-priority job"]);
 }
 
 fn graph(nodes: &Nodes) {
@@ -92,7 +92,7 @@ fn graph(nodes: &Nodes) {
     has(&first.err, &["report: run 1 skipped", "shard b"]);
     assert_eq!(said(&ok(nodes, "run --failed import")), "reported right tidied");
     assert_eq!(ok(nodes, "history --graph --format {{.Job}} import").lines().count(), 10);
-    has(&job(nodes, "run --failed import").err, &["nothing has failed"]);
+    has(&job(nodes, "run --failed import").err, &["nothing failed"]);
 }
 
 fn shards(nodes: &Nodes) {
@@ -117,7 +117,7 @@ fn by_line(nodes: &Nodes) {
         second.code == 1 && second.out.starts_with("call 2") && second.out.lines().count() == 1,
         "{second:?}"
     );
-    has(&job(nodes, "run warm").err, &["it took longer than 4s"]);
+    has(&job(nodes, "run warm").err, &["timed out after 4s"]);
     has(&ok(nodes, "run warm"), &["call 1 {", r#""run":4"#]);
     has(&ok(nodes, "logs warm 3"), &["call 3"]);
     create(
@@ -144,5 +144,5 @@ fn by_http(nodes: &Nodes) {
     );
     assert_eq!(nodes.docker(1).ok("service ps -q served").lines().count(), 2);
     create(nodes, "refuses", "--resident http:80/run", "busybox httpd -f -h /tmp");
-    has(&job(nodes, "run refuses").err, &["POST /run was answered with"]);
+    has(&job(nodes, "run refuses").err, &["POST /run returned"]);
 }

@@ -1,4 +1,4 @@
-//! How jobs are made, and when they run.
+//! Job creation and scheduling.
 
 use crate::jobs::{begins, create, has, job, ok, runs, words};
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -53,7 +53,7 @@ fn forms(nodes: &Nodes) {
     create(nodes, "once", &format!("-s {soon:.0}"), "true");
     create(nodes, "calendar", "-s '*-*-* *:*:0/3' -s @yearly --zone Asia/Kathmandu", "true");
     assert_eq!(begins(nodes, "once", "succeeded")[0].due.as_second(), soon.as_second());
-    has(&job(nodes, "next once").err, &["no time will come"]);
+    has(&job(nodes, "next once").err, &["no runs are scheduled"]);
     assert_eq!(begins(nodes, "calendar", "succeeded")[0].due.as_second() % 3, 0);
     create(nodes, "night", "-s '30 2 * * *' --zone Europe/Berlin", "true");
     has(
@@ -68,7 +68,7 @@ fn forms(nodes: &Nodes) {
         ("* * 5L", 1, "Fri 2027-01-29"),
         ("16W * *", 1, "Fri 2027-01-15"),
         ("* * 1#2", 1, "Mon 2027-01-11"),
-        // Either day counts, unless one of the fields begins with a star.
+        // Day of month and day of week are ORed, unless either field starts with `*`.
         ("13 * 1", 3, "Wed 2027-01-13"),
         ("*/2 * 1", 2, "Mon 2027-01-25"),
     ] {
@@ -82,7 +82,7 @@ fn refusals(nodes: &Nodes) {
         ("-s @daily --zone Mars/Olympus", ["--zone", "Mars/Olympus"]),
         ("-s '@every 1s' --timeout 1m", ["--timeout", "every 1s"]),
         ("--shards 1000000", ["--shards", "1 to 1000"]),
-        ("--after nobody", ["--after", "no job nobody"]),
+        ("--after nobody", ["--after", "no such job: nobody"]),
         ("--restart-max-attempts 3", ["--restart", "--retries"]),
     ] {
         has(&job(nodes, &format!("create --no-resolve-image --name bad {flags} {IMAGE}")).err, &parts);

@@ -1,4 +1,4 @@
-//! Receivers that are gone or stall, and a daemon that is killed.
+//! Log delivery when receivers are down or stalled, or the daemon is killed.
 
 use crate::log_drivers::receivers::{MaskedDir, Receiver};
 use crate::log_drivers::{WAIT_TIMEOUT, await_event, await_no_queue, log_flags, run};
@@ -19,7 +19,7 @@ pub const CASES: &[Case<Nodes>] = &[
 
 const TCP: &str = "syslog syslog-address=tcp://127.0.0.1:5514 syslog-format=rfc5424 tag={{.Name}}";
 
-/// The numbers with which the messages begin.
+/// Returns the leading number of each message.
 fn numbers(messages: &[Value]) -> Vec<u64> {
     messages.iter().filter_map(|message| message["text"].as_str()?.split(' ').next()?.parse().ok()).collect()
 }
@@ -47,7 +47,7 @@ fn lines_outlast_everything(nodes: &Nodes) {
     assert_counts_to(&numbers(&rsyslog.await_count("removed", 3000)), 3000);
     assert_counts_to(&numbers(&rsyslog.await_count("running", 2000)), 2000);
 
-    // What was delivered is not sent again, except for a batch that was under way. This line comes after the last one.
+    // Delivered lines are not resent, except for an in-flight batch. This marker line follows the last batch.
     let say = |text: &str| {
         nodes.docker(1).ok_args(&["exec", "running", "sh", "-c", &format!("echo {text} >/proc/1/fd/1")])
     };
@@ -111,7 +111,7 @@ fn only_a_blocking_container_waits(nodes: &Nodes) {
     assert!(refused.err.contains("connect to log receiver tcp://127.0.0.1:5514"), "{}", refused.err);
     let rsyslog = Receiver::rsyslog(nodes);
     rsyslog.signal(Signal::STOP);
-    // Ten megabytes are more than the kernel's buffers take.
+    // 10 MB exceeds the kernel's socket buffers.
     let script = format!("seq 5000 | sed 's/$/ {}/'", "x".repeat(2000));
     run(nodes, "-d --name waits", &blocking, &script);
     run(nodes, "-d --name free", TCP, &script);
@@ -155,5 +155,5 @@ fn a_certificate_that_is_no_file(nodes: &Nodes) {
     wait::stdout(std::process::Command::new("mkfifo").arg(&fifo));
     let log = log_flags(&format!("syslog syslog-address=tcp+tls://127.0.0.1:1 syslog-tls-ca-cert={fifo}"));
     let refused = nodes.docker(1).fails(&format!("run --rm {log} {IMAGE} true")).err;
-    assert!(refused.contains("fifo.crt is no regular file"), "{refused}");
+    assert!(refused.contains("fifo.crt must be a regular file"), "{refused}");
 }

@@ -1,4 +1,4 @@
-//! What each kind of receiver gets, and where the choice of a driver comes from.
+//! Wire formats of the log drivers, and driver selection.
 
 use crate::log_drivers::receivers::{Journal, Receiver};
 use crate::log_drivers::{WAIT_TIMEOUT, await_event, await_no_queue, is_now, log_flags, run};
@@ -22,7 +22,7 @@ pub const CASES: &[Case<Nodes>] = &[
 ];
 
 const PRINT_BOTH_STREAMS: &str = "echo out; echo 'err ü' >&2";
-/// 20 000 bytes that can't be compressed much.
+/// Prints a 20,000-byte line that compresses poorly.
 const PRINT_LONG_LINE: &str = "head -c 15000 /dev/urandom | base64 | tr -d '\\n'; echo";
 
 /// Asserts that an object has these fields, among others.
@@ -142,7 +142,7 @@ fn fluentd_gets_records(nodes: &Nodes) {
     );
     has(last, &json!({"log": line[16384..], "partial_id": first["partial_id"], "partial_last": "true"}));
     assert!(found[0]["nanos"].is_number() && found[0]["nanos"] == found[1]["nanos"], "{}", found[0]["nanos"]);
-    // Without the answer, the queue would stay.
+    // The queue only drains if the acknowledgment is received.
     await_no_queue(nodes);
     assert_eq!(servers.await_count("long", 2).len(), 2);
 }
@@ -207,7 +207,7 @@ fn splunk_gets_events(nodes: &Nodes) {
     assert_eq!(found[1]["record"]["event"], "t tier=front text");
     assert_eq!(found[1]["channel"].as_str().map(str::len), Some(36));
 
-    // This collector takes no request of more than 8000 bytes, and no event with the word "unfit".
+    // This collector rejects requests over 8,000 bytes and events that contain "unfit".
     let log = "splunk splunk-token=right-token splunk-url=http://127.0.0.1:8088 splunk-source=picky splunk-format=raw tag=";
     run(
         nodes,
@@ -222,7 +222,7 @@ fn splunk_gets_events(nodes: &Nodes) {
 }
 
 fn a_refused_token_is_never_shown(nodes: &Nodes) {
-    // The lines of this container stay, so it gets a node of its own.
+    // This container's queue never drains, so it needs a separate node.
     let own = Setup::new(1).up();
     own.import_quick_to_stop(1);
     for name in ["server.crt", "server.key"] {
@@ -232,7 +232,7 @@ fn a_refused_token_is_never_shown(nodes: &Nodes) {
     let id =
         run(&own, "-d --name refused", "splunk splunk-url=http://127.0.0.1:8088 splunk-token=hush", "echo x");
     let event = await_event(&own, "refused", "log_failed").to_string();
-    assert!(event.contains("127.0.0.1:8088: it answered 403 Forbidden: Invalid token"), "{event}");
+    assert!(event.contains("127.0.0.1:8088: the collector returned 403 Forbidden: Invalid token"), "{event}");
     assert!(own.daemon_log(1).contains("403") && !(event + &own.daemon_log(1)).contains("hush"));
     let origin = own.playground().nodes[0].data.join("log-queues").join(id).join("origin.json");
     assert_eq!(origin.metadata().expect("the origin").permissions().mode() & 0o077, 0);

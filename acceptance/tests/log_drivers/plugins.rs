@@ -1,4 +1,4 @@
-//! A log plug-in: the example of the documents.
+//! Tests the example log plugin from the documentation.
 
 use crate::log_drivers::receivers::{MaskedDir, Receiver};
 use crate::log_drivers::{WAIT_TIMEOUT, await_event, await_no_queue, run};
@@ -58,7 +58,7 @@ fn a_plugin_gets_all_lines(nodes: &Nodes) {
     assert_eq!(docker.ok("logs long"), "first\nsecond\nthird");
     docker.ok("rm -f long");
     await_no_queue(nodes);
-    // The sessions of the plug-in that was killed, of the daemon that was killed, and the last one.
+    // Three sessions: before the plugin was killed, before the daemon was killed, and the final one.
     plugin.await_count("stopped", 3);
     assert_eq!(wait::stdout(&mut hidden.command("ls /run/docker/logging")), "");
 }

@@ -1,4 +1,4 @@
-//! The receivers, on the node's loopback. Each writes what it has understood to a file, as one JSON object on each line.
+//! Log receivers on the node's loopback interface. Each writes the parsed messages to a JSON Lines file.
 
 use crate::log_drivers::WAIT_TIMEOUT;
 use acceptance::children::ChildGuard;
@@ -11,7 +11,8 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-/// The server of fluentd's own project, and one for GELF. Neither Debian nor conda-forge has fluentd or fluent-bit.
+/// npm packages for the Fluentd project's server and a GELF server. Neither Debian nor conda-forge has
+/// fluentd or fluent-bit.
 const NODE: [&str; 2] = ["@fluent-org/logger@1.0.10", "graygelf@2.0.0"];
 
 /// A receiver that runs until it is dropped.
@@ -20,7 +21,7 @@ pub struct Receiver {
     file: PathBuf,
 }
 
-/// Writes `ca.crt`, and `server` and `client` with `.crt` and `.key`.
+/// Writes `ca.crt`, `server.{crt,key}` and `client.{crt,key}`.
 pub fn make_certificates(nodes: &Nodes) {
     let write = |name: &str, text: String| fs::write(nodes.path(name), text).expect("a file");
     let (mut authority, key) = (CertificateParams::default(), KeyPair::generate().expect("a key"));
@@ -37,7 +38,8 @@ pub fn make_certificates(nodes: &Nodes) {
 }
 
 impl Receiver {
-    /// rsyslog: UDP and TCP at 5514, TLS for clients with a certificate at 6514, and the socket `rsyslog.sock`.
+    /// Starts rsyslog with UDP and TCP on port 5514, mutual TLS on port 6514, and the Unix socket
+    /// `rsyslog.sock`.
     pub fn rsyslog(nodes: &Nodes) -> Receiver {
         let dir = nodes.path("").display().to_string();
         fs::write(nodes.path("rsyslog.conf"), include_str!("rsyslog.conf").replace("FOLDER/", &dir))
@@ -51,7 +53,7 @@ impl Receiver {
         receiver
     }
 
-    /// The servers of `servers.js`.
+    /// Starts the servers in `servers.js`.
     pub fn servers(nodes: &Nodes) -> Receiver {
         let tree = fixtures::npm("log-receivers", &NODE);
         let mut command = Command::new("node");
@@ -62,7 +64,7 @@ impl Receiver {
         receiver
     }
 
-    /// Starts a program that prints what it receives.
+    /// Starts a process that prints the messages it receives.
     pub fn start(nodes: &Nodes, mut command: Command) -> Receiver {
         let file = nodes.path("received");
         let _none = fs::remove_file(&file);
@@ -74,12 +76,12 @@ impl Receiver {
         kill_process(Pid::from_child(&self.programs.0[0]), signal).expect("a signal");
     }
 
-    /// Waits for so many messages with a tag, and returns all that have it.
+    /// Waits for at least `count` messages with `tag` and returns all of them.
     pub fn await_count(&self, tag: &str, count: usize) -> Vec<Value> {
         self.await_that(tag, |found| found.len() >= count)
     }
 
-    /// Waits until the messages with a tag are as wanted.
+    /// Waits until the messages with `tag` satisfy `is_wanted`.
     pub fn await_that(&self, tag: &str, is_wanted: impl Fn(&[Value]) -> bool) -> Vec<Value> {
         wait::until(&format!("the messages of {tag}"), WAIT_TIMEOUT, || {
             let text = fs::read_to_string(&self.file).unwrap_or_default();
@@ -93,7 +95,7 @@ impl Receiver {
 }
 
 fn await_port(nodes: &Nodes, port: u16) {
-    // A connection that says nothing would make a TLS server complain.
+    // Check the socket table, because a probe connection would cause errors in a TLS server.
     let table = format!("/proc/{}/net/tcp", nodes.playground().nodes[0].holder());
     wait::until(&format!("a receiver at port {port}"), WAIT_TIMEOUT, || {
         let sockets = fs::read_to_string(&table).unwrap_or_default();
@@ -101,7 +103,7 @@ fn await_port(nodes: &Nodes, port: u16) {
     });
 }
 
-/// An empty folder in place of the host's, for the node alone.
+/// An empty directory mounted over a host directory, visible only to the node.
 pub struct MaskedDir {
     holder: String,
     dir: String,
@@ -115,7 +117,7 @@ impl MaskedDir {
         hidden
     }
 
-    /// A script that sees it.
+    /// Builds a command that runs `script` in the node's mount and network namespaces.
     pub fn command(&self, script: &str) -> Command {
         let mut command = Command::new("nsenter");
         command.args(["--mount", "--net", "--target", &self.holder, "sh", "-c", script]);
@@ -129,7 +131,7 @@ impl Drop for MaskedDir {
     }
 }
 
-/// systemd's journal, which only the node sees.
+/// A systemd journal that is private to the node.
 pub struct Journal {
     _programs: ChildGuard,
     hidden: MaskedDir,
@@ -138,7 +140,7 @@ pub struct Journal {
 impl Journal {
     pub fn start(nodes: &Nodes) -> Journal {
         let hidden = MaskedDir::new(nodes, "/run/systemd");
-        // It gets a /run of its own, because the node has the host's.
+        // Give journald a private /run, because the node shares the host's.
         let script = "mkdir /run/systemd/journal /run/systemd/run && exec unshare --mount sh -c \
             'cd /run/systemd && mkdir run/systemd && mount --bind . run/systemd && mount --rbind run /run \
             && exec /lib/systemd/systemd-journald'";
@@ -146,7 +148,7 @@ impl Journal {
         Journal { _programs: ChildGuard(vec![journald]), hidden }
     }
 
-    /// Waits for so many entries of a container.
+    /// Waits for `count` journal entries from a container.
     pub fn await_count(&self, name: &str, count: usize) -> Vec<Value> {
         let line = format!("journalctl -D /run/systemd/run/log/journal --all -o json CONTAINER_NAME={name}");
         wait::until("the entries of the journal", WAIT_TIMEOUT, || {

@@ -1,5 +1,4 @@
-//! A bundle: a configuration, a root file system that contains only the probe, and the container created from
-//! them.
+//! A test bundle: a configuration, a root filesystem containing only the probe, and the resulting container.
 
 use std::fs;
 use std::os::fd::AsFd;
@@ -11,13 +10,13 @@ use serde_json::{Value, json};
 
 use crate::oci::fixture::{self, Fixture};
 
-/// Time limit for a command of the runtime, and for any condition that is awaited.
+/// Timeout for runtime commands and polled conditions.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Output and exit code of a command.
 #[derive(Debug)]
 pub struct CommandOutput {
-    /// Exit code. `None`: a signal killed the command.
+    /// The exit code, or `None` if the command was killed by a signal.
     pub code: Option<i32>,
     /// Standard output.
     pub out: String,
@@ -26,14 +25,14 @@ pub struct CommandOutput {
 }
 
 impl CommandOutput {
-    /// Returns the output of a command that must have succeeded.
+    /// Asserts that the command succeeded and returns its stdout.
     #[track_caller]
     pub fn ok(self) -> String {
         assert_eq!(self.code, Some(0), "the runtime failed: {}{}", self.err, self.out);
         self.out
     }
 
-    /// Returns the error message of a command that must have failed. It must not be empty.
+    /// Asserts that the command failed with a non-empty error message, and returns the message.
     #[track_caller]
     pub fn refused(self) -> String {
         assert_ne!(self.code, Some(0), "accepted, but it must be refused; it printed: {}", self.out);
@@ -44,8 +43,8 @@ impl CommandOutput {
     }
 }
 
-/// Whether an error message says that the container does not exist, either in runc's words, which engines
-/// look for, or in the kernel's.
+/// Returns whether an error reports a missing container, in either runc's wording (which engines match) or
+/// the kernel's.
 pub fn says_missing(warning: &str) -> bool {
     warning.contains("does not exist") || warning.contains("No such file or directory")
 }
@@ -54,7 +53,7 @@ pub fn says_missing(warning: &str) -> bool {
 pub struct Bundle {
     /// `config.json`. It is written before each `create` and `run`.
     pub config: Value,
-    /// Name of the container.
+    /// The container ID.
     pub id: String,
     program: PathBuf,
     dir: PathBuf,
@@ -76,17 +75,17 @@ impl Bundle {
         Bundle { config, id, program: lab.program.clone(), dir }
     }
 
-    /// The bundle's directory.
+    /// Returns the bundle directory.
     pub fn path(&self) -> PathBuf {
         self.dir.join("bundle")
     }
 
-    /// A path in the root file system, as the host sees it.
+    /// Returns the host path of a file in the root filesystem.
     pub fn root(&self, path: &str) -> PathBuf {
         self.path().join("rootfs").join(path.trim_start_matches('/'))
     }
 
-    /// A path beside the bundle, for files that are not part of it.
+    /// Returns a scratch path outside the bundle.
     pub fn beside(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }
@@ -98,14 +97,14 @@ impl Bundle {
         self
     }
 
-    /// Adds a mount after the others.
+    /// Appends a mount.
     pub fn mount(&mut self, destination: &str, kind: &str, source: &str, options: &[&str]) -> &mut Bundle {
         let mount = json!({ "destination": destination, "type": kind, "source": source, "options": options });
         self.mounts().push(mount);
         self
     }
 
-    /// Adds a mount in the form that the case gives.
+    /// Appends a mount given as raw JSON.
     pub fn mount_as(&mut self, mount: Value) -> &mut Bundle {
         self.mounts().push(mount);
         self
@@ -142,7 +141,7 @@ impl Bundle {
         self.config["linux"]["namespaces"].as_array_mut().expect("namespaces are a list")
     }
 
-    /// Adds a new user namespace whose root is this user of the host.
+    /// Adds a user namespace that maps root to the host ID `host`.
     pub fn user_namespace(&mut self, host: u32) -> &mut Bundle {
         self.namespace("user", None);
         let map = json!([{ "containerID": 0, "hostID": host, "size": 65536 }]);
@@ -154,12 +153,12 @@ impl Bundle {
         self
     }
 
-    /// Adds a hook that writes a line to the record. `file` is the record's path as the hook sees it.
+    /// Adds a hook that appends a line to `file`, which is resolved in the hook's mount namespace.
     pub fn hook(&mut self, point: &str, name: &str, program: &str, file: &str) -> &mut Bundle {
         self.hook_as(point, json!({ "path": program, "args": ["oci-probe", "hook", name, file] }))
     }
 
-    /// Adds a hook in the form that the case gives.
+    /// Adds a hook given as raw JSON.
     pub fn hook_as(&mut self, point: &str, hook: Value) -> &mut Bundle {
         match self.config["hooks"][point].as_array_mut() {
             Some(list) => list.push(hook),
@@ -168,17 +167,17 @@ impl Bundle {
         self
     }
 
-    /// Path of the probe on the host.
+    /// Returns the probe's host path.
     pub fn host_probe(&self) -> String {
         self.root("/probe").to_string_lossy().into_owned()
     }
 
-    /// Path of the record to which hooks on the host write.
+    /// Returns the path of the log written by host-side hooks.
     pub fn record(&self) -> String {
         self.beside("record").to_string_lossy().into_owned()
     }
 
-    /// The lines that hooks wrote to a file.
+    /// Parses the lines that hooks wrote to `file`.
     pub fn recorded(&self, file: &Path) -> Vec<Value> {
         let text = fs::read_to_string(file).unwrap_or_default();
         text.lines().map(|line| serde_json::from_str(line).expect("a line of a hook")).collect()
@@ -190,7 +189,7 @@ impl Bundle {
         fs::write(self.path().join("config.json"), text).expect("write config.json");
     }
 
-    /// A command of the runtime with its `--root` option, started in the bundle.
+    /// Builds a runtime command with `--root` set and the bundle as its working directory.
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command.arg("--root").arg(self.dir.join("state")).args(args).current_dir(self.path());
@@ -198,14 +197,14 @@ impl Bundle {
         command
     }
 
-    /// Runs a command of the runtime until it exits.
+    /// Runs a runtime command to completion.
     #[track_caller]
     pub fn runtime(&self, args: &[&str]) -> CommandOutput {
         self.finish(&mut self.command(args))
     }
 
-    /// Runs a command until it exits. Its output goes to files, because with a pipe this would also wait for
-    /// every process that inherited it.
+    /// Runs a command to completion. Output is captured in files, because a pipe would stay open in any
+    /// process that inherits it.
     #[track_caller]
     pub fn finish(&self, command: &mut Command) -> CommandOutput {
         let (out, err) = (self.dir.join("command.out"), self.dir.join("command.err"));
@@ -241,13 +240,13 @@ impl Bundle {
         self.seen()["look"].clone()
     }
 
-    /// `create`. The container's own output goes to a file, which [`Bundle::printed`] reads.
+    /// Runs `create`. The container's output is available from [`Bundle::printed`].
     #[track_caller]
     pub fn create(&self) -> CommandOutput {
         self.create_with(&[])
     }
 
-    /// `create` with additional options.
+    /// Runs `create` with additional options.
     #[track_caller]
     pub fn create_with(&self, options: &[&str]) -> CommandOutput {
         self.save();
@@ -265,14 +264,14 @@ impl Bundle {
         CommandOutput { code, out: String::new(), err: fs::read_to_string(err).unwrap_or_default() }
     }
 
-    /// `create`, then `start`.
+    /// Runs `create`, then `start`.
     #[track_caller]
     pub fn started(&self) {
         self.create().ok();
         self.runtime(&["start", &self.id]).ok();
     }
 
-    /// Starts a container whose probe waits for signals, and returns what the probe reported before.
+    /// Starts a container whose probe runs `steps` and then waits for signals. Returns the probe's report.
     #[track_caller]
     pub fn waiting(&mut self, steps: &[&str]) -> Value {
         let steps: Vec<&str> =
@@ -284,17 +283,17 @@ impl Bundle {
         })
     }
 
-    /// What the created container has written to standard output.
+    /// Returns the container's stdout so far.
     pub fn printed(&self) -> String {
         fs::read_to_string(self.dir.join("container.out")).unwrap_or_default()
     }
 
-    /// Output of `state`, or `null` if it fails.
+    /// Returns the output of `state`, or `null` if it fails.
     pub fn state(&self) -> Value {
         serde_json::from_str(&self.runtime(&["state", &self.id]).out).unwrap_or(Value::Null)
     }
 
-    /// Process id of the container's first process.
+    /// Returns the PID of the container's init process.
     #[track_caller]
     pub fn pid(&self) -> i64 {
         let state = self.state();
@@ -314,14 +313,14 @@ impl Bundle {
         self.await_status("stopped");
     }
 
-    /// `exec` of a command. The options come before the id.
+    /// Runs `command` with `exec`. `options` precede the container ID.
     #[track_caller]
     pub fn exec(&self, options: &[&str], command: &[&str]) -> CommandOutput {
         let args: Vec<&str> = ["exec"].iter().chain(options).copied().chain([self.id.as_str()]).collect();
         self.runtime(&[&args, command].concat())
     }
 
-    /// `exec` of the probe. Returns what it reported.
+    /// Runs the probe with `exec` and returns its report.
     #[track_caller]
     pub fn exec_seen(&self, options: &[&str], steps: &[&str]) -> Value {
         parse(&self.exec(options, &[&["/probe"], steps].concat()).ok())
@@ -331,7 +330,7 @@ impl Bundle {
 impl Drop for Bundle {
     fn drop(&mut self) {
         let mut command = self.command(&["delete", "--force", &self.id]);
-        // By now most containers are gone, and there is nothing to delete.
+        // Ignore failures, because most containers have already been deleted.
         if let Ok(mut child) = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn() {
             await_end(&mut child);
         }
@@ -351,7 +350,7 @@ fn await_end(child: &mut Child) -> Option<i32> {
     let limit = rustix::event::Timespec { tv_sec: WAIT_TIMEOUT.as_secs().cast_signed(), tv_nsec: 0 };
     let watched = rustix::event::PollFd::from_borrowed_fd(pidfd.as_fd(), rustix::event::PollFlags::IN);
     if let Ok(0) = rustix::event::poll(&mut [watched], Some(&limit)) {
-        // The child has not been reaped yet, so its process id is still valid.
+        // The child has not been reaped yet, so its PID is still valid.
         let _ = child.kill();
         let _ = child.wait();
         panic!("the runtime did not end within {WAIT_TIMEOUT:?}");
@@ -372,7 +371,7 @@ pub fn await_value<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// A small configuration, as `runc spec` writes it.
+/// Returns a minimal configuration like that of `runc spec`.
 fn ordinary(cgroup: &str) -> Value {
     let capabilities = json!(["CAP_AUDIT_WRITE", "CAP_KILL", "CAP_NET_BIND_SERVICE"]);
     json!({

@@ -1,4 +1,4 @@
-//! runc's command line, which engines and people use.
+//! Compatibility with runc's command-line interface.
 
 mod control;
 mod exec;

@@ -1,5 +1,5 @@
-//! docs/oci-conformance.md: its tables are generated from the properties and the exceptions, so that they
-//! match the cases.
+//! Generates the tables in docs/oci-conformance.md from the properties and exceptions, keeping them in sync
+//! with the tests.
 
 use std::fmt::Write;
 use std::fs;
@@ -12,7 +12,7 @@ use crate::oci::property::Property;
 const BEGIN: &str = "<!-- made by the suite: GANTRY_OCI_DOCUMENT=write -->\n";
 const END: &str = "<!-- end of what the suite makes -->\n";
 
-/// Compares the document with the cases. Rewrites its tables if the environment variable asks for it.
+/// Checks that the document is up to date, or rewrites its tables if `GANTRY_OCI_DOCUMENT=write`.
 pub fn check(chapters: &[(&str, &[&[Property]])], exceptions: &'static [Exception]) -> Result<(), String> {
     names_are_right(chapters, exceptions)?;
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/oci-conformance.md");

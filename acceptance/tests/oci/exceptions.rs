@@ -1,14 +1,13 @@
-//! Known deviations and their reasons. Every run checks each entry: it is a failure if a listed property
-//! holds after all.
+//! Known deviations and their reasons. A listed property that unexpectedly holds is a test failure.
 
 use crate::oci::fixture::Runtime;
 
 /// How reliably a property fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Certainty {
-    /// It fails in every run. If it holds, the table is wrong.
+    /// The property fails in every run, so a pass means that the entry is stale.
     Always,
-    /// It depends on a race inside the runtime.
+    /// The outcome depends on a race in the runtime.
     Sometimes,
 }
 
@@ -24,7 +23,7 @@ pub struct Exception {
     pub properties: &'static [&'static str],
 }
 
-/// The exception for a property and a runtime, if there is one.
+/// Looks up the exception for a property and runtime.
 pub fn known(
     exceptions: &'static [Exception],
     runtime: Runtime,

@@ -1,4 +1,4 @@
-//! The lab: the runtime under test, the directories of its containers, and the properties of this machine.
+//! The OCI test fixture: the runtime under test, its container directories and host capabilities.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::oci::bundle::Bundle;
 
-/// The runtimes whose exceptions are listed.
+/// A runtime under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Runtime {
     /// gantry-runtime.
@@ -30,7 +30,7 @@ impl Runtime {
         }
     }
 
-    /// Its name in the document.
+    /// Returns the name used in the conformance document.
     pub fn name(self) -> &'static str {
         match self {
             Runtime::Gantry => "gantry",
@@ -50,13 +50,13 @@ pub enum Layout {
 }
 
 impl Layout {
-    /// The layout of this machine.
+    /// Detects the host's cgroup layout.
     pub fn detect() -> Layout {
         if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() { Layout::V2 } else { Layout::V1 }
     }
 }
 
-/// The fixture of a case.
+/// Per-test state for one runtime.
 pub struct Fixture {
     /// Path of the runtime's executable.
     pub program: PathBuf,
@@ -66,7 +66,7 @@ pub struct Fixture {
     number: AtomicU32,
 }
 
-/// The parent cgroup of all containers.
+/// Returns the parent cgroup of all test containers.
 pub fn cgroup_parent() -> String {
     format!("/gty-oci-{}", std::process::id())
 }
@@ -80,7 +80,7 @@ impl Fixture {
         );
         let probe = std::env::var_os("GANTRY_OCI_PROBE").expect("GANTRY_OCI_PROBE: run cargo xtask test");
         let dir = tempfile::Builder::new().prefix("gty-oci-").tempdir().expect("make a folder");
-        // Programs in user namespaces need to pass through this directory.
+        // Processes in user namespaces must be able to traverse this directory.
         let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
         fs::set_permissions(dir.path(), mode).expect("open the folder to all");
         for (from, name) in [(Path::new(&probe), "probe"), (Path::new("/bin/busybox"), "busybox")] {
@@ -92,13 +92,13 @@ impl Fixture {
         Fixture { program: runtime.program(), layout: Layout::detect(), dir, number: AtomicU32::new(0) }
     }
 
-    /// A bundle whose container runs the probe.
+    /// Creates a bundle that runs the probe.
     pub fn bundle(&self) -> Bundle {
         let number = self.number.fetch_add(1, Ordering::Relaxed);
         Bundle::new(self, self.dir.path(), number)
     }
 
-    /// The container's cgroup in the hierarchy of this controller.
+    /// Returns the container's cgroup directory for `controller`.
     pub fn cgroup(&self, controller: &str, id: &str) -> PathBuf {
         let base = match self.layout {
             Layout::V1 => Path::new("/sys/fs/cgroup").join(controller),
@@ -107,7 +107,7 @@ impl Fixture {
         base.join(cgroup_parent().trim_start_matches('/')).join(id)
     }
 
-    /// A command of the runtime without global options.
+    /// Builds a runtime command without global options.
     pub fn command(&self) -> Command {
         Command::new(&self.program)
     }
@@ -153,8 +153,8 @@ fn clear(dir: &Path) {
     let _ = fs::remove_dir(dir);
 }
 
-/// Moves this thread into a mount namespace for crun, which refuses a hybrid cgroup layout and changes the owner
-/// of the `/dev/null` that it gets as a standard stream.
+/// Moves this thread into a mount namespace for crun, which refuses a hybrid cgroup layout and changes the
+/// owner of the `/dev/null` that it gets as a standard stream.
 fn isolate_crun() {
     acceptance::cgroup_layout::hide_unified().expect("hide the unified hierarchy");
     let script =
@@ -162,7 +162,7 @@ fn isolate_crun() {
     acceptance::wait::stdout(Command::new("sh").args(["-c", script]));
 }
 
-/// The requirement of cases that show what happens without SELinux.
+/// Requires a host without SELinux.
 pub fn no_selinux() -> Result<(), &'static str> {
     acceptance::suite::require(!Path::new("/sys/fs/selinux/enforce").exists(), "this kernel has SELinux")
 }

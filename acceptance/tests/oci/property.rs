@@ -6,19 +6,19 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use crate::oci::exceptions::{Certainty, EXCEPTIONS, known};
 use crate::oci::fixture::{Fixture, Runtime};
 
-/// One property of the specification: its name, its statement, and the case that tests it.
+/// A requirement of the specification and the test that verifies it.
 #[derive(Clone, Copy)]
 pub struct Property {
-    /// `chapter/…/noun`. The document and the table of exceptions refer to it.
+    /// An ID of the form `chapter/…/noun`, referenced by the document and the exception list.
     pub id: &'static str,
-    /// The statement, as a sentence.
+    /// The requirement, as a sentence.
     pub says: &'static str,
-    /// The case. It panics if the property does not hold.
+    /// The test function, which panics if the property does not hold.
     case: fn(&Fixture),
     requirement: Option<Requirement>,
 }
 
-/// Creates a property for the list of a chapter.
+/// Creates a property with no host requirements.
 pub const fn property(id: &'static str, says: &'static str, case: fn(&Fixture)) -> Property {
     Property { id, says, case, requirement: None }
 }
@@ -30,7 +30,7 @@ impl Property {
     }
 }
 
-/// Adds the test of one property with one runtime.
+/// Registers the test for one property and runtime.
 pub fn register(suite: &mut Suite, runtime: Runtime, property: Property) {
     let exception = known(EXCEPTIONS, runtime, property.id);
     let requirement: Option<Requirement> = match exception.map(|exception| exception.certainty) {

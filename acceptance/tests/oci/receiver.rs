@@ -1,5 +1,4 @@
-//! A receiver: a Unix socket to which a runtime sends file descriptors, such as the master of a terminal or
-//! the listener of a seccomp filter.
+//! Receives file descriptors from a runtime over a Unix socket, such as a PTY master or a seccomp listener.
 
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
@@ -11,7 +10,7 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 
 use crate::oci::bundle::WAIT_TIMEOUT;
 
-/// The socket.
+/// A listening Unix socket that receives file descriptors.
 pub struct Receiver {
     listener: UnixListener,
     /// Path of the socket.
@@ -22,7 +21,7 @@ pub struct Receiver {
 pub struct Delivery {
     /// The text of the message.
     pub text: String,
-    /// The file descriptors that came with it.
+    /// The attached file descriptors.
     pub descriptors: Vec<OwnedFd>,
 }
 

@@ -1,5 +1,5 @@
-//! Details on which clients other than docker's own rely: where the output starts, the fields of inspections
-//! and events, names that a user typed.
+//! API details that third-party clients rely on: stream start, inspect and event fields, and user-supplied
+//! names.
 
 use acceptance::http;
 use acceptance::nodes::{IMAGE, Nodes};
@@ -8,7 +8,7 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full(
         "output_never_comes_along_with_the_head_of_an_answer",
@@ -22,8 +22,8 @@ pub const CASES: &[Case<Nodes>] = &[
     full("images_have_all_fields_for_older_clients", images_have_all_fields_for_older_clients),
 ];
 
-/// docker-py and others read the response head through a buffer, which they then discard with everything in
-/// it. This client is slow on purpose: the process has exited long before the client reads.
+/// docker-py and others read response headers through a buffer that they then discard, along with any output
+/// in it. This client is deliberately slow, so the process exits long before it reads.
 fn output_never_comes_along_with_the_head_of_an_answer(nodes: &Nodes) {
     let docker = nodes.docker(1);
     docker.ok(&format!("run -d --name talker {IMAGE} sleep 300"));

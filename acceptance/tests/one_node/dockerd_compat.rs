@@ -1,10 +1,10 @@
-//! Undocumented behaviour of dockerd on which scripts and compose files rely.
+//! Undocumented dockerd behavior that scripts and Compose files rely on.
 
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, full};
 use std::os::unix::fs::chown;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full("variables_without_a_value_are_dropped", variables_without_a_value_are_dropped),
     full("copied_files_keep_the_numbers_of_their_owners", copied_files_keep_the_numbers_of_their_owners),

@@ -1,10 +1,10 @@
-//! What every container gets without asking: the engine's files, users and groups, ports, cgroups.
+//! The default container environment: generated files, users and groups, ports and cgroups.
 
 use crate::one_node::options::inside;
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, full};
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full(
         "programs_without_rights_listen_on_low_ports_and_ping",
@@ -42,8 +42,7 @@ fn the_primary_group_counts_as_a_group(nodes: &Nodes) {
     docker.ok("rm -f grouped");
 }
 
-/// An image in the state that systemd-resolved leaves: the file is a symbolic link into a directory that is a
-/// tmpfs at run time.
+/// Creates an image whose resolv.conf is a symlink into a runtime tmpfs, as with systemd-resolved.
 fn with_a_link(nodes: &Nodes) {
     let docker = nodes.docker(1);
     let script = "mkdir -p /tmp/etc && ln -s ../run/resolve/stub.conf /tmp/etc/resolv.conf && ln -s /nowhere /tmp/etc/hosts";
@@ -82,7 +81,7 @@ fn the_engines_files_are_there_whatever_the_image_has(nodes: &Nodes) {
     assert_eq!(docker.ok("diff same"), "");
     docker.ok("rm same");
     docker.ok("rmi linked:1");
-    // Another device replaces one that every container gets.
+    // A bind mount can override a default device.
     let numbers = inside(nodes, "-v /dev/urandom:/dev/random", "stat -c %t:%T /dev/random");
     assert_eq!(numbers, "1:9");
 }
@@ -107,7 +106,7 @@ fn ipc_and_cgroups_are_as_asked(nodes: &Nodes) {
 
 fn a_daemon_without_control_groups_says_so_at_once(nodes: &Nodes) {
     let dir = nodes.path("blind").display().to_string();
-    // `ip netns exec` mounts /sys anew in the same way, which hides the cgroup mounts.
+    // Remount /sys as `ip netns exec` does, which hides the cgroup mounts.
     let script = format!(
         "mount --make-rprivate / && umount -l /sys && mount -t sysfs sysfs /sys && exec {} daemon --data-root {dir}/data \
          --run-root {dir}/run -H unix://{dir}/sock --nft-table blind --bip 10.93.0.1/24",
@@ -120,7 +119,7 @@ fn a_daemon_without_control_groups_says_so_at_once(nodes: &Nodes) {
     let output =
         acceptance::wait::finish(&mut daemon).unwrap_or_else(|e| panic!("a daemon without cgroups: {e}"));
     let told = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert!(!output.status.success() && told.contains("control groups"), "{told}");
+    assert!(!output.status.success() && told.contains("find cgroups"), "{told}");
 }
 
 fn a_file_for_the_daemon_is_judged_without_a_start(nodes: &Nodes) {

@@ -5,7 +5,7 @@ use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case("exec_runs_with_environment_user_and_folder", exec_runs_with_environment_user_and_dir),
     case("exec_passes_exit_codes_and_errors", exec_passes_exit_codes_and_errors),

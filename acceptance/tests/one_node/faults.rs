@@ -1,11 +1,11 @@
-//! SIGKILL to the daemon: containers keep running, and the next daemon finds them.
+//! Containers survive a SIGKILL of the daemon and are recovered when it restarts.
 
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full("a_full_disk_is_survived", a_full_disk_is_survived),
     case("a_killed_daemon_stops_nothing", a_killed_daemon_stops_nothing),
@@ -26,7 +26,7 @@ struct SmallDiskDaemon<'a> {
 impl<'a> SmallDiskDaemon<'a> {
     fn up(nodes: &'a Nodes) -> Self {
         let (data, run, socket) = (nodes.path("small"), nodes.path("small-run"), nodes.path("small.sock"));
-        // The reset of the playground also removes these cgroups.
+        // Playground cleanup also removes these cgroups.
         let node = nodes.playground().node(1).unwrap_or_else(|e| panic!("{e}")).clone();
         std::fs::create_dir_all(&data).unwrap_or_else(|e| panic!("make {}: {e}", data.display()));
         let script = format!(
@@ -188,7 +188,7 @@ fn a_daemon_killed_again_and_again_while_it_works_stays_sound(nodes: &Nodes) {
         let workers: Vec<_> = (0..3)
             .map(|i| docker.spawn(&format!("run -d --name storm{round}-{i} {IMAGE} sleep 300")))
             .collect();
-        // Each round kills the daemon at a different moment of its work, so no condition is awaited here.
+        // The sleep varies the crash point in each round; it is not synchronization.
         std::thread::sleep(Duration::from_millis(15 + round * 25));
         nodes.kill_daemon(1);
         for mut worker in workers {

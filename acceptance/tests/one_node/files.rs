@@ -3,7 +3,7 @@
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case, full};
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case("cp_both_ways_running_and_stopped", cp_both_ways_running_and_stopped),
     full("cp_does_not_leave_the_container", cp_does_not_leave_the_container),

@@ -4,7 +4,7 @@ use acceptance::image::Image;
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case, full};
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case("images_tag_inspect_history_rmi", images_tag_inspect_history_rmi),
     case("save_and_load_round_trip", save_and_load_round_trip),
@@ -57,8 +57,8 @@ fn save_and_load_round_trip(nodes: &Nodes) {
 fn push_and_pull_round_trip(nodes: &Nodes) {
     let docker = nodes.docker(1);
     let name = format!("{}/team/app:1", nodes.registry());
-    // A new image, which has no other tag. So its removal also removes its layer, and the pull has to
-    // download it.
+    // Use a fresh image with a single tag, so that removing it deletes its layer and the pull must download
+    // it.
     docker.ok_args(&["run", "--name", "made", IMAGE, "sh", "-c", "head -c 3000000 /dev/urandom > /random"]);
     docker.ok(&format!("commit made {name}"));
     docker.ok("rm made");
@@ -177,7 +177,7 @@ fn replaced_images_are_collected_from_the_registry(nodes: &Nodes) {
             .output()
             .unwrap_or_else(|e| panic!("start gantry: {e}")),
     );
-    assert!(said.code == 0 && said.out.contains("Removed 1 manifests"), "{} {}", said.out, said.err);
+    assert!(said.code == 0 && said.out.contains("Removed 1 manifest(s)"), "{} {}", said.out, said.err);
     let repository = format!("{}/replaced/app", nodes.registry());
     assert!(docker.fails(&format!("pull {repository}@{}", digests[0])).err.contains("not found"));
     for digest in &digests[1..] {

@@ -5,7 +5,7 @@ use acceptance::http;
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case, full};
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case("bad_bodies_get_400_and_say_why", bad_bodies_get_400_and_say_why),
     full("unknown_things_get_404", unknown_things_get_404),

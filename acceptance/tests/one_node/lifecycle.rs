@@ -5,7 +5,7 @@ use acceptance::suite::{Case, case};
 use acceptance::wait;
 use std::time::{Duration, Instant};
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case("version_and_info_answer", version_and_info_answer),
     case("run_prints_output_and_passes_the_exit_code", run_prints_output_and_passes_the_exit_code),

@@ -6,7 +6,7 @@ use acceptance::wait;
 use std::io::{BufRead, BufReader};
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case("logs_keep_streams_apart_and_tail", logs_keep_streams_apart_and_tail),
     full("logs_since_until_and_timestamps", logs_since_until_and_timestamps),
@@ -64,7 +64,7 @@ fn logs_follow_until_the_end(nodes: &Nodes) {
     let mut lines = BufReader::new(follower.stdout.take().unwrap_or_else(|| panic!("no stdout"))).lines();
     let mut next = || lines.next().map(|l| l.unwrap_or_else(|e| panic!("read logs: {e}")));
     assert_eq!(next().as_deref(), Some("first"));
-    // The container may end before the command has.
+    // The container may exit before the exec returns.
     docker.try_run(["exec", "long", "touch", "/tmp/go"]);
     assert_eq!(next().as_deref(), Some("second"));
     assert_eq!(next(), None);

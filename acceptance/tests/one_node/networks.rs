@@ -1,11 +1,11 @@
-//! Networks of one node: names, addresses, published ports, isolation.
+//! Single-node networking: DNS, addresses, published ports and isolation.
 
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case("network_create_ls_inspect_rm", network_create_ls_inspect_rm),
     case("containers_find_each_other_by_name_and_alias", containers_find_each_other_by_name_and_alias),
@@ -208,7 +208,7 @@ fn fixed_addresses(nodes: &Nodes) {
     docker.ok("network rm numbered");
 }
 
-/// A container's address in a network.
+/// Returns a container's IP address on `network`.
 fn address_in(docker: &acceptance::docker::Docker, container: &str, network: &str) -> String {
     let seen = docker.inspect(container);
     seen["NetworkSettings"]["Networks"][network]["IPAddress"].as_str().unwrap_or_default().to_owned()
@@ -383,14 +383,14 @@ fn publish_all_and_udp(nodes: &Nodes) {
     assert!(port.parse::<u16>().is_ok_and(|p| p >= 32_768), "{port}");
     assert!(nodes.from_outside(&format!("http://NODE1:{port}/")).contains("host="));
     assert!(nodes.udp_from_outside("NODE1:8087").contains("text=ping"));
-    // The sender always uses the same source port, and continues while nobody listens.
+    // The sender keeps its source port and continues sending while there is no listener.
     let sender = std::net::UdpSocket::bind("0.0.0.0:0").unwrap_or_else(|e| panic!("bind: {e}"));
     sender
         .set_read_timeout(Some(Duration::from_millis(100)))
         .unwrap_or_else(|e| panic!("set a time limit: {e}"));
     let ask = || {
         let mut answer = [0; 512];
-        // Meanwhile the port refuses packets.
+        // Sends fail while the port is closed.
         let _refused = sender.send_to(b"again", (nodes.address(1), 8087));
         sender.recv(&mut answer).map(drop).map_err(|e| e.to_string())
     };

@@ -5,7 +5,7 @@ use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case("environment_hostname_workdir_user", environment_hostname_workdir_user),
     full("env_file_and_labels", env_file_and_labels),

@@ -4,7 +4,7 @@ use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::private_registry::{PASSWORD, PrivateRegistry};
 use acceptance::suite::{Case, case, full};
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full("a_private_authority_has_to_be_trusted", a_private_authority_has_to_be_trusted),
     case(
@@ -20,7 +20,7 @@ pub const CASES: &[Case<Nodes>] = &[
 fn a_private_authority_has_to_be_trusted(nodes: &Nodes) {
     let registry = PrivateRegistry::start(nodes, 5443);
     let docker = nodes.docker(1);
-    let untrusted = format!("connect to {0}: the certificate of {0} can't be trusted", registry.host);
+    let untrusted = format!("connect to {0}: failed to verify the certificate of {0}", registry.host);
     let pull = docker.fails(&format!("pull {}", registry.image("app:1"))).err;
     assert!(pull.contains(&untrusted) && pull.contains("certificate signed by unknown authority"), "{pull}");
     let login = format!("login -u anna --password-stdin {}", registry.host);

@@ -1,4 +1,4 @@
-//! Registries on S3 under the docker client, and backups of volumes.
+//! S3-backed registries with the Docker CLI, and volume backups.
 
 use acceptance::docker::{CommandOutput, answer};
 use acceptance::nodes::{IMAGE, Nodes, gantry};
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case("s3_holds_a_registry_with_a_replica_and_a_cache", s3_holds_a_registry_with_a_replica_and_a_cache)
         .requires(fixtures::micromamba),
@@ -34,7 +34,7 @@ fn s3_holds_a_registry_with_a_replica_and_a_cache(nodes: &Nodes) {
     let (store, docker) = (ObjectStore::start(nodes, Transport::Plain), nodes.docker(1));
     let storage = "--storage=s3://tests/images?part-size=5m";
     let origin = store.registry(nodes, 5601, &[storage, "--replicate-to=127.0.0.1:5602"]);
-    // A layer of several parts.
+    // Make the layer large enough for a multipart upload.
     docker.ok(&format!("run --name large {IMAGE} dd if=/dev/urandom of=/noise bs=1M count=6"));
     docker.ok("commit large 127.0.0.1:5601/team/app:1");
     docker.ok("rm large");
@@ -52,7 +52,7 @@ fn s3_holds_a_registry_with_a_replica_and_a_cache(nodes: &Nodes) {
     let second = on_node(nodes, store.registry_command(5604, &[storage]));
     assert!(second.code == 1 && second.err.contains("writes to this storage"), "{}", second.err);
 
-    // It is killed before its replica has ever run.
+    // Kill the origin before its replica has ever run.
     drop(origin);
     let origin = store.registry(nodes, 5601, &[storage, "--replicate-to=127.0.0.1:5602"]);
     let _replica = store.registry(nodes, 5602, &[]);
@@ -68,14 +68,14 @@ fn s3_holds_a_registry_with_a_replica_and_a_cache(nodes: &Nodes) {
     let mut collect = Command::new(gantry());
     store.set_env(collect.args(["registry", "gc", "--data"]).arg(store.path("registry-5601")));
     let collected = on_node(nodes, collect);
-    assert!(collected.out.starts_with("Removed 0 manifests, 0 blobs"), "{collected:?}");
-    // The collection has given the lease back.
+    assert!(collected.out.starts_with("Removed 0 manifest(s), 0 blob(s)"), "{collected:?}");
+    // Garbage collection must have released the lease.
     let _next = store.registry(nodes, 5604, &[storage]);
     runs_from(5604);
     assert!(!std::fs::read_to_string(store.path("registry-5601.log")).expect("a log").contains(SECRET));
 }
 
-/// Runs a script with a volume as its folder.
+/// Runs a script with a volume as its working directory.
 fn within(nodes: &Nodes, volume: &str, script: &str) -> String {
     nodes.docker(1).ok_args(&[
         "run",
@@ -108,7 +108,7 @@ fn s3_holds_the_backup_of_a_volume(nodes: &Nodes) {
     assert_eq!((saved.code, saved.err.as_str()), (0, ""));
     let restore = "volume restore copy s3://tests/volumes/ä+1=2.tar.zst";
     for (variable, cause) in
-        [(("AWS_CA_BUNDLE", ""), "private authority"), (("AWS_SECRET_ACCESS_KEY", "falsch"), "403")]
+        [(("AWS_CA_BUNDLE", ""), "private CA"), (("AWS_SECRET_ACCESS_KEY", "falsch"), "403")]
     {
         let refused = run(restore, &[variable]);
         assert!(
@@ -117,7 +117,7 @@ fn s3_holds_the_backup_of_a_volume(nodes: &Nodes) {
         );
     }
     let missing = run("volume restore copy s3://tests/none", &[]).err;
-    assert!(missing.contains("there is no backup s3://tests/none"), "{missing}");
+    assert!(missing.contains("backup s3://tests/none not found"), "{missing}");
     assert_eq!(run(restore, &[]).out.trim(), "copy");
     assert_eq!(within(nodes, "copy", "md5sum noise"), sum);
 }
@@ -145,9 +145,9 @@ fn a_backup_keeps_owners_modes_and_attributes(nodes: &Nodes) {
     }
 
     within(nodes, "copy", "echo later > later");
-    assert!(cli.fails(&format!("volume restore copy {file}")).err.contains("--force replaces them"));
+    assert!(cli.fails(&format!("volume restore copy {file}")).err.contains("use --force to replace"));
     docker.ok(&format!("run -d --name user -v copy:/v {IMAGE}"));
-    assert!(cli.fails(&format!("volume restore -f copy {file}")).err.contains("containers use it"));
+    assert!(cli.fails(&format!("volume restore -f copy {file}")).err.contains("it is in use"));
     assert!(
         cli.try_run(["volume", "backup", "copy", "/dev/null"]).err.contains("running containers use copy")
     );

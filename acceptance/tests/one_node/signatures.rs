@@ -1,4 +1,4 @@
-//! Signed images, with signatures that the real cosign and notation have made. Each case has a node with a policy of its own.
+//! Verification of images signed by the real cosign and notation. Each test gets a node with its own policy.
 
 mod fixture;
 
@@ -36,22 +36,22 @@ fn signatures_of_cosign(_: &Nodes) {
         assert!(worker_load.verify(image).ends_with(&format!("Signed by anna.pub ({format})")));
     }
     worker_load.needs(json!([{"key": "bert.pub"}]));
-    worker_load.is_refused(&bundled, "is not by bert.pub: the key does not fit");
+    worker_load.is_refused(&bundled, "is not by bert.pub: the key does not match");
 
-    // A bundle has no room for the certificates between.
+    // A bundle cannot carry intermediate certificates.
     worker_load.needs(json!([{"authority": "root.crt", "identity": "anna@example.test"}]));
     assert!(worker_load.verify(&tagged).ends_with("Signed by anna@example.test (cosign)"));
     worker_load.is_refused(&referring, "it has no certificate");
     worker_load.needs(json!([{"authority": "chain.crt", "identity": "anna@example.test"}]));
     worker_load.verify(&bundled);
     worker_load.needs(json!([{"authority": "root.crt", "identity": "bert@example.test"}]));
-    worker_load.is_refused(&tagged, "its certificate is that of");
+    worker_load.is_refused(&tagged, "its certificate was issued to");
     worker_load.needs(json!([{"authority": "bert.crt"}]));
     worker_load.is_refused(&tagged, "its certificate is not trusted");
     let both =
         [json!({"authority": "root.crt", "identity": "anna@example.test"}), json!({"key": "anna.pub"})];
     worker_load.policy(json!([{"images": "*", "needs": "all", "signers": both}]));
-    worker_load.is_refused(&tagged, "fits anna.pub, but its key counts for another signer");
+    worker_load.is_refused(&tagged, "matches anna.pub, but its key is already counted for another signer");
 
     worker_load.needs(json!([{"key": "anna.pub"}]));
     worker_load.nodes.docker(1).ok(&format!("pull --all-tags {}", worker_load.name("tagged")));
@@ -62,7 +62,7 @@ fn signatures_of_cosign(_: &Nodes) {
     worker_load.put(&place("other"), &worker_load.get(&place("1")));
     worker_load.is_refused(&other, "a signature is for another image");
 
-    // The signature of a platform's manifest counts in any index, for that platform alone.
+    // A platform manifest's signature is valid in any index, but only for that platform.
     let entry = |tag: &str, architecture: &str| {
         let text = worker_load.get(&format!("tagged/manifests/{tag}"));
         let kind = &serde_json::from_str::<Value>(&text).expect("a manifest")["mediaType"];
@@ -106,7 +106,7 @@ fn signatures_of_notation(_: &Nodes) {
         worker_load.needs(json!([anna]));
         assert!(worker_load.verify(&image).ends_with(&format!("Signed by root.crt (notation {shown})")));
         worker_load.needs(json!([{"authority": "root.crt", "subject": {"CN": "anna", "O": "others"}}]));
-        worker_load.is_refused(&image, "its certificate is that of");
+        worker_load.is_refused(&image, "its certificate was issued to");
 
         worker_load.policy(json!([{"images": "*", "needs": "all", "signers": [anna, rsa]}]));
         worker_load.is_refused(&image, "needs a signature by notation/localkeys/rsa.crt;");
@@ -118,7 +118,7 @@ fn signatures_of_notation(_: &Nodes) {
         worker_load.needs(json!([anna]));
         wait::until("the signature expires", Duration::from_secs(10), || {
             let answer = worker_load.nodes.cli(1).try_run(["image", "verify", &brief]);
-            wait::that(answer.err.contains("a signature has expired"), answer.err)
+            wait::that(answer.err.contains("a signature expired"), answer.err)
         });
     }
 }
@@ -135,7 +135,7 @@ fn no_way_to_pull_without_signatures(plain: &Nodes) {
     worker_load.policy(json!([free, team, {"images": "*"}]));
     worker_load.write("Dockerfile", &format!("FROM {image}\n"));
     let told = format!(
-        "image {image} is refused: the rule for {old}/team/* needs a signature by Anna; there is none"
+        "image {image} was rejected: the rule for {old}/team/* needs a signature by Anna; no signature was found"
     );
     for line in
         [format!("pull {image}"), format!("run {image}"), format!("build {}", worker_load.path("").display())]
@@ -150,14 +150,14 @@ fn no_way_to_pull_without_signatures(plain: &Nodes) {
         wait::that(errors.contains(&told), errors)
     });
     docker.ok("service rm app");
-    // The client cuts a relative time down to a whole second.
+    // The client truncates relative times to whole seconds.
     assert!(docker.ok("events --since 1h --until -1s -f event=refuse").contains(&told));
     assert!(docker.ok("info").contains("policy.json"));
     let asked: Vec<String> = asked.try_iter().collect();
     assert!(!asked.is_empty() && !asked.iter().any(|line| line.contains("/blobs/")), "{asked:?}");
     worker_load.is_refused(&pushed, "the rule for * accepts no image");
 
-    // notation keeps a list under a tag, for registries such as this one.
+    // notation falls back to the referrers tag schema on registries without the referrers API.
     worker_load.notation(&format!("sign --insecure-registry --key anna {pushed}"));
     assert_eq!(docker.ok(&format!("run --rm {image} echo signed")), "signed");
     worker_load.write("policy.json", "{");
@@ -171,12 +171,12 @@ fn no_way_to_pull_without_signatures(plain: &Nodes) {
             .cli(1)
             .fails(&format!("image verify {pushed}"))
             .err
-            .contains("no rule needs a signature")
+            .contains("no rule requires a signature")
     );
 }
 
 fn plugins_caches_and_mirrors(_: &Nodes) {
-    // A proxy that is not there keeps the node from Docker Hub.
+    // An unreachable proxy blocks access to Docker Hub.
     let worker_load = Fixture::with_flags(&[
         "--registry-mirror=http://127.0.0.1:5001",
         "--https-proxy=http://127.0.0.1:9",
@@ -214,7 +214,7 @@ fn plugins_caches_and_mirrors(_: &Nodes) {
         .ok(&format!("compose -f {} publish -y {stack}", worker_load.path("project/compose.yaml").display()));
     let show = format!("compose -f oci://{stack} config");
 
-    // The rule for the mirror's own name does not count for what it serves in Docker Hub's name.
+    // A rule for the mirror's own name does not apply to Docker Hub images pulled through it.
     let free = json!({"images": format!("{mirror}/*"), "needs": "nothing"});
     worker_load.policy(json!([free, {"images": "*", "signers": [{"key": "anna.pub"}]}]));
     let install = format!("plugin install --grant-all-permissions --disable {store_dir}");

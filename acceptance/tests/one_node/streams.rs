@@ -1,5 +1,4 @@
-//! Output for clients of every kind: with pauses, without an upgrade, over a WebSocket, after the container
-//! is removed.
+//! Output streaming: slow readers, clients that do not upgrade, WebSockets and removed containers.
 
 use acceptance::http;
 use acceptance::nodes::{IMAGE, Nodes};
@@ -10,7 +9,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     full("a_client_that_pauses_gets_everything", a_client_that_pauses_gets_everything),
     full("output_reaches_clients_that_do_not_upgrade", output_reaches_clients_that_do_not_upgrade),
@@ -21,8 +20,7 @@ pub const CASES: &[Case<Nodes>] = &[
     full("a_wait_answers_after_the_output", a_wait_answers_after_the_output),
 ];
 
-/// The pause is longer than any time-out that a server might use for a slow reader, and there is more output
-/// than any buffer holds.
+/// The pause exceeds any plausible slow-reader timeout, and the output exceeds any buffer.
 fn a_client_that_pauses_gets_everything(nodes: &Nodes) {
     let docker = nodes.docker(1);
     docker.ok(&format!("run -d --name dump {IMAGE} sleep 300"));
@@ -40,8 +38,7 @@ fn a_client_that_pauses_gets_everything(nodes: &Nodes) {
     docker.ok("rm -f dump");
 }
 
-/// Sends a request to the daemon and returns everything that follows on the connection, including the
-/// response head.
+/// Sends a raw request and returns everything received on the connection, including response headers.
 fn raw(socket: &Path, request: &str) -> Vec<u8> {
     let mut stream = UnixStream::connect(socket).unwrap_or_else(|e| panic!("connect: {e}"));
     let limit = stream.set_read_timeout(Some(Duration::from_secs(20)));
@@ -63,7 +60,7 @@ fn exec(socket: &Path, container: &str, body: &str) -> String {
     made.json()["Id"].as_str().unwrap_or_else(|| panic!("{made:?}")).to_owned()
 }
 
-/// dockerode reads no more once `wait` has answered. The order is a race without care, so it is tried often.
+/// dockerode stops reading output once `wait` returns. The test repeats to expose a race in the ordering.
 fn a_wait_answers_after_the_output(nodes: &Nodes) {
     let docker = nodes.docker(1);
     for _ in 0..20 {
@@ -94,12 +91,12 @@ fn output_reaches_clients_that_do_not_upgrade(nodes: &Nodes) {
     let text = String::from_utf8_lossy(&answer).to_lowercase();
     assert!(text.starts_with("http/1.1 200") && !text.contains("content-length"), "{text}");
     assert!(answer.ends_with(b"\r\n\r\n\x01\0\0\0\0\0\0\x06hello\n"), "{text}");
-    // An exec can start only once. As with Docker, a client that waits for output reads that there. Compose starts its
-    // execs twice.
+    // An exec can start only once, but Compose starts it twice. As with Docker, attached clients get the
+    // error in the output stream.
     let text = raw(docker.socket(), &post(&format!("/v1.51/exec/{id}/start"), "{}"));
     let text = String::from_utf8_lossy(&text).to_lowercase();
     assert!(text.starts_with("http/1.1 200") && text.contains("has already run"), "{text}");
-    // For others, the error is an ordinary response.
+    // Detached clients get a regular error response.
     let text = raw(docker.socket(), &post(&format!("/v1.51/exec/{id}/start"), r#"{"Detach":true}"#));
     let text = String::from_utf8_lossy(&text).to_lowercase();
     assert!(text.starts_with("http/1.1 409") && text.contains("has already run"), "{text}");
@@ -169,8 +166,7 @@ fn clients_that_never_read_leave_no_memory_behind(nodes: &Nodes) {
             stream
         })
         .collect();
-    // A client receives the response head when its session runs. The program then fills all connections at
-    // the same time.
+    // Response headers show that a session is attached. The process then fills all connections at once.
     for mut client in &clients {
         client.read_exact(&mut [0; 4096]).unwrap_or_else(|e| panic!("read: {e}"));
     }
@@ -187,7 +183,7 @@ fn clients_that_never_read_leave_no_memory_behind(nodes: &Nodes) {
     });
 }
 
-/// Resident memory, in KiB, of the process at the other end of the connection.
+/// Returns the peer process's resident memory in KiB.
 fn memory_of(connection: &UnixStream) -> u64 {
     let peer =
         rustix::net::sockopt::socket_peercred(connection).unwrap_or_else(|e| panic!("the daemon's id: {e}"));

@@ -4,14 +4,14 @@ use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case, full};
 use acceptance::terminal;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case("run_it_has_a_terminal_of_the_right_size", run_it_has_a_terminal_of_the_right_size),
     case("exec_it_has_a_terminal", exec_it_has_a_terminal),
     full("detach_keys_leave_it_running", detach_keys_leave_it_running),
 ];
 
-/// Runs a docker line in a terminal and types this input.
+/// Runs a Docker command line in a terminal and types `input`.
 fn typed(nodes: &Nodes, line: &str, input: &[u8]) -> (i32, String) {
     terminal::typed(&nodes.docker(1).command(line.split_whitespace()), input)
 }

@@ -3,7 +3,7 @@
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case, full};
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<Nodes>] = &[
     case("volume_create_ls_inspect_rm", volume_create_ls_inspect_rm),
     case("a_volume_outlives_its_containers", a_volume_outlives_its_containers),
@@ -143,7 +143,7 @@ fn mounts_spread_as_the_bind_says(nodes: &Nodes) {
     let docker = nodes.docker(1);
     let dir = nodes.path("tree").display().to_string();
     docker.ok(&format!("run -d --name anchor {IMAGE} sleep 300"));
-    // The parent of a container's first process is its monitor, which has the same mounts as the daemon.
+    // The init process's parent is the monitor, which shares the daemon's mounts.
     let pid = docker.inspect("anchor")["State"]["Pid"].clone();
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let monitor = status.lines().find_map(|line| line.strip_prefix("PPid:\t")).unwrap_or_default().to_owned();

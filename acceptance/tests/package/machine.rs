@@ -1,4 +1,4 @@
-//! A Debian machine: a tree from mmdebstrap, in namespaces of its own, with systemd as its first process.
+//! A simulated Debian host: an mmdebstrap tree in its own namespaces, with systemd as PID 1.
 
 use acceptance::docker::{CommandOutput, answer};
 use acceptance::nodes::gantry;
@@ -10,16 +10,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// The time that anything may take on a loaded host.
+/// A generous timeout that allows for a loaded host.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Lets dpkg neither wait for the disk nor index man pages.
+/// Disables dpkg's fsync calls and man page indexing.
 const SPEED_UP_DPKG: &str =
     "echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/99mmdebstrap; rm -f /var/lib/man-db/auto-update";
-/// Undoes that.
+/// Reverts `SPEED_UP_DPKG`.
 pub const RESTORE_DPKG: &str = "rm /etc/dpkg/dpkg.cfg.d/99mmdebstrap; touch /var/lib/man-db/auto-update";
 
-/// The machine. The packages and an image's files are in /root, where all commands run.
+/// A Debian machine. Commands run in /root, which holds the packages and an image's files.
 pub struct Machine {
     root: PathBuf,
     cgroup: Cgroup,
@@ -27,7 +27,8 @@ pub struct Machine {
     parent: RefCell<Option<Child>>,
 }
 
-/// Debian, with what makes apt slow on a real machine: lists of packages, and the index of man pages.
+/// Builds a Debian tree that includes package lists and the man page index, so that apt timings are
+/// realistic.
 fn debian() -> PathBuf {
     fixtures::built_by("systemd-machine", |path| {
         let mut command = fixtures::with_private_mounts("mmdebstrap");
@@ -39,7 +40,7 @@ fn debian() -> PathBuf {
 }
 
 impl Machine {
-    /// Boots a fresh one.
+    /// Boots a fresh machine.
     pub fn new() -> Self {
         let name = format!("gantry-package-{}", std::process::id());
         let cgroup = Hierarchies::detect().and_then(|all| Cgroup::at(&all.only_unified(), &name));
@@ -64,17 +65,17 @@ impl Machine {
         machine
     }
 
-    /// Where the host sees a file of the machine's disk.
+    /// Returns the host path of a file on the machine.
     pub fn path(&self, name: &str) -> PathBuf {
         self.root.join(name)
     }
 
-    /// Writes a file of the machine's disk.
+    /// Writes a file on the machine.
     pub fn write(&self, name: &str, content: &[u8]) {
         fs::write(self.path(name), content).unwrap_or_else(|e| panic!("write {name}: {e}"));
     }
 
-    /// Starts systemd, and waits until it has started everything.
+    /// Starts systemd and waits for boot to finish.
     pub fn boot(&self) {
         self.cgroup.create().unwrap_or_else(|e| panic!("make the machine's cgroup: {e}"));
         let dir = &self.cgroup.dirs().first().expect("the host has cgroups of version 2").path;
@@ -85,16 +86,16 @@ impl Machine {
         self.parent.replace(Some(child.unwrap_or_else(|e| panic!("start the machine: {e}"))));
         wait::until("systemd has started", WAIT_TIMEOUT, || {
             let pid = self.first_process().ok_or("there is no first process")?;
-            // Before that, a command would run among the host's files.
+            // Until systemd has started, commands would run in the host's filesystem.
             let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
             wait::that(name == "systemd\n", name)
         });
         self.until("systemctl is-system-running | grep -xE 'running|degraded'");
     }
 
-    /// Shuts the machine down in order.
+    /// Shuts the machine down gracefully.
     pub fn power_off(&self) {
-        // The command may be ended before it has the answer.
+        // The shutdown may kill the command before it returns.
         self.try_run("systemctl poweroff");
         let mut parent = self.parent.take().expect("the machine runs");
         wait::finish(&mut parent).unwrap_or_else(|e| panic!("wait for the machine's end: {e}"));
@@ -106,7 +107,7 @@ impl Machine {
         fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).ok()?.trim().parse().ok()
     }
 
-    /// Runs a shell script as the machine's root. It ends at the first command that fails.
+    /// Runs a shell script as root on the machine, stopping at the first failing command.
     pub fn try_run(&self, script: &str) -> CommandOutput {
         let pid = self.first_process().expect("the machine runs").to_string();
         let mut command = Command::new("nsenter");
@@ -118,7 +119,7 @@ impl Machine {
         answer(wait::output(&mut command).unwrap_or_else(|e| panic!("run {script}: {e}")))
     }
 
-    /// The output of a script that must succeed.
+    /// Runs a script and returns its stdout. Panics on failure.
     pub fn ok(&self, script: &str) -> String {
         let CommandOutput { code, out, err } = self.try_run(script);
         assert_eq!(code, 0, "{script}\nout: {out}\nerr: {err}\n{}", self.journal());
@@ -133,7 +134,7 @@ impl Machine {
         });
     }
 
-    /// What Gantry's units have logged since the boot.
+    /// Returns the recent journal entries of Gantry's units for the current boot.
     pub fn journal(&self) -> String {
         self.try_run("journalctl --boot --unit 'gantry*' --output cat | tail -n 200").out
     }
@@ -145,7 +146,7 @@ impl Machine {
         if let Some(mut parent) = self.parent.take() {
             let _reaped = parent.wait();
         }
-        // The machine's mounts were its own, and are gone.
+        // The machine's mounts were destroyed with its namespace, so this cannot reach host files.
         let _none = fs::remove_dir_all(&self.root);
     }
 }

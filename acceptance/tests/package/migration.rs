@@ -1,4 +1,4 @@
-//! `gantry migrate` where systemd runs Debian's Docker, with all defaults.
+//! `gantry migrate` from a default, systemd-managed installation of Debian's Docker.
 
 use crate::package::machine::Machine;
 use acceptance::{fixtures, wait};
@@ -7,7 +7,7 @@ use std::process::Command;
 const ENGINE: &str = "docker -H unix:///var/run/docker.sock info --format '{{.DockerRootDir}}'";
 const STATES: &str = "systemctl is-active docker.service docker.socket || true";
 
-/// Debian's Docker with what it needs, beyond what the machine has. The machine has no network.
+/// Provides Debian's Docker and its missing dependencies to the machine, which has no network access.
 fn bring_docker(machine: &Machine) {
     let downloaded = fixtures::built_by("docker-packages", |path| {
         let script = "mkdir \"$0\" && cd \"$0\" && apt-get -qq -o APT::Sandbox::User=root download docker.io containerd runc tini";
@@ -48,7 +48,7 @@ pub fn docker_rests_after_a_switch_also_after_a_boot(machine: &Machine) {
     );
     assert_eq!(machine.ok("docker exec web cat /data/file"), "docker\ngantry");
 
-    // Docker rests behind its socket, and must not be woken.
+    // The migration must not trigger Docker's socket activation.
     machine.ok("docker stop web; systemctl stop docker.service");
     assert!(machine.ok("gantry migrate docker --yes").contains("the stopped Docker"));
     machine.ok("gantry migrate --finish --yes; dpkg --purge docker.io containerd runc tini; rm -rf /var/lib/docker /etc/docker");

@@ -1,4 +1,4 @@
-//! Authorization plug-ins.
+//! Authorization plugins.
 
 use crate::plugins::{Fixture, PluginProcess};
 use acceptance::suite::{Case, case, full};
@@ -21,7 +21,8 @@ fn start(home: &TempDir) -> PluginProcess {
     })
 }
 
-/// The playground pings its daemon, so the plug-in has to be there first. It gets a folder of its own.
+/// Starts the plugin in its own directory, then the node. The plugin must be up first because the playground
+/// pings the daemon.
 fn guarded(flags: &[&str]) -> (Fixture, TempDir, PluginProcess) {
     let home = tempfile::tempdir().expect("a folder");
     let (plugin, dir) = (start(&home), format!("--plugin-dir={}", home.path().display()));
@@ -63,7 +64,7 @@ fn each_request(_: &()) {
 
     for method in [REQUEST, RESPONSE] {
         let _fault = plugin.fault(method, DENY);
-        // Without the header Upgrade, this server takes the connection over itself.
+        // Without an `Upgrade` header, the server hijacks the connection through a separate code path.
         let attach = ask("/containers/box/attach?stream=1&logs=1&stdout=1&stderr=1", "text/plain", b"");
         assert_eq!(
             (attach.status, attach.json()["message"].clone()),
@@ -75,7 +76,7 @@ fn each_request(_: &()) {
         assert!(ask("/containers/box/kill", "text/plain", b"").status >= 403, "{fault}");
     }
     drop(plugin);
-    bench.refuses("rm -f box", &["the request is refused", "plugin guard"]);
+    bench.refuses("rm -f box", &["request rejected", "plugin guard"]);
     let _plugin = start(&home);
     assert_eq!(docker.ok("ps --format {{.Names}}"), "box");
 }

@@ -1,4 +1,4 @@
-//! Log plug-ins that the engine runs, and those that give lines back. The area `log_drivers` kills one.
+//! Managed log plugins and reading logs back from plugins. Plugin crashes are covered in `log_drivers`.
 
 use crate::plugins::{Fixture, WAIT_TIMEOUT};
 use acceptance::suite::{Case, full};
@@ -41,7 +41,7 @@ fn managed(_: &()) {
     bench.refuses("logs mute", &["does not support reading"]);
 }
 
-/// Runs a script whose output is that of the container `box`.
+/// Runs a script that writes to the stdout of the container `box`.
 fn say(bench: &Fixture, script: &str) {
     bench.docker().ok_args(&[
         "exec",
@@ -77,7 +77,9 @@ fn read_back(_: &()) {
     assert!(wait::finish(&mut follower).unwrap().status.success());
     assert_eq!(docker.ok("logs --tail 2 box"), "last\nnew");
 
-    for (fault, reason) in [("hang", "no answer within 4 s"), ("huge", "invalid answer: a message has")] {
+    for (fault, reason) in
+        [("hang", "no response within 4 s"), ("huge", "invalid response: message too large")]
+    {
         let _fault = store.fault("LogDriver.ReadLogs", fault);
         bench.refuses("logs box", &["plugin store: LogDriver.ReadLogs", reason]);
     }

@@ -1,4 +1,4 @@
-//! Managed plug-ins, which the engine installs and runs.
+//! Managed plugins, which the engine installs and runs.
 
 use crate::plugins::{Fixture, WAIT_TIMEOUT};
 use acceptance::docker::Docker;
@@ -18,13 +18,13 @@ pub const CASES: &[Case<()>] = &[
 ];
 
 impl Fixture {
-    /// Creates a managed plug-in.
+    /// Creates a managed plugin.
     pub fn create(&self, client: &Docker, name: &str, config: &Value) {
         let dir = tempfile::tempdir().expect("a folder");
         client.ok(&format!("plugin create {name} {}", plugin::write(dir.path(), config)));
     }
 
-    /// The first process of a plug-in, while it runs.
+    /// Returns the PID of a plugin's init process, or `None` if it is not running.
     fn pid(&self, name: &str) -> Option<i32> {
         let id = self.docker().ok(&format!("plugin inspect -f {{{{.Id}}}} {name}"));
         let note = self.nodes.run_dir(1).join("p").join(&id[..24]).join("monitor/pid");
@@ -133,9 +133,9 @@ fn does_not_come_up(_: &()) {
     for (program, reason) in [
         (
             &["/bin/sh", "-c", "echo no key given >&2; exit 3"][..],
-            "ended with code 3; its last output: no key given",
+            "exited with code 3; last output: no key given",
         ),
-        (&["/bin/sleep", "1000"], "did not listen at /run/docker/plugins/p.sock within 1 s"),
+        (&["/bin/sleep", "1000"], "did not listen on /run/docker/plugins/p.sock within 1s"),
         (&["/missing"], "/missing"),
     ] {
         bench.create(docker, "p", &plugin::config("volumedriver", program));

@@ -1,4 +1,4 @@
-//! Network and IPAM plug-ins.
+//! Network and IPAM plugins.
 
 use crate::plugins::{Fixture, WAIT_TIMEOUT};
 use acceptance::suite::{Case, case, full};
@@ -26,7 +26,7 @@ fn ip(bench: &Fixture, line: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// How the links of the example on the node begin.
+/// Returns the name prefixes of the interfaces that the example plugin created on the node.
 fn links(bench: &Fixture) -> Vec<String> {
     ip(bench, "-brief link")
         .lines()
@@ -46,7 +46,7 @@ fn whole_life(_: &()) {
     let bench = Fixture::new(&[]).with_image();
     let (docker, wire, pool) =
         (bench.docker(), bench.start("network", "wire", &[]), bench.start("ipam", "pool", &[]));
-    bench.refuses("network create -d pool n", &["plugin pool is no network plugin"]);
+    bench.refuses("network create -d pool n", &["plugin pool does not implement the network interface"]);
     docker.ok("network create -d wire --ipam-driver pool -o colour=red --ipam-opt shade=dark n");
     let created = &wire.calls("NetworkDriver.CreateNetwork")[0];
     assert_eq!(created["Options"]["com.docker.network.generic"], json!({ "colour": "red" }));
@@ -90,12 +90,12 @@ fn faults_of_the_driver(_: &()) {
     docker.ok("create --name box --network n sample:1");
     for (method, fault, reason) in [
         (JOIN, r#"{"Err":"not today"}"#, "not today"),
-        (JOIN, r#"{"InterfaceName":{"SrcName":"nothing"}}"#, "the node has no link nothing"),
-        (JOIN, r#"{"InterfaceName":{"SrcName":"eth0"}}"#, "uses the link eth0 itself"),
+        (JOIN, r#"{"InterfaceName":{"SrcName":"nothing"}}"#, "link nothing does not exist on this node"),
+        (JOIN, r#"{"InterfaceName":{"SrcName":"eth0"}}"#, "link eth0 is in use by the node"),
         (
             "NetworkDriver.CreateEndpoint",
             r#"{"Interface":{"Address":"9.9.9.9/8"}}"#,
-            "has changed the address",
+            "plugin changed the address",
         ),
     ] {
         let _fault = wire.fault(method, fault);
@@ -120,9 +120,11 @@ fn faults_of_addresses(_: &()) {
     docker.ok("network create --ipam-driver pool --subnet 10.99.0.0/24 --gateway 10.99.0.1 n");
     docker.ok("run -d --name first --network n sample:1");
     assert_eq!(address(&bench, "first"), "10.99.0.254");
-    for (given, reason) in
-        [("10.99.0.254/24", "in use already"), ("10.98.0.5/24", "not the address"), ("x", "no address")]
-    {
+    for (given, reason) in [
+        ("10.99.0.254/24", "already in use"),
+        ("10.98.0.5/24", "not the requested address"),
+        ("x", "not a valid IP address"),
+    ] {
         let _fault = pool.fault(REQUEST, &json!({ "Address": given }).to_string());
         bench.refuses("run --rm --network n sample:1 true", &["plugin pool", reason]);
     }
@@ -154,7 +156,7 @@ fn all_of_its_own(_: &()) {
     let joined = json!({ "InterfaceName": name, "Gateway": "169.254.1.1", "StaticRoutes": routes });
     let _answers = [("CreateNetwork", json!({})), ("CreateEndpoint", created), ("Join", joined)]
         .map(|(method, answer)| wire.fault(&format!("NetworkDriver.{method}"), &answer.to_string()));
-    bench.refuses("network create --ipam-driver null n", &["needs addresses"]);
+    bench.refuses("network create --ipam-driver null n", &["require IP addresses"]);
     docker.ok("network create -d wire --ipam-driver null n");
     docker.ok("run -d --name box --network n sample:1");
     assert_eq!(address(&bench, "box"), "10.77.0.5");

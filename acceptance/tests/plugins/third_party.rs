@@ -1,4 +1,4 @@
-//! Plug-ins that others wrote. Both mount with FUSE inside their own namespace, so their mounts have to propagate.
+//! Third-party plugins. Both create FUSE mounts in their own namespace, which requires mount propagation.
 
 use crate::plugins::{Fixture, WAIT_TIMEOUT};
 use acceptance::suite::{Case, case, full};
@@ -30,7 +30,7 @@ fn easyfuse(_: &()) {
     serves(config, "-o device=bindfs#/remote");
 }
 
-/// Uses a volume whose options lead to the plug-in's `/remote`.
+/// Exercises a volume backed by the plugin's `/remote` directory.
 fn serves(mut config: Value, options: &str) {
     let bench = Fixture::new(&["--plugin-timeout=30"]).with_image();
     let (docker, remote) = (bench.docker(), bench.nodes.path("remote"));
@@ -52,7 +52,7 @@ fn serves(mut config: Value, options: &str) {
     docker.ok("rm -f box");
     docker.ok("volume rm data");
     assert_eq!(docker.ok("volume ls -q"), "");
-    // The removal of a plug-in must not remove files through a mount that is still there.
+    // Removing a plugin must not delete files through a remaining mount.
     docker.ok(&format!("volume create -d theirs {options} more"));
     docker.ok("run -d -v more:/d sample:1");
     docker.ok("plugin rm -f theirs");

@@ -1,4 +1,4 @@
-//! Volume plug-ins that somebody else runs.
+//! Unmanaged (legacy) volume plugins.
 
 use crate::plugins::{Fixture, PluginProcess, WAIT_TIMEOUT};
 use acceptance::children::ChildGuard;
@@ -86,11 +86,11 @@ fn faults(_: &()) {
     docker.ok("volume create -d shelf data");
     docker.ok("create --name box -v data:/d sample:1 true");
     for (fault, reason) in [
-        ("huge", "more than 8 MiB"),
+        ("huge", "exceeds 8 MiB"),
         (r#"{"Mountpoint":"/tmp/.."}"#, "the host's root"),
-        (r#"{"Mountpoint":"relative"}"#, "no mount point"),
+        (r#"{"Mountpoint":"relative"}"#, "not a valid mount point"),
         (r#"{"Mountpoint":"/no/such/place"}"#, "No such file"),
-        (r#"{"Mountpoint":7}"#, "invalid answer"),
+        (r#"{"Mountpoint":7}"#, "invalid response"),
     ] {
         let _fault = plugin.fault(MOUNT, fault);
         bench.refuses("start box", &["plugin shelf: VolumeDriver.Mount", reason]);
@@ -100,7 +100,7 @@ fn faults(_: &()) {
     plugin.await_calls(MOUNT, before + 1);
     docker.ok("run --rm --network none -v /other sample:1 true");
     let said = String::from_utf8(wait::finish(&mut held_up).unwrap().stderr).unwrap();
-    assert!(said.contains("plugin shelf: VolumeDriver.Mount: no answer within 4 s"), "{said}");
+    assert!(said.contains("plugin shelf: VolumeDriver.Mount: no response within 4 s"), "{said}");
     drop(hang);
     assert_eq!(
         ids(plugin.calls(MOUNT)),
@@ -109,12 +109,12 @@ fn faults(_: &()) {
     );
 
     let _die = plugin.fault(MOUNT, "die");
-    bench.refuses("start box", &["plugin shelf: VolumeDriver.Mount: the answer broke off"]);
+    bench.refuses("start box", &["plugin shelf: VolumeDriver.Mount: incomplete response"]);
     let listed = bench.nodes.cli(1).try_run(["volume", "ls", "-q"]);
     assert!(listed.out == "data\n" && listed.err.contains("plugin shelf"), "{}{}", listed.out, listed.err);
     docker.ok("run --rm -v named:/d sample:1 true");
     docker.ok("rm box");
-    bench.refuses("volume rm data", &["plugin shelf: VolumeDriver.Remove: connect to"]);
+    bench.refuses("volume rm data", &["plugin shelf: VolumeDriver.Remove: failed to connect to"]);
     docker.ok("volume rm -f data");
     assert_eq!(docker.ok("volume ls -q"), "named");
 }
@@ -179,10 +179,10 @@ fn owners(_: &()) {
     bench.refuses(&format!("plugin create shelf {dir}"), &["plugin shelf already exists"]);
     std::os::unix::fs::chown(&plugin.socket, Some(1234), None).unwrap();
     for driver in ["shelf", "named"] {
-        bench.refuses(&format!("volume create -d {driver} two"), &[driver, "belongs to user 1234"]);
+        bench.refuses(&format!("volume create -d {driver} two"), &[driver, "owned by user 1234"]);
     }
     std::os::unix::fs::chown(&specification, Some(4321), None).unwrap();
-    bench.refuses("volume create -d named two", &["named.spec", "belongs to user 4321"]);
+    bench.refuses("volume create -d named two", &["named.spec", "owned by user 4321"]);
     assert_eq!(plugin.calls("VolumeDriver.Create").len(), 1);
 }
 

@@ -1,4 +1,4 @@
-//! Builds of limited clients: each way to build works, and no way leads to the host or to another team.
+//! Builds by restricted clients: every build method works, and none gives access to the host or another team.
 
 use crate::builds::docker_cli;
 use crate::builds::project::Project;
@@ -31,7 +31,7 @@ pub const CASES: &[Case<Fixture>] = &[
 const A: &str = "deployer,label=team=a";
 const B: &str = "deployer,label=team=b";
 
-/// The same client as Docker's with buildx and compose. It sends these headers.
+/// Returns a Docker CLI with buildx and Compose that uses `client`'s socket and sends `headers`.
 fn buildx_with(site: &Fixture, client: &Docker, headers: &Value) -> Docker {
     let (programs, dir) = (docker_cli::clients(), site.path("config-buildx"));
     std::fs::create_dir_all(&dir).expect("a folder");
@@ -43,14 +43,15 @@ fn buildx_with(site: &Fixture, client: &Docker, headers: &Value) -> Docker {
     client.by(programs.join("docker")).with("DOCKER_CONFIG", dir.to_string_lossy())
 }
 
-/// The clients at a new socket: Docker's with buildx, Docker's with the classic builder, and Gantry's.
+/// Creates a scoped socket and returns three clients for it: Docker with buildx, Docker with the classic
+/// builder, and Gantry.
 fn clients(site: &Fixture, name: &str, grants: &str) -> [Docker; 3] {
     let socket = site.socket(name, grants);
     let classic = socket.with("DOCKER_BUILDKIT", "0");
     [buildx_with(site, &socket, &json!({})), classic, site.cli(1).at(socket.socket())]
 }
 
-/// The line that builds a project.
+/// Returns the command line that builds `project`.
 fn build(project: &Project, flags: &str) -> String {
     format!("build {flags} {}", project.path().display())
 }
@@ -63,7 +64,7 @@ fn team_of(site: &Fixture, image: &str) -> Value {
     site.docker(1).get(&format!("images/{image}/json")).expect("an image")["Config"]["Labels"]["team"].clone()
 }
 
-/// The lines of the audit log since a moment.
+/// Returns the audit log entries after `since`.
 fn audit(site: &Fixture, since: jiff::Timestamp) -> String {
     let format = "{{.User}}|{{.Verb}}|{{.Kind}}|{{.Name}}|{{.Outcome}}";
     site.cli(1).ok(&format!("audit --local --since {since} --format {format}"))
@@ -114,14 +115,14 @@ fn ways(site: &Fixture) {
 
 fn secrets(site: &Fixture) {
     let ([a, _, own_a], [b, _, own_b]) = (clients(site, "a", A), clients(site, "b", B));
-    // A session that offers nothing. A real client's would answer with its files and secrets.
+    // Open an empty session. A real client's session would expose its files and secrets.
     let mut session = UnixStream::connect(a.socket()).expect("a connection");
     let head = "POST /session HTTP/1.1\r\nHost: d\r\nConnection: Upgrade\r\nUpgrade: h2c\r\nX-Docker-Expose-Session-Uuid: of-a\r\n\r\n";
     session.write_all(head.as_bytes()).expect("a request");
     let in_session = |socket: &std::path::Path| {
         http::request(socket, "POST", "/build?version=2&remote=client-session&session=of-a", "").body
     };
-    const ABSENT: &str = "its client is not connected";
+    const ABSENT: &str = "is not connected";
     let own = in_session(a.socket());
     assert!(own.contains("error") && !own.contains(ABSENT), "{own}");
     // The daemon waits some seconds for a session.
@@ -140,7 +141,7 @@ fn secrets(site: &Fixture) {
     assert!(is_cached(&project.build(&own_a, "-t again")), "a team has its own results");
     project.build(&own_b, "-t of-b");
     assert_eq!(b.ok("run --rm of-b cat /seen"), "");
-    // Whoever is given a cache can use it.
+    // An exported cache is usable by any team that receives it.
     let [c, ..] = clients(site, "c", "deployer,label=team=c");
     assert!(is_cached(&project.build(&c, &format!("-t of-c --cache-from type=local,src={cache}"))));
 
@@ -165,7 +166,7 @@ fn secrets(site: &Fixture) {
     assert_eq!(successor.ok("run --rm of-heir cat /seen"), "", "a name gives nothing of who had it before");
 }
 
-/// Whether the `RUN` in this progress was known.
+/// Returns whether the `RUN` step in the progress output was cached.
 fn is_cached(progress: &str) -> bool {
     let step = progress.lines().find(|line| line.contains("] RUN ")).expect("a step");
     progress.contains(&format!("{} CACHED", step.split(' ').next().unwrap_or_default()))
@@ -192,13 +193,13 @@ fn images(site: &Fixture) {
         let project = if rest.starts_with("FROM") { Project::new(rest) } else { from_sample(rest) };
         refused(&gantry, &build(&project, flags), right);
     }
-    has(&from_sample("").try_build(&gantry, &format!("-t {}", &id[7..19])).err, &["looks like the id"]);
+    has(&from_sample("").try_build(&gantry, &format!("-t {}", &id[7..19])).err, &["looks like an image ID"]);
     assert!(
         !classic.fails(&format!("image inspect {}", &id[7..15])).err.contains(&id[15..]),
         "the id stays unknown"
     );
     let pinned = format!("-t {IMAGE}-x@sha256:{}", "1".repeat(64));
-    has(&from_sample("").try_build(&gantry, &pinned).err, &["can't give an image the digest"]);
+    has(&from_sample("").try_build(&gantry, &pinned).err, &["cannot tag an image with the digest"]);
     assert_eq!(site.docker(1).ok("inspect -f {{.Id}} private"), id);
     site.docker(1).fails("image inspect mine");
 }
@@ -235,7 +236,7 @@ fn steps(site: &Fixture) {
 
 fn host(site: &Fixture) {
     let [buildx, classic, gantry] = clients(site, "a", A);
-    // RFC 5737. These addresses count as public. The first one is the node's own.
+    // RFC 5737 addresses are treated as public. The first one belongs to the node.
     site.docker(1).ok("network create --subnet 203.0.113.0/24 world");
     site.docker(1).ok(&format!("run -d --network world --ip 203.0.113.2 {IMAGE}"));
     wait::until("the server listens", WAIT_TIMEOUT, || {
@@ -264,7 +265,10 @@ fn host(site: &Fixture) {
             drop(stream.write_all(b"HTTP/1.1 401 No\r\nConnection: close\r\nContent-Length: 0\r\nWWW-Authenticate: Bearer realm=\"http://127.0.0.1:8099/\"\r\n\r\n"));
         }
     });
-    has(&classic.fails("pull 127.0.0.1:8097/a").err, &["the token server is neither"]);
+    has(
+        &classic.fails("pull 127.0.0.1:8097/a").err,
+        &["the token server must use https or be the registry itself"],
+    );
     private.set_nonblocking(true).expect("a mode");
     assert!(private.accept().is_err(), "nobody has connected");
     private.set_nonblocking(false).expect("a mode");
@@ -282,7 +286,7 @@ fn host(site: &Fixture) {
     add("http://127.0.0.1:8099/").build(&gantry, "");
     server.join().expect("an end");
 
-    // The archive's Dockerfile is a device: /dev/zero here, and a disk in earnest.
+    // The archive's Dockerfile is a device node: /dev/zero here, but a disk in a real attack.
     let mut header = tar::Header::new_gnu();
     header.set_entry_type(tar::EntryType::Char);
     header.set_device_major(1).and_then(|()| header.set_device_minor(5)).expect("a device");
@@ -292,14 +296,17 @@ fn host(site: &Fixture) {
     header.set_gid(0);
     let mut archive = tar::Builder::new(Vec::new());
     archive.append_data(&mut header, "Dockerfile", std::io::empty()).expect("an entry");
-    has(&classic.with_input("build -", &archive.into_inner().expect("an archive")).err, &["no regular file"]);
+    has(
+        &classic.with_input("build -", &archive.into_inner().expect("an archive")).err,
+        &["not a regular file"],
+    );
 
     let deep = from_sample(&format!("WORKDIR {}", "/a".repeat(3000)));
-    has(&deep.try_build(&gantry, "").err, &["too many folders"]);
+    has(&deep.try_build(&gantry, "").err, &["too many nested directories"]);
     let stages: String = (0..3000).map(|n| format!("FROM s{n} AS s{}\n", n + 1)).collect();
     has(&Project::new(&format!("FROM {IMAGE} AS s0\n{stages}")).try_build(&gantry, "").err, &["3001 stages"]);
 
-    // Root's client would have this folder read, and this socket mounted.
+    // For a root client, the daemon would read this directory and mount this socket.
     let dir = std::fs::File::open("/etc").expect("a folder");
     let (stat, descriptor) = (dir.metadata().expect("a folder"), std::os::fd::AsRawFd::as_raw_fd(&dir));
     let order = json!({
@@ -312,7 +319,10 @@ fn host(site: &Fixture) {
         |header, path| http::request_with(site.docker(1).socket(), header, "POST", path, &order.to_string());
     has(&post("", "/gantry/build").body, &["\"Image\""]);
     assert_eq!(post(&header, "/gantry/build").status, 415);
-    has(&post(&header, "/gantry/build/archive").body, &["no SSH agents"]);
+    has(
+        &post(&header, "/gantry/build/archive").body,
+        &["SSH agents and local cache directories are not supported"],
+    );
 }
 
 fn users(site: &Fixture) {
@@ -331,13 +341,13 @@ fn users(site: &Fixture) {
     succeeds(&over_tls(&buildx.with("DOCKER_BUILDKIT", "0"), None, "two"));
     succeeds(&over_tls(&gantry, None, "three"));
     project.build(&gantry, "-t four");
-    // buildx sends none of the configuration's headers. When it does, the documents can promise more.
+    // buildx does not send the configured HTTP headers. If that changes, update the documentation.
     has(&over_tls(&buildx, None, "five").err, &["needs a client certificate or a token"]);
     for name in ["one", "two", "three", "four"] {
         assert_eq!(team_of(site, name), "a");
     }
 
-    // The step ends when its connection does.
+    // The step exits when its connection closes.
     let [buildx, ..] = clients(site, "a", &format!("{A} read"));
     let listener = site.listen_on(1, "0.0.0.0:8098");
     let waiting = from_sample(&format!("RUN nc {} 8098", site.address(1)));
@@ -348,6 +358,6 @@ fn users(site: &Fixture) {
     site.settle();
     drop(step);
     let answer = docker::answer(wait::finish(&mut client).expect("a client"));
-    has(&answer.err, &["the right create,kind=image,name=late:latest is missing"]);
+    has(&answer.err, &["the permission create,kind=image,name=late:latest is missing"]);
     site.docker(1).fails("image inspect late");
 }

@@ -1,4 +1,4 @@
-//! Other people's clients behind scoped sockets: a proxy, and what a CI job runs.
+//! Third-party clients on scoped sockets: a reverse proxy and typical CI tools.
 
 use crate::clients::packages as python;
 use crate::rbac::{Fixture, has, refused, succeeds};
@@ -39,7 +39,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("an operator stops and starts a global service, with a timeout", operator_stops),
 ];
 
-/// Imports an image with busybox, a program of this machine, and the libraries that it needs.
+/// Imports an image containing BusyBox, a host executable and its shared libraries.
 fn import_program(docker: &Docker, name: &str, program: &Path, script: &str) {
     let mut root = Rootfs::with_busybox(&["sh", "nc", "xargs", "tr", "cat"]);
     let libraries = Command::new("ldd").arg(program).output().expect("ldd").stdout;
@@ -48,7 +48,7 @@ fn import_program(docker: &Docker, name: &str, program: &Path, script: &str) {
         let file = Path::new(path).file_name().expect("a name").to_string_lossy();
         root.file(&format!("lib/{file}"), 0o755, &std::fs::read(path).expect(path));
     }
-    // Traefik needs it, although ldd calls Traefik static.
+    // Traefik needs the dynamic loader even though ldd reports it as static.
     root.file(&loader[1..], 0o755, &std::fs::read(loader).expect(loader));
     root.file("program", 0o755, &std::fs::read(program).expect("the program"));
     root.file("script", 0o755, script.as_bytes());
@@ -78,7 +78,7 @@ fn traefik(site: &Fixture) {
             wait::that(answer.contains(&format!("host={name}")), answer)
         });
     };
-    // Traefik lists the containers, and then asks for events. It misses a container that starts in between.
+    // Traefik lists containers before subscribing to events, so it misses any that start in between.
     let listens = |mark: &str| {
         wait::until("Traefik follows the events", WAIT_TIMEOUT, || {
             root.ok(&format!("run --rm -l team=a -l mark={mark} {IMAGE} busybox true"));
@@ -103,8 +103,8 @@ fn traefik(site: &Fixture) {
     refused(&socket, "kill first", "operate,kind=container");
 }
 
-/// Ryuk is in no package registry. This speaks its protocol, and asks the daemon for the same things. Who has Ryuk's executable
-/// names it in `GANTRY_RYUK`, and that runs instead.
+/// A stand-in for Ryuk, which no package registry provides. It uses the same protocol and API calls. Set
+/// `GANTRY_RYUK` to a Ryuk executable to use that instead.
 const REAPER: &str = r#"echo ' Started!'
 filter=$(nc -l -p 8080 | tr -d '\r')
 /program ps -aq --filter "$filter" | xargs /program rm -fv
@@ -151,7 +151,7 @@ fn testcontainers(site: &Fixture) {
     let (mut test, mut session) = (site.spawn_on(1, command), String::new());
     BufReader::new(test.stdout.as_mut().expect("a pipe")).read_line(&mut session).expect("a line");
     if !session.is_empty() {
-        // Even a container with the session's label is not the reaper's, if it is another team's.
+        // The reaper must not remove another team's container, even if it has the session label.
         root.ok(&format!("run -d --name other -l {} {IMAGE}", session.trim()));
         test.stdin.take().expect("a pipe").write_all(b"\n").expect("a line");
     }
@@ -354,7 +354,7 @@ fn release_label(site: &Fixture) {
         std::fs::write(&file, text).expect("a file");
         team.ok(&format!("up -f {}", file.display()));
     }
-    // This is the request for a release of feature version 0, which has the specs from before admission.
+    // Simulate the request for a release at feature version 0, which stores pre-admission specs.
     let release = site.docker(1).get("gantry/resources/release/blog.release-1").expect("the release");
     let mut spec = release["Spec"]["Services"]["web"].clone();
     for path in ["/Labels", "/TaskTemplate/ContainerSpec/Labels"] {
@@ -387,7 +387,7 @@ fn foreign_config(site: &Fixture) {
     a.ok("config rm page");
     has(&site.cli(1).fails("rollback -p blog 1").err, &["its config page was removed", "gantry up"]);
     b.ok("config create page /etc/passwd");
-    has(&site.cli(1).fails("rollback -p blog 1").err, &["one of another owner has its name"]);
+    has(&site.cli(1).fails("rollback -p blog 1").err, &["replaced by one with a different owner"]);
     a.ok("down -p blog");
 }
 

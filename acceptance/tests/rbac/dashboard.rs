@@ -1,4 +1,4 @@
-//! The panel, without a browser.
+//! Dashboard access control, tested without a browser.
 
 use crate::rbac::web::{WebClient, answers};
 use crate::rbac::{Fixture, PASSWORD, has};
@@ -24,7 +24,7 @@ pub const CASES: &[Case<Fixture>] = &[
     ),
 ];
 
-/// The panel's htpasswd file. Both have [`PASSWORD`].
+/// The dashboard's htpasswd file. Both users have the password [`PASSWORD`].
 pub const HTPASSWD: &str = "\
 olga:$2b$05$TfxnrIatcOaumwlwEeQn9u.LomZ392I.m.038r5J/60SYLAWgC4ie
 otto:$2b$05$TfxnrIatcOaumwlwEeQn9u.LomZ392I.m.038r5J/60SYLAWgC4ie
@@ -43,7 +43,7 @@ fn the_dashboard_acts_as_its_user_on_every_node(site: &Fixture) {
         401,
         "wrong user",
     );
-    answers(&stranger.bearing(&token).get(WHOAMI), 401, "no other tokens");
+    answers(&stranger.bearing(&token).get(WHOAMI), 401, "only session tokens");
     let paula = stranger.as_user("paula");
     let list = paula.get("/api/node2/containers/json?all=1").body;
     assert!(list.contains("of-a") && !list.contains("of-b"), "{list}");
@@ -67,7 +67,7 @@ fn the_dashboard_acts_as_its_user_on_every_node(site: &Fixture) {
     ]);
 }
 
-/// `/live` of the first node.
+/// The first node's `/live` stream.
 struct LiveStream(BufReader<TcpStream>);
 
 impl LiveStream {
@@ -84,7 +84,7 @@ impl LiveStream {
         Self(reader)
     }
 
-    /// The next message; `None` at the end.
+    /// Returns the next message, or `None` when the stream closes.
     fn next(&mut self) -> Option<String> {
         let mut take = |count: usize| {
             let mut bytes = vec![0; count];
@@ -159,16 +159,16 @@ fn a_link_to_the_dashboard_is_worth_what_its_maker_is(site: &Fixture) {
     answers(
         &paula.dashboard("POST", "/api/here/volumes/create", &json!({})),
         403,
-        "The token was made without it",
+        "The token's scope does not include it",
     );
     site.cli(1).ok(&format!("token rm {}", narrow.split('_').nth(1).expect("an id")));
-    answers(&paula.get(WHOAMI), 401, "was ended");
+    answers(&paula.get(WHOAMI), 401, "was revoked");
     let socket = site.socket("wide", "administrator");
     for path in ["/gantry/panel/link", "/gantry/panel/connect"] {
         answers(
             &http::request(socket.socket(), "POST", path, ""),
             403,
-            "not reached through a scoped socket",
+            "not available through a scoped socket",
         );
     }
 }
@@ -216,13 +216,13 @@ fn a_deployment_in_the_dashboard_reads_nothing_of_the_host(site: &Fixture) {
         (service(&format!("label_file: ../../../../..{variables}")), "no such file"),
         (service(&format!("extends: {{file: {other}, service: web}}")), "no such file"),
         (format!("include: [{other}]"), "no such file"),
-        (service("configs: [a]") + &format!("configs: {{a: {{file: {variables}}}}}"), "can't be read"),
-        (service("secrets: [a]") + &format!("secrets: {{a: {{file: {variables}}}}}"), "can't be read"),
+        (service("configs: [a]") + &format!("configs: {{a: {{file: {variables}}}}}"), "cannot be read"),
+        (service("secrets: [a]") + &format!("secrets: {{a: {{file: {variables}}}}}"), "cannot be read"),
         (service("environment: {A: '${PATH:?}'}"), "PATH is required"),
         (format!("services: {{web: {{build: {context}}}}}"), &context),
-        ("services: {web: {provider: {type: /bin/true}}}".to_owned(), "there is no program"),
-        (service("privileged: true"), "the right use,kind=privileged"),
-        (service(&format!("volumes: ['/etc:/host'], {placed}")), "the right use,kind=host-mount"),
+        ("services: {web: {provider: {type: /bin/true}}}".to_owned(), "no executable"),
+        (service("privileged: true"), "the permission use,kind=privileged"),
+        (service(&format!("volumes: ['/etc:/host'], {placed}")), "the permission use,kind=host-mount"),
     ] {
         has(&deploy(&paula, &file), &[reason, "exit status 1"]);
     }

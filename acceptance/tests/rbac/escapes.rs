@@ -1,4 +1,4 @@
-//! The back doors of a team that has all rights for its own things, one by one.
+//! Privilege escalation attempts by a team that has full permissions on its own objects.
 
 use crate::rbac::{Fixture, has, refused, shows, succeeds};
 use acceptance::cluster::running;
@@ -21,7 +21,7 @@ pub const CASES: &[Case<Fixture>] = &[
 
 const SERVICE: &str = "service create -d --no-resolve-image";
 
-/// The stock clients of the teams a and b.
+/// Returns scoped Docker clients for teams a and b.
 fn teams(site: &Fixture) -> [Docker; 2] {
     ["a", "b"].map(|team| site.socket(team, &format!("deployer,label=team={team}")))
 }
@@ -96,7 +96,7 @@ fn host(site: &Fixture) {
         ""
     );
 
-    // What root has given a container, the team gets only with the right to it.
+    // A team cannot use privileges that root gave to a container unless it has the matching permission.
     site.docker(1).ok(&format!("run -d --name given -l team=a -v /etc:/e:ro {IMAGE}"));
     a.ok(&format!("run -d --name own {IMAGE}"));
     refused(&a, "exec --privileged own busybox true", "use,kind=privileged");
@@ -166,7 +166,7 @@ fn neighbours(site: &Fixture) {
         &["read,kind=container"],
     );
     b.ok("rm -f shared");
-    // Stock clients inspect first, so these requests come without them.
+    // The Docker CLI would inspect first, so send these requests directly.
     let exec =
         acceptance::http::request(b.socket(), "POST", "/containers/db/exec", r#"{"Cmd":["busybox","true"]}"#)
             .json();
@@ -193,7 +193,7 @@ fn neighbours(site: &Fixture) {
         "{events}"
     );
 
-    // A network that a stopped container had is not the one that somebody makes under its name later.
+    // A stopped container must not join a different network that later reuses its network's name.
     a.ok("network create later");
     a.ok(&format!("create --name waiting --network later {IMAGE}"));
     a.ok("network rm later");
@@ -238,12 +238,12 @@ fn tasks(site: &Fixture) {
             &["use,kind=secret,name=key"],
         );
     }
-    // This node does not know that volume, so the task's node refuses it.
+    // The volume does not exist on this node, so the task's node must deny access.
     for (name, source) in [("thief", "store"), ("store", "{{.Service.Name}}")] {
         a.ok(&format!(
             "{SERVICE} --name {name} {far} --restart-condition none --mount src={source},dst=/data {IMAGE}"
         ));
-        shows(&a, &format!("service ps --no-trunc {name}"), "volume store belongs to somebody else");
+        shows(&a, &format!("service ps --no-trunc {name}"), "volume store belongs to another owner");
     }
 
     let operator = site.socket("operator", "operator,label=team=a");
@@ -255,7 +255,7 @@ fn tasks(site: &Fixture) {
     refused(&a, "service rollback -d web", "use,kind=capability");
 }
 
-/// Creates a service of one task on the second node, which is not started again.
+/// Creates a service on the second node whose tasks are never restarted.
 fn once(client: &Docker, name: &str, replicas: u64, mut container: Value) {
     container["Image"] = container["Image"].as_str().unwrap_or(IMAGE).into();
     let placement = json!({"Constraints": ["node.hostname==node2"]});
@@ -281,7 +281,7 @@ fn later(site: &Fixture) {
     running(site, 1, "future", 1);
     a.ok("service scale -d companion=1");
     for name in ["link", "image", "mount", "companion"] {
-        shows(&a, &format!("service ps --no-trunc {name}"), "belongs to somebody else");
+        shows(&a, &format!("service ps --no-trunc {name}"), "belongs to another owner");
     }
 }
 
@@ -308,7 +308,7 @@ fn orders(site: &Fixture) {
         &a.call("POST", "gantry/applications/shop/cancel", &Value::Null).unwrap_err(),
         &["operate,kind=service"],
     );
-    // Labels that would take the stack, or all memory, of the manager and of each router.
+    // These labels would exhaust the stack or memory of the manager and every reverse proxy.
     let chain = |level: usize| {
         (
             format!("traefik.http.middlewares.m{level}.chain.middlewares"),
@@ -375,7 +375,7 @@ fn labels(site: &Fixture) {
         &["update,kind=service"],
     );
 
-    // Gantry keeps its own settings in configs and secrets, and knows the containers of tasks by labels.
+    // Gantry stores its own settings in configs and secrets, and identifies task containers by labels.
     for line in [
         "config create -l gantry.quota=a q",
         "config create gantry.quota.a",
@@ -385,7 +385,7 @@ fn labels(site: &Fixture) {
     }
     refused(&a, "config create -l gantry.fault=1 f /etc/passwd", "create,kind=setting");
     for label in ["com.docker.swarm.task.id=x", "gantry.task.folder=store"] {
-        has(&a.fails(&format!("create -l {label} {IMAGE}")).err, &["is for the containers of tasks"]);
+        has(&a.fails(&format!("create -l {label} {IMAGE}")).err, &["is reserved for task containers"]);
         Image::new(&image::server_rootfs()).change(&format!("LABEL {label}")).import(&a, "sly");
         let made = a.ok("create sly /sample-server");
         assert_eq!(a.inspect(&made)["Config"]["Labels"], json!({"team": "a"}));
@@ -412,7 +412,7 @@ fn sockets(site: &Fixture) {
     let inside = site.cli(1).at(a.socket());
     site.cli(1).ok("socket update a --only-add all,kind=socket");
     for line in ["socket create more --only administrator", "socket update a --only-add administrator"] {
-        has(&inside.fails(line).err, &["may not make or change a socket"]);
+        has(&inside.fails(line).err, &["may not create or update a socket"]);
     }
     refused(&inside, "user create me --grant administrator", "create,kind=rights");
     let stolen = inside.with("GANTRY_TOKEN", site.token("boss", "administrator"));
@@ -420,12 +420,13 @@ fn sockets(site: &Fixture) {
     refused(&inside, "token create --user boss", "create,kind=rights");
     has(
         &inside.with_input("login --cluster -u boss --password-stdin", crate::rbac::PASSWORD.as_bytes()).err,
-        &["nobody logs in"],
+        &["cannot log in through"],
     );
 
-    // A user's socket has what both the user and the socket have, and goes with the user.
+    // A user's socket has the intersection of the user's and the socket's permissions, and is removed with
+    // the user.
     let carol = site.user("carol", "viewer,label=team=a create,kind=socket");
-    has(&carol.fails("socket create hers --only read").err, &["Log in for that"]);
+    has(&carol.fails("socket create hers --only read").err, &["through a socket; log in first"]);
     let carol = site.cli(1).with("DOCKER_CONFIG", site.path("carol").to_string_lossy());
     succeeds(
         &carol.with_input("login --cluster -u carol --password-stdin", crate::rbac::PASSWORD.as_bytes()),
@@ -467,7 +468,7 @@ fn images(site: &Fixture) {
     ] {
         refused(&a, line, right);
     }
-    // No change can override or swallow the label that makes the image the team's.
+    // `--change` can neither override nor suppress the team's ownership label.
     a.ok_args(&["commit", "-c", "LABEL team=b", "-c", "CMD sh \\", "own", "mine:3"]);
     assert_eq!(a.ok("image inspect -f {{.Config.Labels.team}} mine:3"), "a");
     a.ok("tag mine:1 mine:2");

@@ -1,4 +1,4 @@
-//! Teams at the front door: functions, and who decides who may come in.
+//! Access control for HTTP ingress: functions and forward auth.
 
 use crate::rbac::{Fixture, has, refused, succeeds};
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -58,7 +58,7 @@ fn counted(site: &Fixture) {
             .split(' '),
         )
     };
-    has(&create(2).err, &["the quota of calls for memory"]);
+    has(&create(2).err, &["quota of calls exceeded: memory limit"]);
     succeeds(&create(1));
     cli.ok("service rm f1");
     cli.ok("quota rm calls");
@@ -77,15 +77,15 @@ fn doors(site: &Fixture) {
         ("x", login("own", "shop_web"), "name=shop_web"),
         ("x", login("LOGIN", "mine"), "has the middleware login"),
         ("x", login("later", "mine"), "has the middleware later"),
-        ("shop_auth", String::new(), "would ask shop_auth"),
-        ("auth", String::new(), "would ask auth"),
+        ("shop_auth", String::new(), "would send forwardauth requests to shop_auth"),
+        ("auth", String::new(), "would send forwardauth requests to auth"),
     ] {
         has(&a.fails(&create(name, &flags)).err, &["permission denied", reason]);
     }
     a.ok(&create("blog_web", &login("own", "door")));
     a.ok(&create("blog_door", ""));
     b.ok(&create("shop_auth", ""));
-    // One pattern that an administrator has given is no right to others.
+    // A host pattern set by an administrator does not authorize other patterns.
     site.docker(1).ok(&create("wild", "-l team=a -l gantry.http.host=*.a.test"));
     a.ok("service update -d --label-add gantry.http.port=81 wild");
     refused(
@@ -106,7 +106,7 @@ fn rollback(site: &Fixture) {
     b.ok(&format!(
         "{SERVICE} --replicas 0 --name shop -l gantry.http.host=old.test -l gantry.http.port=80 {IMAGE}"
     ));
-    has(&root.fails("rollback -p blog 1").err, &["shop of another owner has the host name old.test"]);
+    has(&root.fails("rollback -p blog 1").err, &["shop of another owner has the hostname old.test"]);
     b.ok("service rm shop");
     root.ok("rollback -p blog 1");
     root.ok("down -p blog");

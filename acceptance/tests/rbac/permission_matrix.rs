@@ -1,5 +1,6 @@
-//! The table of docs/rights.md, cell by cell: a real request that needs this right, from each role, and from a user who has
-//! all rights but this one. An allowed request mostly fails later, so that its thing stays.
+//! Verifies every cell of the permission matrix in docs/rights.md by sending a real request as each role, and
+//! as a user who lacks only that permission. Most authorized requests are designed to fail later, so their
+//! target survives.
 
 use crate::rbac::{Fixture, PASSWORD};
 use acceptance::http::{self, Response};
@@ -11,8 +12,8 @@ pub const CASES: &[Case<Fixture>] = &[full("each cell of the table of verbs, kin
 
 const ROLES: [&str; 4] = ["viewer", "operator", "deployer", "administrator"];
 
-/// Verb, kind, and the request: method, path and body. `SERVICE`, `JOB` and `NODE` stand for the present specifications,
-/// with their versions.
+/// Lines of verb, kind, method, path and body. `SERVICE`, `JOB` and `NODE` expand to the current specs and
+/// versions.
 const REQUESTS: &str = r#"
 read container GET /containers/box/json
 logs container GET /containers/box/logs?stdout=1
@@ -98,7 +99,7 @@ use host-mount POST /containers/create?name=box {"Image":"sample:1","HostConfig"
 use host-network POST /containers/create?name=box {"Image":"sample:1","HostConfig":{"NetworkMode":"host"}}
 "#;
 
-/// The cells that are not empty: verb, kind, and the first role that has the right.
+/// Returns the non-empty cells as verb, kind and the least privileged role with that permission.
 fn table() -> Vec<[&'static str; 3]> {
     let lines = include_str!("../../../docs/rights.md")
         .lines()
@@ -113,7 +114,7 @@ fn table() -> Vec<[&'static str; 3]> {
     cells.filter(|[.., role]| ROLES.contains(role)).collect()
 }
 
-/// Makes the things of the requests, as far as they are not there.
+/// Creates any missing objects that the requests refer to.
 fn furnish(site: &Fixture) {
     let (docker, gantry) = (site.docker(1), site.cli(1));
     let run = format!("run -d --name box -v data:/data --network net {IMAGE}");
@@ -136,7 +137,8 @@ fn furnish(site: &Fixture) {
     }
 }
 
-/// The grants for everything but one cell. `update` includes `operate` for some kinds, and `use` includes `read` for paths.
+/// Returns grants for every cell except one, taking into account that `update` implies `operate` for some
+/// kinds and `use` implies `read` for paths.
 fn all_but(table: &[[&str; 3]], verb: &str, kind: &str) -> Vec<String> {
     let includes = |other: &str| {
         matches!((verb, other), ("operate", "update")) || (verb, other, kind) == ("read", "use", "host-mount")
@@ -198,7 +200,7 @@ fn cells(site: &Fixture) {
         root.call("PUT", "gantry/users/lacking", &user).expect("new grants");
         let reply = ask(&lacking);
         assert!(
-            is_refused(&reply) && reply.body.contains(&format!("the right {verb},kind={kind}")),
+            is_refused(&reply) && reply.body.contains(&format!("the permission {verb},kind={kind}")),
             "{verb} {kind}: {reply:?}"
         );
     }

@@ -1,4 +1,5 @@
-//! OpenID Connect, with a certified provider from npm (`provider.mjs`). curl is the browser, and once chromium.
+//! OpenID Connect with a certified provider from npm (`provider.mjs`). curl acts as the browser, except in
+//! one Chromium test.
 
 use crate::rbac::web::{DASHBOARD, WebClient, answers};
 use crate::rbac::{Fixture, has, succeeds};
@@ -28,7 +29,7 @@ const PACKAGE: &str = "oidc-provider@8.8.1";
 const ISSUER: &str = "https://127.0.0.1:4444";
 const SECRET: &str = "s3cret+of:the/client";
 
-/// The provider on the first node, which the cluster knows as `corp`.
+/// An OpenID provider on the first node, registered in the cluster as `corp`.
 struct Provider<'s> {
     site: &'s Fixture,
     web: WebClient<'s>,
@@ -64,7 +65,7 @@ impl<'s> Provider<'s> {
         answers(&self.web.send("POST", &format!("{ISSUER}/control"), orders), 200, "");
     }
 
-    /// Follows an address as a new browser, and returns that to which the provider sends it back.
+    /// Opens `url` with an empty cookie jar and returns the callback URL that the provider redirects to.
     fn browse(&self, url: &str) -> String {
         let jar = tempfile::NamedTempFile::new().expect("a file");
         let jar = jar.path().to_string_lossy();
@@ -77,7 +78,7 @@ impl<'s> Provider<'s> {
         url
     }
 
-    /// What the panel's page would send after a log-in there.
+    /// Logs in at the provider and returns the callback payload that the dashboard page would send.
     fn come_back(&self, name: &str) -> Value {
         let begun = self.web.dashboard("POST", &format!("/session/providers/{name}"), &Value::Null).json();
         let url = self.browse(begun["URL"].as_str().expect("an address"));
@@ -94,7 +95,7 @@ impl<'s> Provider<'s> {
         self.finish(&self.come_back(name))
     }
 
-    /// Runs `gantry login`. `deliver` brings the browser's last address to it.
+    /// Runs `gantry login`. `deliver` passes the callback URL to the process.
     fn by_command(&self, deliver: impl FnOnce(&mut Child, &str)) -> CommandOutput {
         let mut command = self.site.cli(1).command(["login", "--cluster", "--provider", "corp"]);
         command.env_remove("DISPLAY").env_remove("WAYLAND_DISPLAY");
@@ -115,7 +116,7 @@ impl<'s> Provider<'s> {
 
 impl Drop for Provider<'_> {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ended = self.process.kill();
         let _status = self.process.wait();
     }
@@ -157,7 +158,7 @@ fn the_command_line_logs_in_at_a_provider(site: &Fixture) {
     has(&cli.ok("whoami"), &["carol", "team-a"]);
     cli.ok("logout --cluster");
 
-    // The secret stays, the keys are new, and she has another name and no groups there.
+    // Keep the client secret, rotate the signing keys, and give the account a new username and no groups.
     cli.ok("provider update corp --scope profile,groups");
     cli.ok("user update carol --grant-add read,kind=node");
     provider.tell(&json!({"algorithm": "ES256", "account": {"sub": "1", "preferred_username": "admin"}}));
@@ -179,7 +180,7 @@ fn a_provider_takes_no_user_over(site: &Fixture) {
     for name in ["admin", "Admin", "carol"] {
         answers(&log_in("corp", person("2", name)), 403, "belongs to another user");
     }
-    answers(&log_in("corp", person("2", "root")), 403, "the nodes' own root");
+    answers(&log_in("corp", person("2", "root")), 403, "the nodes' root account");
     answers(&log_in("corp", person("2", "boss@corp.example")), 403, "not verified");
     cli.ok(&format!("provider create other {} --client-id public", provider.flags()));
     answers(&log_in("other", person("1", "carol")), 403, "belongs to another user");
@@ -197,14 +198,14 @@ fn wrong_tokens_and_replays_give_no_session(site: &Fixture) {
     let provider = Provider::start(site, "127.0.3.3");
     let account = person("1", "carol");
     for (twist, reason) in [
-        (json!({"aud": "public"}), "for another client"),
-        (json!({"aud": ["gantry", "public"]}), "for another client"),
-        (json!({"azp": "public"}), "for another client"),
-        (json!({"iss": "https://id.example"}), "another issuer"),
+        (json!({"aud": "public"}), "for a different audience"),
+        (json!({"aud": ["gantry", "public"]}), "for a different audience"),
+        (json!({"azp": "public"}), "for a different audience"),
+        (json!({"iss": "https://id.example"}), "unexpected issuer"),
         (json!({"exp": 1_000_000_000}), "has expired"),
-        (json!({"nbf": 9_000_000_000u64}), "not good yet"),
-        (json!({"nonce": "old"}), "of another log-in"),
-        (json!({"sub": "2"}), "about another user"),
+        (json!({"nbf": 9_000_000_000u64}), "not valid yet"),
+        (json!({"nonce": "old"}), "belongs to another login"),
+        (json!({"sub": "2"}), "claims for another user"),
     ] {
         answers(&provider.log_in("corp", &json!({"account": account, "twist": twist})), 401, reason);
     }
@@ -212,7 +213,7 @@ fn wrong_tokens_and_replays_give_no_session(site: &Fixture) {
         ("unsigned", 401, "not signed"),
         ("forged", 401, "not signed"),
         ("endless", 502, "length limit"),
-        ("hangs", 502, "no answer within"),
+        ("hangs", 502, "no response within"),
     ] {
         answers(&provider.log_in("corp", &json!({"account": account, "fault": fault})), status, reason);
     }
@@ -225,7 +226,7 @@ fn wrong_tokens_and_replays_give_no_session(site: &Fixture) {
     };
     answers(&with("State", &other["State"]), 401, "log in again");
     answers(&with("Code", &other["Code"]), 401, "invalid_grant");
-    answers(&with("Issuer", &json!("https://id.example")), 401, "not come back from the provider corp");
+    answers(&with("Issuer", &json!("https://id.example")), 401, "not come from the provider corp");
     assert_eq!(site.cli(1).ok("user ls -q"), "admin");
     answers(&provider.finish(&own), 200, "gantry_");
     answers(&provider.finish(&own), 401, "log in again");

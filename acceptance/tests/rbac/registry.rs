@@ -1,4 +1,5 @@
-//! The daemon's own registry. How the rights combine with its own settings is tested in the crate `registry`.
+//! Access control for the built-in registry. The `registry` crate tests how RBAC combines with the registry's
+//! own settings.
 
 use crate::rbac::web::{WebClient, answers};
 use crate::rbac::{Fixture, PASSWORD, has, refused, succeeds};
@@ -81,7 +82,7 @@ fn the_registry_remembers_a_password_but_not_for_guessers(site: &Fixture) {
     assert_eq!([status(PASSWORD), status("another password")], [401, 200]);
     let refusals = site.cli(1).ok("audit --local --user rudi");
     assert!(refusals.contains("refused"), "strangers at the same address hide no wrong password: {refusals}");
-    // The pause may end between the two.
+    // The lockout may expire between the two requests.
     wait::until("a guesser learns nothing from the right password", WAIT_TIMEOUT, || {
         let statuses = [status("wrong"), status("another password")];
         wait::that(statuses == [429, 429], format!("{statuses:?}"))

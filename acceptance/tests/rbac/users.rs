@@ -1,4 +1,5 @@
-//! Users at the socket and over TLS: log-ins, their ends, nodes that are cut off, and the audit log.
+//! Users on the Unix socket and over TLS: logins, session expiry and revocation, partitioned nodes and the
+//! audit log.
 
 use crate::rbac::{Fixture, PASSWORD, has, refused, shows, succeeds, tls_flags};
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -22,7 +23,7 @@ pub const CASES: &[Case<Fixture>] = &[
     case("the audit log has what was done and refused on all nodes, and no secret", audit),
 ];
 
-/// Runs a client in the network of a node, against its API over TLS.
+/// Runs a client in a node's network namespace against its TLS API.
 fn over_tls(
     site: &Fixture,
     number: usize,
@@ -35,7 +36,7 @@ fn over_tls(
     docker::answer(wait::finish(&mut site.spawn_on(number, command)).expect("a client"))
 }
 
-/// Asks as the account `nobody`, which is in the socket's group for that moment.
+/// Runs a command as the `nobody` account, with temporary access to the socket.
 fn as_nobody(site: &Fixture, line: &str) -> CommandOutput {
     let socket = site.docker(1).socket();
     let mode = std::fs::metadata(socket).expect("the socket").permissions();
@@ -63,12 +64,12 @@ fn first_user(site: &Fixture) {
     assert_eq!(tls(Some("alice"), "ps -aq").out.lines().count(), 2);
     has(
         &tls(Some("alice"), &privileged).err,
-        &["alice may not create container", "An administrator (admin) can give it"],
+        &["alice may not create container", "An administrator (admin) can grant it"],
     );
-    has(&tls(Some("stranger"), "ps").err, &["the cluster has no user stranger"]);
+    has(&tls(Some("stranger"), "ps").err, &["user stranger does not exist in the cluster"]);
     has(&tls(None, "ps").err, &["needs a client certificate or a token"]);
     succeeds(&over_tls(site, 2, &site.stock(2, &token), None, "ps"));
-    has(&as_nobody(site, "ps").err, &["the cluster has no user nobody"]);
+    has(&as_nobody(site, "ps").err, &["user nobody does not exist in the cluster"]);
     site.cli(1).ok("user create nobody --grant viewer");
     succeeds(&as_nobody(site, "ps"));
     has(&as_nobody(site, &privileged).err, &["nobody may not create container"]);
@@ -79,7 +80,7 @@ fn login(client: &Docker, user: &str, password: &str) -> CommandOutput {
     client.with_input(&format!("login --cluster -u {user} --password-stdin"), password.as_bytes())
 }
 
-/// Gantry's client with a configuration of its own, in which it keeps its session.
+/// Returns a Gantry client that stores its session in `dir`.
 fn client_with_config(site: &Fixture, number: usize, dir: &tempfile::TempDir) -> Docker {
     site.cli(number).with("DOCKER_CONFIG", dir.path().to_string_lossy())
 }
@@ -91,7 +92,7 @@ fn sessions(site: &Fixture) {
     root.ok("group create shop --grant restarter,label=team=a");
     root.ok("user update alice --group-add shop");
     has(&root.ok("group ls"), &["shop", "restarter,label=team=a", "alice"]);
-    has(&root.fails("role rm restarter").err, &["the group shop still has the role restarter"]);
+    has(&root.fails("role rm restarter").err, &["role restarter: it is still granted to group shop"]);
     has(&root.fails("user update alice --grant-rm viewer").err, &["there is no grant viewer"]);
     site.docker(2).ok(&format!("create --name own -l team=a {IMAGE}"));
     site.docker(2).ok(&format!("create --name other {IMAGE}"));
@@ -113,10 +114,10 @@ fn sessions(site: &Fixture) {
     assert_eq!(root.ok("can-i operate container -l team=a --as alice"), "yes");
     refused(&alice, "user update alice --grant-add administrator", "read,kind=rights");
 
-    // A token makes no further one, and a narrow one stays narrow.
+    // A token cannot create further tokens or exceed its scope.
     let narrow = site.cli(2).with("GANTRY_TOKEN", alice.ok("token create --only read --expires 1h"));
-    has(&narrow.fails("stop own").err, &["The token was made without it"]);
-    has(&narrow.fails("token create").err, &["can't make a token"]);
+    has(&narrow.fails("stop own").err, &["The token's scope does not include it"]);
+    has(&narrow.fails("token create").err, &["cannot create a token"]);
     assert_eq!(alice.ok("token ls -q").lines().count(), 3);
     assert_eq!(narrow.ok("token ls -q").lines().count(), 1);
 
@@ -133,7 +134,7 @@ fn sessions(site: &Fixture) {
     assert!(!root.ok("token ls").contains("session"));
 }
 
-/// Starts a line that follows a log, and waits for its first line.
+/// Spawns a command that follows a log and waits for the first line of output.
 fn following(client: &Docker, line: &str) -> Child {
     let mut child = client.spawn(line);
     let mut first = String::new();
@@ -170,11 +171,11 @@ fn ends(site: &Fixture) {
         });
     }
     let brief = root.with("GANTRY_TOKEN", root.ok("token create --user alice --expires 2s"));
-    // Whether it began in time or not, it does not go on.
+    // The stream must end whether or not it started before the token expired.
     wait::finish(&mut brief.spawn("events")).expect("an end");
     has(&brief.fails("ps").err, &["has expired"]);
     root.ok("user update bob --disable");
-    shows(&bob, "ps", "the user bob is disabled");
+    shows(&bob, "ps", "user bob is disabled");
 }
 
 fn guesses(site: &Fixture) {
@@ -235,7 +236,7 @@ fn cut_off(site: &Fixture) {
     shows(site.docker(3), "info -f {{.Swarm.ControlAvailable}}", "false");
     let (alice, team) = (site.stock(3, &token), site.socket_on(3, "a"));
     shows(&alice, "ps", "CONTAINER ID");
-    has(&login(&site.cli(3), "alice", PASSWORD).err, &["knows no passwords"]);
+    has(&login(&site.cli(3), "alice", PASSWORD).err, &["cannot verify passwords"]);
     site.settle();
     site.playground().set_link(3, false).expect("a link");
     site.kill_daemon(3);
@@ -250,10 +251,10 @@ fn cut_off(site: &Fixture) {
     site.playground().set_link(3, true).expect("a link");
     shows(&alice, "ps", "unknown");
 
-    // Without its cluster it does not know who may come, so nobody may.
+    // After leaving the cluster, the node has no access rules and must fail closed.
     site.docker(3).ok("swarm leave");
-    has(&over_tls(site, 3, site.docker(3), Some("stranger"), "ps").err, &["has had users"]);
-    has(&team.fails("ps").err, &["has had users"]);
+    has(&over_tls(site, 3, site.docker(3), Some("stranger"), "ps").err, &["had access control enabled"]);
+    has(&team.fails("ps").err, &["had access control enabled"]);
     site.docker(3).ok("ps");
 }
 
@@ -278,7 +279,7 @@ fn audit(site: &Fixture) {
     let dir = tempfile::tempdir().expect("a folder");
     login(&client_with_config(site, 1, &dir), "hidden-mistake", "hidden-guess");
     refused(&alice, "audit", "read,kind=audit");
-    // A request during which the daemon dies is there, too.
+    // A request is audited even if the daemon dies while handling it.
     site.docker(2).ok_args(&["run", "-d", "--name", "deaf", "-l", "team=a", "--stop-signal", "CONT", IMAGE]);
     let mut stop = alice.spawn("--node node2 stop -t 600 deaf");
     shows(&site.cli(2), "audit --local --filter outcome=begun --filter name=deaf", "operate container deaf");

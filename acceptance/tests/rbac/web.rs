@@ -1,4 +1,4 @@
-//! curl on a node, for the panel, the registry and providers.
+//! A curl-based HTTP client for the dashboard, registry and identity providers.
 
 use crate::rbac::Fixture;
 use acceptance::http::Response;
@@ -6,15 +6,15 @@ use acceptance::wait;
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
 
-/// Where each node serves its panel.
+/// The dashboard URL on each node.
 pub const DASHBOARD: &str = "http://127.0.0.1:9321";
 
-/// A client on a node. Guesses are counted by address, so each case has one of its own.
+/// An HTTP client on a node. Failed logins are rate-limited by source address, so each test uses its own.
 #[derive(Clone)]
 pub struct WebClient<'s> {
     site: &'s Fixture,
     node: usize,
-    /// Its address.
+    /// The source IP address.
     pub from: &'static str,
     flags: Vec<String>,
 }
@@ -24,7 +24,7 @@ impl<'s> WebClient<'s> {
         Self { site, node, from, flags: Vec::new() }
     }
 
-    /// The same client with more flags of curl.
+    /// Returns a copy with additional curl flags.
     pub fn with(&self, flags: &[&str]) -> Self {
         Self {
             flags: self.flags.iter().cloned().chain(flags.iter().map(|flag| (*flag).to_owned())).collect(),
@@ -32,7 +32,7 @@ impl<'s> WebClient<'s> {
         }
     }
 
-    /// The status is 0 if no answer came.
+    /// Sends a request. The status is 0 if there was no response.
     pub fn send(&self, method: &str, url: &str, body: &Value) -> Response {
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--noproxy", "*", "--interface", self.from, "--request", method, url]);
@@ -47,17 +47,17 @@ impl<'s> WebClient<'s> {
         Response { status: status.parse().expect("a number"), head: String::new(), body: body.to_owned() }
     }
 
-    /// Sends a request to the panel.
+    /// Sends a request to the dashboard.
     pub fn dashboard(&self, method: &str, path: &str, body: &Value) -> Response {
         self.send(method, &format!("{DASHBOARD}{path}"), body)
     }
 
-    /// Gets a path of the panel.
+    /// Sends a GET request to the dashboard.
     pub fn get(&self, path: &str) -> Response {
         self.dashboard("GET", path, &Value::Null)
     }
 
-    /// Logs in at the panel, and returns the session.
+    /// Logs in to the dashboard and returns the session token.
     #[track_caller]
     pub fn session(&self, key: &Value) -> String {
         let reply = self.dashboard("POST", "/session", key);
@@ -65,18 +65,18 @@ impl<'s> WebClient<'s> {
         reply.json()["Session"].as_str().expect("a session").to_owned()
     }
 
-    /// The same client with a session or a token.
+    /// Returns a copy that sends `token` as a bearer token.
     pub fn bearing(&self, token: &str) -> Self {
         self.with(&["--header", &format!("Authorization: Bearer {token}")])
     }
 
-    /// The same client, logged in at the panel as a user.
+    /// Returns a copy that is logged in to the dashboard as `name`.
     #[track_caller]
     pub fn as_user(&self, name: &str) -> Self {
         self.bearing(&self.session(&json!({"User": name, "Password": crate::rbac::PASSWORD})))
     }
 
-    /// The lines of the audit log that are about this address: `USER VERB KIND NAME OUTCOME`.
+    /// Returns the audit log entries for this client's address, as `USER VERB KIND NAME OUTCOME`.
     pub fn audit(&self) -> Vec<String> {
         let all = self.site.cli(1).ok("audit --tail 10000 --format json");
         let lines = all.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
@@ -102,7 +102,7 @@ impl<'s> WebClient<'s> {
     }
 }
 
-/// Checks the status of a reply, and a part of its text.
+/// Asserts that a response has `status` and contains `part`.
 #[track_caller]
 pub fn answers(reply: &Response, status: u16, part: &str) {
     assert!(

@@ -1,4 +1,4 @@
-//! The interface for the schedulers of others, by hand and with the example.
+//! The external scheduler API, tested with raw requests and with the example scheduler.
 
 use crate::teams::{has, shows};
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -32,13 +32,13 @@ impl Events {
         let mut stream = UnixStream::connect(nodes.docker(number).socket()).expect("the socket");
         stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a time limit");
         let (body, kind) = (wish.to_string(), "Content-Type: application/json");
-        // An answer to HTTP/1.0 has no chunks.
+        // Use HTTP/1.0 to avoid chunked encoding.
         let head = format!("POST /gantry/schedulers/{scheduler}/subscribe HTTP/1.0\r\n{kind}");
         write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).expect("a request");
         Self(BufReader::new(stream))
     }
 
-    /// The next event that has these fields.
+    /// Returns the next event that matches `fields`.
     fn next(&mut self, fields: Value) -> Value {
         let (began, mut passed) = (Instant::now(), Vec::new());
         for line in (&mut self.0).lines().map_while(Result::ok).take_while(|_| began.elapsed() < WAIT_TIMEOUT)
@@ -89,7 +89,7 @@ fn by_hand(nodes: &Nodes) {
         json!([task("long", 50, &["/sample-server"]), task("bad", 50, &["/sample-server", "exit", "3"])]);
     assert_eq!(accept(&first, tasks.clone()).status, 409);
     let greedy = accept(&events.next(offer.clone()), json!([task("a", 60, &[]), task("b", 60, &[])]));
-    has(&greedy.body, &["the quota of lab for memory is 100MiB: the tasks ask for 120MiB"]);
+    has(&greedy.body, &["quota of lab exceeded: memory limit is 100MiB, with 120MiB requested"]);
 
     let good = events.next(offer);
     assert_ne!(good["Hostname"], "node3");
@@ -109,7 +109,7 @@ fn by_hand(nodes: &Nodes) {
     has(&events.next(json!({"Type": "error"})).to_string(), &["has subscribed again"]);
 }
 
-/// A scheduler that ends with the case.
+/// A scheduler process that is killed on drop.
 struct SchedulerProcess(Child);
 
 impl Drop for SchedulerProcess {
@@ -125,13 +125,14 @@ fn example(nodes: &Nodes) {
     };
     let leader = wait::until("a node leads", WAIT_TIMEOUT, || (1..=3).find(leads).ok_or_else(String::new));
     let other = leader % 3 + 1;
-    // The leader's daemon is away for a while, so it could not report the ends of tasks.
+    // Keep tasks off the leader, whose daemon will be down and unable to report their exits.
     nodes.docker(1).ok(&format!("node update --availability pause node{leader}"));
     nodes.cli(1).ok("quota create lab --cpu 0.5");
     let mut hoarder = Events::subscribe(nodes, other, "hoarder", &json!({}));
     hoarder.next(json!({"Type": "offer"}));
 
-    // Two parts fit into the quota. The first two wait for the test, so the batch is under way when the leader dies.
+    // The quota allows two parts at a time. The first two block, so the batch is in progress when the leader
+    // dies.
     let script = "[ $PART -gt 1 ] || until [ -e /go ]; do sleep 0.1; done";
     let mut command = Command::new("/usr/bin/python3");
     command.arg(EXAMPLE).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -152,7 +153,7 @@ fn example(nodes: &Nodes) {
     nodes.kill_daemon(leader);
     wait::until("the batch has ended", WAIT_TIMEOUT * 3, || {
         for (number, container) in containers() {
-            // The container may end before the command has.
+            // The container may exit before the exec returns.
             nodes.docker(number).try_run(["exec", &container, "sh", "-c", ": > /go"]);
         }
         wait::that(matches!(scheduler.0.try_wait(), Ok(Some(_))), "it goes on")

@@ -1,5 +1,5 @@
-//! The two builds, and how a node switches from one to the other: like a package upgrade, which replaces the
-//! files and restarts the daemon.
+//! Switches a node between the previous and current build like a package upgrade: by replacing the files and
+//! restarting the daemon.
 
 use acceptance::nodes::{Nodes, gantry};
 use acceptance::wait;
@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// The `gantry` of the older build, with its `gantry-runtime` in the same directory.
+/// Returns the previous build's `gantry`. Its `gantry-runtime` is in the same directory.
 pub fn before() -> PathBuf {
     std::env::var_os("GANTRY_BEFORE")
         .expect("GANTRY_BEFORE is not set: run this with cargo xtask test")
         .into()
 }
 
-/// Replaces the programs of the older build with the current ones, on this node only.
+/// Replaces the previous build's executables with the current ones, on one node only.
 pub fn install_current(nodes: &Nodes, number: usize) {
     bind(nodes, number, dir(&gantry()), dir(&before()));
 }

@@ -13,7 +13,7 @@ use acceptance::traffic::{RequestFn, Traffic};
 use acceptance::wait;
 use std::time::Instant;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<()>] = &[
     full("a cluster is restarted node by node and no request is lost", |()| roll(Setup::new(3), |_, _| ()))
         .serial(),
@@ -46,7 +46,7 @@ fn roll(setup: Setup, prepare: fn(&Nodes, usize)) {
         });
         let now = Inventory::of_node(nodes.docker(number));
         own[number - 1].are_in(&now).unwrap_or_else(|reason| panic!("node {number} changed:\n{reason}"));
-        // Two builds in one cluster work together, no matter which of them leads.
+        // A mixed-version cluster must work regardless of which build is the leader.
         a_cluster_of_two_builds_works(&nodes, number);
     }
     let (asked, lost) = traffic.stop();
@@ -58,8 +58,8 @@ fn roll(setup: Setup, prepare: fn(&Nodes, usize)) {
     services_can_be_used(&nodes);
 }
 
-/// Quotas, users and releases are written by one build and read by the other, in both directions. Certificates, labels
-/// and daemon.json keep their effect throughout.
+/// Quotas, users and releases are written by one build and read by the other, in both directions.
+/// Certificates, labels and daemon.json keep their effect throughout.
 fn resources() {
     let nodes = with_legacy_config(Setup::new(3).run_by(before())).up();
     nodes.import_quick_to_stop(1);
@@ -177,8 +177,8 @@ fn make_services(nodes: &Nodes) {
     }
 }
 
-/// Requests from outside to every kind of published port on each node, and requests by name from a container
-/// on each node.
+/// Returns request functions for each node: from outside to every kind of published port, and by service name
+/// from a container.
 fn asks(nodes: &Nodes) -> Vec<RequestFn> {
     let mut asks: Vec<RequestFn> = Vec::new();
     for (number, docker) in (1..).zip(nodes.all()) {

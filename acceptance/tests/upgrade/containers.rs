@@ -41,7 +41,7 @@ pub fn running_can_be_used(docker: &Docker) {
     assert_eq!(docker.ok("exec shop cat /data/file /root/file"), "treasure\nown");
     assert!(docker.ok("exec looker /sample-server get http://store/").contains("host="));
     assert!(docker.ok("top looker").contains("sleep 600"), "what was started by exec runs on");
-    // While a health check runs, it is there, too.
+    // A running health check is also listed as an exec.
     wait::until("the exec is known", WAIT_TIMEOUT, || {
         let known = docker.inspect("looker")["ExecIDs"].clone();
         wait::that(known.as_array().is_some_and(|all| all.len() == 1), known.to_string())
@@ -56,7 +56,7 @@ pub fn running_can_be_used(docker: &Docker) {
     assert!(docker.ok("exec guest /sample-server dns looks").starts_with("10.98.0."));
 }
 
-/// The client stays until the container ends, so its input is awaited in the log.
+/// The client stays attached until the container exits, so check the log for its input.
 fn attach_can_be_used(docker: &Docker) {
     let mut client = docker.spawn("attach --sig-proxy=false looker");
     let written = client.stdin.take().map(|mut stdin| stdin.write_all(b"this\n"));

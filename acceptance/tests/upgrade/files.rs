@@ -1,5 +1,4 @@
-//! The files of a node after a power failure: the current build starts with what the older build left on
-//! disk.
+//! The current build starts from the state that an older build left on disk after a power failure.
 
 use crate::upgrade::builds::{before, bind, install_current};
 use crate::upgrade::containers;
@@ -12,15 +11,15 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// The cases.
+/// The tests in this module.
 pub const CASES: &[Case<()>] = &[
     case("a node starts on saved files after a power failure", from_saved_files),
     full("a node starts on the files of the previous build after a power failure", from_the_previous_build),
 ];
 
-/// The files that the build of commit 9637184 left.
+/// A node's data directory, as written by commit 9637184.
 const SAVED_ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/upgrade/node.tar.zst");
-/// The directory in which that node ran. Its records contain absolute paths.
+/// The archived node's original data directory. Its records contain absolute paths.
 const SAVED_DATA_DIR: &str = "/var/lib/gantry-playground/files/node1";
 
 fn from_saved_files(_: &()) {
@@ -70,7 +69,7 @@ fn power_off(nodes: &Nodes) {
     nodes.playground().kill_node(1).unwrap_or_else(|e| panic!("{e}"));
 }
 
-/// Makes the files visible to the node at the paths that its records contain.
+/// A bind mount that exposes the archived files at their original path.
 struct DataDirMount;
 
 impl DataDirMount {

@@ -1,14 +1,14 @@
-//! Everything that the nodes report about their objects, and how it differs from an earlier report.
+//! Snapshots of all objects that nodes report, for comparison across an upgrade.
 
 use acceptance::docker::Docker;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// The answers of inspections by kind and name.
+/// Inspect responses, keyed by kind and name.
 #[derive(Debug, Clone)]
 pub struct Inventory(BTreeMap<String, Value>);
 
-/// Fields that change on their own or whenever a daemon restarts, given by the ends of their paths.
+/// Path suffixes of fields that change over time or on a daemon restart.
 const VOLATILE_FIELDS: &[&str] = &[
     // Another node may lead after the leader's restart.
     "ManagerStatus.Leader",
@@ -16,13 +16,13 @@ const VOLATILE_FIELDS: &[&str] = &[
     "Version.Index",
     "UpdatedAt",
     "Status.Timestamp",
-    // Health checks go on, and each is an exec.
+    // Health checks keep running, each as an exec.
     "State.Health.Log",
     "ExecIDs",
 ];
 
 impl Inventory {
-    /// Asks a node for all of its own objects.
+    /// Inspects all of a node's local objects.
     pub fn of_node(docker: &Docker) -> Self {
         let mut all = BTreeMap::new();
         let mut take = |kind: &str, list: Vec<Value>, id: &str| {
@@ -45,7 +45,7 @@ impl Inventory {
         Self(all)
     }
 
-    /// Asks a manager for all objects of the cluster.
+    /// Inspects all cluster objects through a manager.
     pub fn of_cluster(docker: &Docker) -> Self {
         let mut all = BTreeMap::new();
         for kind in ["services", "tasks", "secrets", "configs", "nodes"] {
@@ -79,7 +79,7 @@ fn compare(path: &str, old: &Value, new: &Value, changes: &mut Vec<String>) {
                 compare(&format!("{path}.{key}"), old, new.get(key).unwrap_or(&Value::Null), changes);
             }
         }
-        // A new build may bring drivers, but must not lose one.
+        // A new build may add drivers, but must not remove any.
         (Value::Array(old), Value::Array(new))
             if path.ends_with("Engine.Plugins") && old.iter().all(|driver| new.contains(driver)) => {}
         (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {

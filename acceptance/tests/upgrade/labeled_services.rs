@@ -1,5 +1,5 @@
-//! Services that the previous build configures from labels and daemon.json: routes, an ACME certificate, autoscaling
-//! and a scheduled job.
+//! Services that the previous build configures from labels and daemon.json: routes, an ACME certificate,
+//! autoscaling and a scheduled job.
 
 use crate::http_ingress::certificates::{PEBBLE, VALIDITY_SECS, handshake, pebble};
 use acceptance::children::ChildGuard;
@@ -9,7 +9,7 @@ use acceptance::{request, wait};
 use serde_json::{Value, json};
 
 const TLS_HOST: &str = "www.shop.example";
-/// Not the default, so TLS works only if daemon.json is honoured.
+/// A non-default port, so TLS works only if daemon.json is honored.
 const TLS_PORT: u16 = 8443;
 const ACCESS_LOG: &str = "access.log";
 
@@ -35,8 +35,8 @@ pub struct LabeledServices<'a> {
 }
 
 impl<'a> LabeledServices<'a> {
-    /// Creates the services, and waits until every node serves the certificate. The first node must have the image,
-    /// and must be the leader, because only it reaches the ACME server.
+    /// Creates the services, and waits until every node serves the certificate. The first node must have the
+    /// image, and must be the leader, because only it reaches the ACME server.
     pub fn create(nodes: &'a Nodes) -> Self {
         let acme_server = pebble(nodes, VALIDITY_SECS);
         let constraint = format!("--constraint=node.hostname=={}", nodes.hostname(1));
@@ -67,7 +67,7 @@ impl<'a> LabeledServices<'a> {
         Self { nodes, certificate, _acme_server: acme_server }
     }
 
-    /// Asserts that every node serves the first certificate byte for byte, and so with the same serial number.
+    /// Asserts that every node still serves the original certificate, byte for byte.
     pub fn assert_same_certificate(&self) {
         for node in 1..=3 {
             let text = wait::until(&format!("node {node} accepts TLS"), WAIT_TIMEOUT, || {
@@ -77,8 +77,8 @@ impl<'a> LabeledServices<'a> {
         }
     }
 
-    /// Waits until the current build tracks the certificate. Most leaders cannot reach the ACME server, so a needless
-    /// order would show up here as a failure, and not as another certificate.
+    /// Waits until the current build tracks the certificate. Most leaders cannot reach the ACME server, so a
+    /// needless order would show up here as a failure, and not as another certificate.
     pub fn await_certificate_resource(&self) {
         wait::until("the certificate is adopted without an order", WAIT_TIMEOUT, || {
             let resource = self.nodes.docker(1).get(&format!("gantry/resources/certificate/{TLS_HOST}"))?;
@@ -88,7 +88,8 @@ impl<'a> LabeledServices<'a> {
         });
     }
 
-    /// Asserts that the route, the access log, the autoscaler and the job work. `stage` must be new in each call.
+    /// Asserts that the route, the access log, the autoscaler and the job work. `stage` must be new in each
+    /// call.
     pub fn assert_working(&self, stage: &str) {
         let (nodes, docker) = (self.nodes, self.nodes.docker(1));
         let runs = || docker.list("gantry/jobs/tick/runs");

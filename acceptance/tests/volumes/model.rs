@@ -1,6 +1,7 @@
-//! The planner's model-based test in short, on three real nodes: seeded sequences of commands and faults, after each of
-//! which PostgreSQL must have every committed row. A feature that can affect data adds to [`OPERATIONS`].
-//! `GANTRY_SEED` chooses other sequences.
+//! A short version of the planner's model-based test on three real nodes. It runs seeded sequences of
+//! commands and faults, and checks after each step that PostgreSQL has every committed row.
+//!
+//! Extend [`OPERATIONS`] for any feature that can affect data. `GANTRY_SEED` selects different sequences.
 
 use crate::applications::Fixture;
 use acceptance::suite::{Case, full};
@@ -18,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 type Operation = fn(&mut Database<'_>);
 
-/// Each leaves the database running, or about to. A sequence has all of them, in a random order.
+/// Operations that each leave the database running or starting. A sequence runs all of them in random order.
 const OPERATIONS: &[(&str, Operation)] = &[
     ("change", |db| db.up(&db.key.clone())),
     ("rename", |db| db.up(&format!("db{}", db.version))),
@@ -41,7 +42,7 @@ const OPERATIONS: &[(&str, Operation)] = &[
     ("docker stop and start", |db| {
         let (node, id) = db.container();
         db.fixture.nodes.docker(node).ok(&format!("stop {id}"));
-        db.await_status("a user has stopped");
+        db.await_status("was stopped by a user");
         db.fixture.nodes.docker(node).ok(&format!("start {id}"));
     }),
     ("a start-first update with Docker's client", |db| {
@@ -77,7 +78,7 @@ const OPERATIONS: &[(&str, Operation)] = &[
 
 struct Database<'f> {
     fixture: &'f Fixture,
-    /// Its key in the Compose file.
+    /// The service's key in the Compose file.
     key: String,
     version: u32,
 }

@@ -3,7 +3,7 @@
 use crate::Case;
 use crate::container::Container;
 
-/// The checks.
+/// The tests in this module.
 pub const CASES: &[Case] = &[
     ("a_container_runs_under_its_profile", runs_under_its_profile),
     ("an_exec_runs_under_the_containers_profile_or_its_own", exec_runs_under_it),

@@ -6,7 +6,7 @@ use crate::container::{Container, disk, until};
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
 
-/// The checks.
+/// The tests in this module.
 pub const CASES: &[Case] = &[
     ("limits_of_every_controller_are_written", every_controller),
     ("a_block_device_has_rates", block_rates),
@@ -157,7 +157,7 @@ fn out_of_memory() {
         .unwrap_or_else(|e| panic!("start events: {e}"));
     std::fs::write(container.path("rootfs/go"), "go\n").unwrap_or_else(|e| panic!("write go: {e}"));
     until("the kernel kills", || container.group_file("memory.events").contains("oom_kill 1"));
-    // Only the greedy process was killed. The first one still runs.
+    // Only the memory hog was killed; the init process is still running.
     assert_eq!(container.state("status"), "running");
     // Longer than the interval of `events`, so that it prints the event before the container stops.
     std::thread::sleep(std::time::Duration::from_millis(2500));

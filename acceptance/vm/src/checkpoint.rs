@@ -1,4 +1,4 @@
-//! `checkpoint` and `restore` with Debian's criu: a program continues where it was, in the same environment.
+//! `checkpoint` and `restore` with Debian's CRIU: a process resumes with its state and environment intact.
 
 use crate::Case;
 use crate::container::{Container, finish, until};
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 
-/// The checks.
+/// The tests in this module.
 pub const CASES: &[Case] = &[
     ("this_kernel_has_what_criu_needs", criu_works),
     ("a_container_goes_on_where_it_was", goes_on),
@@ -28,7 +28,7 @@ pub const CASES: &[Case] = &[
     ("a_restore_that_fails_says_why_and_leaves_nothing", failure),
 ];
 
-/// Keeps its count only in memory. The file that it writes shows how far it is.
+/// A counter that lives only in memory and reports its progress to a file.
 const COUNTER: &str = "i=0; while true; do i=$((i + 1)); echo $i > /tmp/count; sleep 0.1; done";
 
 /// Counts the lines that it reads.
@@ -57,8 +57,8 @@ fn await_count(container: &Container, least: u64) {
     until(&format!("it counts to {least}"), || count(container) >= least);
 }
 
-/// The count at the checkpoint. The file is not removed: the program may have it open, and the restore then
-/// needs the same file.
+/// Returns the count at the checkpoint. The file must not be removed, because the restore needs it if the
+/// process had it open.
 fn last_count(container: &Container, least: u64) -> u64 {
     // If the program was frozen just after it had truncated the file, the file is empty.
     count(container).max(least)
@@ -152,8 +152,8 @@ fn left_running() {
 }
 
 fn ahead() {
-    // The megabyte does not change, so only the first images contain it. Another shell counts, because a child
-    // that is dumped between fork and exec has its own copy of its parent's memory.
+    // The megabyte does not change, so only the first images contain it. Another shell counts, because a
+    // child that is dumped between fork and exec has its own copy of its parent's memory.
     let script = format!("big=$(head -c 1000000 /dev/zero | tr '\\0' x); sh -c '{COUNTER}'; exit");
     let container = Container::script(&script);
     start(&container, &[]);
@@ -197,7 +197,7 @@ fn foreground() {
     assert_ne!(container.call(&["state", "ID"]).code, 0, "it is still there");
 }
 
-/// Collects what arrives on a descriptor, in a thread beside the check.
+/// Output collected from a file descriptor by a background thread.
 #[derive(Clone, Default)]
 struct CapturedOutput(Arc<Mutex<Vec<u8>>>);
 
@@ -290,7 +290,7 @@ fn user_namespace() {
     })));
 }
 
-/// The container sends numbers to itself over TCP and writes those that return to a file.
+/// Sends numbers to a TCP echo server in the same container and writes the replies to a file.
 const TCP_ECHO_SCRIPT: &str = "(while true; do nc -l -p 99 -e cat; echo again >> /tmp/ended; done) & sleep 1; i=0; \
                     (while true; do i=$((i + 1)); echo $i; sleep 0.1; done) | nc 127.0.0.1 99 > /tmp/count; \
                     echo over >> /tmp/ended; sleep 1000";
@@ -314,7 +314,7 @@ fn connection() {
     assert!(!container.path("rootfs/tmp/ended").exists(), "the connection was made anew");
 }
 
-/// Receives the master of the terminal from the runtime.
+/// Receives the PTY master from the runtime.
 fn master(listener: &UnixListener) -> File {
     let (connection, _) = listener.accept().unwrap_or_else(|e| panic!("accept: {e}"));
     let received = gantry_runtime::channel::receive(connection.as_fd());

@@ -1,5 +1,5 @@
-//! The container of one check: a bundle with busybox, its configuration as JSON, and the runtime's command
-//! line. It is removed on drop.
+//! A test container: a BusyBox bundle, its JSON configuration and helpers for invoking the runtime. It is
+//! removed on drop.
 
 use serde_json::{Value, json};
 use std::fs;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 pub struct CommandOutput {
     /// Exit code, or -1 if a signal killed the command.
     pub code: i32,
-    /// Standard output, trimmed at its end.
+    /// Standard output without trailing whitespace.
     pub out: String,
     /// Standard error.
     pub err: String,
@@ -24,9 +24,9 @@ pub struct Container {
     dir: PathBuf,
     /// Global options of the runtime.
     pub options: Vec<&'static str>,
-    /// Its name.
+    /// The container ID.
     pub id: String,
-    /// Its configuration. It is written before each `create` and `run`.
+    /// The contents of `config.json`, written before each `create` and `run`.
     pub config: Value,
 }
 
@@ -36,7 +36,7 @@ const APPLETS: &[&str] = &[
 ];
 
 impl Container {
-    /// A container that runs a shell script.
+    /// Creates a bundle that runs a shell script.
     pub fn script(script: &str) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let id = format!("gty-vm-{}", COUNT.fetch_add(1, Ordering::Relaxed));
@@ -64,17 +64,17 @@ impl Container {
         Self { dir, options: Vec::new(), id, config }
     }
 
-    /// A container that waits until it is told to stop.
+    /// Creates a bundle that idles until SIGTERM.
     pub fn sleeper() -> Self {
         Self::script("trap 'exit 0' TERM; while true; do sleep 1 & wait; done")
     }
 
-    /// A path in its bundle.
+    /// Returns a path in the bundle.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }
 
-    /// Sets the resource limits of its cgroup.
+    /// Sets the container's resource limits.
     pub fn limited(mut self, resources: Value) -> Self {
         let devices = self.config["linux"]["resources"]["devices"].take();
         self.config["linux"]["resources"] = resources;
@@ -84,15 +84,15 @@ impl Container {
         self
     }
 
-    /// Runs a command of the runtime and returns its result, whether it succeeds or fails. `ID` stands for
-    /// the container's name.
+    /// Runs a runtime command and returns its output, even on failure. The argument `ID` expands to the
+    /// container ID.
     pub fn call(&self, words: &[&str]) -> CommandOutput {
         let words: Vec<&str> =
             words.iter().map(|word| if *word == "ID" { self.id.as_str() } else { *word }).collect();
         finish(&mut self.command(&words))
     }
 
-    /// A command of the runtime, to be started in the bundle.
+    /// Builds a runtime command with the bundle as its working directory.
     pub fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(runtime());
         command.args(["--root", "/run/gty-vm"]).args(&self.options).args(words).current_dir(&self.dir);
@@ -118,14 +118,14 @@ impl Container {
         self.call(&["run", "ID"])
     }
 
-    /// Runs the container until it exits, which must be successful. Returns its output.
+    /// Runs the container to completion and returns its stdout. Panics on failure.
     pub fn output(&self) -> String {
         let answer = self.run();
         assert_eq!(answer.code, 0, "run: {} {}", answer.out, answer.err);
         answer.out
     }
 
-    /// Starts the container in the background. Its output goes to the file `out` in its bundle.
+    /// Starts the container in the background, with output redirected to the bundle's `out` file.
     pub fn start(&self) {
         self.save();
         let out = fs::File::create(self.path("out")).unwrap_or_else(|e| panic!("create out: {e}"));
@@ -140,19 +140,19 @@ impl Container {
         self.call(&["exec", "ID", "/bin/sh", "-c", script])
     }
 
-    /// A field of `state`.
+    /// Returns a field of the `state` output.
     pub fn state(&self, field: &str) -> Value {
         let text = self.ok(&["state", "ID"]);
         let mut state: Value = serde_json::from_str(&text).unwrap_or_else(|e| panic!("state: {e}: {text}"));
         state[field].take()
     }
 
-    /// The directory of its cgroup.
+    /// Returns the container's cgroup directory.
     pub fn group(&self) -> PathBuf {
         Path::new("/sys/fs/cgroup/gty-vm").join(&self.id)
     }
 
-    /// The content of a file in its cgroup.
+    /// Reads a file in the container's cgroup.
     pub fn group_file(&self, name: &str) -> String {
         let path = self.group().join(name);
         let text = fs::read_to_string(&path).unwrap_or_else(|e| panic!("read {}: {e}", path.display()));
@@ -172,8 +172,8 @@ fn runtime() -> String {
     std::env::var("GANTRY_RUNTIME").unwrap_or_else(|_| "/bin/gantry-runtime".to_owned())
 }
 
-/// Runs a command until it exits. Its output goes to files, because with pipes this would also wait for
-/// processes that the command leaves running.
+/// Runs a command to completion. Output is captured in files, because background processes would keep a pipe
+/// open.
 pub fn finish(command: &mut Command) -> CommandOutput {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let number = COUNT.fetch_add(1, Ordering::Relaxed);
@@ -191,7 +191,7 @@ pub fn finish(command: &mut Command) -> CommandOutput {
     CommandOutput { code: status.code().unwrap_or(-1), out: text(&out), err: text(&err) }
 }
 
-/// Waits until the condition holds, for half a minute at most, because software emulation is slow.
+/// Waits for a condition, with a 30-second timeout to allow for slow software emulation.
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while !holds() {
@@ -200,7 +200,7 @@ pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// Major and minor number of the guest's ext4 disk. The default rules give no container access to it.
+/// Returns the major and minor number of the guest's ext4 disk, which the default device rules deny.
 pub fn disk() -> (u32, u32) {
     let text =
         fs::read_to_string("/sys/block/vda/dev").unwrap_or_else(|e| panic!("the guest has no disk vda: {e}"));

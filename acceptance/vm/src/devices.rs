@@ -4,7 +4,7 @@ use crate::Case;
 use crate::container::{Container, disk};
 use serde_json::{Value, json};
 
-/// The checks.
+/// The tests in this module.
 pub const CASES: &[Case] = &[
     ("default_devices_work_and_others_are_refused", default_devices),
     ("a_rule_gives_rights_one_by_one", rights_one_by_one),

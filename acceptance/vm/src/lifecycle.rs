@@ -5,7 +5,7 @@ use crate::container::{Container, until};
 use serde_json::json;
 use std::fs;
 
-/// The checks.
+/// The tests in this module.
 pub const CASES: &[Case] = &[
     ("the_guest_has_control_groups_of_version_2_only", version_2_only),
     ("all_namespaces_are_its_own", all_namespaces),
@@ -46,8 +46,7 @@ fn all_namespaces() {
 fn create_start_state_delete() {
     let container = Container::script("echo started; exec sleep 600");
     container.save();
-    // The output goes to a file. The container keeps it open, and a pipe would have to be read until the
-    // container exits.
+    // Redirect output to a file, because the container would keep a pipe open until it exits.
     let out = fs::File::create(container.path("out")).unwrap_or_else(|e| panic!("create out: {e}"));
     let mut command = std::process::Command::new("/bin/gantry-runtime");
     command.args(["--root", "/run/gty-vm", "create", &container.id]).current_dir(container.path("."));

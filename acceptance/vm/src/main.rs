@@ -1,5 +1,5 @@
-//! `vm-guest`: checks of the runtime that need their own virtual machine, with only cgroup v2, with criu, or
-//! with systemd. `cargo xtask vm` starts it, and the name of the executable selects the list of checks.
+//! `vm-guest` runs the runtime tests that need a VM with pure cgroup v2, CRIU or systemd. `cargo xtask vm`
+//! starts it, and the executable's name selects the test list.
 
 mod apparmor;
 mod cgroups;
@@ -14,7 +14,7 @@ mod systemd;
 use libtest_mimic::{Arguments, Trial};
 use std::process::ExitCode;
 
-/// A check: its name, which says what it shows, and its code.
+/// A test's name and function.
 pub type Case = (&'static str, fn());
 
 fn main() -> ExitCode {

@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::process::Command;
 
-/// The checks.
+/// The tests in this module.
 pub const CASES: &[Case] = &[
     ("the_group_is_mounted_as_version_2", group_is_mounted),
     ("ids_are_mapped_on_a_bind_mount_of_ext4", ids_are_mapped),
@@ -42,7 +42,7 @@ fn dir_on_disk(name: &str) -> String {
 fn ids_are_mapped() {
     let dir = dir_on_disk("mapped");
     let mut container = Container::script("stat -c %u:%g /v/file; touch /v/made; stat -c %u /v/made");
-    // Ids from 1000 on disk appear as ids from 0 (mount_setattr(2), "ID mappings").
+    // Map on-disk IDs starting at 1000 to IDs starting at 0 (mount_setattr(2), "ID mappings").
     let map = json!([{"containerID": 1000, "hostID": 0, "size": 1000}]);
     if let Some(mounts) = container.config["mounts"].as_array_mut() {
         mounts.push(json!({

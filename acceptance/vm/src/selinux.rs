@@ -1,5 +1,4 @@
-//! Labels on a machine with SELinux: `gty_t` may not read files labelled `secret_t`. The guest's policy
-//! denies nothing else.
+//! SELinux labels. The guest's policy denies only one thing: `gty_t` reading files labeled `secret_t`.
 
 use crate::Case;
 use crate::container::{Container, finish};
@@ -7,7 +6,7 @@ use serde_json::json;
 use std::fs;
 use std::process::Command;
 
-/// The checks.
+/// The tests in this module.
 pub const CASES: &[Case] = &[
     ("the_policy_is_in_force", in_force),
     ("a_program_has_the_label_of_its_process", process_label),
@@ -44,7 +43,7 @@ fn no_label() {
     assert_eq!(Container::script(PRINT_LABEL).output(), HOST);
 }
 
-/// Binds a file system of the host whose files are labelled `secret_t`.
+/// Bind-mounts a filesystem whose files are labeled `secret_t`.
 fn with_secret(mut container: Container) -> Container {
     let dir = "/tmp/gty-secret";
     if !fs::exists(format!("{dir}/file")).unwrap_or(false) {

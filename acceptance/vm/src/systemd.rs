@@ -1,5 +1,4 @@
-//! `--systemd-cgroup` on a machine where systemd is the first process: scopes, their properties, and what
-//! remains of them.
+//! `--systemd-cgroup` with systemd as PID 1: scopes, their properties and their cleanup.
 
 use crate::Case;
 use crate::container::{Container, finish, until};
@@ -8,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// The checks.
+/// The tests in this module.
 pub const CASES: &[Case] = &[
     ("systemd_is_the_first_process_of_this_guest", systemd_is_first),
     ("a_container_is_a_scope_in_its_slice", is_a_scope),
@@ -44,7 +43,7 @@ fn unit(container: &Container) -> String {
     format!("gty-{}.scope", container.id)
 }
 
-/// The directory in which systemd creates the cgroup. A slice `a-b` is below the slice `a`.
+/// Returns the container's cgroup directory. systemd nests a slice `a-b` under the slice `a`.
 fn dir(container: &Container) -> String {
     format!("/sys/fs/cgroup/gty.slice/gty-vm.slice/{}", unit(container))
 }
@@ -61,14 +60,14 @@ fn systemctl(words: &[&str]) -> String {
     answer.out
 }
 
-/// A property of a unit, as systemd reports it.
+/// Returns a unit property from `systemctl show`.
 fn property(unit: &str, name: &str) -> String {
     systemctl(&["show", "--value", "--property", name, unit])
 }
 
 fn start(container: &Container) {
     container.save();
-    // The container keeps these streams open, so the check must not wait for their end.
+    // The container keeps these streams open, so do not wait for EOF.
     let err = container.path("err");
     let mut command = container.command(&["run", "--detach", &container.id]);
     command.stdin(Stdio::null()).stdout(Stdio::null());
@@ -332,7 +331,7 @@ fn restored() {
 /// The directory that a login would create for the user `guest`.
 const RUNTIME_DIR: &str = "/run/user/1000";
 
-/// A command as the user `guest`.
+/// Builds a command that runs as the user `guest`.
 fn as_user(program: &str) -> Command {
     let mut command = Command::new("/usr/bin/setpriv");
     command.args(["--reuid", "1000", "--regid", "1000", "--clear-groups", program]);
@@ -340,7 +339,7 @@ fn as_user(program: &str) -> Command {
     command
 }
 
-/// Does what a login does: starts the user's own systemd instance with a bus.
+/// Simulates a login by starting the user's systemd instance and session bus.
 fn log_in() {
     fs::create_dir_all(RUNTIME_DIR).unwrap_or_else(|e| panic!("make {RUNTIME_DIR}: {e}"));
     std::os::unix::fs::chown(RUNTIME_DIR, Some(1000), Some(1000)).unwrap_or_else(|e| panic!("chown: {e}"));

@@ -1,32 +1,31 @@
-//! One connection to the game: a request, or a player.
+//! A game connection: either a plain HTTP request or a player's WebSocket.
 
 use super::websocket;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 
-/// The longest request.
 const MAX_REQUEST_BYTES: usize = 8192;
 
-/// A connection with all that the server knows of it. One that does not read its answers is closed, so no output waits here.
+/// Per-connection state. There is no output buffer, because clients that stop reading are disconnected.
 pub struct Client {
     pub stream: TcpStream,
-    /// How many messages it has sent; `None` before it is a WebSocket.
+    /// Number of messages received, or `None` before the WebSocket upgrade.
     pub moves: Option<u64>,
-    /// The beginning of a request or a message.
+    /// A partially received request or message.
     pub input: Vec<u8>,
 }
 
-/// What follows from the input of a client.
+/// The server's next step after processing a client's input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     Stay,
     Leave,
-    /// It was Gantry, which asks for the hand-over.
+    /// Gantry requested a handover.
     HandOver,
 }
 
 impl Client {
-    /// Reads what has come, and answers it.
+    /// Reads the available input and responds to it.
     pub fn handle_input(&mut self, counter: &mut u64, version: &str) -> io::Result<Action> {
         let mut buffer = [0; 2048];
         match self.stream.read(&mut buffer) {

@@ -1,7 +1,8 @@
-//! Both sides of a hand-over (docs/handover.md). The state goes through a unix socket, because descriptors can go along there.
+//! Both sides of a handover (docs/handover.md). State is sent over a Unix socket, which can carry file
+//! descriptors.
 //!
-//! The stream has the counter and the number of clients. Batches of clients follow: the length of their records, with their
-//! descriptors attached, and then the records.
+//! The stream starts with the counter and the client count, followed by batches of clients. Each batch
+//! consists of a length, with the file descriptors attached, and the client records.
 
 use super::GameState;
 use super::client::Client;
@@ -16,23 +17,24 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The most descriptors in one message (unix(7), SCM_MAX_FD).
+/// `SCM_MAX_FD`; see unix(7).
 const MAX_FDS_PER_MESSAGE: usize = 253;
-/// How long the old program waits by itself. Gantry gives up sooner, unless its daemon is dead.
+/// Fallback timeout in the old process. Gantry aborts the handover earlier unless the daemon has died.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(15);
-/// How often it looks for the outcome meanwhile.
+/// Interval between checks for the handover outcome.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The number of moves of a client that is no player.
+/// Sentinel move count for clients that have not upgraded to WebSocket.
 const NO_PLAYER: u64 = u64::MAX;
 
 fn is_taken(dir: &Path) -> bool {
     fs::read_link(dir.join("outcome")).is_ok_and(|outcome| outcome == Path::new("taken"))
 }
 
-/// The new side: the world of the predecessor, or a new one. `adopt` is called for each client.
+/// Receives the predecessor's state, calling `adopt` for each client. Returns fresh state if there is no
+/// predecessor.
 pub fn take(adopt: impl Fn(&Client) -> io::Result<()>) -> io::Result<GameState> {
     let dir = std::env::var_os("GANTRY_HANDOVER").map(PathBuf::from);
-    // After `docker restart` the hand-over is long over.
+    // After `docker restart`, the handover has already completed.
     let Some(dir) = dir.filter(|dir| dir.exists() && !is_taken(dir)) else {
         return Ok(GameState::default());
     };
@@ -44,12 +46,14 @@ pub fn take(adopt: impl Fn(&Client) -> io::Result<()>) -> io::Result<GameState> 
     let world = receive(&stream)?;
     world.clients.values().try_for_each(adopt)?;
     trouble("taken");
-    // This fails if somebody has given up. Then the clients belong to the old program, and must not be touched.
+    // Fails if the handover was aborted. The old process then still owns the clients, so they must not be
+    // touched.
     symlink("taken", dir.join("outcome"))?;
     Ok(world)
 }
 
-/// For tests: with `CRASH_BEFORE=taken` the program ends there, and with `WAIT_BEFORE=taken` it waits for the file /tmp/go.
+/// Injects a fault at `step`: `CRASH_BEFORE=taken` exits, and `WAIT_BEFORE=taken` blocks until /tmp/go
+/// exists.
 fn trouble(step: &str) {
     let is_at = |name: &str| std::env::var(name).is_ok_and(|wanted| wanted == step);
     if is_at("CRASH_BEFORE") {
@@ -60,17 +64,17 @@ fn trouble(step: &str) {
     }
 }
 
-/// The old side. Returns whether the successor has taken the world. If not, this program goes on as if nothing had happened.
+/// Sends the state to the successor and returns whether it took over. If not, this process keeps serving.
 pub fn give(world: &GameState) -> bool {
     let Ok(dir) = fs::canonicalize("/run/handover/next") else { return false };
-    // `next` leads to the program's own hand-over until there is a successor.
+    // Until a successor exists, `next` points to this process's own handover directory.
     if !dir.join("ready").exists() || dir.join("outcome").is_symlink() {
         return false;
     }
     if let Err(error) = send_and_wait(world, &dir) {
         eprintln!("sample-server: hand over: {error}");
     }
-    // If this fails, there is an outcome already.
+    // Fails if an outcome has already been recorded.
     let _ = symlink("kept", dir.join("outcome"));
     is_taken(&dir)
 }
@@ -85,7 +89,7 @@ fn send_and_wait(world: &GameState, dir: &Path) -> io::Result<()> {
     File::create(dir.join("done"))?;
     let begun = Instant::now();
     while dir.exists() && !dir.join("outcome").is_symlink() && begun.elapsed() < HANDOVER_TIMEOUT {
-        // The successor closes the stream when it has the world, or when it dies.
+        // The successor closes the stream after receiving the state, or by exiting.
         match stream.read(&mut [0]) {
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
             other => return other.map(drop),

@@ -1,14 +1,14 @@
-//! As much of WebSocket (RFC 6455) as the game needs: the handshake, and short messages.
+//! A minimal WebSocket (RFC 6455) implementation: the handshake and short messages only.
 
 use base64::Engine as _;
 use std::io;
 
 pub const TEXT: u8 = 1;
 pub const CLOSE: u8 = 8;
-/// The longest message whose length fits into the second byte of its frame.
+/// The largest payload that needs no extended length field.
 const MAX_SHORT_PAYLOAD: usize = 125;
 
-/// The answer to the request with this key.
+/// Builds the handshake response for a `Sec-WebSocket-Key`.
 pub fn handshake_response(key: &str) -> String {
     let digest = sha1(format!("{key}258EAFA5-E914-47DA-95CA-C5AB0DC85B11").as_bytes());
     let accept = base64::engine::general_purpose::STANDARD.encode(digest);
@@ -17,14 +17,14 @@ pub fn handshake_response(key: &str) -> String {
     )
 }
 
-/// Removes the first frame of a client if it is whole, and returns its opcode.
+/// Removes the first frame from `input` and returns its opcode, or `None` if the frame is incomplete.
 pub fn take_frame(input: &mut Vec<u8>) -> io::Result<Option<u8>> {
     let [first, second, ..] = input[..] else { return Ok(None) };
     let length = usize::from(second & 0x7f);
     if length > MAX_SHORT_PAYLOAD {
         return Err(io::Error::other("the message is too long"));
     }
-    // Two bytes of head and four of mask come first.
+    // The payload follows a 2-byte header and a 4-byte mask.
     if input.len() < 6 + length {
         return Ok(None);
     }
@@ -32,13 +32,13 @@ pub fn take_frame(input: &mut Vec<u8>) -> io::Result<Option<u8>> {
     Ok(Some(first & 0x0f))
 }
 
-/// The frame of a short text.
+/// Encodes a short text frame.
 pub fn text(text: &str) -> Vec<u8> {
     let text = &text.as_bytes()[..text.len().min(MAX_SHORT_PAYLOAD)];
     [&[0x80 | TEXT, text.len() as u8], text].concat()
 }
 
-/// FIPS 180-4, 6.1.
+/// Computes SHA-1 (FIPS 180-4, section 6.1).
 fn sha1(message: &[u8]) -> Vec<u8> {
     let mut padded = [message, &[0x80]].concat();
     padded.resize((padded.len() + 8).next_multiple_of(64) - 8, 0);

@@ -1,4 +1,4 @@
-//! The picture of a day: three curves above each other, as SVG.
+//! Renders the simulated day as three stacked SVG charts.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -8,22 +8,22 @@ const HEIGHT: f64 = 110.0;
 const LEFT: f64 = 60.0;
 const GAP: f64 = 46.0;
 
-/// What happened at a time of the day.
+/// Metrics for one interval of the simulated day.
 #[derive(Debug, Clone, Copy)]
 pub struct DataPoint {
-    /// The time.
+    /// Time of day, in hours.
     pub hour: f64,
-    /// Requests in a second.
+    /// Requests per second.
     pub rate: f64,
     /// Running tasks.
     pub tasks: usize,
-    /// How long half of the answers took at most.
+    /// Median latency.
     pub median: Option<Duration>,
-    /// How long the slowest answer took.
+    /// Maximum latency.
     pub slowest: Option<Duration>,
 }
 
-/// Draws the picture.
+/// Renders the charts as an SVG document.
 pub fn draw(moments: &[DataPoint]) -> String {
     let total = 3.0 * (HEIGHT + GAP) + 10.0;
     let mut svg = format!(
@@ -37,10 +37,10 @@ pub fn draw(moments: &[DataPoint]) -> String {
     };
     let slowest = moments.iter().filter_map(|moment| Some((moment.hour, ms(moment.slowest)?))).collect();
     let median = moments.iter().filter_map(|moment| Some((moment.hour, ms(moment.median)?))).collect();
-    draw_plot(&mut svg, 0, "requests in a second", &[("#2563eb", chart(|moment| Some(moment.rate)))]);
-    draw_plot(&mut svg, 1, "running tasks", &[("#059669", chart(|moment| Some(moment.tasks as f64)))]);
+    draw_plot(&mut svg, 0, "Requests per second", &[("#2563eb", chart(|moment| Some(moment.rate)))]);
+    draw_plot(&mut svg, 1, "Running tasks", &[("#059669", chart(|moment| Some(moment.tasks as f64)))]);
     let times = [("#f59e0b", slowest), ("#dc2626", median)];
-    draw_plot(&mut svg, 2, "answer times in ms: the slowest (yellow) and the median (red)", &times);
+    draw_plot(&mut svg, 2, "Response time (ms): maximum (yellow) and median (red)", &times);
     svg.push_str("</svg>\n");
     svg
 }

@@ -1,11 +1,11 @@
-//! The bundle that all runtimes get.
+//! The OCI bundle shared by all runtimes.
 
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
 
-/// A bundle as `runc spec` writes it, without a terminal and with Docker's seccomp profile. The profile lists
-/// all system calls that `docker run` allows, so every runtime compiles and loads a filter of realistic size.
+/// Creates a bundle like `runc spec`, but without a terminal and with Docker's seccomp profile, so that every
+/// runtime compiles and loads a filter of realistic size.
 pub fn make(bundle: &Path, args: &[&str]) -> Result<(), String> {
     let bin = bundle.join("rootfs/bin");
     std::fs::create_dir_all(&bin).map_err(|e| format!("make {}: {e}", bin.display()))?;
@@ -27,7 +27,7 @@ pub fn make(bundle: &Path, args: &[&str]) -> Result<(), String> {
     std::fs::write(&path, config.to_string()).map_err(|e| format!("write {}: {e}", path.display()))
 }
 
-/// Gantry's copy of Docker's profile, in the form in which an engine passes it to a runtime.
+/// Returns Gantry's copy of Docker's seccomp profile in OCI format.
 fn seccomp() -> Result<Value, String> {
     let profile = gantry_runtime::oci::docker_seccomp(&[]);
     serde_json::to_value(profile).map_err(|e| format!("write the seccomp profile: {e}"))

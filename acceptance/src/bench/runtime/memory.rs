@@ -1,4 +1,4 @@
-//! Memory of a runtime while it works, memory of the monitor that stays, and the size of the executables.
+//! Measures peak runtime memory, monitor memory and executable size.
 
 use super::Runtime;
 use crate::bench::table;
@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 
-/// Measures and prints the result.
+/// Runs the benchmark and prints the results.
 pub fn measure(runtimes: &[Runtime; 3], short: &str, long: &str) -> Result<(), String> {
     let each = |what: &str, measured: Result<Vec<u64>, String>| -> Result<Vec<String>, String> {
         Ok(std::iter::once(what.to_owned()).chain(measured?.iter().map(u64::to_string)).collect())
@@ -39,8 +39,8 @@ fn id(what: &str) -> String {
     format!("gty-bench-{what}-{}", std::process::id())
 }
 
-/// Peak memory of a runtime command in KiB. It is polled from /proc, because the value of wait4(2) starts
-/// with the size of the process that forked it.
+/// Returns a runtime command's peak memory in KiB. Polls /proc because the wait4(2) value includes the
+/// parent's size at fork time.
 fn peak(runtime: &Runtime, args: &[&str]) -> Result<u64, String> {
     let child = runtime.command(args).stderr(Stdio::null()).spawn();
     let mut child = child.map_err(|e| format!("start {}: {e}", runtime.program.display()))?;
@@ -50,7 +50,7 @@ fn peak(runtime: &Runtime, args: &[&str]) -> Result<u64, String> {
     loop {
         let status = std::fs::read_to_string(&path).unwrap_or_default();
         let line = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
-        // Until it calls execve, the child is a copy of this program.
+        // Before execve, the child is still a copy of this process.
         if line("Name:").is_some_and(|name| name != own_name.trim()) {
             let kib = line("VmHWM:").and_then(|value| value.split(' ').next()?.parse().ok());
             peak = peak.max(kib.unwrap_or(0));
@@ -63,7 +63,7 @@ fn peak(runtime: &Runtime, args: &[&str]) -> Result<u64, String> {
     }
 }
 
-/// The largest value of several calls.
+/// Returns the maximum of five calls.
 fn largest(mut call: impl FnMut() -> Result<u64, String>) -> Result<u64, String> {
     (0..5).try_fold(0, |largest, _| Ok(largest.max(call()?)))
 }
@@ -85,10 +85,10 @@ fn peak_of_exec(runtime: &Runtime, bundle: &str) -> Result<u64, String> {
     deleted.map(|()| peak)
 }
 
-/// Monitors that run at once. Memory that they share (the executable) then counts for none of them.
+/// Number of concurrent monitors. Running several keeps the shared executable out of their private memory.
 const MONITORS: usize = 10;
 
-/// Private memory of each monitor, without its container, in KiB.
+/// Returns the private memory per monitor in KiB, excluding the container.
 fn monitors(runtime: &Runtime, bundle: &str) -> Result<u64, String> {
     let dir = tempfile::tempdir().map_err(|e| format!("make a folder: {e}"))?;
     let mut monitors = Vec::new();
@@ -101,7 +101,7 @@ fn monitors(runtime: &Runtime, bundle: &str) -> Result<u64, String> {
     }
     let kib: u64 = monitors.iter().map(|monitor| crate::bench::memory::private_kib(monitor.child.id())).sum();
     for mut monitor in monitors {
-        // A failed clean-up does not invalidate the measurement, and the monitor reports it.
+        // Cleanup failures do not affect the measurement, and the monitor reports them.
         let _ = runtime.call(&["delete", "--force", &monitor.id]);
         let _ = monitor.child.wait();
     }

@@ -1,19 +1,19 @@
-//! A message is a request or an answer of HTTP/1.1 whose head says its length.
+//! HTTP/1.1 requests and responses delimited by `Content-Length`.
 
 use std::io::{self, BufRead, Read, Write};
 
-/// Longer bodies are thrown away.
+/// Body bytes beyond this limit are discarded.
 const MAX_BODY_BYTES: u64 = 4096;
 
-/// A message that was read to its end.
+/// A fully received HTTP message.
 #[derive(Debug)]
 pub struct Message {
-    /// The words of its first line.
+    /// The space-separated fields of the request or status line.
     pub words: Vec<String>,
     headers: Vec<(String, String)>,
-    /// The length of its body.
+    /// Body length in bytes.
     pub length: u64,
-    /// The beginning of its body.
+    /// The first bytes of the body.
     pub body: Vec<u8>,
 }
 
@@ -38,12 +38,12 @@ impl Message {
         Ok(message)
     }
 
-    /// The value of a header; empty if there is none.
+    /// Returns a header's value, or an empty string if it is absent.
     pub fn header(&self, name: &str) -> &str {
         self.headers.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value)
     }
 
-    /// Fails unless it is an answer with this status.
+    /// Returns the message if it is a response with `status`, or an error otherwise.
     pub fn with_status(self, status: &str) -> io::Result<Message> {
         match self.words.get(1).is_some_and(|found| found == status) {
             true => Ok(self),
@@ -56,7 +56,7 @@ impl Message {
     }
 }
 
-/// Writes the head of a request.
+/// Writes a request line and headers.
 pub fn ask(link: &mut impl Write, method: &str, path: &str, host: &str, length: usize) -> io::Result<()> {
     link.write_all(
         format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {length}\r\n\r\n").as_bytes(),

@@ -1,4 +1,4 @@
-//! A sink is as much of S3 as pushes need. Of large objects it keeps only the size.
+//! A minimal fake S3 server for pushes. It stores only the size of large objects.
 
 use super::message::Message;
 use std::collections::HashMap;
@@ -8,13 +8,13 @@ use std::sync::{Arc, Mutex};
 
 #[derive(Default)]
 struct Bucket {
-    /// Size and beginning.
+    /// The size and first bytes of each object.
     objects: HashMap<String, (u64, Vec<u8>)>,
-    /// The size of each part of the one upload to a key.
+    /// Part sizes by object key. Each key has at most one multipart upload.
     parts: HashMap<String, HashMap<String, u64>>,
 }
 
-/// Serves on loopback until the process ends.
+/// Serves on loopback until the process exits.
 pub fn start() -> io::Result<SocketAddr> {
     let (listener, bucket) = (TcpListener::bind("127.0.0.1:0")?, Arc::new(Mutex::default()));
     let address = listener.local_addr();
@@ -41,7 +41,7 @@ fn serve(connection: TcpStream, bucket: &Mutex<Bucket>) -> io::Result<()> {
 }
 
 impl Bucket {
-    /// The length and the body of the answer; `None` if something is missing.
+    /// Returns the response length and body, or `None` if a parameter or object is missing.
     fn answer(&mut self, request: Message) -> Option<(u64, Vec<u8>)> {
         let (key, query) = request.words.get(1)?.split_once('?')?;
         let parameter =

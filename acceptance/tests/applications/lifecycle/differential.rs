@@ -1,5 +1,5 @@
-//! Runs the same lifecycle sequences with `docker compose` on dockerd and with `gantry compose`, and compares what
-//! happens. A feature that affects the lifecycle adds a row to [`SEQUENCES`].
+//! Runs the same lifecycle sequences with `docker compose` on dockerd and with `gantry compose`, and compares
+//! what happens. A feature that affects the lifecycle adds a row to [`SEQUENCES`].
 
 use crate::docker_migration::machine::{self, Kind, Machine};
 use Probe::{Containers, ExitCode, File, Log, Starts, State};
@@ -22,8 +22,8 @@ pub const CASES: &[Case<()>] =
 const CONCURRENCY: usize = 4;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The program of every service, with the arguments NAME and SCRIPT. It records its start and its container in the
-/// project's directory, which is mounted at `/w`.
+/// The script that every service runs, with the arguments NAME and SCRIPT. It records each start and the
+/// container's hostname in the project directory, which is mounted at `/w`.
 const PROGRAM: &str = r#"echo started
 hostname >> /w/$1.starts
 await() { until test -e /w/$1; do sleep 0.2; done; }
@@ -31,13 +31,13 @@ serve() { touch /ok; exec sleep 1000; }
 eval "$2"
 "#;
 
-/// The name of a service, its script for [`PROGRAM`], and more keys.
+/// A service's name, its script for [`PROGRAM`] and extra Compose keys.
 type Service = (&'static str, &'static str, &'static str);
 
 /// The service behind [`Step::Clock`].
 const CLOCK: Service = ("clock", "await tick; rm /w/tick", "restart: always");
 
-/// A project, and what is done with it.
+/// A project and the steps to run against it.
 struct Sequence {
     name: &'static str,
     services: &'static [Service],
@@ -48,27 +48,27 @@ struct Sequence {
 enum Step {
     /// Runs `compose …`, or `docker VERB SERVICE …` for the first container of a service. It must succeed.
     Run(&'static str),
-    /// Starts such a command in the background. See [`Probe::ExitCode`].
+    /// Like [`Step::Run`], but in the background. See [`Probe::ExitCode`].
     Spawn(&'static str),
     /// Writes a file in the project's directory.
     Write(&'static str, &'static str),
-    /// Makes another service exit this many times, and waits for each restart. An engine that was going to restart
-    /// or kill something has had the time to do so by then.
+    /// Makes the clock service exit this many times and waits for each restart, giving the engine time for
+    /// any pending restart or kill.
     Clock(usize),
-    /// Waits until both engines show this.
+    /// Waits until the probe returns this value on both engines.
     Same(Probe, &'static str),
     /// An intended difference. `documented` is the text that lists it in docs/applications.md.
     Differs { probe: Probe, docker: &'static str, gantry: &'static str, documented: &'static str },
 }
 
-/// Something that a user can observe.
+/// A user-visible property to compare.
 #[derive(Debug, Clone, Copy)]
 enum Probe {
-    /// How often the program of a service has started.
+    /// The number of times a service's process has started.
     Starts(&'static str),
-    /// In how many different containers it has.
+    /// The number of distinct containers in which a service has started.
     Containers(&'static str),
-    /// The state and the health of each container of a service that runs or has a name such as `app-web-1`.
+    /// The state and health of a service's containers that are running or have a name like `app-web-1`.
     State(&'static str),
     /// The output of `compose logs` for a service.
     Log(&'static str),
@@ -341,7 +341,7 @@ struct Engine {
     name: &'static str,
     docker: Docker,
     compose: Docker,
-    /// The arguments of `compose` that come before its flags.
+    /// Arguments that precede the Compose flags.
     prefix: &'static [&'static str],
 }
 
@@ -398,7 +398,7 @@ struct Project<'a> {
     name: String,
     dir: PathBuf,
     spawned: ChildGuard,
-    /// How often the clock has been restarted.
+    /// Number of clock service restarts so far.
     ticks: usize,
 }
 
@@ -526,8 +526,8 @@ impl<'a> Project<'a> {
         self.containers().iter().filter_map(describe).collect()
     }
 
-    /// Waits until Gantry's managers know of each container that has exited. Its commands act on their state, which
-    /// follows that of the node. Docker has no tasks.
+    /// Waits until Gantry's managers have seen every container exit. Commands act on manager state, which
+    /// lags behind the node. Docker has no tasks to wait for.
     fn await_task_states(&self) {
         wait::until("the tasks have the states of their containers", WAIT_TIMEOUT, || {
             let containers = self.containers();

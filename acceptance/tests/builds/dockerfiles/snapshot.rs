@@ -1,4 +1,4 @@
-//! What is seen of an image in the archive of `docker save`: its configuration, its history and its files, without times.
+//! Extracts an image's config, history and files from a `docker save` archive, omitting timestamps.
 
 use acceptance::docker::Docker;
 use serde_json::Value;
@@ -7,18 +7,18 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use tar::{Archive, Entry, EntryType};
 
-/// The content of a larger file is not shown.
+/// The contents of larger files are omitted.
 const MAX_CONTENT_BYTES: u64 = 400;
 
-/// An image.
+/// A comparable summary of an image.
 pub struct ImageSnapshot {
     config: Value,
-    /// What each path is, when all layers lie above each other.
+    /// A description of each path after all layers are applied.
     files: BTreeMap<PathBuf, String>,
 }
 
 impl ImageSnapshot {
-    /// Looks at an image of a node.
+    /// Captures a snapshot of the image `name`.
     pub fn capture(docker: &Docker, name: &str) -> ImageSnapshot {
         let dir = tempfile::tempdir().unwrap_or_else(|e| panic!("make a folder: {e}"));
         let archive = dir.path().join("saved.tar");
@@ -44,7 +44,7 @@ impl ImageSnapshot {
         Ok(seen)
     }
 
-    /// Lays a layer above the files (OCI image specification, layer.md).
+    /// Applies a layer (OCI image specification, layer.md).
     fn apply(&mut self, layer: impl Read) -> io::Result<()> {
         let mut own = BTreeMap::new();
         for entry in Archive::new(layer).entries()? {
@@ -67,7 +67,7 @@ impl ImageSnapshot {
         Ok(())
     }
 
-    /// A line for each thing in which it differs from its base.
+    /// Returns one line per difference from `base`.
     pub fn beyond(&self, base: &ImageSnapshot) -> String {
         let is_set = |value: &Value| !["null", "false", "\"\"", "[]", "{}"].contains(&&*value.to_string());
         let settings = |seen: &ImageSnapshot| -> BTreeMap<String, String> {
@@ -95,7 +95,7 @@ impl ImageSnapshot {
     }
 }
 
-/// JSON whose keys are in order.
+/// Serializes JSON with sorted keys.
 fn sorted(value: &Value) -> String {
     let mut value = value.clone();
     value.sort_all_objects();

@@ -8,7 +8,7 @@ use crate::oci::bundle::{Bundle, await_value};
 use crate::oci::fixture::{Fixture, Layout};
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("command/pause", "`pause` freezes every process, the status is paused", pause),
     property("command/pause/stopped", "a stopped container cannot be paused", pause_stopped),
@@ -111,7 +111,7 @@ fn kill_host_pid(lab: &Fixture) {
     let seen = await_value("the shell", || {
         serde_json::from_str::<serde_json::Value>(bundle.printed().lines().next()?).ok()
     });
-    // Without a PID namespace the number is valid on the host.
+    // Without a PID namespace, the reported PID is valid on the host.
     let pid = i32::try_from(seen["ready"].as_i64().unwrap()).unwrap();
     let pidfd = gantry_linux::process::pidfd(pid).unwrap();
     bundle.end();

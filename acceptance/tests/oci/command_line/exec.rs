@@ -9,7 +9,7 @@ use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 use crate::oci::receiver::Receiver;
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("command/exec/exit_code", "`exec` ends with the process's exit code", exit_code),
     property(

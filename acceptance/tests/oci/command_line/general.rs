@@ -1,4 +1,4 @@
-//! What applies to every command: help, version, logs, error messages.
+//! Behavior common to all commands: help, version, logging and error messages.
 
 use std::fs;
 use std::process::Output;
@@ -7,7 +7,7 @@ use crate::oci::bundle::says_missing;
 use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("command/version", "`--version` names the runtime and the specification", version),
     property("command/help", "`--help` lists the commands", help),

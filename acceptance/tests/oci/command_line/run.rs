@@ -5,7 +5,7 @@ use std::fs;
 use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("command/run/exit_code", "`run` ends with the program's exit code", exit_code),
     property("command/run/signal", "`run` ends with 128 and the signal that ended the program", signal),
@@ -35,7 +35,7 @@ fn exit_code(lab: &Fixture) {
 
 fn signal(lab: &Fixture) {
     let mut bundle = lab.bundle();
-    // Process 1 of a PID namespace cannot kill itself. The child of a shell can, and the shell reports it.
+    // PID 1 cannot SIGKILL itself, so run without a PID namespace.
     bundle.without_namespace("pid");
     bundle.config["process"]["args"] = serde_json::json!(["/bin/busybox", "sh", "-c", "kill -KILL $$"]);
     assert_eq!(bundle.run().code, Some(137));

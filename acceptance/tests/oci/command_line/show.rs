@@ -6,7 +6,7 @@ use crate::oci::bundle::Bundle;
 use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("command/list/table", "`list` is a table with a heading", list_table),
     property("command/list/json", "`list --format json` has a member for each container", list_json),

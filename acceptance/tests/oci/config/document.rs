@@ -1,4 +1,4 @@
-//! The document as a whole: its version, unknown members, the host name, annotations.
+//! Top-level fields: version, unknown fields, hostname and annotations.
 
 use serde_json::json;
 use std::fs;
@@ -6,7 +6,7 @@ use std::fs;
 use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("config/version/patch_and_minor", "every 1.x version is accepted", minor_versions),
     property("config/version/other_major", "a version that is not supported is refused", other_major),

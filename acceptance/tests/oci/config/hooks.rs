@@ -8,7 +8,7 @@ use crate::oci::bundle::{Bundle, await_value};
 use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property(
         "config/hooks/order",
@@ -98,7 +98,7 @@ fn host_hook(bundle: &mut Bundle, point: &str, name: &str) {
     bundle.hook(point, name, &program, &record);
 }
 
-/// Mounts the record into the container, so that hooks inside write to the same file as the others.
+/// Mounts the hook log into the container, so that container-side and host-side hooks share one file.
 fn share_record(bundle: &mut Bundle) {
     let record = bundle.record();
     std::fs::write(&record, "").unwrap();

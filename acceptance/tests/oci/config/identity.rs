@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::oci::fixture::{Fixture, no_selinux};
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property(
         "config/process/user/uid_and_gid",

@@ -9,7 +9,7 @@ use crate::oci::bundle::Bundle;
 use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("config/mounts/order", "mounts are made in the order in which they are listed", order),
     property("config/mounts/bind_folder", "a folder of the host is bound", bind_dir),
@@ -78,7 +78,7 @@ pub const PROPERTIES: &[Property] = &[
     property("config/mounts/nothing_stays", "no mount stays on the host", nothing_stays),
 ];
 
-/// The topmost mount at a mount point.
+/// Returns the topmost mount at `point`.
 pub fn at<'a>(look: &'a Value, point: &str) -> &'a Value {
     let mounts = look["mounts"].as_array().expect("mounts");
     let found = mounts.iter().rev().find(|mount| mount["point"] == point);
@@ -309,7 +309,7 @@ fn nosymfollow(lab: &Fixture) {
     assert_eq!(seen["try"]["open:/mnt/file"], "ok");
 }
 
-/// Runs a container that binds the host's /dev and the mounts below it, with this option.
+/// Runs a container that recursively bind-mounts the host's /dev with `option`.
 fn with_mounts_below(lab: &Fixture, option: &str) -> Vec<Value> {
     let mut bundle = lab.bundle();
     bundle.mount("/all", "bind", "/dev", &["rbind", option]);

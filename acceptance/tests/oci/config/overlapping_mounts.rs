@@ -1,4 +1,4 @@
-//! `mounts` that overlap: what a mount hides, mounts that are added later, and how far a mount propagates.
+//! Overlapping `mounts`: shadowing, later mounts and propagation.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -11,7 +11,7 @@ use crate::oci::bundle::{Bundle, parse};
 use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property(
         "config/mounts/tmpfs/mode_of_folder",

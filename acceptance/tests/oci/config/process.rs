@@ -7,7 +7,7 @@ use crate::oci::bundle::Bundle;
 use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("config/process/args", "the program gets `args` unchanged", args),
     property("config/process/args/empty", "empty `args` are refused", no_args),
@@ -274,7 +274,7 @@ fn affinity(lab: &Fixture) {
     let mut bundle = lab.bundle();
     bundle.probe(&["look"]).save();
     let mut command = std::process::Command::new("taskset");
-    // The mask of CPU 0. The guests have the taskset of busybox.
+    // Select CPU 0 by mask, because VM guests only have BusyBox's taskset.
     command.arg("1").arg(&lab.program).args(["--root"]).arg(bundle.beside("state"));
     command.args(["run", &bundle.id]).current_dir(bundle.path()).stdin(std::process::Stdio::null());
     let seen = crate::oci::bundle::parse(&bundle.finish(&mut command).ok());

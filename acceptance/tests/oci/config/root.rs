@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("config/root/relative", "a relative `root.path` is relative to the bundle", relative),
     property("config/root/absolute", "an absolute `root.path` is used as it is", absolute),

@@ -11,7 +11,7 @@ use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 use crate::oci::receiver::Receiver;
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property(
         "config/process/terminal/false",

@@ -10,7 +10,7 @@ use crate::oci::config::mount_at;
 use crate::oci::fixture::{self, Fixture, Layout};
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property(
         "linux/cgroupsPath/absolute",
@@ -99,7 +99,7 @@ fn dir(lab: &Fixture, bundle: &Bundle, controller: &str) -> PathBuf {
     lab.cgroup(controller, &bundle.id)
 }
 
-/// The content of a file in the container's cgroup, on v1 or v2.
+/// Reads a file in the container's cgroup, on v1 or v2.
 #[track_caller]
 fn value(lab: &Fixture, bundle: &Bundle, v1: (&str, &str), v2: &str) -> String {
     let path = match lab.layout {
@@ -110,7 +110,7 @@ fn value(lab: &Fixture, bundle: &Bundle, v1: (&str, &str), v2: &str) -> String {
     text.trim().to_owned()
 }
 
-/// Checks the value that the machine's cgroup layout should show.
+/// Asserts the v1 or v2 value, depending on the host's cgroup layout.
 #[track_caller]
 fn assert_value(lab: &Fixture, bundle: &Bundle, v1: (&str, &str, &str), v2: (&str, &str)) {
     let expected = if lab.layout == Layout::V1 { v1.2 } else { v2.1 };
@@ -238,7 +238,7 @@ fn memory_enforced(lab: &Fixture) {
     assert_eq!(ended.code, Some(137), "{ended:?}");
 }
 
-/// Whether the kernel remembers soft limits. With control groups of version 1, Linux 7.3 takes them and forgets them.
+/// Returns whether the kernel stores soft limits. On cgroup v1, Linux 7.3 accepts and ignores them.
 fn keeps_soft_limits() -> bool {
     let dir = Path::new("/sys/fs/cgroup/memory").join(format!("gantry-soft-{}", std::process::id()));
     let limit = dir.join("memory.soft_limit_in_bytes");
@@ -374,7 +374,7 @@ fn block_weight(lab: &Fixture) {
     assert!(value(lab, &bundle, ("blkio", of_v1), "io.bfq.weight").contains("300"));
 }
 
-/// Major and minor number of a block device of this machine that can be limited.
+/// Returns the major and minor number of a host block device that can be throttled.
 fn some_disk() -> Option<(u64, u64)> {
     let entries = fs::read_dir("/sys/block").ok()?;
     entries.flatten().find_map(|entry| {
@@ -418,7 +418,7 @@ fn network(lab: &Fixture) {
     assert!(value(lab, &bundle, ("net_prio", "net_prio.ifpriomap"), "").contains("lo 5"));
 }
 
-/// The root of the unified hierarchy, either in a hybrid layout or on its own.
+/// Returns the root of the unified hierarchy, in a hybrid or pure v2 layout.
 fn unified_dir() -> &'static Path {
     Path::new(if is_v2() { "/sys/fs/cgroup" } else { "/sys/fs/cgroup/unified" })
 }

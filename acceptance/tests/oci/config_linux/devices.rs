@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("linux/devices/default", "null, zero, full, random, urandom and tty are there", default),
     property("linux/devices/default/work", "the default devices can be used", work),

@@ -6,7 +6,7 @@ use crate::oci::bundle::{Bundle, parse};
 use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property(
         "linux/namespaces/new/pid",

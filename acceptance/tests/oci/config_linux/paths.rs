@@ -7,7 +7,7 @@ use crate::oci::config::mount_at;
 use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("linux/maskedPaths/file", "a hidden file shows nothing", masked_file),
     property("linux/maskedPaths/folder", "a hidden folder is empty and cannot be written", masked_dir),

@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::oci::fixture::{Fixture, no_selinux};
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("linux/sysctl/network", "parameters of a new network namespace are set", network),
     property("linux/sysctl/ipc", "parameters of a new ipc namespace are set", ipc),

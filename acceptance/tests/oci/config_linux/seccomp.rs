@@ -7,7 +7,7 @@ use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 use crate::oci::receiver::Receiver;
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("linux/seccomp/absent", "without `seccomp` there is no filter", absent),
     property("linux/seccomp/mode", "with it the process is filtered", mode),
@@ -92,7 +92,8 @@ fn errno_ret(lab: &Fixture) {
     assert_eq!(tried(lab, seccomp, &["mkdir:/tmp/a"])["mkdir:/tmp/a"], "ENOSPC");
 }
 
-/// Allows all calls but these, which neither the runtime nor the probe needs otherwise.
+/// Builds a filter that allows all calls except `names`, which the runtime and the probe must not otherwise
+/// need.
 fn all_but(names: &[&str], default: Value) -> Value {
     let mut seccomp = default;
     let listed: Vec<String> =
@@ -102,7 +103,7 @@ fn all_but(names: &[&str], default: Value) -> Value {
     seccomp
 }
 
-/// The system calls that a program, and the runtime before it, may use.
+/// Returns the system calls that the runtime and the container process may need.
 fn system_calls() -> Vec<String> {
     let names = "accept accept4 access arch_prctl bind brk capget capset chdir chmod chown clone clone3 close close_range connect dup \
         dup2 dup3 epoll_create1 epoll_ctl epoll_pwait epoll_wait eventfd2 execve execveat exit exit_group faccessat faccessat2 fadvise64 \
@@ -149,7 +150,7 @@ fn compare(args: Value) -> Value {
 
 const SOCKETS: [&str; 2] = ["socket:unix", "socket:inet"];
 
-/// Which of the two socket families are refused: AF_UNIX (1) and AF_INET (2), see socket(2).
+/// Returns whether AF_UNIX (1) and AF_INET (2) sockets are denied; see socket(2).
 fn refused(lab: &Fixture, args: Value) -> [bool; 2] {
     let seen = tried(lab, compare(args), &SOCKETS);
     SOCKETS.map(|call| seen[call] == "EPERM")

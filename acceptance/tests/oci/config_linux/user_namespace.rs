@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("linux/uidMappings", "ids inside are those outside plus the offset of the mapping", mappings),
     property("linux/uidMappings/several", "several ranges are mapped", several),

@@ -9,7 +9,7 @@ use crate::oci::bundle::{Bundle, parse};
 use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("runtime/descriptors/three", "the program has descriptors 0, 1 and 2, and no others", three),
     property("runtime/descriptors/not_inherited", "descriptors of the caller do not leak in", not_inherited),

@@ -7,7 +7,7 @@ use crate::oci::bundle::{await_value, says_missing};
 use crate::oci::fixture::Fixture;
 use crate::oci::property::{Property, property};
 
-/// The properties.
+/// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("runtime/create/status", "a container is created after `create`", created),
     property("runtime/create/does_not_run", "the program does not run before `start`", does_not_run),

@@ -1,4 +1,4 @@
-//! A node with a signature policy and a registry, and the tools and keys to sign there.
+//! A node with a signature policy and a registry, plus signing tools and keys.
 
 use acceptance::nodes::{IMAGE, Nodes, Setup};
 use acceptance::{fixtures, forky, wait};
@@ -14,10 +14,10 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
 
-/// Flags with which cosign asks none of Sigstore's servers.
+/// Flags that keep cosign from contacting Sigstore's servers.
 pub const OFFLINE: &str = "--yes --use-signing-config=false --tlog-upload=false --allow-http-registry";
 
-/// See the module's text.
+/// A node together with its signature policy and signing keys.
 pub struct Fixture {
     pub nodes: Nodes,
     dir: tempfile::TempDir,
@@ -48,7 +48,8 @@ impl Fixture {
         std::fs::write(self.path(name), text).expect("a file");
     }
 
-    /// `root.crt` vouches for a second authority, and that one for anna and bert. `chain.crt` has both authorities.
+    /// Generates a root CA (`root.crt`), an intermediate CA, and leaf certificates for anna and bert.
+    /// `chain.crt` contains both CAs.
     fn make_keys(&self) {
         let named = |name: &str, usage| {
             let mut params = CertificateParams::default();
@@ -87,7 +88,7 @@ impl Fixture {
         self.write("policy.json", &json!({"rules": rules}).to_string());
     }
 
-    /// All images need the signature of one of these.
+    /// Requires every image to be signed by one of `signers`.
     pub fn needs(&self, signers: Value) {
         self.policy(json!([{"images": "*", "signers": signers}]));
     }
@@ -105,7 +106,7 @@ impl Fixture {
         let mut command = Command::new(program);
         command.args(line.split_whitespace()).current_dir(self.path("")).env_clear();
         command.envs(["HOME", "XDG_CONFIG_HOME"].map(|name| (name, self.path(""))));
-        // A proxy that is not there keeps them from the internet.
+        // An unreachable proxy keeps the tools offline.
         command.envs([
             ("COSIGN_PASSWORD", ""),
             ("COSIGN_EXPERIMENTAL", "1"),
@@ -129,7 +130,7 @@ impl Fixture {
         name
     }
 
-    /// The same for another image, with the tag `other`.
+    /// Pushes a different image with the tag `other` and returns its name.
     pub fn push_other(&self, repository: &str) -> String {
         let (docker, name) = (self.nodes.docker(1), self.name(&format!("{repository}:other")));
         docker.ok(&format!("commit {} {name}", docker.ok(&format!("create {IMAGE} other"))));
@@ -148,7 +149,7 @@ impl Fixture {
             self.nodes.docker(1).fails(&format!("pull {image}")),
         ];
         for answer in answers {
-            assert!(answer.err.contains("is refused") && answer.err.contains(reason), "{}", answer.err);
+            assert!(answer.err.contains("was rejected") && answer.err.contains(reason), "{}", answer.err);
         }
     }
 
@@ -179,14 +180,15 @@ impl Fixture {
         answer.split_once("\r\n\r\n").expect("a body").1.to_owned()
     }
 
-    /// Another address of the registry, where it keeps no lists of referrers. Also returns the first lines of its requests.
+    /// Starts a registry proxy without the referrers API. Returns its address and a channel of the request
+    /// lines that it receives.
     pub fn old_registry(&self) -> (&'static str, mpsc::Receiver<String>) {
         const ADDRESS: &str = "127.0.0.1:5001";
         let (listener, registry, (note, asked)) =
             (self.nodes.listen_on(1, ADDRESS), self.nodes.registry(), mpsc::channel());
         let pass = move |mut client: &TcpStream| {
             let mut request = BufReader::new(client);
-            // Clients try TLS first, which begins with no letter.
+            // Clients try TLS first. Unlike an HTTP request, a TLS record does not start with a letter.
             if !request.fill_buf()?.first().is_some_and(u8::is_ascii_uppercase) {
                 return client.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
             }
