@@ -1,14 +1,14 @@
 #!/usr/bin/env python3
-"""A scheduler that runs a batch on the room that Gantry offers (docs/teams.md).
+"""An example scheduler that runs a batch of tasks using Gantry's resource offers (docs/teams.md).
 
     scheduler.py --owner research --count 20 IMAGE [COMMAND...]
 
-Each task finds its number in $PART. The scheduler keeps nothing itself: kill it, start it again, and it goes on.
+Each task receives its index in $PART. The scheduler is stateless: after a restart, it resumes where it left off.
 """
 import argparse, http.client, itertools, json, socket, sys, time
 
 parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-parser.add_argument("--socket", action="append", help="the socket of a manager; give several to survive its loss")
+parser.add_argument("--socket", action="append", help="manager socket path; repeat for failover")
 parser.add_argument("--name", default="batch")
 parser.add_argument("--owner", default="")
 parser.add_argument("--count", type=int, default=10)
@@ -25,7 +25,7 @@ ENDS = ("finished", "failed", "killed")
 def call(manager, method, path, body=None):
     connection = http.client.HTTPConnection("gantry")
     connection.sock = socket.socket(socket.AF_UNIX)
-    connection.sock.settimeout(30)  # A heartbeat comes every five seconds.
+    connection.sock.settimeout(30)  # Heartbeats arrive every five seconds.
     connection.sock.connect(manager)
     headers = {"Content-Type": "application/json", "Connection": "close"}
     connection.request(method, f"/gantry/schedulers/{args.name}/{path}", json.dumps(body or {}), headers)
@@ -36,7 +36,7 @@ def call(manager, method, path, body=None):
             raise ConnectionError(why)
         if answer.status != 409 and "FailedPrecondition" not in why:
             sys.exit(why)
-        print(why, file=sys.stderr)  # Somebody was faster, or the quota is full.
+        print(why, file=sys.stderr)  # Another scheduler claimed the capacity first, or the quota is exhausted.
     return answer
 
 
@@ -52,13 +52,13 @@ def launch(manager, path, body, parts, states):
 def hear(manager, task, states):
     print(f"part {task['Name']} is {task['State']} {task['Reason']}".strip(), flush=True)
     states[task["Name"]] = task["State"]
-    if task["State"] == "lost":  # It is not the task's fault. The acknowledgement frees its name for another try.
+    if task["State"] == "lost":  # An infrastructure failure. Acknowledge it to free the task name for a retry.
         call(manager, "DELETE", f"tasks/{task['Name']}")
         del states[task["Name"]]
 
 
 def run(manager):
-    """Follows one subscription. Returns the states of all parts once they have ended."""
+    """Processes a subscription's events until all parts have terminated, and returns their states."""
     states = {}
     for line in call(manager, "POST", "subscribe", {"Owner": args.owner, **SIZE}):
         event = json.loads(line)
@@ -72,18 +72,18 @@ def run(manager):
         elif event["Type"] == "offer":
             call(manager, "POST", "decline", {"Offer": event["ID"], "RefuseSeconds": 5})
         elif event["Type"] == "heartbeat" and todo and "pending" not in states.values():
-            # A full cluster offers nothing. A task in its queue claims the owner's share.
+            # A full cluster sends no offers. Queue a task to claim the owner's fair share.
             launch(manager, "tasks", {"Owner": args.owner}, todo[:1], states)
         if all(states.get(part) in ENDS for part in PARTS):
             return states
-    raise ConnectionError("the subscription has ended")
+    raise ConnectionError("the manager closed the subscription")
 
 
 states = None
 for manager in itertools.cycle(args.socket or ["/run/gantry.sock"]):
     try:
         states = states or run(manager)
-        for part in PARTS:  # Until now the records have said what is done.
+        for part in PARTS:  # Delete the task records last, because a restart needs them to resume.
             call(manager, "DELETE", f"tasks/{part}")
         break
     except (OSError, ValueError, http.client.HTTPException) as error:

@@ -1,4 +1,4 @@
-//! Any bytes for the reader `seccomp`.
+//! Fuzzes the `seccomp` parser with arbitrary bytes.
 #![no_main]
 
 #[path = "../../crates/node/runtime/tests/integration/parsers/mod.rs"]
