@@ -1,4 +1,4 @@
-// Bundles the panel into ../dist, compressed. The executable contains what is there.
+// Bundles the dashboard into ../dist, compressed. The executable contains what is there.
 import { build } from "esbuild";
 import { mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { gzipSync } from "node:zlib";
@@ -30,6 +30,6 @@ for (const name of ["index.html", "icon.svg"]) {
 }
 const packed = files.map(([name, contents]) => [name, gzipSync(contents, { level: 9 })]);
 const total = packed.reduce((sum, [, contents]) => sum + contents.length, 0);
-if (total >= MOST) throw new Error(`the panel has ${total} bytes compressed, and must stay below ${MOST}`);
+if (total >= MOST) throw new Error(`the dashboard has ${total} bytes compressed, and must stay below ${MOST}`);
 for (const [name, contents] of packed) await writeFile(new URL(`${name}.gz`, dist), contents);
-console.log(`panel: ${files.length} files, ${Math.ceil(total / 1024)} KiB compressed`);
+console.log(`dashboard: ${files.length} files, ${Math.ceil(total / 1024)} KiB compressed`);

@@ -1,20 +1,20 @@
-// Requests to the API of any node, and the session.
+// API client for all nodes, and session handling.
 
 import { signal } from "@preact/signals";
 import { PATHS, type Operations } from "./schema";
 
-/** A JSON document of Docker's API. Gantry's own API has types in `schema.ts`. */
+/** An untyped Docker API document. The Gantry API types are in `schema.ts`. */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any
 export type Json = any;
 
-/** Where the session is kept. Other ports of this machine are other places, and don't get it. */
+/** The session's localStorage key. localStorage is per origin, so other ports on this host cannot read it. */
 const SESSION = "gantry-session";
 
 function session(): string {
   return localStorage.getItem(SESSION) ?? "";
 }
 
-/** Opens a WebSocket as the one who is logged in. */
+/** Opens an authenticated WebSocket. */
 export function connect(path: string): WebSocket {
   const address = new URL(path, location.href);
   address.protocol = address.protocol.replace("http", "ws");
@@ -26,7 +26,7 @@ export function connect(path: string): WebSocket {
 /** Whether this browser is logged in; undefined until that is known. */
 export const isIn = signal<boolean | undefined>(undefined);
 
-/** Why this user sees no alerts and figures, if that is so. */
+/** The reason this user cannot view alerts and metrics; empty if access is allowed. */
 export const noSystem = signal("");
 
 export class Refusal extends Error {
@@ -41,7 +41,7 @@ export interface Options {
   signal?: AbortSignal;
 }
 
-/** Sends a request, and returns the answer if it is a success. */
+/** Sends a request and returns the response. Throws on an error status. */
 export async function ask(path: string, options: Options = {}): Promise<Response> {
   const { method = "GET", body, signal } = options;
   const headers: Record<string, string> = body === undefined ? {} : { "Content-Type": "application/json" };
@@ -54,21 +54,21 @@ export async function ask(path: string, options: Options = {}): Promise<Response
   try {
     message = JSON.parse(text).message ?? message;
   } catch {
-    // The answer is the message.
+    // Not JSON: use the body as the message.
   }
   throw new Refusal(answer.status, message.replace(/^rpc error: code = \w+ desc = /, ""));
 }
 
-/** The address of a path in a node's API. */
+/** Returns the URL of an API path on a node. */
 export function at(node: string, path: string, way = "api"): string {
   return `/${way}/${encodeURIComponent(node)}${path}`;
 }
 
-/** What was refused to this page. It would ask again and again, and each refusal is a line in the audit log. */
+/** Requests denied on the current page. Cached because each poll would add an audit log entry. */
 const refused = new Map<string, Refusal>();
 addEventListener("hashchange", () => refused.clear());
 
-/** A JSON document from a node's API. */
+/** Fetches JSON from a node's API. */
 export async function get(node: string, path: string, signal?: AbortSignal): Promise<Json> {
   if (noSystem.peek() && /^\/(system\/df|gantry\/(status|history|connections))/.test(path)) throw new Refusal(403, noSystem.peek());
   const address = at(node, path);
@@ -80,7 +80,7 @@ export async function get(node: string, path: string, signal?: AbortSignal): Pro
   return answer.json();
 }
 
-/** Calls a GET operation of Gantry's own API on a node. */
+/** Calls a Gantry API GET operation on a node. */
 export function read<Id extends keyof Operations>(node: string, id: Id, parameters: Operations[Id]["parameters"], signal?: AbortSignal): Promise<Operations[Id]["response"]> {
   let path = PATHS[id];
   const query = new URLSearchParams();
@@ -91,42 +91,42 @@ export function read<Id extends keyof Operations>(node: string, id: Id, paramete
   return get(node, query.size ? `${path}?${query}` : path, signal);
 }
 
-/** Changes something through a node's API. */
+/** Sends a mutating request to a node's API. */
 export async function act(node: string, path: string, body?: unknown, method = "POST"): Promise<Json> {
   const text = await (await ask(at(node, path), { method, body })).text();
   return text ? JSON.parse(text.split("\n")[0] ?? "null") : null;
 }
 
-/** Logs in with the link's token or a password. */
+/** Logs in with a login link token or a password. */
 export async function enter(key: Record<string, unknown>): Promise<void> {
   const answer = await (await ask("/session", { method: "POST", body: key })).json();
   localStorage.setItem(SESSION, answer.Session);
   isIn.value = true;
 }
 
-/** Where a tab keeps the ticket of its log-in while it is at a provider. So nobody else can end that log-in, or slip in another. */
+/** Storage key for the tab's ticket during a provider login. The ticket stops others from completing or substituting the login. */
 const TICKET = "gantry-ticket";
 
-/** Goes to a provider of OpenID Connect. */
+/** Redirects to an OpenID Connect provider. */
 export async function visit(provider: string): Promise<void> {
   const begun = await (await ask(`/session/providers/${encodeURIComponent(provider)}`, { method: "POST" })).json();
   sessionStorage.setItem(TICKET, begun.Ticket);
   location.assign(begun.URL);
 }
 
-/** Logs in with what a provider has sent the browser back with. */
+/** Completes the login from the provider's callback parameters. */
 export async function comeBack(query: URLSearchParams): Promise<void> {
   const ticket = sessionStorage.getItem(TICKET);
   sessionStorage.removeItem(TICKET);
-  if (!ticket) throw new Error("This log-in was not begun here. Log in again.");
-  if (query.has("error")) throw new Error(`The provider has refused: ${query.get("error_description") ?? query.get("error")}`);
+  if (!ticket) throw new Error("This login was not started in this tab. Log in again.");
+  if (query.has("error")) throw new Error(`The identity provider denied the login: ${query.get("error_description") ?? query.get("error")}`);
   await enter({ Return: { Ticket: ticket, State: query.get("state") ?? "", Code: query.get("code") ?? "", Issuer: query.get("iss") ?? "" } });
 }
 
-/** Marks the address of a tab that gets its session from the one that has opened it. */
+/** Query string of a tab that receives its session from its opener. */
 export const HANDOVER = "?handover";
 
-/** Opens this page at another manager. The session is in no address, and goes only to a tab that has the manager's certificate. */
+/** Opens this page on another manager. The session never appears in a URL and is only sent to a tab served with the manager's certificate. */
 export function goOnAt(address: string): void {
   const { origin } = new URL(address);
   const tab = open(`${origin}/${HANDOVER}${location.hash}`);
@@ -138,7 +138,7 @@ export function goOnAt(address: string): void {
   addEventListener("message", give);
 }
 
-/** Asks the tab that has opened this one for its session. Without an answer, the user logs in. */
+/** Requests the session from the opener tab. If there is no response, the user has to log in. */
 export async function takeOver(): Promise<void> {
   const opener: Window | null = window.opener;
   if (!opener) return;
@@ -151,10 +151,10 @@ export async function takeOver(): Promise<void> {
 }
 
 export async function leave(): Promise<void> {
-  // Without an answer the session ends by itself later.
+  // If the request fails, the session still expires eventually.
   await ask("/session", { method: "DELETE" }).catch(() => {});
   localStorage.removeItem(SESSION);
-  // The next user of this browser finds nothing of this one.
+  // Reload to clear this user's data from the page.
   location.reload();
 }
 

@@ -1,4 +1,4 @@
-// What can be done with a whole application: the manager's own command line does it.
+// Application-level actions, which the manager runs through its CLI.
 
 import { act, ask as request, filters, get, type Json } from "./api";
 import { fromNodes, type Member } from "./everywhere";
@@ -8,7 +8,7 @@ import { releases } from "./specification";
 import { ask, tell, type Question } from "./ui";
 import { many, quoted } from "./words";
 
-/** An order for the manager. */
+/** A deployment request to the manager. */
 export interface Order {
   Name: string;
   Act: "up" | "preview" | "rollback" | "stop" | "start" | "restart" | "down";
@@ -17,7 +17,7 @@ export interface Order {
   Volumes?: boolean;
 }
 
-/** Gives an order, and tells all words so far as they come. Returns whether it was carried out. */
+/** Sends a deployment request and streams the accumulated output to `hear`. Returns whether it succeeded. */
 export async function order(what: Order, hear: (words: string) => void): Promise<boolean> {
   const answer = await request("/deploy", { method: "POST", body: what });
   const reader = answer.body?.pipeThrough(new TextDecoderStream()).getReader();
@@ -29,18 +29,18 @@ export async function order(what: Order, hear: (words: string) => void): Promise
   return /(?:^|\n)exit status 0\n$/.test(text);
 }
 
-/** Gives an order, and says how far it is. Returns what it leaves behind, in words. */
+/** Sends a deployment request and reports progress. Returns the messages about resources that were not removed. */
 export async function carryOut(what: Order, say: (words: string) => void): Promise<string> {
   let lines: string[] = [];
   const isDone = await order(what, (words) => {
     lines = words.trimEnd().split("\n");
     say(lines.at(-1) ?? "");
   });
-  if (!isDone) throw new Error(lines.slice(-3).join("\n") || "This did not work.");
-  return lines.filter((line) => / stays\b/.test(line)).join("\n");
+  if (!isDone) throw new Error(lines.slice(-3).join("\n") || "The operation failed.");
+  return lines.filter((line) => / (?:was|were) not removed\b/.test(line)).join("\n");
 }
 
-/** What a removal takes away, in words, and the volumes that it may take. */
+/** Descriptions of the resources to remove, and the volumes that can optionally be removed too. */
 interface Belongings {
   parts: string[];
   volumes: { way: string; node: string; name: string }[];
@@ -48,7 +48,7 @@ interface Belongings {
 
 const named = (all: Json[], one: string, name: (thing: Json) => string) => all.length > 0 && `${many(all.length, one)}: ${all.map(name).sort().join(", ")}`;
 
-/** The volumes of an application on all nodes that answer. */
+/** Lists an application's volumes on all reachable nodes. */
 async function volumesOf(name: string): Promise<Belongings["volumes"]> {
   const { found, silent } = await fromNodes(reachable.value, (place) => get(place.way, `/volumes?${filters({ label: [`com.docker.compose.project=${name}`] })}`));
   if (silent) throw new Error(silent);
@@ -70,19 +70,19 @@ async function belongings(name: string, services: Service[]): Promise<Belongings
   return { parts: parts.filter((part) => part !== false), volumes };
 }
 
-/** A question about a removal: it says what will go. */
+/** Opens a confirmation dialog that lists the resources to remove. */
 function askToRemove(name: string, { parts, volumes }: Belongings, command: string, remove: (withVolumes: boolean, say: (words: string) => void) => Promise<string>): void {
   ask({
     title: `Remove ${name}`, verb: "Remove", isDangerous: true,
     text: (
       <>
-        <p>This will go:</p>
+        <p>The following will be removed:</p>
         <ul class="dots">{parts.map((part) => <li key={part}>{part}</li>)}</ul>
         {lost.value && <p>{lost.value}</p>}
       </>
     ),
     option: volumes.length > 0 && {
-      label: `Also ${many(volumes.length, "volume")}, with all that is in ${volumes.length === 1 ? "it" : "them"}`,
+      label: `Also remove ${many(volumes.length, "volume")} and all ${volumes.length === 1 ? "its" : "their"} data`,
       details: volumes.map((volume) => `${volume.name} on ${volume.node}`),
     },
     command: (_, isChosen) => `${command}${isChosen ? " --volumes" : ""}`,
@@ -98,12 +98,12 @@ function button(verb: string, name: string, text: string, command: string, run: 
   return <button type="button" onClick={() => ask({ title: `${verb} ${name}`, verb, text, command: () => command, run })}>{verb}</button>;
 }
 
-/** A button that looks what there is before it asks. */
+/** A button that fetches the affected resources before asking for confirmation. */
 function RemoveButton({ look }: { look: () => Promise<void> }) {
   return <button type="button" class="danger" onClick={() => look().catch((reason) => tell(reason.message, true))}>Remove</button>;
 }
 
-/** The buttons of an application whose services the managers know. */
+/** Action buttons for an application deployed as services. */
 export function ofServices(name: string, services: Service[]) {
   const deed = (verb: string, act: "stop" | "start" | "restart", text: string) =>
     button(verb, name, text, `gantry compose --project-name ${quoted(name)} ${act}`, (_, __, say) => carryOut({ Name: name, Act: act }, say));
@@ -113,14 +113,14 @@ export function ofServices(name: string, services: Service[]) {
     <>
       <a class="button" href={to("deploy", name)}>Deploy</a>
       {services.every((service) => service.Wanted === 0)
-        ? deed("Start", "start", "Its services get as many containers as before.")
-        : <>{deed("Restart", "restart", "Every container is replaced, one after the other.")}{deed("Stop", "stop", "Its containers end. Everything else stays, and it can be started again.")}</>}
+        ? deed("Start", "start", "All services will be restored to their previous replica counts.")
+        : <>{deed("Restart", "restart", "All containers will be replaced in a rolling restart.")}{deed("Stop", "stop", "This stops all of the application's containers. Other resources are kept, and you can start it again later.")}</>}
       <RemoveButton look={remove} />
     </>
   );
 }
 
-/** The buttons of an application that docker compose has started. Each of its containers belongs to a node. */
+/** Action buttons for an application started by docker compose, whose containers are node-local. */
 export function ofContainers(name: string, members: Member[]) {
   const ways = [...new Set(members.map(({ place }) => place.way))];
   const elsewhere = members.filter(({ place }) => place.way !== "here").map(({ place }) => place.name);
@@ -145,8 +145,8 @@ export function ofContainers(name: string, members: Member[]) {
   return (
     <>
       {running.length === 0
-        ? deed("Start", "start", "Its containers run again.", members)
-        : <>{deed("Restart", "restart", "Its containers end, and run again.", running)}{deed("Stop", "stop", "Its containers end. Everything else stays, and it can be started again.", running)}</>}
+        ? deed("Start", "start", "This starts all of the application's containers.", members)
+        : <>{deed("Restart", "restart", "This restarts the application's running containers.", running)}{deed("Stop", "stop", "This stops all of the application's containers. Other resources are kept, and you can start it again later.", running)}</>}
       <RemoveButton look={remove} />
     </>
   );

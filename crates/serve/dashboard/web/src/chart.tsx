@@ -1,4 +1,4 @@
-// Curves of the last hour or day.
+// Usage charts for the last hour or day.
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
@@ -14,7 +14,7 @@ interface Line {
 }
 
 const COLOURS = ["--line-1", "--line-2", "--line-3", "--line-4", "--line-5", "--line-6"];
-/** Each colour is there twice: the second time its line is broken. */
+/** Each color is used twice: solid, then dashed. */
 const MOST = 2 * COLOURS.length;
 const SPANS: Record<string, number> = { hour: 3_600, day: 86_400 };
 const LEAST = 600;
@@ -26,10 +26,10 @@ const dashOf = (place: number) => (place < COLOURS.length ? [] : [5, 4]);
 
 interface Kind {
   title: string;
-  /** The series of the history. */
+  /** The usage history series to plot. */
   names: (keyof Charts)[];
   unit: (value: number) => string;
-  /** The least that the axis shows, so that nothing looks like much. */
+  /** Minimum y-axis range, so that tiny values do not look large. */
   least: number;
 }
 
@@ -41,7 +41,7 @@ function Chart({ kind: { title, unit, least }, times, lines, span }: { kind: Kin
   useEffect(() => {
     const box = place.current;
     if (!box) return;
-    // A canvas doesn't know variables, nor colours that depend on the scheme.
+    // Canvas does not resolve CSS variables or scheme-dependent colors.
     const colour = (name: string) => {
       box.style.color = `var(${name})`;
       return getComputedStyle(box).color;
@@ -59,7 +59,7 @@ function Chart({ kind: { title, unit, least }, times, lines, span }: { kind: Kin
           ...lines.map((_, place) => ({ stroke: colour(colourOf(place)), dash: dashOf(place), width: 1.5, points: { show: false }, spanGaps: true })),
         ],
         scales: {
-          // What has just begun would be a dot at the edge of an hour.
+          // Zoom in on short histories, which would otherwise be a dot at the edge of the chart.
           x: { range: (_, first) => [Math.max(now() - (SPANS[span] ?? 0), Math.min(first, now() - LEAST)), now()] },
           y: { range: (_, low, high) => [Math.min(0, low), Math.max(high * 1.1, least)] },
         },
@@ -102,7 +102,7 @@ function Chart({ kind: { title, unit, least }, times, lines, span }: { kind: Kin
   );
 }
 
-/** Something that has a history. Of a service, each node has a part. */
+/** A source of usage history. A service has one part per node. */
 export interface Source {
   label: string;
   parts: { way: string; of?: "container" | "service" | "volume"; id?: string }[];
@@ -120,28 +120,28 @@ export function ofVolume(way: string, name: string, label = name): Source {
   return { label, parts: [{ way, of: "volume", id: name }] };
 }
 
-/** All containers that a service has had, also those that an update has replaced. */
+/** Covers all of a service's containers, including those replaced by updates. */
 export function ofService(id: string, label: string): Source {
   return { label, parts: reachable.value.map(({ way }) => ({ way, of: "service", id })) };
 }
 
 const KINDS: Kind[] = [
-  { title: "Processor", names: ["CPU"], unit: percent, least: 1 },
+  { title: "CPU", names: ["CPU"], unit: percent, least: 1 },
   { title: "Memory", names: ["Memory"], unit: bytes, least: 1e6 },
   { title: "Network", names: ["Received", "Sent"], unit: (value) => `${bytes(value)}/s`, least: 1_000 },
   { title: "Disk", names: ["Read", "Written"], unit: (value) => `${bytes(value)}/s`, least: 1_000 },
   { title: "Processes", names: ["Processes"], unit: (value) => String(Math.round(value)), least: 2 },
-  { title: "Size of volumes", names: ["Size"], unit: bytes, least: 1_000 },
+  { title: "Volume size", names: ["Size"], unit: bytes, least: 1_000 },
 ];
 
-/** The value of a list at times that are `step` apart. Busy nodes look less often, so a value is good for two more steps. */
+/** Returns a lookup of values at multiples of `step`. Busy nodes sample less often, so values carry forward for two steps. */
 function aligned(times: number[], values: number[], step: number): (time: number) => number | undefined {
   const at = new Map(times.map((time, place) => [Math.round(time / step) * step, values[place]]));
   return (time) => at.get(time) ?? at.get(time - step) ?? at.get(time - 2 * step);
 }
 
-/** The curves of some sources. With `each`, people may look at those instead. */
-export function Curves({ of, each = [], none = "No figures yet: they are taken every ten seconds." }: { of: Source[]; each?: Source[]; none?: string }) {
+/** Usage charts for the sources in `of`. `each` provides an optional per-container view. */
+export function Curves({ of, each = [], none = "No data yet. Metrics are collected every 10 seconds." }: { of: Source[]; each?: Source[]; none?: string }) {
   const [span, setSpan] = useState("hour");
   const [isEach, setEach] = useState(false);
   const all = isEach ? each : of;
@@ -154,9 +154,9 @@ export function Curves({ of, each = [], none = "No figures yet: they are taken e
     }));
   const key = JSON.stringify(shown);
   const [answer] = usePolled(async (signal) => ({ span, all: await readAll(signal) }), 10_000, span, key);
-  // The points of an hour are no day.
+  // Ignore data fetched for a different time range.
   const histories: { label: string; parts: Charts[] }[] | undefined = answer?.span === span ? answer.all : undefined;
-  if (noSystem.value) return <Card title="Use is not shown"><p class="quiet">{noSystem.value}</p></Card>;
+  if (noSystem.value) return <Card title="Usage unavailable"><p class="quiet">{noSystem.value}</p></Card>;
   const known = (histories ?? []).filter((one) => one.parts.length > 0);
   const step = span === "hour" ? 10 : 300;
   const taken = known.flatMap((one) => one.parts.flatMap((part) => part.Times.map((time: number) => Math.round(time / step) * step)));
@@ -165,17 +165,17 @@ export function Curves({ of, each = [], none = "No figures yet: they are taken e
     <div class="tools">
       {each.length > 0 && (
         <select aria-label="Containers" value={String(isEach)} onChange={(event) => setEach(event.currentTarget.value === "true")}>
-          <option value="false">All together</option>
-          <option value="true">Each container</option>
+          <option value="false">Total</option>
+          <option value="true">Per container</option>
         </select>
       )}
-      <select aria-label="Time" value={span} onChange={(event) => setSpan(event.currentTarget.value)}>
+      <select aria-label="Time range" value={span} onChange={(event) => setSpan(event.currentTarget.value)}>
         <option value="hour">Last hour</option>
-        <option value="day">Last day</option>
+        <option value="day">Last 24 hours</option>
       </select>
     </div>
   );
-  // Volumes have a size and nothing else.
+  // Volumes only have a size metric.
   const having = ([name]: Kind["names"]) => known.filter(({ parts }) => parts[0][name]?.length);
   const lines = (names: Kind["names"]): Line[] =>
     having(names).flatMap(({ parts, label }, _, all) =>
@@ -191,7 +191,7 @@ export function Curves({ of, each = [], none = "No figures yet: they are taken e
     );
   return (
     <Card title="Usage" aside={aside}>
-      {all.length > MOST && <p class="quiet">These are the first {MOST} of {all.length}.</p>}
+      {all.length > MOST && <p class="quiet">Showing the first {MOST} of {all.length}.</p>}
       {known.length === 0 ? <p class="quiet">{histories ? none : "Loading…"}</p> : (
         <div class="charts">
           {KINDS.filter((kind) => having(kind.names).length > 0).map((kind) => <Chart key={kind.title} kind={kind} times={times} lines={lines(kind.names)} span={span} />)}

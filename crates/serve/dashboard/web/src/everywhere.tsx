@@ -1,4 +1,4 @@
-// What only the nodes themselves know, asked from all of them.
+// Queries for node-local data across all nodes.
 
 import { act, get, type Json } from "./api";
 import { here, nodeName, nodes, reachable } from "./live";
@@ -11,7 +11,7 @@ export interface Place {
   name: string;
 }
 
-/** Reads the same from each node. Those that don't answer are named. */
+/** Runs the same query on each node and reports the nodes that fail. */
 export async function fromNodes<T>(places: Place[], read: (place: Place) => Promise<T>): Promise<{ found: [Place, T][]; silent: string }> {
   const answers = await Promise.allSettled(places.map(read));
   const found: [Place, T][] = [];
@@ -25,7 +25,7 @@ export async function fromNodes<T>(places: Place[], read: (place: Place) => Prom
   return { found, silent: silent.join("; ") };
 }
 
-/** Reads one document from every node, again and again. Those that lack it may be left out. */
+/** Polls a path on every node. If `isEverywhere` is false, skips nodes that return 404. */
 export function useEverywhere(path: string, every = 10_000, isEverywhere = true) {
   const places = reachable.value;
   const read = (place: Place, signal: AbortSignal): Promise<Json> =>
@@ -39,13 +39,13 @@ export function useEverywhere(path: string, every = 10_000, isEverywhere = true)
   }, every, path, places.map((place) => place.way).join());
 }
 
-/** The command line for a node. */
+/** Returns the CLI prefix that targets a node. */
 export function client(way: string): string {
   const place = reachable.value.find((place) => place.way === way);
   return way === "here" ? "gantry" : `gantry --node ${place?.name ?? way}`;
 }
 
-/** A button that removes something from a node, after a question. */
+/** A button that removes an object from a node after confirmation. */
 export function Remove({ way, path, name, command, text, isSmall = false, then }: {
   way: string; path: string; name: string; command: string; text?: string; isSmall?: boolean; then: () => void;
 }) {
@@ -57,14 +57,14 @@ export function Remove({ way, path, name, command, text, isSmall = false, then }
   return <button type="button" class={isSmall ? "small danger" : "danger"} onClick={() => ask(question)}>Remove</button>;
 }
 
-/** A node by its id or the way to it. One without a cluster has no page. */
+/** Links to a node by ID or "here". A standalone node has no page. */
 export function NodeLink({ id }: { id: string | undefined }) {
   const node = nodes.value.get((id === "here" ? here.value?.NodeID : id) ?? "");
   if (node) return <a href={to("nodes", node.ID)}>{node.Name}</a>;
   return <>{id === "here" ? here.value?.Name : nodeName(id)}</>;
 }
 
-/** An image as it is on a node. */
+/** Links to an image on a node. */
 export function ImageLink({ way, name, id = name }: { way: string; name: string; id?: string }) {
   return <a href={to("images", way, id)}>{image(name)}</a>;
 }
@@ -73,7 +73,7 @@ export function ApplicationLink({ name }: { name: string | undefined }) {
   return name ? <a href={to("applications", name)}>{name}</a> : null;
 }
 
-/** The application that a container belongs to, by its labels. */
+/** Returns the application name from a container's labels. */
 export function applicationOf(labels: Record<string, string> | undefined): string {
   return labels?.["com.docker.compose.project"] ?? labels?.["com.docker.stack.namespace"] ?? "";
 }
@@ -83,7 +83,7 @@ export interface Member {
   container: Json;
 }
 
-/** The containers of all nodes that a filter lets through. */
+/** Polls all nodes for containers that match a filter. */
 export function useContainers(filter: string, every = 5_000): { all: Member[] | undefined; trouble: string } {
   const [answer, error] = useEverywhere(`/containers/json?all=1&${filter}`, every);
   return {

@@ -1,14 +1,14 @@
-// Tasks that move from one node to another are seen to do so on the map.
+// Animates tasks that move between nodes on the cluster map.
 
 import type { RefObject } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { tasks } from "./live";
 
-/** More at the same time would only be a swarm of flies. */
+/** Maximum number of simultaneous animations, to avoid clutter. */
 const MOST = 40;
 const DURATION = 900;
 
-/** The node of each slot that shall have a task. */
+/** Maps each slot with a desired state of running to its node. */
 function places(): Map<string, string> {
   const found = new Map<string, string>();
   for (const task of tasks.value.values()) {
@@ -33,7 +33,7 @@ function fly(map: HTMLElement, service: string, from: string, to: string): void 
   chip.animate([{ transform: away }, { transform: "none", opacity: 1, offset: 0.85 }, { opacity: 0 }], { duration: DURATION, easing: "ease-in-out" }).onfinish = () => chip.remove();
 }
 
-/** Lets a chip fly for each task of the map that has another node than before. */
+/** Animates a chip for each task whose node changed. */
 export function useFlights(map: RefObject<HTMLElement>): void {
   const before = useRef(new Map<string, string>());
   const now = tasks.value;

@@ -1,4 +1,4 @@
-// Parts of the page that are loaded when they are needed.
+// Lazy-loaded components.
 
 import type { ComponentType } from "preact";
 import { useEffect, useState } from "preact/hooks";

@@ -1,9 +1,9 @@
-// The level of a line of a log, as programs write it.
+// Log level detection for common log formats.
 
-/** How bad a line is; undefined if it doesn't say so. */
+/** The severity of a log line. */
 export type Level = "error" | "warning" | "info" | "debug";
 
-/** The worst first. */
+/** Most severe first. */
 export const LEVELS: Level[] = ["error", "warning", "info", "debug"];
 
 const WORDS: Record<string, Level> = {
@@ -13,9 +13,9 @@ const WORDS: Record<string, Level> = {
   d: "debug", debug: "debug", trace: "debug", verbose: "debug",
 };
 
-// `level=warn`, `"severity":"ERROR"`, and numbers as pino and bunyan write them.
+// `level=warn`, `"severity":"ERROR"`, and the numeric levels of pino and bunyan.
 const FIELD = /(?:^|[\s{,"'.])(?:level|lvl|severity|levelname)["']?\s*[=:]\s*["']?(\w+)/i;
-// `E1224 16:30:15` of klog.
+// klog format: `E1224 16:30:15`.
 const LETTER = /^([EWIF])\d{4} \d\d:/;
 // `ERROR`, `[error]`, `<warn>`, `error:` near the beginning.
 const WORD = /(?:^|[\s|])(?:[[<(](\w+)[\]>)]|([A-Z]{3,11})\b|([A-Za-z]+):(?=\s))/g;
@@ -36,7 +36,7 @@ export function levelOf(text: string): Level | undefined {
   return TRACE.test(text) ? "error" : undefined;
 }
 
-/** Whether a line goes on with the one before, as those of a stack do. */
+/** Returns whether a line continues the previous one, as in a stack trace. */
 export function isContinued(text: string): boolean {
   return /^(?:\s+\S|Caused by: |goroutine \d)/.test(text);
 }

@@ -1,9 +1,10 @@
-// What the managers know, always up to date.
+// Live cluster state, streamed from a manager.
 
 import { computed, signal } from "@preact/signals";
 import { ask, connect, read, isIn, noSystem } from "./api";
 import type * as schema from "./schema";
 import { route, to } from "./route";
+import { many } from "./words";
 
 export interface Here {
   Name: string;
@@ -28,7 +29,7 @@ export interface Node {
   NanoCPUs: number;
   MemoryBytes: number;
   Paths?: { Peer: string; Detail: string }[];
-  /** Where a manager serves the panel itself. */
+  /** The manager's dashboard URL, if it serves one. */
   Panel?: string;
 }
 
@@ -71,7 +72,7 @@ export const tasks = signal<ReadonlyMap<string, Task>>(new Map());
 export const status = signal<schema.StatusReport | undefined>(undefined);
 /** The alerts that are not silenced. */
 export const firing = computed(() => status.value?.Alerts.filter((alert) => !alert.SilencedBy) ?? []);
-/** Since when the manager doesn't answer. */
+/** When the manager stopped responding. */
 export const silentSince = signal<number | undefined>(undefined);
 
 function group<T>(all: Iterable<T>, key: (one: T) => string | undefined): Map<string, T[]> {
@@ -88,12 +89,12 @@ function group<T>(all: Iterable<T>, key: (one: T) => string | undefined): Map<st
 export const tasksByService = computed(() => group(tasks.value.values(), (task) => task.ServiceID));
 export const tasksByNode = computed(() => group(tasks.value.values(), (task) => task.NodeID));
 
-/** A task's state in a word. One that runs until its replacement serves is on its way out. */
+/** Returns a task's display state. A task that only runs until its replacement is ready is "stopping". */
 export function stateOf(task: Pick<Task, "State" | "Desired">): string {
   return (task.Desired === "shutdown" || task.Desired === "remove") && task.State === "running" ? "stopping" : task.State;
 }
 
-/** The tasks of a service that are meant to run. */
+/** Returns the service's tasks that should be running or have completed. */
 export function current(service: Service): Task[] {
   const own = tasksByService.value.get(service.ID) ?? [];
   return own.filter((task) => task.State === "complete" || (task.Desired !== "shutdown" && task.Desired !== "remove"));
@@ -107,16 +108,16 @@ export function count(service: Service): { running: number; done: number; wanted
 }
 
 export function nodeName(id: string | undefined): string {
-  if (!id) return "no node yet";
+  if (!id) return "unassigned";
   return nodes.value.get(id)?.Name ?? id.slice(0, 12);
 }
 
-/** The name by which requests reach a node. The own one needs no way through the cluster. */
+/** Returns a node's name in API URLs. The local node is "here", which needs no forwarding. */
 export function wayTo(id: string | undefined): string {
   return !id || id === here.value?.NodeID ? "here" : id;
 }
 
-/** All nodes to ask for what only they know: this one alone if it has no cluster. */
+/** The nodes to query for node-local data; only the local node if there is no cluster. */
 export const reachable = computed(() => {
   const ready = [...nodes.value.values()].filter((node) => node.State === "ready");
   return ready.length > 0
@@ -124,10 +125,10 @@ export const reachable = computed(() => {
     : [{ way: "here", name: here.value?.Name ?? "" }];
 });
 
-/** The nodes that don't answer, in words. */
+/** A message that lists the unreachable nodes. */
 export const lost = computed(() => {
   const names = [...nodes.value.values()].filter((node) => node.State !== "ready").map((node) => node.Name);
-  return names.length > 0 ? `Not shown, because they don't answer: ${names.join(", ")}` : "";
+  return names.length > 0 ? `No data from ${many(names.length, "unreachable node")}: ${names.join(", ")}` : "";
 });
 
 interface Change {
@@ -149,26 +150,26 @@ function changed<T extends { ID: string }>(old: ReadonlyMap<string, T>, rows: T[
 
 let lastWord = 0;
 
-/** Follows the manager for as long as the page is open. */
+/** Streams updates from the manager while the page is open. */
 export function follow(): void {
   const socket = connect("/live");
   let isFirst = true;
   lastWord = Date.now();
   const end = () => {
     clearInterval(watch);
-    // The browser would wait for the other side to close, too.
+    // Detach the handlers: the browser would wait for the closing handshake.
     socket.onclose = socket.onmessage = null;
     socket.close();
     silentSince.value ??= Date.now();
     setTimeout(again, 1_000);
   };
-  // A connection that says nothing is dead, even if nobody has closed it.
+  // Treat an idle connection as dead, even if it is still open.
   const watch = setInterval(() => Date.now() - lastWord > 30_000 && end(), 5_000);
   socket.onmessage = (message) => {
     lastWord = Date.now();
     const change: Change = JSON.parse(message.data as string);
     if (isFirst) {
-      // This may be another daemon than before.
+      // The new connection may be to a different daemon.
       nodes.value = services.value = tasks.value = new Map();
       isFirst = false;
       silentSince.value = undefined;
@@ -177,7 +178,7 @@ export function follow(): void {
     if (change.Here) {
       const [kind = "", way, ...rest] = route.value;
       const former = here.value?.NodeID;
-      // The page of a container stays that of the same one when another manager answers.
+      // Keep showing the same node-local object after failover to another manager.
       if (way === "here" && !["applications", "deploy"].includes(kind) && former && former !== change.Here.NodeID) location.replace(to(kind, former, ...rest));
       here.value = change.Here;
       noSystem.value = change.Here.NoSystem ?? "";
@@ -191,21 +192,21 @@ export function follow(): void {
 
 async function again(): Promise<void> {
   try {
-    // A machine that is off refuses nothing. `gantry dashboard` waits ten seconds for it before it asks the next one.
+    // A powered-off host never rejects the connection. `gantry dashboard` waits ten seconds before trying the next manager.
     await ask("/api/here/_ping", { signal: AbortSignal.timeout(15_000) });
   } catch {
-    // Without a session the page asks for one. Without an answer it tries again.
+    // Retry unless the session has ended, in which case the login form is shown.
     if (isIn.value) setTimeout(again, 1_000);
     return;
   }
   follow();
 }
 
-/** Reads the status. Without a response it is unknown, as for `gantry status`. */
+/** Fetches the status. As in `gantry status`, it is unknown if the request fails. */
 export async function refreshStatus(signal?: AbortSignal): Promise<void> {
   if (!here.value || noSystem.value) return void (status.value = undefined);
   const report = await read("here", "GetStatus", {}, AbortSignal.timeout(15_000)).catch((reason: Error): schema.StatusReport => (
-    { Status: "unknown", Alerts: [], Unknown: [`the status could not be read: ${reason.message}`], Cluster: null, IsWorker: false }
+    { Status: "unknown", Alerts: [], Unknown: [`Failed to load status: ${reason.message}`], Cluster: null, IsWorker: false }
   ));
   if (!signal?.aborted) status.value = report;
 }

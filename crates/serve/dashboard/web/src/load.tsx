@@ -1,11 +1,11 @@
-// How busy the nodes are now.
+// Current node resource usage.
 
 import { read } from "./api";
 import { nodes, wayTo, type Node } from "./live";
 import { usePolled } from "./ui";
 import { bytes, many } from "./words";
 
-/** Of more nodes nobody looks at each. */
+/** Maximum number of nodes to poll. */
 const MOST = 30;
 
 interface Values {
@@ -13,7 +13,7 @@ interface Values {
   memory: number;
 }
 
-/** What the nodes that answer use, by their ids. */
+/** Polls the usage of reachable nodes, keyed by node ID. */
 export function useLoads(): Map<string, Values> | undefined {
   const ready = [...nodes.value.values()].filter((node) => node.State === "ready").slice(0, MOST);
   const [answer] = usePolled(async (signal) => {
@@ -40,13 +40,13 @@ function Meter({ label, part, text }: { label: string; part: number; text: strin
   );
 }
 
-/** What a node has, and how much of it is in use. */
+/** Shows a node's capacity and usage. */
 export function Load({ node, values }: { node: Node; values: Values | undefined }) {
   const [processors, memory] = [node.NanoCPUs / 1e9, node.MemoryBytes];
-  if (!values || !processors || !memory) return <p class="quiet">{many(processors, "processor")}, {bytes(memory)}</p>;
+  if (!values || !processors || !memory) return <p class="quiet">{many(processors, "CPU")}, {bytes(memory)}</p>;
   return (
     <div class="loads">
-      <Meter label="Processor" part={values.cpu / 100 / processors} text={`${Math.round(values.cpu / processors)} % of ${many(processors, "core")}`} />
+      <Meter label="CPU" part={values.cpu / 100 / processors} text={`${Math.round(values.cpu / processors)}% of ${many(processors, "core")}`} />
       <Meter label="Memory" part={values.memory / memory} text={`${bytes(values.memory)} of ${bytes(memory)}`} />
     </div>
   );

@@ -1,4 +1,4 @@
-// Logs of a container or of all tasks of a service: followed, and searched from their first line.
+// Log viewer for containers and services, with live tailing and full-history search.
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import { ask as request, at, connect } from "./api";
@@ -7,23 +7,23 @@ import { isContinued, LEVELS, levelOf, type Level } from "./levels";
 import { Card, Trouble } from "./ui";
 import { many } from "./words";
 
-/** Older lines are dropped. */
+/** Maximum number of lines to keep. Older lines are dropped. */
 const KEPT = 5_000;
-/** Most lines that are added at the same time. */
+/** Maximum number of lines to append per batch. */
 const AT_ONCE = 1_000;
-/** A search begins when no key was pressed for so many milliseconds. */
+/** Search debounce delay, in milliseconds. */
 const TYPING = 300;
 
 interface Line {
   time: string;
-  /** The id of its task, in the log of a service. */
+  /** The task ID, for service logs. */
   task?: string;
   source: string;
   text: string;
   level?: Level | undefined;
 }
 
-/** Takes frames of 8 bytes head and a payload out of a stream, or the raw bytes of a terminal. */
+/** Decodes a multiplexed stream (8-byte header plus payload) or raw TTY output into lines. */
 class Frames {
   private rest = new Uint8Array();
   private readonly texts = [new TextDecoder(), new TextDecoder(), new TextDecoder(), new TextDecoder()];
@@ -31,12 +31,12 @@ class Frames {
 
   private readonly isRaw: boolean;
 
-  /** `kind` is the content type of the answer. */
+  /** `kind` is the response's content type. */
   constructor(kind: string | null) {
     this.isRaw = kind !== "application/vnd.docker.multiplexed-stream";
   }
 
-  /** The lines that have no end. */
+  /** Returns any unterminated lines. */
   end(): string[] {
     return this.open.filter(Boolean);
   }
@@ -66,7 +66,7 @@ class Frames {
   }
 }
 
-// Colours of terminals mean nothing here.
+// Terminal escape sequences to strip.
 const ESCAPES = /\u001b\[[0-9;?]*[A-Za-z]|\u001b\][^\u0007]*\u0007|\r/g;
 const STAMP = /^(\d{4}-\d\d-\d\dT[\d:.]+Z) /;
 const ORIGIN = /^(?:com\.docker\.swarm\.[\w.]+=[^, ]*,?)+ /;
@@ -89,7 +89,7 @@ function read(text: string, hasDetails: boolean): Line {
 
 const CLOCK = new Intl.DateTimeFormat("sv", { hour: "2-digit", minute: "2-digit", second: "2-digit" });
 
-/** The time of day, and the day if it is another one. */
+/** Formats a time, including the date if it is not today. */
 function shownTime(stamp: string): string {
   if (!stamp) return "";
   const time = new Date(stamp);
@@ -108,39 +108,39 @@ function row(line: Line): HTMLElement {
     row.append(part);
   };
   add("time", shownTime(line.time), line.time);
-  // A letter, because not everybody sees colours.
+  // Show a letter so that the level is not conveyed by color alone.
   add("i", level ? (level[0] ?? "").toUpperCase() : " ", level);
   if (line.source) add("b", line.source);
   row.append(document.createTextNode(line.text));
   return row;
 }
 
-/** A log of a node. */
+/** A log stream on a node. */
 export interface Source {
   way: string;
-  /** Its path in the API, such as `/containers/ID/logs`. */
+  /** The API path, such as `/containers/ID/logs`. */
   path: string;
-  /** Whose lines these are, if there are others. */
+  /** The line prefix, if there are multiple sources. */
   name?: string;
-  /** Whether its lines name their tasks. */
+  /** Whether lines include task IDs. */
   isService?: boolean;
 }
 
-/** Which lines are shown. */
+/** The log filter. */
 interface Wanted {
-  /** In lower case. */
+  /** Lowercase search text. */
   words: string;
-  /** How many of the levels; all lines without a choice. */
+  /** Number of levels to show, most severe first; 0 shows all lines. */
   worst: number;
 }
 
-/** Reads one source: it may search all that is there, and then follows. */
+/** Reads one source: optionally searches its history, then follows it. */
 class Reader {
-  /** The time of each task's newest line. The tasks of a service don't write in turn. */
+  /** The latest timestamp per task, since lines from different tasks arrive out of order. */
   private readonly seen = new Map<string, string>();
-  /** The next lines of a stack have the level of its first one. */
+  /** The last level per task, which stack trace lines inherit. */
   private readonly levels = new Map<string, Level | undefined>();
-  /** From when on the next connection wants lines. */
+  /** The timestamp from which the next connection resumes. */
   private since = "";
   private socket?: WebSocket;
 
@@ -153,7 +153,7 @@ class Reader {
     return at(this.source.way, `${path}?stdout=1&stderr=1&timestamps=1&${query}${isService ? "&details=1" : ""}`, way);
   }
 
-  /** The wanted lines among those that are newer than `known`. */
+  /** Returns the matching lines that are newer than `known`. */
   private take(texts: string[], known: ReadonlyMap<string, string>): Line[] {
     const { name, isService = false } = this.source;
     const { words, worst } = this.wanted;
@@ -164,16 +164,16 @@ class Reader {
       if (name) line.source = line.source ? `${name}.${line.source}` : name;
       line.level = levelOf(line.text) ?? (isContinued(line.text) ? this.levels.get(task) : undefined);
       this.levels.set(task, line.level);
-      // A line without a time is the daemon's. It may say that a node is missing from the search.
+      // Lines without a timestamp come from the daemon and may report a node missing from the search.
       if (!line.time) return true;
       return `${line.source} ${line.text}`.toLowerCase().includes(words) && (worst === 0 || LEVELS.slice(0, worst).includes(line.level as Level));
     });
   }
 
-  /** Goes through the whole log. Only what is found stays in the browser. */
+  /** Searches the entire log, keeping only matches in memory. */
   async search(found: (lines: Line[], searched: number) => void): Promise<void> {
     const answer = await request(this.address("tail=all"), { signal: this.stop });
-    // The node's clock at the beginning: what is written during the search comes afterwards.
+    // Resume from the start of the search, by the node's clock, to get lines written in the meantime.
     this.since = String(Date.parse(answer.headers.get("Date") ?? new Date().toISOString()) / 1000 - 1);
     const frames = new Frames(answer.headers.get("Content-Type"));
     const take = (texts: string[]) => found(this.take(texts, new Map()), texts.length);
@@ -182,7 +182,7 @@ class Reader {
     take(frames.end());
   }
 
-  /** Follows the log, also over pauses. Without a search before, it begins with the last `tail` lines. */
+  /** Follows the log, reconnecting as needed. Starts with the last `tail` lines unless a search ran first. */
   follow(tail: number, found: (lines: Line[]) => void, trouble: (text: string) => void): void {
     if (this.stop.aborted) return;
     const again = () => setTimeout(() => this.follow(tail, found, trouble), 2_000);
@@ -208,11 +208,11 @@ class Reader {
     socket.onerror = async () => {
       isFailed = true;
       if (this.stop.aborted) return;
-      // A WebSocket doesn't tell why it was refused.
+      // WebSocket errors have no details, so get the reason over HTTP.
       const reason = await request(this.address("tail=0")).then(() => undefined, (reason) => reason);
       if (this.stop.aborted) return;
       if (reason?.status === 403) return trouble(reason.message);
-      trouble("The log can't be read now. It goes on as soon as it can.");
+      trouble("Failed to load logs. Retrying…");
       again();
     };
   }
@@ -220,7 +220,7 @@ class Reader {
 
 const inOrder = (lines: Line[]) => lines.sort((a, b) => Number(a.time > b.time) - Number(a.time < b.time));
 
-/** How far a search is. */
+/** Search progress. */
 interface Search {
   found: number;
   searched: number;
@@ -229,7 +229,7 @@ interface Search {
 
 function outcome({ found, searched, isOver }: Search): string {
   if (!isOver) return `Searching: ${found} of ${many(searched, "line")} so far…`;
-  return `Found ${found} of ${many(searched, "line")}${found > KEPT ? `, and the last ${KEPT} are shown` : ""}.`;
+  return `Found ${found} of ${many(searched, "line")}${found > KEPT ? ` (showing the last ${KEPT})` : ""}.`;
 }
 
 export function Logs({ of }: { of: Source[] }) {
@@ -268,8 +268,8 @@ export function Logs({ of }: { of: Source[] }) {
       if (!state.isOver) return setProgress({ ...state });
       const lines = inOrder(pending);
       pending = [];
-      // A container may write faster than anybody can read.
-      const note = { time: "", source: "", text: `… ${lines.length - AT_ONCE} lines are left out, but a search finds them …` };
+      // Skip lines if a container logs too fast to read.
+      const note = { time: "", source: "", text: `… ${many(lines.length - AT_ONCE, "line")} skipped; search covers the full log …` };
       show(isSearch || lines.length <= AT_ONCE ? lines : [note, ...lines.slice(-AT_ONCE)]);
     }, 250);
     const add = (lines: Line[]) => lines.forEach((line) => pending.push(line));
@@ -283,7 +283,7 @@ export function Logs({ of }: { of: Source[] }) {
         })));
         if (stop.signal.aborted) return;
         const failed = ends.flatMap((end) => (end.status === "rejected" ? [end.reason.message] : []));
-        if (failed.length > 0) setUnsearched(`Not all was searched: ${failed.join("; ")}`);
+        if (failed.length > 0) setUnsearched(`Search results are incomplete: ${failed.join("; ")}`);
         show(inOrder(pending));
         pending = [];
         state.isOver = true;
@@ -310,22 +310,22 @@ export function Logs({ of }: { of: Source[] }) {
   };
   const aside = (
     <div class="tools">
-      <input type="search" placeholder="Search the log" aria-label="Search the log" value={search} onInput={(event) => setSearch(event.currentTarget.value)} />
-      <select aria-label="Levels" value={worst} onChange={(event) => setWorst(Number(event.currentTarget.value))}>
-        <option value={0}>All lines</option>
-        <option value={3}>Info and worse</option>
+      <input type="search" placeholder="Search logs" aria-label="Search logs" value={search} onInput={(event) => setSearch(event.currentTarget.value)} />
+      <select aria-label="Log level" value={worst} onChange={(event) => setWorst(Number(event.currentTarget.value))}>
+        <option value={0}>All levels</option>
+        <option value={3}>Info and above</option>
         <option value={2}>Warnings and errors</option>
         <option value={1}>Errors</option>
       </select>
     </div>
   );
   return (
-    <Card title="Log" aside={aside}>
+    <Card title="Logs" aside={aside}>
       <Trouble text={unsearched || error} />
-      <div class="log" ref={box} onScroll={scrolled} tabIndex={0} role="log" aria-label="Log" aria-live="off" />
+      <div class="log" ref={box} onScroll={scrolled} tabIndex={0} role="log" aria-label="Logs" aria-live="off" />
       <p class="quiet">
         <span role="status" aria-busy={progress?.isOver === false}>{progress && `${outcome(progress)} `}</span>
-        {count === 0 && !progress ? "No lines yet." : isFollowed ? "New lines appear at the end." : "Scroll to the end to follow."}
+        {count === 0 && !progress ? "No logs yet." : isFollowed ? "Following logs." : "Scroll to the bottom to follow logs."}
       </p>
     </Card>
   );

@@ -1,4 +1,4 @@
-// The frame of all pages, and the log-in.
+// Page layout and login.
 
 import { signal } from "@preact/signals";
 import { render, type ComponentChild } from "preact";
@@ -39,7 +39,7 @@ const PAGES: [string, string, () => ComponentChild][] = [
   ["events", "Events", () => <Events />],
 ];
 
-/** Pages that have no place of their own in the menu. */
+/** Maps pages without a menu entry to their parent section. */
 const WITHIN: Record<string, string> = { deploy: "applications", configs: "secrets", registry: "images", tasks: "services" };
 
 function Current() {
@@ -58,10 +58,10 @@ function Current() {
   if (kind === "configs" && first) return <SecretPage key={first} kind="config" id={first} />;
   if (kind === "deploy") return <Deploy key={first} known={first} />;
   const page = PAGES.find(([name]) => name === kind);
-  return <>{page ? page[2]() : <Page title="Not found"><p>There is no such page.</p></Page>}</>;
+  return <>{page ? page[2]() : <Page title="Not found"><p>This page does not exist.</p></Page>}</>;
 }
 
-/** Says that the manager doesn't answer, and offers the others. */
+/** Reports an unresponsive manager and offers to switch to another. */
 function Silence({ since }: { since: number }) {
   const others = [...nodes.value.values()].filter((node) => node.Role === "manager" && node.State === "ready" && node.ID !== here.value?.NodeID);
   others.sort((a, b) => a.Name.localeCompare(b.Name));
@@ -69,12 +69,12 @@ function Silence({ since }: { since: number }) {
   const [first] = others;
   return (
     <div class="banner">
-      <p role="alert">{here.value?.Name ?? "The manager"} last answered {ago(since / 1000)}. This page goes on as soon as it answers.</p>
-      {served.length > 0 && <p class="actions">{served.map((node) => <button key={node.ID} type="button" onClick={() => goOnAt(node.Panel ?? "")}>Go on at {node.Name}</button>)}</p>}
+      <p role="alert">{here.value?.Name ?? "The manager"} last responded {ago(since / 1000)}. Reconnecting…</p>
+      {served.length > 0 && <p class="actions">{served.map((node) => <button key={node.ID} type="button" onClick={() => goOnAt(node.Panel ?? "")}>Switch to {node.Name}</button>)}</p>}
       {served.length === 0 && first && (
         <>
-          <p>Or ask another manager: {others.map((node) => `${node.Name} (${node.Addr})`).join(", ")}.</p>
-          <Command text={`gantry -H ${quoted(`ssh://${first.Addr.includes(":") ? `[${first.Addr}]` : first.Addr}`)} panel`} />
+          <p>You can also connect to another manager: {others.map((node) => `${node.Name} (${node.Addr})`).join(", ")}.</p>
+          <Command text={`gantry -H ${quoted(`ssh://${first.Addr.includes(":") ? `[${first.Addr}]` : first.Addr}`)} dashboard`} />
         </>
       )}
     </div>
@@ -86,24 +86,24 @@ function Frame() {
   usePolled(refreshStatus, 5_000, here.value);
   const [kind = ""] = route.value;
   const section = WITHIN[kind] ?? kind;
-  // On a telephone, the menu is there only when somebody wants it.
+  // On phones, the menu is collapsed by default.
   const [isOpen, setOpen] = useState(false);
   return (
     <>
       <a class="skip" href="#main" onClick={(event) => {
         event.preventDefault();
         document.querySelector("main")?.focus();
-      }}>Skip to the content</a>
-      <nav aria-label="Pages">
+      }}>Skip to content</a>
+      <nav aria-label="Main">
         <a class="brand" href={to()}><img src="/icon.svg" alt="" width="28" height="28" /> Gantry</a>
         <button type="button" class="menu" aria-expanded={isOpen} aria-controls="pages" onClick={() => setOpen(!isOpen)}>
-          {PAGES.find(([name]) => name === section)?.[1] ?? "Pages"} <span aria-hidden="true">▾</span>
+          {PAGES.find(([name]) => name === section)?.[1] ?? "Menu"} <span aria-hidden="true">▾</span>
         </button>
         <ul id="pages" class={isOpen ? "open" : ""} onClick={() => setOpen(false)}>
           {PAGES.map(([name, title]) => (
             <li key={name}>
               <a href={to(name)} aria-current={name === section ? "page" : undefined}>
-                {title}{name === "" && firing.value.length > 0 && <span class="count" title="Things that need attention">{firing.value.length}</span>}
+                {title}{name === "" && firing.value.length > 0 && <span class="count" title="Active alerts">{firing.value.length}</span>}
               </a>
             </li>
           ))}
@@ -125,7 +125,7 @@ function Frame() {
   );
 }
 
-/** Why the last log-in has failed. */
+/** The last login error. */
 const refusal = signal("");
 const refuse = (reason: Error) => void (refusal.value = reason.message);
 
@@ -142,8 +142,8 @@ function LogIn() {
     <main class="login">
       <form onSubmit={submit}>
         <h1><img src="/icon.svg" alt="" width="40" height="40" /> Gantry</h1>
-        <p><code>gantry dashboard</code> opens this page without a password.</p>
-        <label>User<input name="user" autocomplete="username" required /></label>
+        <p>Run <code>gantry dashboard</code> to log in without a password.</p>
+        <label>Username<input name="user" autocomplete="username" required /></label>
         <label>Password<input name="password" type="password" autocomplete="current-password" required /></label>
         {refusal.value && <p class="error" role="alert">{refusal.value}</p>}
         <button type="submit" class="main">Log in</button>
@@ -161,7 +161,7 @@ function App() {
 async function start(): Promise<void> {
   const token = /^#token=([\w.-]+)/.exec(location.hash)?.[1];
   if (token) {
-    // The link is good once, so it must not stay in the history.
+    // Remove the single-use token from the browser history.
     history.replaceState(null, "", "/#/");
     route.value = [];
     await enter({ Token: token }).catch(refuse);
@@ -173,7 +173,7 @@ async function start(): Promise<void> {
   const isKnown = () => ask("/api/here/_ping").then(() => true, () => false);
   if (location.search === HANDOVER) {
     history.replaceState(null, "", `/${location.hash}`);
-    // Nobody replaces a session that is good.
+    // Never replace a valid session.
     if (!(await isKnown())) await takeOver();
     window.opener = null;
   }

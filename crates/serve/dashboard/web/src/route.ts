@@ -1,4 +1,4 @@
-// Which page is shown. The address after # names it, so links and the browser's buttons work.
+// Hash-based routing, so that links and browser navigation work.
 
 import { signal } from "@preact/signals";
 
@@ -11,13 +11,13 @@ export const route = signal<string[]>(read());
 addEventListener("hashchange", () => {
   const before = route.value;
   route.value = read();
-  // Tabs stay where they are.
+  // Keep the scroll position and focus when switching tabs.
   if (before[0] === route.value[0] && before[1] === route.value[1] && before[1]) return;
   scrollTo(0, 0);
   document.querySelector<HTMLElement>("main")?.focus({ preventScroll: true });
 });
 
-/** The address of a page. */
+/** Returns a page's URL. */
 export function to(...parts: string[]): string {
   return `#/${parts.map(encodeURIComponent).join("/")}`;
 }

@@ -1,4 +1,4 @@
-// Specifications: shown without what looks like a secret, and compared.
+// Spec viewer and diff, with likely secrets redacted.
 
 import { useState } from "preact/hooks";
 import { filters, get, read, type Json } from "./api";
@@ -6,7 +6,7 @@ import type { ReleaseInput, ReleaseStatus } from "./schema";
 import { Card, Trouble, usePolled } from "./ui";
 import { ago } from "./words";
 
-/** Each value of a document with its path. Variables have their names there, so that one more changes no other. */
+/** Flattens a document into paths and values. Variables are keyed by name so that adding one does not shift the others. */
 function lines(value: Json, path = "", found = new Map<string, string>()): Map<string, string> {
   if (Array.isArray(value)) {
     value.forEach((inner, place) => {
@@ -24,7 +24,7 @@ function lines(value: Json, path = "", found = new Map<string, string>()): Map<s
 const SECRET = /PASS|PWD|SECRET|TOKEN|KEY|CREDENTIAL|AUTH|SALT|COOKIE|SIGNATURE|PRIVATE|(?:^|_)(?:SK|PW|PIN)(?:_|$)/i;
 const HIDDEN = "••••••";
 
-/** A text without what looks like a secret: after a telling name, a telling flag, or in an address. */
+/** Redacts likely secrets in a string: values of sensitive names and flags, and URL passwords. */
 function hideText(text: string): string {
   return text
     .replace(/^([\w.-]+)=(.+)$/s, (whole, name: string) => (SECRET.test(name) ? `${name}=${HIDDEN}` : whole))
@@ -33,7 +33,7 @@ function hideText(text: string): string {
     .replace(/\b(password|passwd|pwd)=[^\s;&"']+/gi, `$1=${HIDDEN}`);
 }
 
-/** The document without what looks like a secret. */
+/** Redacts likely secrets in a document. */
 export function hide(value: Json, name = ""): Json {
   if (typeof value === "string") return name && SECRET.test(name) && !/Key(?:s|words)?$|^GantryHostConfig$|^Secret(?:ID|Name)$/.test(name) ? HIDDEN : hideText(value);
   if (Array.isArray(value)) {
@@ -43,18 +43,18 @@ export function hide(value: Json, name = ""): Json {
   return Object.fromEntries(Object.entries(value).map(([key, inner]) => [key, hide(inner, typeof inner === "string" ? key : "")]));
 }
 
-/** Options and labels as facts. */
+/** Converts options and labels to rows for `Facts`. */
 export function settings(...all: (Record<string, string> | null | undefined)[]): [string, string][] {
   return all.flatMap((one) => Object.entries<string>(hide(one ?? {})));
 }
 
-/** A file without what looks like a secret: JSON, or lines such as `name = value` and `name: value`. */
+/** Redacts likely secrets in a file: JSON, or lines such as `name = value` and `name: value`. */
 export function hideFile(text: string): string {
   try {
     const document = JSON.parse(text);
     if (document !== null && typeof document === "object") return JSON.stringify(hide(document), null, 2);
   } catch {
-    // It is another kind of text.
+    // Not JSON.
   }
   const setting = /^(\s*(?:export\s+|-\s+)?["']?([\w.-]+)["']?\s*(?:[=:]\s*|\s))(\S.*)$/;
   return text.split("\n").map((line) => {
@@ -63,7 +63,7 @@ export function hideFile(text: string): string {
   }).join("\n");
 }
 
-/** A document as people read it. */
+/** Shows a formatted, redacted document. */
 export function Document({ value }: { value: Json }) {
   return <pre class="document" tabIndex={0}>{typeof value === "string" ? hideFile(value) : JSON.stringify(hide(value), null, 2)}</pre>;
 }
@@ -72,13 +72,13 @@ interface Version {
   key: string;
   name: string;
   spec: Json;
-  /** Of former tasks only the part about containers is known. */
+  /** Set for versions recovered from old tasks, which only have the task template. */
   isPartial?: boolean;
 }
 
 export type Release = Required<ReleaseInput> & ReleaseStatus & { Created: string };
 
-/** The releases of an application, the newest first. */
+/** Fetches an application's releases, newest first. */
 export async function releases(application: string, signal?: AbortSignal): Promise<Release[]> {
   const label = [`com.docker.stack.namespace=${application}`];
   const found = await read("here", "ListReleaseResources", { filters: JSON.stringify({ label }) }, signal);
@@ -88,15 +88,15 @@ export async function releases(application: string, signal?: AbortSignal): Promi
   return all.sort((a, b) => b.Number - a.Number);
 }
 
-/** All versions of a service that the managers still know, the newest first. */
+/** Fetches all retained versions of a service, newest first. */
 async function versions(id: string, application: string | undefined, signal: AbortSignal): Promise<Version[]> {
   const [service, tasks, kept] = await Promise.all([
     get("here", `/services/${id}`, signal),
     get("here", `/tasks?${filters({ service: [id] })}`, signal),
     application ? releases(application, signal) : [],
   ]);
-  const all: Version[] = [{ key: "now", name: "now", spec: service.Spec }];
-  if (service.PreviousSpec) all.push({ key: "before", name: "before the last change", spec: service.PreviousSpec });
+  const all: Version[] = [{ key: "now", name: "current", spec: service.Spec }];
+  if (service.PreviousSpec) all.push({ key: "before", name: "previous", spec: service.PreviousSpec });
   for (const release of kept) {
     const spec = Object.values(release.Services).find((spec) => spec.Name === service.Spec.Name);
     if (spec) all.push({ key: `release ${release.Number}`, name: `release ${release.Number}, ${ago(release.Created)}`, spec });
@@ -108,23 +108,23 @@ async function versions(id: string, application: string | undefined, signal: Abo
     const own = text(task.Spec);
     if (seen.has(own)) continue;
     seen.add(own);
-    all.push({ key: task.ID, name: `containers made ${ago(task.CreatedAt)}`, spec: { TaskTemplate: task.Spec }, isPartial: true });
+    all.push({ key: task.ID, name: `tasks created ${ago(task.CreatedAt)}`, spec: { TaskTemplate: task.Spec }, isPartial: true });
   }
   return all;
 }
 
-/** The specification of a service, and what differs between two versions of it. */
+/** Shows a service's spec and a diff between two versions. */
 export function Specification({ id, application }: { id: string; application: string | undefined }) {
   const [all, error] = usePolled((signal) => versions(id, application, signal), 5_000, id, application);
   return <><Trouble text={error} />{all && <Versions all={all} />}</>;
 }
 
-/** The specification of something that never changes. */
+/** Shows an immutable object's spec. */
 export function Fixed({ spec }: { spec: Json }) {
-  return <Card title="Specification"><Document value={spec} /></Card>;
+  return <Card title="Spec"><Document value={spec} /></Card>;
 }
 
-/** The newest of some specifications, and what differs between any two. */
+/** Shows a spec, by default the latest, and a diff between any two versions. */
 export function Versions({ all }: { all: Version[] }) {
   const [from, setFrom] = useState("");
   const [to, setTo] = useState("now");
@@ -141,12 +141,12 @@ export function Versions({ all }: { all: Version[] }) {
   return (
     <>
       {old && (
-        <Card title="What differs" aside={<div class="tools">{choice("From", old, setFrom)}{choice("to", fresh, setTo)}</div>}>
-          {(old.isPartial || fresh.isPartial) && <p class="quiet">Of the older one, the managers only know what its containers were made with.</p>}
+        <Card title="Changes" aside={<div class="tools">{choice("From", old, setFrom)}{choice("to", fresh, setTo)}</div>}>
+          {(old.isPartial || fresh.isPartial) && <p class="quiet">Only the task template is available for the older version.</p>}
           <Difference old={old} fresh={fresh} />
         </Card>
       )}
-      <Card title={`Specification ${fresh.name}`}>
+      <Card title={`Spec (${fresh.name})`}>
         <Document value={fresh.spec} />
       </Card>
     </>
@@ -158,8 +158,8 @@ function Difference({ old, fresh }: { old: Version; fresh: Version }) {
   const part = ({ spec }: Version) => (isPartial ? { TaskTemplate: spec.TaskTemplate } : spec);
   const [before, after] = [lines(part(old)), lines(part(fresh))];
   const changed = [...new Set([...before.keys(), ...after.keys()])].filter((path) => before.get(path) !== after.get(path));
-  if (changed.length === 0) return <p class="quiet">Nothing.</p>;
-  // A changed password is a change, too, but nobody sees it.
+  if (changed.length === 0) return <p class="quiet">No changes.</p>;
+  // Changed secrets appear in the diff, but redacted.
   const [shownBefore, shownAfter] = [lines(hide(part(old))), lines(hide(part(fresh)))];
   return (
     <ul class="changes">

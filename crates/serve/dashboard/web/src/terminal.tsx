@@ -1,4 +1,4 @@
-// A shell in a container of any node. It is loaded when somebody opens one.
+// Container terminal for any node. Loaded on demand.
 
 import { FitAddon } from "@xterm/addon-fit";
 import { Terminal as Screen } from "@xterm/xterm";
@@ -6,7 +6,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { act, at, connect } from "./api";
 import { Trouble } from "./ui";
 
-/** bash where there is one. */
+/** Prefers bash if it is installed. */
 const SHELL = ["/bin/sh", "-c", "command -v bash >/dev/null 2>&1 && exec bash; exec sh"];
 
 export default function Terminal({ way, container }: { way: string; container: string }) {
@@ -50,7 +50,7 @@ export default function Terminal({ way, container }: { way: string; container: s
   return (
     <>
       <Trouble text={error} />
-      {(isOver || error) && <p><button type="button" onClick={() => setTurn(turn + 1)}>Start another shell</button></p>}
+      {(isOver || error) && <p><button type="button" onClick={() => setTurn(turn + 1)}>Start new session</button></p>}
       <div class="terminal" ref={place} />
     </>
   );

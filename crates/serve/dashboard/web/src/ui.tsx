@@ -1,4 +1,4 @@
-// The parts that all pages are made of.
+// Shared UI components.
 
 import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
@@ -40,7 +40,7 @@ export function Card({ title, aside, children }: Children & { title: string; asi
 
 const SIGNS: Record<Mood, string> = { good: "●", busy: "◐", bad: "▲", off: "○" };
 
-/** A state, told by a sign, a colour and its word. */
+/** Shows a state as an icon, a color and a label. */
 export function State({ state, as }: { state: string; as?: Mood }) {
   const how = as ?? mood(state);
   return (
@@ -53,13 +53,13 @@ export function State({ state, as }: { state: string; as?: Mood }) {
 export interface Row {
   key: string;
   cells: ComponentChildren[];
-  /** What the search looks at. */
+  /** Searchable text. */
   text?: string;
 }
 
 const AT_ONCE = 200;
 
-/** A sentence in which commands stand between backticks. */
+/** Renders text between backticks as code. */
 function withCode(text: string): ComponentChildren {
   return text.split("`").map((part, place) => (place % 2 ? <code key={place}>{part}</code> : part));
 }
@@ -68,14 +68,14 @@ function isEmpty(cell: ComponentChildren): boolean {
   return cell === undefined || cell === null || cell === false || cell === "";
 }
 
-/** A list with a search. Of long lists the first rows are shown. */
+/** A searchable table. Long tables initially show only the first rows. */
 export function List({ head, rows, none, label }: { head: string[]; rows: Row[] | undefined; none: string; label: string }) {
   const [search, setSearch] = useState("");
   const [limit, setLimit] = useState(AT_ONCE);
   if (!rows) return <p class="quiet">Loading…</p>;
   const words = search.toLowerCase().split(/\s+/);
   const found = rows.filter((row) => words.every((word) => (row.text ?? row.key).toLowerCase().includes(word)));
-  // A column in which nobody has anything only takes room.
+  // Hide empty columns.
   const columns = head.flatMap((name, place) => (rows.some((row) => !isEmpty(row.cells[place])) ? [{ name, place }] : []));
   return (
     <>
@@ -83,7 +83,7 @@ export function List({ head, rows, none, label }: { head: string[]; rows: Row[] 
         <input type="search" class="search" placeholder={`Search ${label}`} aria-label={`Search ${label}`} value={search}
           onInput={(event) => setSearch(event.currentTarget.value)} />
       )}
-      {found.length === 0 ? <p class="quiet">{rows.length === 0 ? withCode(none) : "Nothing matches."}</p> : (
+      {found.length === 0 ? <p class="quiet">{rows.length === 0 ? withCode(none) : "No results."}</p> : (
         <div class="scroll" tabIndex={0} role="region" aria-label={label}>
           <table>
             <thead>
@@ -117,7 +117,7 @@ export function Facts({ facts }: { facts: [string, ComponentChildren][] }) {
   );
 }
 
-/** A command line that does the same. */
+/** Shows a CLI command with a copy button. */
 export function Command({ text }: { text: string }) {
   const [isCopied, setCopied] = useState(false);
   const copy = async () => {
@@ -133,19 +133,19 @@ export function Command({ text }: { text: string }) {
   );
 }
 
-/** Something that the user is asked before it is done. */
+/** A confirmation dialog. */
 export interface Question {
   title: string;
   text?: ComponentChildren;
-  /** What the button says. */
+  /** The confirm button's label. */
   verb: string;
   isDangerous?: boolean;
-  /** A value that the user gives. */
+  /** An input field. */
   input?: { label: string; value: string; type?: string; min?: number };
-  /** Something that is done only if the user ticks it. */
+  /** An opt-in checkbox. */
   option?: { label: string; details: string[] } | false;
   command: (value: string, isChosen: boolean) => string;
-  /** Does it, and may say how far it is. What it returns is told instead of "done". */
+  /** Runs the action, optionally reporting progress. A returned string replaces the default success message. */
   run: (value: string, isChosen: boolean, say: (words: string) => void) => Promise<unknown>;
 }
 
@@ -163,7 +163,7 @@ export function tell(text: string, isBad = false): void {
   setTimeout(() => (notes.value = notes.value.filter((note) => note.id !== id)), isBad ? 15_000 : 4_000);
 }
 
-/** Shows questions and notes over every page. */
+/** Renders dialogs and notifications above the page. */
 export function Overlays() {
   return (
     <>
@@ -190,7 +190,7 @@ function Dialog({ question: own }: { question: Question }) {
     setError("");
     try {
       const words = await run(value, isChosen, setProgress);
-      // The user may have closed this one and opened another.
+      // The user may have closed this dialog and opened another.
       if (question.value === own) question.value = undefined;
       tell(typeof words === "string" && words ? words : `${title}: done`);
     } catch (reason) {
@@ -218,7 +218,7 @@ function Dialog({ question: own }: { question: Question }) {
             <ul class="dots quiet">{option.details.map((detail) => <li key={detail}>{detail}</li>)}</ul>
           </div>
         )}
-        <p class="quiet">This does the same:</p>
+        <p class="quiet">Equivalent command:</p>
         <Command text={command(value, isChosen)} />
         {error && <p class="error" role="alert">{error}</p>}
         {isBusy && progress && <p class="quiet" role="status">{progress}</p>}
@@ -231,7 +231,10 @@ function Dialog({ question: own }: { question: Question }) {
   );
 }
 
-/** Tabs below a page's title. The chosen one is the last part of the address. */
+/** Labels for tabs whose display text differs from their route name. */
+const TAB_LABELS: Record<string, string> = { Parts: "Workloads", Log: "Logs", Specification: "Spec" };
+
+/** Page tabs. The last URL segment selects the active tab. */
 export function Tabs({ names, page }: { names: string[]; page: string[] }) {
   const chosen = chosenTab(names, page);
   const choose = (name: string) => (location.hash = to(...page, name.toLowerCase()));
@@ -247,7 +250,7 @@ export function Tabs({ names, page }: { names: string[]; page: string[] }) {
     <div class="tabs" role="tablist" onKeyDown={move}>
       {names.map((name) => (
         <button key={name} type="button" role="tab" aria-selected={name === chosen} tabIndex={name === chosen ? 0 : -1}
-          onClick={() => choose(name)}>{name}</button>
+          onClick={() => choose(name)}>{TAB_LABELS[name] ?? name}</button>
       ))}
     </div>
   );
@@ -258,7 +261,7 @@ export function chosenTab(names: string[], page: string[]): string {
   return names.find((name) => name.toLowerCase() === word) ?? names[0] ?? "";
 }
 
-/** Reads something again and again while the page is open. */
+/** Polls `read` while the component is mounted. */
 export function usePolled<T>(read: (signal: AbortSignal) => Promise<T>, every: number, ...on: unknown[]): [T | undefined, string, () => void] {
   const [value, setValue] = useState<T>();
   const [error, setError] = useState("");

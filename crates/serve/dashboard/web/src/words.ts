@@ -1,14 +1,14 @@
-// Numbers, times and states for people.
+// Formatting of numbers, times and states.
 
 import { signal } from "@preact/signals";
 
-/** Changes once a second, for ages that grow. */
+/** Ticks every second to refresh relative times. */
 export const now = signal(Date.now());
 setInterval(() => (now.value = Date.now()), 1_000);
 
 const UNITS = ["B", "kB", "MB", "GB", "TB"];
 
-/** A size as Docker writes it. */
+/** Formats a size like Docker. */
 export function bytes(size: number): string {
   let unit = 0;
   while (size >= 1000 && unit < UNITS.length - 1) {
@@ -19,10 +19,10 @@ export function bytes(size: number): string {
 }
 
 export function percent(value: number): string {
-  return `${value >= 10 ? Math.round(value) : value.toFixed(1)} %`;
+  return `${value >= 10 ? Math.round(value) : value.toFixed(1)}%`;
 }
 
-/** How long ago something was. */
+/** Formats a relative time. */
 export function ago(time: string | number | undefined): string {
   const at = typeof time === "number" ? time * 1000 : Date.parse(time ?? "");
   if (!at || at < 0) return "never";
@@ -38,17 +38,17 @@ export function many(number: number, one: string, more = `${one}s`): string {
   return `${number} ${number === 1 ? one : more}`;
 }
 
-/** A container's name without the ids that the managers put there: `web.1`. */
+/** Strips generated IDs from a container name: `web.1`. */
 export function container(name: string): string {
   return name.replace(/^\//, "").replace(/(?:\.[a-z0-9]{25})+$/, "") || name;
 }
 
-/** A word of a command line that people may copy. Labels can have anything in them. */
+/** Shell-quotes an argument for a copyable command. Labels can contain arbitrary characters. */
 export function quoted(word: string): string {
   return /^[\w.@%+=:,/-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
 }
 
-/** The part of an image's name that people know it by. */
+/** Returns the familiar form of an image reference. */
 export function image(name: string): string {
   return name.replace(/@sha256:.*/, "").replace(/^(?:docker\.io\/(?:library\/)?)/, "").replace(/^sha256:(.{12}).*/, "$1");
 }

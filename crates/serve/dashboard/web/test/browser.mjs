@@ -1,7 +1,7 @@
-// Drives the panel in a real browser: `node browser.mjs CASE ADDRESS`. The system tests of the area `panel` run it.
+// Drives the dashboard in a real browser: `node browser.mjs CASE ADDRESS`. Run by the `dashboard` acceptance tests.
 // package.json pins Playwright to a version that still runs on Debian 12's Node.js 18.
 //
-// With SCREENSHOTS=FOLDER, some cases also take the pictures of the documentation.
+// With SCREENSHOTS=DIR, some cases also take the documentation screenshots.
 
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -9,7 +9,7 @@ import { createRequire } from "node:module";
 import { chromium } from "playwright-core";
 
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
-/** How long something may take that containers are started or stopped for. */
+/** Timeout for steps that start or stop containers. */
 const LONG = 60_000;
 
 const PAGES = ["Overview", "Applications", "Services", "Containers", "Nodes", "Traffic", "Networks", "Volumes", "Images", "Secrets", "Events"];
@@ -21,17 +21,17 @@ function check(holds, otherwise) {
 const see = (page, text, timeout = LONG) => page.getByText(text).first().waitFor({ timeout });
 const press = (page, name) => page.getByRole("button", { name, exact: true }).first().click();
 
-/** Opens a page by the menu. */
+/** Opens a page from the menu. */
 async function open(page, name) {
   await page.getByRole("navigation").getByRole("link", { name }).first().click();
   await page.getByRole("heading", { level: 1 }).filter({ hasText: name }).waitFor();
-  // Lists come after the page.
+  // Lists load after the page renders.
   await page.getByText("Loading…").first().waitFor({ state: "detached", timeout: LONG });
 }
 
-/** What the rules of accessibility say about the page: all of them, or only some. */
+/** Returns accessibility violations, for all rules or only those in `runOnly`. */
 async function findings(page, runOnly) {
-  // The pages allow no scripts of others, but the debugger may run one. It is long, so each document gets it once.
+  // The CSP blocks external scripts, so inject axe through the debugger. It is large, so do it once per document.
   if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe);
   return page.evaluate(async (runOnly) => {
     const { violations } = await axe.run(document, { resultTypes: ["violations"], ...(runOnly && { runOnly }) });
@@ -39,18 +39,18 @@ async function findings(page, runOnly) {
   }, runOnly);
 }
 
-/** The dark changes nothing but colours. */
+/** Dark mode only changes colors. */
 const COLOURS = ["color-contrast", "link-in-text-block"];
 
-/** Looks at a page in the light, in the dark and on a telephone. */
+/** Checks a page in light mode, in dark mode and at phone width. */
 async function inspect(page, name) {
   for (const [colorScheme, width] of [["light", 1280], ["dark", 1280], ["light", 390]]) {
     await page.emulateMedia({ colorScheme });
     await page.setViewportSize({ width, height: 800 });
     const found = await findings(page, colorScheme === "dark" ? COLOURS : undefined);
-    check(found.length === 0, `${name}, ${colorScheme}, ${width} points wide:\n${found.join("\n")}`);
+    check(found.length === 0, `${name}, ${colorScheme}, ${width} px wide:\n${found.join("\n")}`);
     const isTooWide = await page.evaluate(() => document.documentElement.scrollWidth > document.documentElement.clientWidth);
-    check(!isTooWide, `${name} is wider than ${width} points`);
+    check(!isTooWide, `${name} is wider than ${width} px`);
   }
   await page.setViewportSize({ width: 1280, height: 800 });
 }
@@ -68,18 +68,18 @@ const tab = (page, name) => page.getByRole("tab", { name }).click();
 const curve = (page, name) => page.getByRole("img", { name }).first().waitFor({ timeout: LONG });
 const cell = (page, list, text) => page.getByRole("region", { name: list, exact: true }).getByRole("cell", { name: text }).first().waitFor({ timeout: LONG });
 
-/** Goes to a link or a button with the tab key, and presses the enter key there. */
+/** Tabs to a link or button and presses Enter. */
 async function key(page, role, name) {
   const target = await page.getByRole(role, { name, exact: true }).last().elementHandle();
   for (let presses = 0; !(await target.evaluate((own) => own === document.activeElement)); presses += 1) {
     check(presses < 60, `the tab key doesn't reach ${name}`);
     await page.keyboard.press("Tab");
   }
-  check(await target.evaluate((own) => getComputedStyle(own).outlineStyle !== "none"), `nobody sees that ${name} has the focus`);
+  check(await target.evaluate((own) => getComputedStyle(own).outlineStyle !== "none"), `${name} has no visible focus indicator`);
   await page.keyboard.press("Enter");
 }
 
-/** Notes all that the page is told from now on. */
+/** Records all subsequent API responses and WebSocket messages. */
 function overhear(page) {
   const heard = [];
   page.on("response", (answer) => answer.url().includes("/api/") && answer.text().then((text) => heard.push(text), () => {}));
@@ -87,36 +87,36 @@ function overhear(page) {
   return heard;
 }
 
-/** Each of the two tasks of `talker` has begun with an error, which 3000 lines have buried. Now it counts the seconds. */
+/** Both `talker` tasks log an error, then 3000 lines, then one tick per second. */
 async function logs(page) {
   const lines = page.locator(".log > div");
   const grows = async () => {
     const ticks = (await lines.filter({ hasText: "tick" }).allTextContents()).map((line) => Number(line.split(" ").pop()));
     await lines.filter({ hasText: new RegExp(`tick ${Math.max(0, ...ticks) + 2}$`) }).first().waitFor({ timeout: LONG });
   };
-  await tab(page, "Log");
+  await tab(page, "Logs");
   await lines.filter({ hasText: "tick" }).first().waitFor({ timeout: LONG });
   await grows();
-  check((await lines.filter({ hasText: "needle" }).count()) === 0, "the first lines are loaded anyway");
-  await page.getByLabel("Search the log").fill("NEEDLE");
+  check((await lines.filter({ hasText: "needle" }).count()) === 0, "the oldest lines were loaded without a search");
+  await page.getByLabel("Search logs").fill("NEEDLE");
   await see(page, /Found 2 of 6\d{3} lines/);
   const found = (await lines.allTextContents()).map((line) => line.split("ERROR ").pop()).sort();
-  check(found.join() === "needle of 1,needle of 2", `the search finds ${found}`);
-  await page.getByLabel("Levels").selectOption("Errors");
-  await page.getByLabel("Search the log").fill("");
-  // With the line of the stack below each.
+  check(found.join() === "needle of 1,needle of 2", `unexpected search results: ${found}`);
+  await page.getByLabel("Log level").selectOption("Errors");
+  await page.getByLabel("Search logs").fill("");
+  // Each error includes one stack trace line.
   await see(page, /Found 4 of 6\d{3} lines/);
-  check((await lines.count()) === 4, "other lines than errors are shown");
-  await page.getByLabel("Search the log").fill("tick");
+  check((await lines.count()) === 4, "non-error lines are shown");
+  await page.getByLabel("Search logs").fill("tick");
   await see(page, "Found 0 of");
-  await page.getByLabel("Levels").selectOption("All lines");
+  await page.getByLabel("Log level").selectOption("All levels");
   await see(page, /Found [1-9]\d* of/);
   await grows();
   const all = await lines.allTextContents();
-  check(new Set(all).size === all.length && all.every((line) => line.includes("tick")), `a search that goes on shows ${all}`);
+  check(new Set(all).size === all.length && all.every((line) => line.includes("tick")), `unexpected lines while following a search: ${all}`);
 }
 
-/** Tasks that wait, that run, and that have replaced another. */
+/** Checks pending, running and replacement tasks. */
 async function tasks(page) {
   const first = async (service) => {
     await open(page, "Services");
@@ -126,29 +126,29 @@ async function tasks(page) {
   };
   await first("nowhere");
   for (const text of ["pending", "no suitable node"]) await cell(page, "tasks", text);
-  await tab(page, "Log");
-  await see(page, "It has no container.");
+  await tab(page, "Logs");
+  await see(page, "This task has no container.");
   await first("shop_web");
   await cell(page, "tasks", "shutdown");
   await inspect(page, "task");
   if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/task.png` });
-  await tab(page, "Specification");
+  await tab(page, "Spec");
   await see(page, "ContainerSpec.Env[COLOUR]");
   await first("talker");
   await tab(page, "Events");
   await cell(page, "events", "container start");
-  await tab(page, "Log");
+  await tab(page, "Logs");
   await see(page, /tick \d+$/);
   await tab(page, "Usage");
   await curve(page, /^Processes: [1-9]/);
   await page.getByRole("main").getByRole("link", { name: /^[0-9a-f]{12}$/ }).click();
   await page.getByRole("heading", { level: 1, name: /^talker/ }).filter({ hasNotText: /^talker\.1$/ }).waitFor();
   await tab(page, "Usage");
-  await curve(page, /^Size of volumes: [\d.]+ MB/);
+  await curve(page, /^Volume size: [\d.]+ MB/);
   await page.getByRole("main").getByRole("link", { name: "notes" }).click();
   await page.getByRole("heading", { level: 1, name: "notes" }).waitFor();
-  await page.getByLabel("Time").selectOption("Last day");
-  await curve(page, /^Size of volumes: [\d.]+ [kM]B/);
+  await page.getByLabel("Time range").selectOption("Last 24 hours");
+  await curve(page, /^Volume size: [\d.]+ [kM]B/);
 }
 
 const CASES = {
@@ -156,11 +156,11 @@ const CASES = {
     const shots = process.env.SCREENSHOTS;
     for (const name of PAGES) {
       await open(page, name);
-      if (name === "Traffic") await see(page, "shop_worker calls shop_web");
-      if (name === "Volumes") await cell(page, "volumes of services", "shop_data");
+      if (name === "Traffic") await see(page, "shop_worker connects to shop_web");
+      if (name === "Volumes") await cell(page, "service volumes", "shop_data");
       if (name === "Overview") {
-        await see(page, "All is well");
-        // Nodes look at themselves every ten seconds.
+        await see(page, "No active alerts");
+        // Nodes sample metrics every ten seconds.
         await page.getByRole("meter", { name: "Memory" }).nth(2).waitFor({ timeout: LONG });
       }
       const file = name.toLowerCase();
@@ -169,18 +169,18 @@ const CASES = {
     }
     await open(page, "Services");
     await page.getByRole("link", { name: "shop_web" }).click();
-    for (const tab of ["Log", "Usage", "Specification", "Tasks"]) {
+    for (const tab of ["Logs", "Usage", "Spec", "Tasks"]) {
       await page.getByRole("tab", { name: tab }).click();
       if (tab === "Usage") {
-        for (const span of ["Last day", "Last hour"]) {
-          await page.getByLabel("Time").selectOption(span);
-          // The worker calls it each second.
-          for (const name of [/^Processor: \d/, /^Memory: [1-9]/, /^Network: [1-9]/, /^Disk: \d/, /^Processes: [1-9]/]) await curve(page, name);
+        for (const span of ["Last 24 hours", "Last hour"]) {
+          await page.getByLabel("Time range").selectOption(span);
+          // The worker sends a request every second.
+          for (const name of [/^CPU: \d/, /^Memory: [1-9]/, /^Network: [1-9]/, /^Disk: \d/, /^Processes: [1-9]/]) await curve(page, name);
         }
       }
-      // Curves need some time to be worth a picture.
+      // Collect enough chart data for a screenshot.
       if (tab === "Usage" && shots) await page.waitForTimeout(90_000);
-      if (tab === "Specification") {
+      if (tab === "Spec") {
         const text = await page.locator("pre.document").innerText();
         check(text.includes("SHOP_PASSWORD=•") && !text.includes("hunter2"), "a password is shown");
       }
@@ -190,19 +190,19 @@ const CASES = {
     }
   },
 
-  /** From each thing to the next by the links between them. */
+  /** Follows the links between detail pages. */
   async things(page) {
     const heard = overhear(page);
-    // The socket of the live picture was opened before anybody listened.
+    // Reload, because the live WebSocket opened before recording started.
     await page.getByRole("navigation").waitFor();
     await page.reload();
     await open(page, "Applications");
     await follow(page, "shop");
-    for (const tab of ["Log", "Usage", "Releases"]) {
+    for (const tab of ["Logs", "Usage", "Releases"]) {
       await page.getByRole("tab", { name: tab }).click();
-      // Both services in one log.
-      if (tab === "Log") for (const text of [/^web\.\d/, /^worker\.\d/]) await see(page, text);
-      if (tab === "Usage") await see(page, "Processor");
+      // The log combines both services.
+      if (tab === "Logs") for (const text of [/^web\.\d/, /^worker\.\d/]) await see(page, text);
+      if (tab === "Usage") await see(page, "CPU");
       if (tab === "Releases") await see(page, "2 releases");
       await inspect(page, `application, ${tab}`);
     }
@@ -211,9 +211,9 @@ const CASES = {
     await page.getByRole("dialog").getByRole("button", { name: "Roll back" }).click();
     await see(page, "3 releases");
 
-    await page.getByRole("tab", { name: "Parts" }).click();
+    await page.getByRole("tab", { name: "Workloads" }).click();
     await follow(page, "shop_web");
-    await page.getByRole("tab", { name: "Specification" }).click();
+    await page.getByRole("tab", { name: "Spec" }).click();
     await page.getByLabel("From").selectOption("release 2");
     await see(page, "TaskTemplate.ContainerSpec.Env[COLOUR]");
     await inspect(page, "versions");
@@ -229,17 +229,17 @@ const CASES = {
     await follow(page, /^shop_data/, "shop_data");
     for (const text of ["Mounted by 1 container", '"Name": "shop_data"']) await see(page, text);
 
-    // Of a service outside applications, the managers keep the whole specification from before.
+    // For a standalone service, the managers keep the full previous spec.
     await open(page, "Services");
     await follow(page, "alone");
-    await page.getByRole("tab", { name: "Specification" }).click();
+    await page.getByRole("tab", { name: "Spec" }).click();
     for (const text of ["Labels.team", "Mode.Replicated.Replicas"]) await see(page, text);
-    await page.getByLabel("to").selectOption("before the last change");
-    check((await page.locator("pre.document").innerText()).includes('"Replicas": 1'), "the former specification has no mode");
+    await page.getByLabel("to").selectOption("previous");
+    check((await page.locator("pre.document").innerText()).includes('"Replicas": 1'), "the previous spec has no mode");
     await press(page, "Roll back");
     await see(page, "gantry service rollback alone");
     await page.getByRole("dialog").getByRole("button", { name: "Roll back" }).click();
-    await see(page, "1 of 1 run");
+    await see(page, "1 of 1 running");
     await tab(page, "Events");
     await cell(page, "events", "replicas 2 → 1");
 
@@ -250,18 +250,18 @@ const CASES = {
     await open(page, "Nodes");
     await page.getByRole("link", { name: "node2" }).click();
     for (const text of ["zone=south", "Labels.zone"]) await see(page, text);
-    check((await page.locator(".changes del").innerText()) === "north", "the node's former label is not shown");
+    check((await page.locator(".changes del").innerText()) === "north", "the node's previous label is not shown");
     await inspect(page, "node");
 
     await open(page, "Services");
     await follow(page, "tidy");
-    await see(page, "1 of 1 done");
+    await see(page, "1 of 1 completed");
     await open(page, "Services");
     await follow(page, "nightly");
     await see(page, "@yearly (UTC)");
     await page.getByRole("button", { name: "Run", exact: true }).click();
     await page.getByRole("dialog").getByRole("button", { name: "Run", exact: true }).click();
-    await page.getByRole("button", { name: "Show run 1" }).click();
+    await page.getByRole("button", { name: "View run 1" }).click();
     for (const text of ["succeeded", "dumped"]) await see(page, text);
     await open(page, "Secrets");
     await follow(page, "door");
@@ -277,49 +277,49 @@ const CASES = {
     for (const text of ["repository push", "team/sample:1"]) await cell(page, "events", text);
     await press(page, "Clean up");
     await see(page, /^gantry registry gc --data \/\S+\/registry +# on node1$/);
-    await page.getByRole("dialog").getByRole("button", { name: /^Free/ }).click();
-    await see(page, "are freed in the registry");
+    await page.getByRole("dialog").getByRole("button", { name: /^Reclaim/ }).click();
+    await see(page, "reclaimed in the registry");
     await open(page, "Images");
-    const waste = page.getByRole("row").filter({ hasText: "1 unused volume without a name" });
+    const waste = page.getByRole("row").filter({ hasText: "1 unused anonymous volume" });
     await waste.getByRole("button").click();
     await see(page, "gantry volume prune");
-    const free = page.getByRole("dialog").getByRole("button", { name: /^Free [\d.]+ MB$/ });
-    const promised = (await free.innerText()).replace("Free ", "");
+    const free = page.getByRole("dialog").getByRole("button", { name: /^Reclaim [\d.]+ MB$/ });
+    const promised = (await free.innerText()).replace("Reclaim ", "");
     await free.click();
-    await see(page, `${promised} are freed on node1`);
+    await see(page, `${promised} reclaimed on node1`);
     await waste.waitFor({ state: "detached" });
 
     await open(page, "Overview");
     await see(page, "Container broken keeps failing");
-    await page.getByRole("img", { name: /broken path/ }).waitFor({ timeout: LONG });
+    await page.getByRole("img", { name: /failed connection/ }).waitFor({ timeout: LONG });
     await see(page, /node[23].*node[23].*4789/);
-    check((await page.locator(".paths line.broken").count()) === 1, "the map doesn't show one broken path");
+    check((await page.locator(".paths line.broken").count()) === 1, "the map doesn't show one failed connection");
     const broken = page.locator(".alerts li").filter({ hasText: "Container broken keeps failing" });
     await broken.getByRole("button", { name: "Silence" }).click();
     await see(page, "gantry alert silence ContainerFails/broken --duration 1h");
     await page.getByRole("dialog").getByRole("button", { name: "Silence" }).click();
     await broken.getByText("Silenced by").waitFor({ timeout: LONG });
     await inspect(page, "alerts");
-    await follow(page, "Look at broken", "broken");
+    await follow(page, "View broken", "broken");
 
     const all = heard.join();
-    check(all.includes('"Name":"door"') && all.includes('"Tasks":'), "the answers were not overheard");
-    for (const form of ["open sesame", btoa("open sesame")]) check(!all.includes(form), "the browser was told a secret");
+    check(all.includes('"Name":"door"') && all.includes('"Tasks":'), "the responses were not recorded");
+    for (const form of ["open sesame", btoa("open sesame")]) check(!all.includes(form), "a secret was sent to the browser");
   },
 
   async work(page) {
     await open(page, "Services");
     await page.getByRole("link", { name: "shop_web" }).click();
     await press(page, "Scale");
-    await page.getByLabel("Number of containers").fill("3");
+    await page.getByLabel("Replicas").fill("3");
     await see(page, "gantry service scale shop_web=3");
     await page.getByRole("dialog").getByRole("button", { name: "Scale" }).click();
-    await see(page, "3 of 3 run");
+    await see(page, "3 of 3 running");
     await press(page, "Restart");
     await page.getByRole("dialog").getByRole("button", { name: "Restart" }).click();
     await see(page, "updating");
-    await see(page, "3 of 3 run");
-    // Each of the three runs on another node.
+    await see(page, "3 of 3 running");
+    // Each of the three replicas runs on a different node.
     for (const node of ["node2", "node3"]) {
       await page.getByRole("row").filter({ hasText: node }).filter({ hasText: "running" }).first().getByRole("link").last().click();
       await page.getByRole("heading", { level: 1 }).filter({ hasText: "shop-web" }).waitFor();
@@ -330,7 +330,7 @@ const CASES = {
       await see(page, new RegExp(`^gantry --node ${node} exec -it shop-web\\S+ sh$`));
       await page.keyboard.type("echo one$((40 + 2))\n");
       await see(page, "one42");
-      // From the terminal to the log, and from there to the service.
+      // Go back to the logs, then to the service.
       await page.goBack();
       await page.goBack();
       await page.getByRole("heading", { level: 1 }).filter({ hasText: "shop_web" }).waitFor();
@@ -340,12 +340,12 @@ const CASES = {
   async deploy(page) {
     await open(page, "Services");
     await page.getByRole("link", { name: "Deploy" }).click();
-    await page.getByLabel("Name of the application").fill("blog");
+    await page.getByLabel("Application name").fill("blog");
     await page.getByLabel("File").fill("services:\n  web:\n    image: sample:1\n    colour: red\n");
-    await press(page, "Show what will change");
+    await press(page, "Preview changes");
     await see(page, /line 4|:4:/);
     await page.getByLabel("File").fill("services:\n  web:\n    image: sample:1\n");
-    await press(page, "Show what will change");
+    await press(page, "Preview changes");
     await see(page, "create service web");
     await inspect(page, "Deploy");
     await press(page, "Deploy");
@@ -357,7 +357,7 @@ const CASES = {
     await page.getByRole("link", { name: "blog_web" }).waitFor({ state: "detached" });
   },
 
-  /** The application of the suite ends, begins again, and goes with all that it has. */
+  /** Stops, starts and removes the test application and all its resources. */
   async remove(page) {
     await open(page, "Applications");
     await follow(page, "shop");
@@ -367,19 +367,19 @@ const CASES = {
     await confirm("Stop");
     await press(page, "Start");
     await confirm("Start");
-    await see(page, "2 of 2 run");
+    await see(page, "2 of 2 running");
     await press(page, "Remove");
     for (const text of ["2 services: shop_web, shop_worker", "1 network: shop_default", "1 release"]) await see(page, text);
-    await page.getByLabel("Also 1 volume, with all that is in it").check();
+    await page.getByLabel("Also remove 1 volume and all its data").check();
     await see(page, /^shop_data on node\d$/);
     await see(page, "gantry down --project-name shop --volumes");
-    check((await findings(page)).length === 0, "the question about a removal can't be used by everybody");
+    check((await findings(page)).length === 0, "the remove dialog has accessibility violations");
     await confirm("Remove");
     await page.getByRole("heading", { level: 1, name: "Applications" }).waitFor({ timeout: LONG });
     await page.getByRole("link", { name: "shop", exact: true }).waitFor({ state: "detached" });
     for (const name of ["Networks", "Volumes"]) {
       await open(page, name);
-      check(!(await page.getByRole("main").innerText()).includes("shop_"), `${name} of the application stay`);
+      check(!(await page.getByRole("main").innerText()).includes("shop_"), `${name} still lists the application's resources`);
     }
     await open(page, "Applications");
     await follow(page, "wiki");
@@ -393,7 +393,7 @@ const CASES = {
     await page.getByRole("link", { name: "wiki" }).waitFor({ state: "detached" });
   },
 
-  /** By the keyboard alone. */
+  /** Uses only the keyboard. */
   async drain(page) {
     const title = (name) => page.getByRole("heading", { level: 1, name }).waitFor();
     const confirm = async (name) => {
@@ -407,7 +407,7 @@ const CASES = {
     await key(page, "link", "node2");
     await title("node2");
     await confirm("Drain");
-    await see(page, "No service has a task here.");
+    await see(page, "No tasks on this node.");
     await page.getByRole("dialog").waitFor({ state: "detached" });
     await confirm("Activate");
     await page.getByRole("button", { name: "Drain" }).waitFor();
@@ -417,7 +417,7 @@ const CASES = {
     await key(page, "link", "shop_web");
     await key(page, "tab", "Tasks");
     await page.keyboard.press("ArrowLeft");
-    await page.getByRole("heading", { name: "Specification now" }).waitFor();
+    await page.getByRole("heading", { name: "Spec (current)" }).waitFor();
   },
 
   async hostile(page) {
@@ -429,53 +429,53 @@ const CASES = {
     await open(page, "Applications");
     await follow(page, "<img src=x onerror=");
     await follow(page, "hostile");
-    check(!(await page.evaluate(() => "hacked" in window)), "a script of a container ran in the page");
+    check(!(await page.evaluate(() => "hacked" in window)), "a script injected by a container ran in the page");
   },
 
-  /** One page comes by `gantry dashboard`, the other one from the address of the same manager. */
+  /** One page connects through `gantry dashboard`, the other directly to the same manager. */
   async loss(page) {
     await page.getByText("3 of 3").first().waitFor();
     const far = await page.context().newPage();
     await far.goto(`${process.env.FAR}#/nodes`);
-    await far.getByLabel("User").fill("admin");
+    await far.getByLabel("Username").fill("admin");
     await far.getByLabel("Password").fill("correct horse");
     await press(far, "Log in");
     await see(far, "3 nodes");
     console.log("ready");
     // The suite kills the daemon that serves the page.
-    const [next] = await Promise.all([far.waitForEvent("popup", { timeout: LONG }), press(far, "Go on at node3")]);
+    const [next] = await Promise.all([far.waitForEvent("popup", { timeout: LONG }), press(far, "Switch to node3")]);
     await next.getByRole("heading", { level: 1, name: "Nodes" }).waitFor();
     await next.getByRole("navigation").getByText("node3").waitFor();
     if (process.env.SCREENSHOTS) await far.screenshot({ path: `${process.env.SCREENSHOTS}/silence.png` });
     await Promise.all([far.close(), next.close()]);
     await see(page, /^2 of 3$/);
-    for (const text of ["Node node1 does not answer", "The other managers do not reach node1"]) await see(page, text);
+    for (const text of ["Node node1 is not responding", "The other managers cannot reach node1"]) await see(page, text);
     await open(page, "Services");
   },
 
   async password(page, address) {
-    await page.getByLabel("User").fill("admin");
+    await page.getByLabel("Username").fill("admin");
     await page.getByLabel("Password").fill("wrong");
     await press(page, "Log in");
     await see(page, "wrong user or password");
-    await inspect(page, "log-in");
+    await inspect(page, "login");
     await page.getByLabel("Password").fill("correct horse");
     await press(page, "Log in");
     await page.getByRole("heading", { name: "Overview" }).waitFor();
     await press(page, "Log out");
     await page.getByLabel("Password").waitFor();
-    check(address.startsWith("https://"), "this is no TLS");
+    check(address.startsWith("https://"), "the URL is not HTTPS");
   },
 
-  /** The suite `rights` runs this: carol of the provider corp may look at the services of one team. */
+  /** Run by the `rbac` suite: carol logs in through the provider corp and can view one team's services. */
   async provider(page) {
     await page.getByRole("button", { name: "Log in with corp" }).waitFor();
     if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/login.png` });
     await press(page, "Log in with corp");
     await see(page, "Logged in as carol");
-    await see(page, "the right read,kind=system is missing");
+    await see(page, "the permission read,kind=system is missing");
     if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/overview-carol.png` });
-    check(!page.url().includes("code="), "the code stays in the address");
+    check(!page.url().includes("code="), "the authorization code is still in the URL");
     await open(page, "Services");
     await see(page, "of-a");
     check((await page.getByText("of-b").count()) === 0, "another team's service is shown");
@@ -489,7 +489,7 @@ const CASES = {
     await page.getByLabel("Password").waitFor();
   },
 
-  /** A picture of a cluster of this size, sent by nobody but this file. */
+  /** Renders a large cluster from mock data. */
   async many(page, address) {
     const NODES = 100;
     const TASKS = 10_000;
@@ -506,7 +506,7 @@ const CASES = {
     await page.goto(new URL("/", address).href);
     await page.getByText("100 of 100").waitFor();
     const timing = await page.evaluate(() => performance.getEntriesByType("paint").map((one) => `${one.name} ${Math.round(one.startTime)} ms`));
-    // A thousand tasks change in each of twenty pictures.
+    // Send 20 updates of 1,000 tasks each.
     const frames = page.evaluate(() => new Promise((done) => {
       const gaps = [];
       let last = performance.now();
@@ -539,7 +539,7 @@ page.on("pageerror", (error) => errors.push(error.message));
 try {
   await page.goto(address);
   await CASES[name](page, address);
-  check(errors.length === 0, `errors of the page: ${errors.join("; ")}`);
+  check(errors.length === 0, `page errors: ${errors.join("; ")}`);
 } catch (error) {
   if (process.env.FAILED) await page.screenshot({ path: process.env.FAILED }).catch(() => {});
   console.error(`${error.message}\n${(await page.locator("body").innerText().catch(() => "")).slice(0, 2000)}`);

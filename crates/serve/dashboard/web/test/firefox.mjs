@@ -1,7 +1,7 @@
-// Looks at every page in Firefox: `node firefox.mjs FOLDER ADDRESS`. The folder has `geckodriver` (WebDriver) and Firefox, as
-// conda-forge's packages lay them there.
+// Visits every page in Firefox: `node firefox.mjs DIR ADDRESS`. DIR contains `geckodriver` (WebDriver) and Firefox
+// in the conda-forge package layout.
 //
-// What the pages do is tested in chromium (browser.mjs). This finds what Firefox doesn't know or shows in another way.
+// Behavior is tested in Chromium (browser.mjs). This test catches unsupported features and layout differences in Firefox.
 
 import { spawn } from "node:child_process";
 
@@ -13,7 +13,7 @@ const driver = spawn(`${folder}/geckodriver`, ["--port", "0"], { stdio: ["ignore
 process.on("exit", () => driver.kill());
 const port = await new Promise((done, fail) => {
   let words = "";
-  driver.on("exit", () => fail(new Error(`geckodriver has ended: ${words}`)));
+  driver.on("exit", () => fail(new Error(`geckodriver exited: ${words}`)));
   driver.stdout.on("data", (data) => {
     words += data;
     const found = /Listening on 127\.0\.0\.1:(\d+)/.exec(words);
@@ -32,23 +32,23 @@ const options = { binary: `${folder}/FirefoxApp/firefox`, args: ["-headless", "-
 const { sessionId } = await send("POST", "", { capabilities: { alwaysMatch: { browserName: "firefox", "moz:firefoxOptions": options } } });
 const run = (script, ...args) => send("POST", `/${sessionId}/execute/async`, { script: `const done = arguments[arguments.length - 1]; (async () => { ${script} })().then(done, (error) => done({ error: String(error) }));`, args });
 
-/** Waits until a script returns something true. */
+/** Waits until a script returns a truthy value. */
 async function until(what, script, ...args) {
   for (const end = Date.now() + LONG; Date.now() < end; await new Promise((done) => setTimeout(done, 100))) {
     const found = await run(script, ...args);
     if (found && !found.error) return found;
   }
-  throw new Error(`${what} does not come: ${await run("return document.body.innerText.slice(0, 2000)")}`);
+  throw new Error(`timed out waiting for ${what}: ${await run("return document.body.innerText.slice(0, 2000)")}`);
 }
 
 const link = (within, place) => run("return document.querySelectorAll(arguments[0])[arguments[1]] ?? null", within, place);
 
-/** Clicks on a link as people do, and looks at the page behind it. */
+/** Clicks a link and checks the resulting page. */
 async function visit(element) {
   await send("POST", `/${sessionId}/element/${element[ELEMENT]}/click`, {});
   const title = await until("a page", "return !document.body.innerText.includes('Loading…') && document.querySelector('main h1')?.innerText");
   const { errors, isTooWide } = await run("return { errors: window.errors, isTooWide: document.documentElement.scrollWidth > document.documentElement.clientWidth }");
-  const wrong = [...errors, ...(isTooWide ? ["it is wider than the window"] : [])];
+  const wrong = [...errors, ...(isTooWide ? ["the page is wider than the window"] : [])];
   if (wrong.length > 0) throw new Error(`${title}:\n${wrong.join("\n")}`);
   return title;
 }
@@ -60,13 +60,13 @@ try {
   const seen = [];
   for (let place = 0, page = await link("nav li a", 0); page; page = await link("nav li a", (place += 1))) {
     seen.push(await visit(page));
-    // The first thing of each list, with all that its page has.
+    // Visit the first item in each list and all its tabs.
     const thing = await link("main .card:last-child td a", 0);
     if (!thing) continue;
     seen.push(await visit(thing));
     for (let tab = 0, next = await link("[role=tab]", 0); next; next = await link("[role=tab]", (tab += 1))) await visit(next);
   }
-  console.log(`Firefox shows ${seen.join(", ")}`);
+  console.log(`Firefox rendered ${seen.join(", ")}`);
 } catch (error) {
   console.error(error.message);
   process.exitCode = 1;

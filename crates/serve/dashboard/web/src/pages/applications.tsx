@@ -1,4 +1,4 @@
-// Applications: the list, and each with its services, releases, one log and its use.
+// Application list and detail pages.
 
 import { filters } from "../api";
 import { carryOut, ofContainers, ofServices } from "../application";
@@ -13,7 +13,7 @@ import { ago, many, quoted } from "../words";
 import { Happened, isAbout } from "./events";
 import { ServiceList } from "./services";
 
-/** The containers that docker compose has made. Those of services belong to their tasks. */
+/** Polls containers created by docker compose, excluding task containers. */
 function useOwnContainers(label: string): { all: Member[] | undefined; trouble: string } {
   const { all, trouble } = useContainers(filters({ label: [label] }));
   return { all: all?.filter(({ container }) => !container.Labels["com.docker.swarm.task.id"]), trouble };
@@ -25,7 +25,7 @@ function Whole({ own, containers }: { own: Service[]; containers: Member[] }) {
     + containers.filter(({ container }) => container.State === "running").length;
   const all = meant.length + containers.length;
   if (running === 0 && (all === 0 || containers.length === all)) return <State state="stopped" as="off" />;
-  return <State state={`${running} of ${all} run`} as={running === all ? "good" : running === 0 ? "bad" : "busy"} />;
+  return <State state={`${running} of ${all} running`} as={running === all ? "good" : running === 0 ? "bad" : "busy"} />;
 }
 
 export function Applications() {
@@ -50,7 +50,7 @@ export function Applications() {
     <Page title="Applications" actions={<a class="button main" href={to("deploy")}>Deploy</a>}>
       <Trouble text={trouble} />
       <Card title={many(rows.length, "application")}>
-        <List label="applications" none="No application yet. `gantry up` starts one from its Compose file." head={["Name", "State", "Parts"]} rows={rows} />
+        <List label="applications" none="No applications yet. Run `gantry up` to deploy one from a Compose file." head={["Name", "State", "Workloads"]} rows={rows} />
       </Card>
     </Page>
   );
@@ -65,7 +65,7 @@ export function ApplicationPage({ name }: { name: string }) {
   const { all, trouble } = useOwnContainers(`com.docker.compose.project=${name}`);
   const containers = all ?? [];
   if (own.length + containers.length === 0) {
-    return <Page kind="Application" title={name}><Trouble text={trouble} /><p>{all ? "Nothing of it runs any more." : "Loading…"}</p></Page>;
+    return <Page kind="Application" title={name}><Trouble text={trouble} /><p>{all ? "This application has no services or containers." : "Loading…"}</p></Page>;
   }
   // Only services have releases.
   const tabs = own.length > 0 ? TABS : TABS.filter((name) => name !== "Releases");
@@ -102,7 +102,7 @@ export function ApplicationPage({ name }: { name: string }) {
   );
 }
 
-/** The services that a release has changed. */
+/** Lists the services changed by a release. */
 function changes(release: Release, before: Release | undefined): string {
   const old = before?.Services ?? {};
   const changed = Object.keys(release.Services).filter((key) => JSON.stringify(release.Services[key]) !== JSON.stringify(old[key]));
@@ -127,13 +127,13 @@ function Releases({ name }: { name: string }) {
   return (
     <Card title={all ? many(all.length, "release") : "Releases"}>
       <Trouble text={error} />
-      <List label="releases" none="None. `gantry up` makes one each time that it changes something." head={["Release", "State", "When", "User", "Source", "Changed", "Action"]}
+      <List label="releases" none="No releases yet. `gantry up` creates a release whenever it applies changes." head={["Release", "State", "Created", "User", "Source", "Changes", "Actions"]}
         rows={all?.map((release, place) => ({
           key: String(release.Number),
           cells: [String(release.Number), state(release, all), ago(release.Created), release.User, release.Source,
             changes(release, all.slice(place + 1).find(hasSucceeded)), place > 0 && hasSucceeded(release) && (
             <button type="button" class="small" onClick={() => ask({
-              title: `Return to release ${release.Number} of ${name}`, verb: "Roll back", text: "All its services become what they were then. That is a new release.",
+              title: `Roll back ${name} to release ${release.Number}`, verb: "Roll back", text: "All services will revert to the selected release. This creates a new release.",
               command: () => `gantry rollback --project-name ${quoted(name)} ${release.Number}`,
               run: (_, __, say) => back(release.Number, say),
             })}>Roll back</button>

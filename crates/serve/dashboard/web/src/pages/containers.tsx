@@ -1,4 +1,4 @@
-// Containers of all nodes: the list, and each with its log, a terminal and curves.
+// Container list and detail pages.
 
 import { act, get, type Json } from "../api";
 import { Curves, ofContainer, ofVolume } from "../chart";
@@ -18,7 +18,7 @@ export function Containers() {
   return <Page title="Containers"><ContainerList /></Page>;
 }
 
-/** The containers of all nodes. */
+/** Lists containers on all nodes. */
 export function ContainerList() {
   const places = reachable.value;
   const key = places.map((place) => place.way).join();
@@ -28,7 +28,7 @@ export function ContainerList() {
   all?.sort((a, b) => (a.container.Names[0] ?? "").localeCompare(b.container.Names[0] ?? "") || a.place.name.localeCompare(b.place.name));
   const rows: Row[] | undefined = all?.map(({ place, container }) => {
     const name = container.Names[0]?.slice(1) ?? container.Id;
-    // "Up 3 minutes" and "Exited (1) 3 minutes ago" say the state again.
+    // Strip the redundant state from "Up 3 minutes" and "Exited (1) 3 minutes ago".
     const since = container.Status.replace(/^(?:Up|Created|Exited \(0\)) ?/, "").replace(/^Exited \((\d+)\)/, "code $1,").replace(/ ?\((?:un)?healthy\)/, "").replace("About", "about");
     return {
       key: container.Id,
@@ -46,7 +46,7 @@ export function ContainerList() {
     <>
       <Trouble text={error || (answer?.silent ?? "") || lost.value} />
       <Card title={rows ? many(rows.length, "container") : "Containers"}>
-        <List label="containers" none="No containers. `gantry run` starts one." head={["Name", "State", "Image", "Node", "Ports"]} rows={rows} />
+        <List label="containers" none="No containers. Use `gantry run` to start one." head={["Name", "State", "Image", "Node", "Ports"]} rows={rows} />
       </Card>
     </>
   );
@@ -70,9 +70,9 @@ function actions(way: string, container: Json, again: () => void) {
     })}>{verb}</button>
   );
   const isTask = Boolean(container.Config.Labels?.["com.docker.swarm.task.id"]);
-  const note = isTask ? "It belongs to a service, which will replace it." : "";
+  const note = isTask ? "This container is managed by a service and will be replaced." : "";
   return container.State.Running
-    ? <>{button("Restart", "restart", note)}{button("Stop", "stop", note)}{container.State.Paused ? button("Go on", "unpause") : button("Pause", "pause")}{button("Remove", "rm -f", note, true)}</>
+    ? <>{button("Restart", "restart", note)}{button("Stop", "stop", note)}{container.State.Paused ? button("Resume", "unpause") : button("Pause", "pause")}{button("Remove", "rm -f", note, true)}</>
     : <>{button("Start", "start")}{button("Remove", "rm -f", note, true)}</>;
 }
 
@@ -105,7 +105,7 @@ export function ContainerPage({ way, id }: { way: string; id: string }) {
       ]} />
       <Tabs names={TABS} page={page} />
       {tab === "Log" && <Logs of={[{ way, path: `/containers/${id}/logs` }]} />}
-      {tab === "Terminal" && (state.Running ? <><Terminal way={way} container={id} /><Command text={`${client(way)} exec -it ${quoted(container.Name.slice(1))} sh`} /></> : <p>It doesn't run.</p>)}
+      {tab === "Terminal" && (state.Running ? <><Terminal way={way} container={id} /><Command text={`${client(way)} exec -it ${quoted(container.Name.slice(1))} sh`} /></> : <p>This container is not running.</p>)}
       {tab === "Usage" && <Disk way={way} id={id} />}
       {tab === "Usage" && <Curves of={[ofContainer(way, id, container.Name.slice(1)), ...volumes.map((mount) => ofVolume(way, mount.Name, mount.Destination))]} />}
       {tab === "Events" && <Happened on={way} is={(event) => isAbout(container.Id, event)} />}
@@ -114,7 +114,7 @@ export function ContainerPage({ way, id }: { way: string; id: string }) {
   );
 }
 
-/** The container's networks with its addresses there. */
+/** Lists the container's networks and IP addresses. */
 function Networks({ way, container }: { way: string; container: Json }) {
   const all = Object.entries<Json>(container.NetworkSettings?.Networks ?? {});
   if (all.length === 0) return <>none</>;
@@ -127,7 +127,7 @@ function Volumes({ way, container }: { way: string; container: Json }) {
   return <ul>{all.map((mount: Json) => <li key={mount.Destination}><a href={to("volumes", way, mount.Name)}>{mount.Name.slice(0, 40)}</a> at {mount.Destination}</li>)}</ul>;
 }
 
-/** What the container has written, and its volumes. */
+/** Shows the size of the container's writable layer and volumes. */
 function Disk({ way, id }: { way: string; id: string }) {
   const read = async (signal: AbortSignal) => Promise.all([get(way, `/containers/${id}/json?size=1`, signal), get(way, "/system/df?type=volume", signal)]);
   const [answer] = usePolled(read, 30_000, way, id);
@@ -136,5 +136,5 @@ function Disk({ way, id }: { way: string; id: string }) {
   const sizes = new Map<string, number>((usage.Volumes ?? []).map((volume: Json) => [volume.Name, volume.UsageData?.Size ?? 0]));
   const volumes = container.Mounts.filter((mount: Json) => mount.Type === "volume");
   const facts = volumes.map((mount: Json): [string, string] => [`Volume ${mount.Name} at ${mount.Destination}`, bytes(sizes.get(mount.Name) ?? 0)]);
-  return <Facts facts={[["Written into the container", bytes(container.SizeRw ?? 0)], ...facts]} />;
+  return <Facts facts={[["Writable layer size", bytes(container.SizeRw ?? 0)], ...facts]} />;
 }

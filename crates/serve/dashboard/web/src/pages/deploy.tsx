@@ -1,4 +1,4 @@
-// Runs an application from its Compose file, after a look at what will change.
+// Previews and deploys an application from a Compose file.
 
 import { useState } from "preact/hooks";
 import { order } from "../application";
@@ -14,7 +14,7 @@ const EXAMPLE = `services:
     restart: unless-stopped
 `;
 
-/** The page, for a new application or one that is there. */
+/** The deploy page for a new or existing application. */
 export function Deploy({ known = "" }: { known?: string }) {
   const [name, setName] = useState(known);
   const [file, setFile] = useState("");
@@ -22,7 +22,7 @@ export function Deploy({ known = "" }: { known?: string }) {
   const [error, setError] = useState("");
   const [isBusy, setBusy] = useState(false);
   const [seen, setSeen] = useState("");
-  /** The application that was deployed last. */
+  /** The most recently deployed application. */
   const [runs, setRuns] = useState("");
   const run = async (isPreview: boolean) => {
     setBusy(true);
@@ -31,10 +31,10 @@ export function Deploy({ known = "" }: { known?: string }) {
     setOutput("");
     try {
       const isDone = await order({ Name: name, Act: isPreview ? "preview" : "up", File: file }, setOutput);
-      if (!isDone) setError(isPreview ? "This can't be deployed. Nothing was changed." : "This did not work.");
+      if (!isDone) setError(isPreview ? "This file cannot be deployed. No changes were made." : "Deployment failed.");
       else if (isPreview) setSeen(`${name}\n${file}`);
       else {
-        tell(`${name} runs`);
+        tell(`Deployed ${name}`);
         setRuns(name);
       }
     } catch (reason) {
@@ -50,21 +50,21 @@ export function Deploy({ known = "" }: { known?: string }) {
           event.preventDefault();
           void run(!isSeen);
         }}>
-          <label>Name of the application
-            <input value={name} required pattern="[a-z0-9][a-z0-9_\-]*" title="Small letters, digits, - and _" placeholder="shop" onInput={(event) => setName(event.currentTarget.value)} />
+          <label>Application name
+            <input value={name} required pattern="[a-z0-9][a-z0-9_\-]*" title="Lowercase letters, digits, hyphens and underscores" placeholder="shop" onInput={(event) => setName(event.currentTarget.value)} />
           </label>
           <label>File
             <textarea rows={16} required spellcheck={false} placeholder={EXAMPLE} value={file} onInput={(event) => setFile(event.currentTarget.value)} />
           </label>
           <div class="buttons">
-            <button type="submit" class="main" disabled={isBusy}>{isBusy ? "Working…" : isSeen ? "Deploy" : "Show what will change"}</button>
+            <button type="submit" class="main" disabled={isBusy}>{isBusy ? "Working…" : isSeen ? "Deploy" : "Preview changes"}</button>
           </div>
         </form>
         <Trouble text={error} />
-        {runs && !isBusy && !error && <p>It runs: look at <ApplicationLink name={runs} />.</p>}
+        {runs && !isBusy && !error && <p>Deployment complete. View <ApplicationLink name={runs} />.</p>}
         {output && <pre class="document" role="status">{output}</pre>}
-        {here.value?.User && <p class="quiet">Unless you are an administrator, the file must stand alone: it can't name other files, folders to build from, or variables.</p>}
-        <p class="quiet">This does the same:</p>
+        {here.value?.User && <p class="quiet">Unless you are an administrator, the file must be self-contained: it cannot reference other files, build contexts or variables.</p>}
+        <p class="quiet">Equivalent command:</p>
         <Command text={`gantry up --project-name ${quoted(name || "NAME")} --file compose.yaml`} />
       </Card>
     </Page>

@@ -1,4 +1,4 @@
-// What has happened on the nodes in the last hour, newest first.
+// Events from the last hour on all nodes, newest first.
 
 import { ask, at, type Json } from "../api";
 import { fromNodes, NodeLink, type Place } from "../everywhere";
@@ -7,7 +7,7 @@ import { to } from "../route";
 import { Card, List, Page, Trouble, usePolled } from "../ui";
 import { ago, bytes, container } from "../words";
 
-/** The page of what an event is about, if that still exists. */
+/** Links to the event's object, unless the event removed it. */
 function About({ place, event }: { place: Place; event: Json }) {
   const { ID: id, Attributes: more } = event.Actor;
   const name = more?.name || id.slice(0, 12);
@@ -19,7 +19,7 @@ function About({ place, event }: { place: Place; event: Json }) {
   return page && name && !/destroy|remove|delete|untag/.test(event.Action) ? <a href={to(...page)} title={name}>{container(name)}</a> : <span title={name}>{container(name)}</span>;
 }
 
-/** What an event says besides its name: `replicas 1 → 3`, `exit code 1`. */
+/** Formats event details: `replicas 1 → 3`, `exit code 1`. */
 function details({ Action: action, Actor: { Attributes: more = {} } }: Json): string {
   const changes = Object.keys(more).filter((key) => key.endsWith(".new")).map((key) => {
     const name = key.slice(0, -4);
@@ -27,11 +27,11 @@ function details({ Action: action, Actor: { Attributes: more = {} } }: Json): st
   });
   if (action === "die" && more.exitCode) changes.push(`exit code ${more.exitCode}`);
   if (action === "kill" && more.signal) changes.push(`signal ${more.signal}`);
-  if (action === "prune" && more.reclaimed) changes.push(`${bytes(Number(more.reclaimed))} freed`);
+  if (action === "prune" && more.reclaimed) changes.push(`${bytes(Number(more.reclaimed))} reclaimed`);
   return changes.join(", ");
 }
 
-/** Whether an event is about this thing, or about a container of this service. */
+/** Returns whether an event concerns the given object or, for a service, one of its containers. */
 export function isAbout(id: string, event: Json): boolean {
   const { ID: own, Attributes: more } = event.Actor;
   return own === id || more?.container === id || more?.["com.docker.swarm.service.id"] === id;
@@ -41,8 +41,8 @@ export function Events() {
   return <Page title="Events"><Happened title="Last hour" /></Page>;
 }
 
-/** What has happened in the last hour: everything, or what concerns one thing. `on` is the way to the node that has it. */
-export function Happened({ title = "Events of the last hour", on, is = () => true }: { title?: string; on?: string; is?: (event: Json) => boolean }) {
+/** Lists the last hour's events, optionally filtered by a predicate (`is`) and a node (`on`). */
+export function Happened({ title = "Events (last hour)", on, is = () => true }: { title?: string; on?: string; is?: (event: Json) => boolean }) {
   const places = reachable.value.filter((place) => !on || place.way === on || place.way === "here");
   const read = (signal: AbortSignal) =>
     fromNodes(places, async (place): Promise<Json[]> => {
@@ -51,7 +51,7 @@ export function Happened({ title = "Events of the last hour", on, is = () => tru
       return (await answer.text()).split("\n").filter(Boolean).map((line) => JSON.parse(line));
     });
   const [answer, error] = usePolled(read, 3_000, places.map((place) => place.way).join());
-  // Every manager tells the events of the cluster. Health checks would hide everything else.
+  // Every manager reports cluster events, so use only the local copy. Skip noisy health check events.
   const isTold = (place: Place, event: Json) =>
     (event.scope === "swarm" ? place.way === "here" : !on || place.way === on) && !event.Action.startsWith("exec_") && event.Action !== "top" && is(event);
   const all = answer?.found.flatMap(([place, own]) => own.filter((event) => isTold(place, event)).map((event) => ({ place, event })));
@@ -60,7 +60,7 @@ export function Happened({ title = "Events of the last hour", on, is = () => tru
     <>
       <Trouble text={error || (answer?.silent ?? "")} />
       <Card title={title}>
-        <List label="events" none="Nothing has happened." head={["When", "What", "Name", "Details", "Node"]}
+        <List label="events" none="No events." head={["Time", "Event", "Name", "Details", "Node"]}
           rows={all?.map(({ place, event }, index) => ({
             key: `${event.timeNano} ${event.Actor.ID} ${index}`,
             text: `${event.Type} ${event.Action} ${event.Actor.Attributes?.name} ${place.name}`,

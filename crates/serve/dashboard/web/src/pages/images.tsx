@@ -1,4 +1,4 @@
-// Images: the list with what can be cleaned up, and each with its names, history and users.
+// Image list and detail pages, and disk cleanup.
 
 import { act, filters, get, type Json } from "../api";
 import { client, ContainerLink, fromNodes, NodeLink, Remove, useEverywhere, type Place } from "../everywhere";
@@ -29,7 +29,7 @@ export function Images() {
       <CleanUp />
       <Registries />
       <Card title={rows ? many(rows.length, "image") : "Images"}>
-        <List label="images" none="No images." head={["Name", "Size", "Made", "Node", "Action"]} rows={rows} />
+        <List label="images" none="No images." head={["Name", "Size", "Created", "Node", "Actions"]} rows={rows} />
       </Card>
     </Page>
   );
@@ -44,19 +44,19 @@ interface Waste {
   command: string;
 }
 
-/** What nothing uses, from `system df`. */
+/** Computes reclaimable space from `system df`. */
 function waste(usage: Json): Waste[] {
   const sum = (all: Json[], size: (one: Json) => number) => ({ number: all.length, size: all.reduce((sum, one) => sum + size(one), 0) });
   const stopped = (usage.Containers ?? []).filter((one: Json) => !["running", "paused", "restarting"].includes(one.State));
   const images = (usage.Images ?? []).filter((one: Json) => one.Containers === 0);
-  // One with a name may wait for its next container.
+  // Skip named volumes, which a later container may reuse.
   const volumes = (usage.Volumes ?? []).filter((one: Json) => one.UsageData?.RefCount === 0 && "com.docker.volume.anonymous" in (one.Labels ?? {}));
   const cache = (usage.BuildCache ?? []).filter((one: Json) => !one.InUse);
   return [
     { name: "stopped container", path: "/containers/prune", command: "container prune", ...sum(stopped, (one) => one.SizeRw ?? 0) },
     { name: "unused image", path: `/images/prune?${filters({ dangling: ["false"] })}`, command: "image prune --all", ...sum(images, (one) => one.Size - Math.max(0, one.SharedSize)) },
-    { name: "unused volume without a name", more: "unused volumes without a name", path: "/volumes/prune", command: "volume prune", ...sum(volumes, (one) => one.UsageData.Size) },
-    { name: "part of the build cache", more: "parts of the build cache", path: "/build/prune?all=1", command: "builder prune --all", ...sum(cache, (one) => (one.Shared ? 0 : one.Size)) },
+    { name: "unused anonymous volume", more: "unused anonymous volumes", path: "/volumes/prune", command: "volume prune", ...sum(volumes, (one) => one.UsageData.Size) },
+    { name: "build cache entry", more: "build cache entries", path: "/build/prune?all=1", command: "builder prune --all", ...sum(cache, (one) => (one.Shared ? 0 : one.Size)) },
   ];
 }
 
@@ -65,18 +65,18 @@ function CleanUp() {
   const all = (answer?.found ?? []).flatMap(([place, usage]) => waste(usage).filter((one) => one.number > 0).map((one) => ({ place, ...one })));
   if (all.length === 0) return null;
   return (
-    <Card title={`Clean up: ${bytes(all.reduce((sum, one) => sum + one.size, 0))} can be freed`}>
-      <List label="waste" none="" head={["What", "Frees", "Node", "Action"]}
+    <Card title={`Clean up: ${bytes(all.reduce((sum, one) => sum + one.size, 0))} reclaimable`}>
+      <List label="unused resources" none="" head={["Items", "Reclaimable", "Node", "Actions"]}
         rows={all.map(({ place, name, more = `${name}s`, size, number, path, command }) => ({
           key: `${place.way} ${name}`,
           cells: [many(number, name, more), bytes(size), <NodeLink id={place.way} />,
             <button type="button" class="small" onClick={() => ask({
-              title: `Remove ${more} of ${place.name}`, verb: `Free ${bytes(size)}`, isDangerous: true,
+              title: `Remove ${number === 1 ? name : more} on ${place.name}`, verb: `Reclaim ${bytes(size)}`, isDangerous: true,
               command: () => `${client(place.way)} ${command}`,
               run: async () => {
                 const done = await act(place.way, path);
                 again();
-                return `${bytes(done.SpaceReclaimed ?? 0)} are freed on ${place.name}`;
+                return `${bytes(done.SpaceReclaimed ?? 0)} reclaimed on ${place.name}`;
               },
             })}>Clean up</button>],
         }))} />
@@ -84,7 +84,7 @@ function CleanUp() {
   );
 }
 
-/** The image on this node, its history, the node's containers, and the nodes that have it too. */
+/** Fetches the image, its history, its containers on this node, and the nodes that have it. */
 async function read(way: string, name: string, places: Place[], signal: AbortSignal) {
   const path = (id: string) => `/images/${encodeURIComponent(id)}`;
   const one = await get(way, `${path(name)}/json?manifests=1`, signal);
@@ -109,27 +109,27 @@ export function ImagePage({ way, name }: { way: string; name: string }) {
     <Page kind="Image" title={image(tag)} actions={remove}>
       <Trouble text={error} />
       <Facts facts={[
-        ["Names", (one.RepoTags ?? []).map(image).join(", ")],
+        ["Tags", (one.RepoTags ?? []).map(image).join(", ")],
         ["Platforms", [...new Set([platform(one), ...others])].filter(Boolean).join(", ")],
         ["Size", bytes(one.Size)],
-        ["Made", ago(one.Created)],
+        ["Created", ago(one.Created)],
         ["Nodes", holders.map((place, index) => <>{index > 0 && ", "}<NodeLink id={place.way} /></>)],
-        ["Id", <code>{one.Id}</code>],
+        ["ID", <code>{one.Id}</code>],
         ["Digests", (one.RepoDigests ?? []).join(", ")],
       ]} />
-      <Card title={`Used by ${many(users.length, "container")} of this node`}>
-        <List label="containers" none="No container uses it here." head={["Container", "State"]}
+      <Card title={`Used by ${many(users.length, "container")} on this node`}>
+        <List label="containers" none="Not used by any container on this node." head={["Container", "State"]}
           rows={users.map((container: Json) => ({
             key: container.Id,
             cells: [<ContainerLink way={way} id={container.Id} name={container.Names[0]?.slice(1)} />, <State state={container.State} />],
           }))} />
       </Card>
       <Card title="History">
-        <List label="steps" none="Nothing is known." head={["Step", "Adds", "When"]}
+        <List label="steps" none="No history available." head={["Step", "Size", "Created"]}
           rows={history.map((step: Json, index: number) => ({
             key: String(index),
             text: step.CreatedBy,
-            cells: [<code>{step.CreatedBy || step.Comment || "not told"}</code>, step.Size ? bytes(step.Size) : "", ago(step.Created)],
+            cells: [<code>{step.CreatedBy || step.Comment || "unknown"}</code>, step.Size ? bytes(step.Size) : "", ago(step.Created)],
           }))} />
       </Card>
       <Fixed spec={one.Config} />

@@ -1,4 +1,4 @@
-// Networks: the list, and each with its settings and who is in it.
+// Network list and detail pages.
 
 import { get, type Json } from "../api";
 import { ContainerLink, fromNodes, NodeLink, Remove, useEverywhere, type Place } from "../everywhere";
@@ -15,7 +15,7 @@ const subnets = (network: Json) => (network.IPAM?.Config ?? []).map((pool: Json)
 export function Networks() {
   const [answer, error, again] = useEverywhere("/networks");
   const seen = new Set<string>();
-  // Each node has the same two that are none. Those that people have made come first.
+  // Hide the host and none pseudo-networks that every node has. List user-defined networks first.
   const isShown = (one: Json) => !["host", "none"].includes(one.Name) && (one.Scope !== "swarm" || (!seen.has(one.Id) && seen.add(one.Id)));
   const all: [Place, Json][] | undefined = answer?.found.flatMap(([place, own]) => own.filter(isShown).map((one: Json): [Place, Json] => [place, one]));
   all?.sort(([, a], [, b]) => Number(isBuiltIn(a.Name)) - Number(isBuiltIn(b.Name)) || a.Name.localeCompare(b.Name));
@@ -29,7 +29,7 @@ export function Networks() {
     <Page title="Networks">
       <Trouble text={error || (answer?.silent ?? "") || lost.value} />
       <Card title={rows ? many(rows.length, "network") : "Networks"}>
-        <List label="networks" none="No networks." head={["Name", "Driver", "Addresses", "Node", "Action"]} rows={rows} />
+        <List label="networks" none="No networks." head={["Name", "Driver", "Subnets", "Node", "Actions"]} rows={rows} />
       </Card>
     </Page>
   );
@@ -38,13 +38,13 @@ export function Networks() {
 const wide = (network: Json) => network.Scope === "swarm";
 const plain = (address: string | undefined) => (address ?? "").replace(/\/\d+$/, "");
 
-/** The network as this node knows it, and its members on all nodes that have it. */
+/** Fetches the network from one node, and its containers from all nodes that have it. */
 async function read(way: string, id: string, places: Place[], signal: AbortSignal) {
   const path = `/networks/${encodeURIComponent(id)}`;
   const network = await get(way, path, signal);
   const isWide = wide(network);
   const asked = isWide ? places : places.filter((place) => place.way === way);
-  // Only nodes with a container in it know the network.
+  // The network only exists on nodes with an attached container.
   const { found, silent } = await fromNodes(asked, (place) => get(place.way, path, signal).catch((reason) => {
     if (reason.status === 404) return {};
     throw reason;
@@ -60,7 +60,7 @@ export function NetworkPage({ way, id }: { way: string; id: string }) {
   const [answer, error] = usePolled((signal) => read(way, id, places, signal), 5_000, way, id, places.map((place) => place.way).join());
   if (!answer) return <Page title="Network">{error ? <Trouble text={error} /> : <p class="quiet">Loading…</p>}</Page>;
   const { network, members, virtual, silent } = answer;
-  const words = [network.Internal && "no way outside", network.Attachable && "attachable", network.Ingress && "published ports", network.EnableIPv6 && "IPv6"].filter(Boolean);
+  const words = [network.Internal && "internal", network.Attachable && "attachable", network.Ingress && "ingress", network.EnableIPv6 && "IPv6"].filter(Boolean);
   const remove = <Remove way={way} path={`/networks/${network.Id}`} name={network.Name} command={`network rm ${network.Name}`} then={() => (location.hash = to("networks"))} />;
   return (
     <Page kind="Network" title={network.Name} actions={!isBuiltIn(network.Name) && remove}>
@@ -68,15 +68,15 @@ export function NetworkPage({ way, id }: { way: string; id: string }) {
       <Facts facts={[
         ["Driver", network.Driver],
         ["Node", network.Scope === "swarm" ? "all" : <NodeLink id={way} />],
-        ["Addresses", subnets(network)],
+        ["Subnets", subnets(network)],
         ["Gateway", (network.IPAM?.Config ?? []).map((pool: Json) => pool.Gateway).filter(Boolean).join(", ")],
-        ["Made", ago(network.Created)],
-        ["Kind", words.join(", ")],
+        ["Created", ago(network.Created)],
+        ["Attributes", words.join(", ")],
         ...settings(network.Options, network.Labels),
       ]} />
       {virtual.length > 0 && (
         <Card title={many(virtual.length, "service")}>
-          <List label="services" none="" head={["Service", "Virtual address"]}
+          <List label="services" none="" head={["Service", "Virtual IP"]}
             rows={virtual.map(({ service, address }) => ({
               key: `${service.ID} ${address}`,
               text: `${service.Spec.Name} ${address}`,
@@ -85,7 +85,7 @@ export function NetworkPage({ way, id }: { way: string; id: string }) {
         </Card>
       )}
       <Card title={many(members.length, "container")}>
-        <List label="containers" none="Nobody is in it now." head={["Container", "Address", "IPv6 address", "Node"]}
+        <List label="containers" none="No connected containers." head={["Container", "IPv4 address", "IPv6 address", "Node"]}
           rows={members.map(({ place, key, member }) => ({
             key: `${place.way} ${key}`,
             text: `${member.Name} ${member.IPv4Address} ${place.name}`,

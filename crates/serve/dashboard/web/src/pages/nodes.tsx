@@ -1,4 +1,4 @@
-// Nodes: the list, and each with its tasks and curves.
+// Node list and detail pages.
 
 import { act, get, type Json } from "../api";
 import { Curves, ofNode } from "../chart";
@@ -19,7 +19,7 @@ export function Nodes() {
   return (
     <Page title="Nodes">
       <Card title={many(all.length, "node")}>
-        <List label="nodes" none="This node is in no cluster. `gantry swarm init` makes one."
+        <List label="nodes" none="This node is not part of a cluster. Run `gantry swarm init` to create one."
           head={["Name", "State", "Role", "Tasks", "Address", "Load"]}
           rows={all.map((node) => ({
             key: node.ID,
@@ -50,17 +50,17 @@ function actions(node: Node) {
   return (
     <>
       {node.Availability === "drain"
-        ? availability("active", "Activate", "The node takes tasks again. Those that run elsewhere stay there.")
-        : availability("drain", "Drain", "Its tasks move to other nodes. You can watch them go below. Services with volumes on this node stop, and wait until it is active again.")}
+        ? availability("active", "Activate", "The node will accept new tasks. Tasks on other nodes will not be rebalanced.")
+        : availability("drain", "Drain", "Tasks will be rescheduled on other nodes; progress is shown below. Services with volumes on this node will stop until it is active again.")}
       <button type="button" onClick={() => ask({
         title: isManager ? `Demote ${name}` : `Promote ${name}`, verb: isManager ? "Demote" : "Promote",
-        text: isManager ? "The node goes on as a worker." : "The node becomes a manager. An odd number of managers is best.",
+        text: isManager ? "The node will become a worker." : "The node will become a manager. An odd number of managers is recommended.",
         command: () => `gantry node ${isManager ? "demote" : "promote"} ${name}`,
         run: () => update(node, { Role: isManager ? "worker" : "manager" }),
       })}>{isManager ? "Demote" : "Promote"}</button>
       {node.State !== "ready" && (
         <button type="button" class="danger" onClick={() => ask({
-          title: `Remove ${name}`, verb: "Remove", isDangerous: true, text: "The cluster forgets the node.",
+          title: `Remove ${name}`, verb: "Remove", isDangerous: true, text: "The node will be removed from the cluster.",
           command: () => `gantry node rm --force ${name}`,
           run: async () => {
             await act("here", `/nodes/${node.ID}?force=1`, undefined, "DELETE");
@@ -77,23 +77,23 @@ const labels = (all: Json) => Object.entries(hide(all ?? {})).map(([key, value])
 export function NodePage({ id }: { id: string }) {
   const node = nodes.value.get(id);
   const [whole, error] = usePolled<Json>((signal) => get("here", `/nodes/${encodeURIComponent(id)}`, signal), 5_000, id, node?.Availability, node?.Role);
-  if (!node) return <Page title="Node"><p>There is no such node any more.</p></Page>;
+  if (!node) return <Page title="Node"><p>This node no longer exists.</p></Page>;
   const tasks = (tasksByNode.value.get(id) ?? []).filter((task) => task.ServiceID);
-  const manager = node.Role === "manager" && `manager${node.Leader ? ", leader" : ""}${node.Reachability === "unreachable" ? ", not reached by the others" : ""}`;
+  const manager = node.Role === "manager" && `manager${node.Leader ? ", leader" : ""}${node.Reachability === "unreachable" ? ", unreachable" : ""}`;
   return (
     <Page kind="Node" title={node.Name} actions={actions(node)}>
       <Facts facts={[
         ["State", <><NodeState node={node} /> {node.Message}</>],
         ["Role", manager || "worker"],
         ["Address", node.Addr],
-        ["Size", `${many(node.NanoCPUs / 1e9, "processor")}, ${bytes(node.MemoryBytes)}`],
+        ["Capacity", `${many(node.NanoCPUs / 1e9, "CPU")}, ${bytes(node.MemoryBytes)}`],
         ["Labels", labels(whole?.Spec.Labels)],
-        ["Labels of its daemon", labels(whole?.Description.Engine.Labels)],
+        ["Engine labels", labels(whole?.Description.Engine.Labels)],
       ]} />
       <Trouble text={error} />
-      {node.State !== "ready" && <p class="banner">The node doesn't answer. This is what was known last.</p>}
+      {node.State !== "ready" && <p class="banner">This node is not responding. Showing its last known state.</p>}
       <Card title={many(tasks.length, "task")}>
-        <List label="tasks" none="No service has a task here." head={["Service", "Task", "State", "Since", "Container", "Reason"]}
+        <List label="tasks" none="No tasks on this node." head={["Service", "Task", "State", "Since", "Container", "Reason"]}
           rows={tasks.map((task) => {
             const service = services.value.get(task.ServiceID ?? "");
             return {
@@ -106,8 +106,8 @@ export function NodePage({ id }: { id: string }) {
       </Card>
       {node.State === "ready" && <Curves of={[ofNode(wayTo(id), node.Name)]} />}
       {whole && <Versions all={[
-        { key: "now", name: "now", spec: whole.Spec },
-        ...(whole.GantryPreviousSpec ? [{ key: "before", name: "before the last change", spec: whole.GantryPreviousSpec }] : []),
+        { key: "now", name: "current", spec: whole.Spec },
+        ...(whole.GantryPreviousSpec ? [{ key: "before", name: "previous", spec: whole.GantryPreviousSpec }] : []),
       ]} />}
       <Happened on={wayTo(id)} is={(event) => event.scope !== "swarm" || isAbout(id, event)} />
     </Page>

@@ -1,4 +1,4 @@
-// The first page: what is wrong and why, the nodes with their tasks, and the paths between them.
+// Overview page: alerts, nodes and their tasks, and node connectivity.
 
 import { useRef } from "preact/hooks";
 import { act, noSystem } from "../api";
@@ -44,24 +44,24 @@ export function Overview() {
   );
 }
 
-/** Without other nodes, there is room for what runs here, also outside services. */
+/** On a single node, shows usage and all containers, including standalone ones. */
 function OneMachine({ name }: { name: string }) {
   return <><ContainerList /><Curves of={[ofNode("here", name)]} /></>;
 }
 
 function Alerts() {
   const report = status.value;
-  if (noSystem.value) return <Card title="Alerts are not shown"><p class="quiet">{noSystem.value}</p></Card>;
+  if (noSystem.value) return <Card title="Alerts unavailable"><p class="quiet">{noSystem.value}</p></Card>;
   if (!report) return <Card title="Alerts"><p class="quiet">Loading…</p></Card>;
-  const attention = `${many(firing.value.length, "thing needs", "things need")} attention`;
-  const title = { ok: report.IsWorker ? "No alerts on this worker" : "All is well", unknown: "Status unknown", warning: attention, critical: attention }[report.Status];
+  const attention = many(firing.value.length, "active alert");
+  const title = { ok: report.IsWorker ? "No alerts on this worker" : "No active alerts", unknown: "Status unknown", warning: attention, critical: attention }[report.Status];
   return (
     <Card title={title}>
       {report.Unknown.map((reason) => <Trouble key={reason} text={reason} />)}
-      {report.IsWorker && <p class="quiet">Ask a manager about the cluster.</p>}
+      {report.IsWorker && <p class="quiet">Connect to a manager to view cluster status.</p>}
       {report.Alerts.length > 0
         ? <ul class="alerts">{report.Alerts.map((alert) => <Alarm key={`${alert.Rule} ${alert.About} ${alert.Node}`} alert={alert} />)}</ul>
-        : report.Status === "ok" && !report.IsWorker && <p class="quiet">Nodes, services and disks are as they should be.</p>}
+        : report.Status === "ok" && !report.IsWorker && <p class="quiet">All nodes, services and disks are healthy.</p>}
     </Card>
   );
 }
@@ -70,16 +70,16 @@ function askToSilence(alert: Alert): void {
   const matcher = `${alert.Rule}/${alert.About}`;
   const run = async (hours: string) => {
     const name = Array.from(crypto.getRandomValues(new Uint8Array(6)), (byte) => byte.toString(16).padStart(2, "0")).join("");
-    // A single machine needs a store for the silence. If it has one, this is refused.
+    // A standalone node needs a store for the silence. The request fails harmlessly if one exists.
     if (here.value?.Swarm === "inactive") await act("here", "/swarm/init", { GantryAlone: true }).catch(() => {});
     await act("here", `/gantry/resources/silence/${name}`, { Spec: { Matcher: matcher, EndsAt: new Date(Date.now() + Number(hours) * 3_600_000) } }, "PUT");
     await refreshStatus();
   };
-  ask({ title: `Silence ${matcher}`, verb: "Silence", input: { label: "Hours", value: "1", type: "number", min: 1 }, command: (hours) => `gantry alert silence ${quoted(matcher)} --duration ${hours}h`, run });
+  ask({ title: `Silence ${matcher}`, verb: "Silence", input: { label: "Duration (hours)", value: "1", type: "number", min: 1 }, command: (hours) => `gantry alert silence ${quoted(matcher)} --duration ${hours}h`, run });
 }
 
 function Alarm({ alert }: { alert: Alert }) {
-  // Advice may end in a command line.
+  // The advice may end with a command.
   const [, advice = "", command] = /^(.*?)(?:`([^`]+)`)?$/s.exec(alert.Advice) ?? [];
   const service = [...services.value.values()].find((service) => service.Name === alert.About);
   const node = [...nodes.value.values()].find((node) => node.Name === alert.About);
@@ -88,7 +88,7 @@ function Alarm({ alert }: { alert: Alert }) {
   const link = service ? to("services", service.ID) : node ? to("nodes", node.ID) : container;
   return (
     <li class={alert.SilencedBy ? "silenced" : alert.Severity}>
-      <p><strong>{alert.Summary}</strong> <span class="quiet">{ago(alert.Since)}</span> {link && <a href={link}>Look at {alert.About}</a>}</p>
+      <p><strong>{alert.Summary}</strong> <span class="quiet">{ago(alert.Since)}</span> {link && <a href={link}>View {alert.About}</a>}</p>
       <p>{advice}</p>
       {command && <Command text={command} />}
       <p>{alert.SilencedBy ? <>Silenced by <a href={to("resources")}>{alert.SilencedBy.join(", ")}</a></> : <button type="button" class="small" onClick={() => askToSilence(alert)}>Silence</button>}</p>
@@ -96,7 +96,7 @@ function Alarm({ alert }: { alert: Alert }) {
   );
 }
 
-/** Nodes in a circle with the paths between them; of many nodes only the broken paths. */
+/** Draws node connectivity as a circular graph. Large clusters show only failed connections. */
 function Paths() {
   const all = [...nodes.value.values()].sort((a, b) => a.Name.localeCompare(b.Name));
   const broken = new Set(all.flatMap((node) => (node.Paths ?? []).map((path) => [node.ID, path.Peer].sort().join())));
@@ -117,7 +117,7 @@ function Paths() {
   );
   const heights = all.map((_, index) => place(index)[1]);
   const top = Math.min(...heights) - 34;
-  const title = details.length === 0 ? "Paths between nodes" : many(details.length, "broken path");
+  const title = details.length === 0 ? "Node connectivity" : many(details.length, "failed connection");
   return (
     <Card title={title}>
       <svg class="paths" viewBox={`0 ${top} 400 ${Math.max(...heights) - top + 34}`} role="img" aria-label={`${title}: ${all.map((node) => `${node.Name} ${node.State}`).join(", ")}`}>
@@ -138,7 +138,7 @@ function Paths() {
   );
 }
 
-/** The nodes with what runs there. */
+/** Shows the nodes and their tasks. */
 function Map() {
   const all = [...nodes.value.values()].sort((a, b) => a.Name.localeCompare(b.Name));
   const map = useRef<HTMLElement>(null);
@@ -150,7 +150,7 @@ function Map() {
       <ul class="map">
         {waiting.length > 0 && (
           <li class="waiting">
-            <h2>Waiting for a node</h2>
+            <h2>Pending tasks</h2>
             <Chips tasks={waiting} />
           </li>
         )}
@@ -169,12 +169,12 @@ function Map() {
 
 export function NodeState({ node }: { node: Node }) {
   if (node.State !== "ready" || node.Availability === "active") return <State state={node.State} />;
-  if (node.Availability === "pause") return <State state="takes no new tasks" as="off" />;
+  if (node.Availability === "pause") return <State state="scheduling paused" as="off" />;
   const left = (tasksByNode.value.get(node.ID) ?? []).filter((task) => task.ServiceID && task.State === "running").length;
   return left > 0 ? <State state={`draining, ${many(left, "task")} left`} as="busy" /> : <State state="drained" as="off" />;
 }
 
-/** One chip for each service, with the number of its tasks. */
+/** One chip per service, with its task count. */
 function Chips({ tasks }: { tasks: Task[] }) {
   const groups = new globalThis.Map<string, Task[]>();
   for (const task of tasks) {
@@ -192,7 +192,7 @@ function Chips({ tasks }: { tasks: Task[] }) {
       {chips.map(({ service, own }) => {
         const running = own.filter((task) => stateOf(task) === "running").length;
         const how = running === own.length ? "good" : own.some((task) => task.Error) ? "bad" : "busy";
-        const title = `${service.Name}, ${image(service.Image)}: ${running} of ${own.length} run`;
+        const title = `${service.Name}, ${image(service.Image)}: ${running} of ${own.length} running`;
         return (
           <li key={service.ID}>
             <a class={how} data-service={service.ID} href={to("services", service.ID)} title={title}>

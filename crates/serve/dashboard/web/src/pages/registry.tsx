@@ -1,4 +1,4 @@
-// The registries that nodes have themselves: what they hold, and what cleaning frees.
+// Built-in registries: contents and reclaimable space.
 
 import { act, read } from "../api";
 import { NodeLink, useEverywhere, type Place } from "../everywhere";
@@ -11,13 +11,13 @@ import { Happened } from "./events";
 
 const PATH = PATHS.InspectRegistry;
 
-/** The registries of all nodes, if there are any. */
+/** Lists the registries on all nodes, if any. */
 export function Registries() {
   const [answer] = useEverywhere(PATH, 30_000, false);
   if (!answer?.found.length) return null;
   return (
     <Card title={many(answer.found.length, "registry", "registries")}>
-      <List label="registries" none="" head={["Address", "Holds", "Size", "Cleaning frees", "Node"]}
+      <List label="registries" none="" head={["Address", "Contents", "Size", "Reclaimable", "Node"]}
         rows={answer.found.map(([place, one]: [Place, RegistryInfo]) => ({
           key: place.way,
           cells: [<a href={to("registry", place.way)}>{one.Address}</a>, many(one.Repositories.length, "repository", "repositories"), bytes(one.Size), bytes(one.Waste.Size), <NodeLink id={place.way} />],
@@ -31,12 +31,12 @@ export function RegistryPage({ way }: { way: string }) {
   if (!one) return <Page title="Registry">{error ? <Trouble text={error} /> : <p class="quiet">Loading…</p>}</Page>;
   const clean = (
     <button type="button" onClick={() => ask({
-      title: `Clean the registry ${one.Address}`, verb: `Free ${bytes(one.Waste.Size)}`, text: "What no image refers to is removed. This happens each hour by itself, too.",
+      title: `Clean up registry ${one.Address}`, verb: `Reclaim ${bytes(one.Waste.Size)}`, text: "This removes data that is not referenced by any image. Garbage collection also runs automatically every hour.",
       command: () => `gantry registry gc --data ${quoted(one.Directory)}  # on ${way === "here" ? here.value?.Name : nodeName(way)}`,
       run: async () => {
         const done = await act(way, `${PATH}/prune`);
         again();
-        return `${bytes(done.SpaceReclaimed)} are freed in the registry`;
+        return `${bytes(done.SpaceReclaimed)} reclaimed in the registry`;
       },
     })}>Clean up</button>
   );
@@ -48,10 +48,10 @@ export function RegistryPage({ way }: { way: string }) {
         ["Size", bytes(one.Size)],
         ["Directory", one.Directory],
         ["Blobs", String(one.Blobs)],
-        ["Cleaning frees", `${bytes(one.Waste.Size)} in ${many(one.Waste.Blobs, "blob")}`],
+        ["Reclaimable", `${bytes(one.Waste.Size)} in ${many(one.Waste.Blobs, "blob")}`],
       ]} />
       <Card title={many(one.Repositories.length, "repository", "repositories")}>
-        <List label="repositories" none="Nobody has pushed an image yet." head={["Name", "Tags"]}
+        <List label="repositories" none="No images have been pushed yet." head={["Name", "Tags"]}
           rows={one.Repositories.map(({ Name: name, Tags: tags }) => ({ key: name, text: `${name} ${tags.join(" ")}`, cells: [name, tags.join(", ")] }))} />
       </Card>
       <Happened on={way} is={(event) => event.Type === "repository"} />

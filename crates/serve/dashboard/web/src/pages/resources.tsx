@@ -1,4 +1,4 @@
-// Gantry's own resources, such as quotas and certificates: one list for each registered kind.
+// Gantry resources, such as quotas and certificates, with one list per registered kind.
 
 import { get, read } from "../api";
 import { Remove } from "../everywhere";
@@ -6,16 +6,16 @@ import { PATHS, type KindInfo, type Metadata } from "../schema";
 import { Card, List, Page, Trouble, usePolled } from "../ui";
 import { ago } from "../words";
 
-/** These kinds are shown on the pages of their applications. */
+/** These kinds are shown on the application pages. */
 const SHOWN_ELSEWHERE = ["application", "release"];
 
-/** The fields of a spec or a status that are set, in one line. */
+/** Formats the non-empty fields of a spec or status on one line. */
 function fields(value: object | null): string {
   const set = Object.entries(value ?? {}).filter(([, field]) => field !== null && field !== "" && field !== 0);
   return set.map(([key, field]) => `${key}=${typeof field === "string" ? field : JSON.stringify(field)}`).join(", ");
 }
 
-/** A resource of any kind, also of one that was added after this page was built. */
+/** A resource of any kind, including kinds added after the dashboard was built. */
 interface Resource {
   Metadata: Metadata;
   Spec: object;
@@ -35,7 +35,7 @@ export function Resources() {
       <Trouble text={error} />
       {kinds?.map(([{ Kind: kind, Description: description }, all]) => (
         <Card key={kind} title={`${kind}: ${description}`}>
-          <List label={kind} none="None." head={["Name", "Spec", "Status", "Updated", "Action"]}
+          <List label={kind} none="No resources." head={["Name", "Spec", "Status", "Updated", "Actions"]}
             rows={all.map(({ Metadata: { Name: name, UpdatedAt: updated }, Spec: spec, Status: status }) => ({
               key: name,
               text: name,

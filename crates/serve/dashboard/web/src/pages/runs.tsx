@@ -1,4 +1,4 @@
-// Jobs with runs: their list, and the history of one with its logs.
+// Job list, run history and run logs.
 
 import { useState } from "preact/hooks";
 import { act, read } from "../api";
@@ -15,7 +15,7 @@ const how = (job: Job) => <State state={job.Trouble?.Kind ?? job.State} />;
 
 function when({ Settings: { Schedule: schedule, Zone: zone, After: after } }: Job): string {
   const leaders = after.map((leader) => `after ${leader.Job}${leader.On === "success" ? "" : `:${leader.On}`}`);
-  return [...(schedule ? [`${schedule} (${zone})`] : []), ...leaders].join("; ") || "on request";
+  return [...(schedule ? [`${schedule} (${zone})`] : []), ...leaders].join("; ") || "on demand";
 }
 
 export function JobList() {
@@ -26,9 +26,9 @@ export function JobList() {
     cells: [<a href={to("services", job.ID)}>{job.Name}</a>, how(job), when(job), job.Last ? <><State state={job.Last.State} /> {ago(job.Last.EndedAt ?? undefined)}</> : "", time(job.Next)],
   }));
   return (
-    <Card title={many(jobs.length, "job with runs", "jobs with runs")}>
+    <Card title={many(jobs.length, "scheduled or on-demand job")}>
       <Trouble text={trouble} />
-      <List label="jobs with runs" head={["Name", "State", "When", "Last run", "Next run"]} rows={rows} none="" />
+      <List label="scheduled or on-demand jobs" head={["Name", "State", "Schedule", "Last run", "Next run"]} rows={rows} none="" />
     </Card>
   );
 }
@@ -49,21 +49,21 @@ export function Runs({ service: { ID: id, Name: name } }: { service: Service }) 
   );
   const buttons = (
     <div class="actions">
-      {button("Run", "run", "The jobs that follow it run, too.")}
-      {job.State === "paused" ? button("Resume", "resume", "The times of the pause are not made up for.") : button("Pause", "pause", "What runs goes on.")}
-      {runs.some((run) => !run.EndedAt) && button("Stop", "stop", "All its open runs end.")}
+      {button("Run", "run", "Dependent jobs will also run.")}
+      {job.State === "paused" ? button("Resume", "resume", "Runs missed while the job was paused will be skipped.") : button("Pause", "pause", "Runs in progress will continue.")}
+      {runs.some((run) => !run.EndedAt) && button("Stop", "stop", "All unfinished runs will be stopped.")}
     </div>
   );
   return (
     <>
       <Trouble text={trouble} />
-      <Facts facts={[["Now", <>{how(job)} {job.Trouble?.Detail}</>], ["When", when(job)], ["Next run", time(job.Next)]]} />
+      <Facts facts={[["Job status", <>{how(job)} {job.Trouble?.Detail}</>], ["Schedule", when(job)], ["Next run", time(job.Next)]]} />
       <Card title="Runs" aside={buttons}>
-        <List label="runs" none="It has not run yet." head={["Run", "State", "Due", "Took", "Reason"]}
+        <List label="runs" none="No runs yet." head={["Run", "State", "Scheduled for", "Duration", "Reason"]}
           rows={runs.map((run) => ({
             key: run.ID,
             text: `${run.Number} ${run.State} ${run.Reason}`,
-            cells: [<button type="button" aria-pressed={run === shown} onClick={() => choose(run.Number)}>Show run {run.Number}</button>, <State state={run.State} />, time(run.Due), took(run), run.Reason],
+            cells: [<button type="button" aria-pressed={run === shown} onClick={() => choose(run.Number)}>View run {run.Number}</button>, <State state={run.State} />, time(run.Due), took(run), run.Reason],
           }))} />
       </Card>
       {shown && <Attempts run={shown} />}
@@ -78,5 +78,5 @@ function Attempts({ run }: { run: Run }) {
     text: `${shard.Name} ${attempt.State} ${attempt.Node}`,
     cells: [shard.Name, <State state={attempt.State} />, attempt.Node, took(attempt), String(attempt.ExitCode ?? ""), attempt.Reason ?? ""],
   })));
-  return <Card title={`Attempts of run ${run.Number}`}><List label="attempts" none="None was made." head={["Shard", "State", "Node", "Took", "Exit code", "Reason"]} rows={rows} /></Card>;
+  return <Card title={`Attempts for run ${run.Number}`}><List label="attempts" none="No attempts." head={["Shard", "State", "Node", "Duration", "Exit code", "Reason"]} rows={rows} /></Card>;
 }

@@ -1,4 +1,4 @@
-// Secrets and configs: the lists, and each with who uses it. Nobody sees what is in a secret.
+// Secret and config list and detail pages. Secret values are never shown.
 
 import { get, type Json } from "../api";
 import { ApplicationLink, applicationOf, Remove } from "../everywhere";
@@ -14,8 +14,8 @@ export function Secrets() {
   const read = async (signal: AbortSignal) => Promise.all([get("here", "/secrets", signal), get("here", "/configs", signal)]);
   const [answer, error, again] = usePolled(read, 10_000);
   const list = (all: Json[] | undefined, kind: Kind) => (
-    <Card title={all ? many(all.length, kind) : `${kind}s`}>
-      <List label={`${kind}s`} none={`No ${kind}s.`} head={["Name", "Application", "Changed", "Action"]}
+    <Card title={all ? many(all.length, kind) : kind === "secret" ? "Secrets" : "Configs"}>
+      <List label={`${kind}s`} none={`No ${kind}s.`} head={["Name", "Application", "Modified", "Actions"]}
         rows={all?.map((one) => ({
           key: one.ID,
           text: one.Spec.Name,
@@ -33,7 +33,7 @@ export function Secrets() {
   );
 }
 
-/** Who gets it, and as which file. */
+/** Returns the services that use a secret or config, with the target file names. */
 function users(services: Json[], kind: Kind, id: string): { service: Json; file: string }[] {
   const [list, key] = kind === "secret" ? ["Secrets", "SecretID"] : ["Configs", "ConfigID"];
   return services.flatMap((service) =>
@@ -54,13 +54,13 @@ export function SecretPage({ kind, id }: { kind: Kind; id: string }) {
       <Trouble text={error} />
       <Facts facts={[
         ["Application", applicationOf(labels) && <ApplicationLink name={applicationOf(labels)} />],
-        ["Made", ago(one.CreatedAt)],
-        ["Changed", ago(one.UpdatedAt)],
+        ["Created", ago(one.CreatedAt)],
+        ["Modified", ago(one.UpdatedAt)],
         ["Driver", one.Spec.Driver?.Name],
         ...settings(labels),
       ]} />
       <Card title={`Used by ${many(all.length, "service")}`}>
-        <List label="services" none="No service uses it." head={["Service", "File"]}
+        <List label="services" none="Not used by any service." head={["Service", "File"]}
           rows={all.map(({ service, file }) => ({ key: `${service.ID} ${file}`, cells: [<a href={to("services", service.ID)}>{service.Spec.Name}</a>, file] }))} />
       </Card>
       {kind === "config" && <Card title="Content"><Document value={text(data)} /></Card>}
@@ -70,12 +70,12 @@ export function SecretPage({ kind, id }: { kind: Kind; id: string }) {
   );
 }
 
-/** The content of a config, if it is text. */
+/** Decodes a config's content, or describes it if it is binary. */
 function text(data: string | undefined): string {
   const bytes = Uint8Array.from(atob(data ?? ""), (char) => char.charCodeAt(0));
   try {
     return new TextDecoder("utf-8", { fatal: true }).decode(bytes);
   } catch {
-    return `${many(bytes.length, "byte")} that are no text`;
+    return `Binary data (${many(bytes.length, "byte")})`;
   }
 }

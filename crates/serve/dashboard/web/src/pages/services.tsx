@@ -1,4 +1,4 @@
-// Services: the list, and each with its tasks, history, specification, log and curves.
+// Service list and detail pages.
 
 import { act, filters, get, type Json } from "../api";
 import { Curves, ofContainer, ofService } from "../chart";
@@ -12,7 +12,7 @@ import { ago, image, many } from "../words";
 import { Happened, isAbout } from "./events";
 import { JobList, Runs } from "./runs";
 
-/** Where people reach published ports: at the address of this page, or at the node that answers if this is the user's own machine. */
+/** Returns the host for published port links: the page's hostname or, on localhost, the connected node's address. */
 function host(): string {
   if (!["localhost", "127.0.0.1"].includes(location.hostname)) return location.hostname;
   const address = nodes.value.get(here.value?.NodeID ?? "")?.Addr || "localhost";
@@ -21,10 +21,10 @@ function host(): string {
 
 function PortLink({ port: { PublishedPort: published, TargetPort: target, Protocol: protocol, PublishMode: mode } }: { port: Port }) {
   const words = `${published}→${target}/${protocol}`;
-  // Only the routing mesh has the port on each node.
+  // Only routing mesh ports are published on every node.
   if (protocol !== "tcp" || mode === "host" || !published) return <>{words}</>;
   const scheme = target === 443 || target === 8443 ? "https" : "http";
-  return <a href={`${scheme}://${host()}:${published}`} target="_blank" rel="noreferrer" title="Open it in a browser">{words}</a>;
+  return <a href={`${scheme}://${host()}:${published}`} target="_blank" rel="noreferrer" title="Open in new tab">{words}</a>;
 }
 
 export function Ports({ service }: { service: Service }) {
@@ -34,12 +34,12 @@ export function Ports({ service }: { service: Service }) {
 const isJob = (service: Service) => service.Mode.endsWith("job");
 const isTransient = (service: Service) => Boolean(service.HasRuns) && service.Wanted === 0;
 
-/** Where an image of the service is: on a node that runs it. */
+/** Returns a node that runs the service and therefore has its image. */
 function wayToImage(service: Service): string {
   return wayTo(current(service).find((task) => ["running", "unhealthy"].includes(task.State))?.NodeID);
 }
 
-/** Some services as a list: all, or those of one application. */
+/** Lists all services, or one application's services. */
 export function ServiceList({ of, label, none, isOfOne = false }: { of: Service[]; label: string; none: string; isOfOne?: boolean }) {
   const rows: Row[] = [...of].sort((a, b) => a.Name.localeCompare(b.Name)).map((service) => ({
     key: service.ID,
@@ -62,7 +62,7 @@ export function Services() {
   return (
     <Page title="Services" actions={<a class="button main" href={to("deploy")}>Deploy</a>}>
       <Card title={many(others.length, "service")}>
-        <ServiceList of={others} label="services" none="No service yet. `gantry up` starts an application from its Compose file." />
+        <ServiceList of={others} label="services" none="No services yet. Run `gantry up` to deploy an application from a Compose file." />
       </Card>
       {jobs.length > 0 && <Card title={many(jobs.length, "job")}><ServiceList of={jobs} label="jobs" none="" /></Card>}
       {all.length < services.value.size && <JobList />}
@@ -74,17 +74,17 @@ export function Health({ service }: { service: Service }) {
   const { running, done, wanted } = count(service);
   const has = (rule: string) => firing.value.some((alert) => alert.Rule === rule && alert.About === service.Name);
   if (has("VolumeUnavailable")) return <State state="volume unavailable" as="bad" />;
-  if (has("TaskFails")) return <State state={`${running} of ${wanted} run, crash loop`} as="bad" />;
+  if (has("TaskFails")) return <State state={`${running} of ${wanted} running, crash loop`} as="bad" />;
   if (service.Update?.State === "updating") return <State state="updating" as="busy" />;
-  if (isTransient(service)) return <State state={running > 0 ? "running" : "between runs"} as="good" />;
+  if (isTransient(service)) return <State state={running > 0 ? "running" : "idle"} as="good" />;
   if (wanted === 0) return <State state="stopped" as="off" />;
-  if (isJob(service)) return <State state={`${done} of ${wanted} done`} as={done >= wanted ? "good" : "busy"} />;
-  if (done >= wanted) return <State state="done" as="good" />;
+  if (isJob(service)) return <State state={`${done} of ${wanted} completed`} as={done >= wanted ? "good" : "busy"} />;
+  if (done >= wanted) return <State state="completed" as="good" />;
   const isTroubled = has("TasksMissing") || current(service).some((task) => task.Error);
-  return <State state={`${running} of ${wanted - done} run`} as={running + done >= wanted ? "good" : isTroubled ? "bad" : "busy"} />;
+  return <State state={`${running} of ${wanted - done} running`} as={running + done >= wanted ? "good" : isTroubled ? "bad" : "busy"} />;
 }
 
-/** Changes a service's specification as it is now. */
+/** Applies a change to the service's current spec. */
 async function update(id: string, change: (spec: Json) => void, query = ""): Promise<void> {
   const service = await get("here", `/services/${id}`);
   change(service.Spec);
@@ -99,29 +99,29 @@ function actions(service: Service) {
       {service.Mode === "replicated" && !isTransient(service) && (
         <button type="button" onClick={() => ask({
           title: `Scale ${name}`, verb: "Scale",
-          input: { label: "Number of containers", type: "number", min: 0, value: String(service.Wanted ?? 1) },
+          input: { label: "Replicas", type: "number", min: 0, value: String(service.Wanted ?? 1) },
           command: (number) => `gantry service scale ${name}=${number}`,
           run: (number) => update(id, (spec) => (spec.Mode.Replicated.Replicas = Number(number))),
         })}>Scale</button>
       )}
       <button type="button" onClick={() => ask({
-        title: `Update ${name}`, verb: "Update", text: "Containers are replaced one after the other.",
+        title: `Update ${name}`, verb: "Update", text: "Containers will be replaced in a rolling update.",
         input: { label: "Image", value: image(service.Image) },
         command: (image) => `gantry service update --image ${image} ${name}`,
         run: (image) => update(id, (spec) => (spec.TaskTemplate.ContainerSpec.Image = image)),
       })}>Update</button>
       {!isTransient(service) && <button type="button" onClick={() => ask({
-        title: `${again} ${name}`, verb: again, text: isJob(service) ? "The whole job begins anew." : "Every container is replaced, one after the other.",
+        title: `${again} ${name}`, verb: again, text: isJob(service) ? "The entire job will run again." : "All containers will be replaced in a rolling restart.",
         command: () => `gantry service update --force ${name}`,
         run: () => update(id, (spec) => (spec.TaskTemplate.ForceUpdate = (spec.TaskTemplate.ForceUpdate ?? 0) + 1)),
       })}>{again}</button>}
       <button type="button" onClick={() => ask({
-        title: `Roll ${name} back`, verb: "Roll back", text: "The service gets its previous specification again.",
+        title: `Roll back ${name}`, verb: "Roll back", text: "The service will revert to its previous spec.",
         command: () => `gantry service rollback ${name}`,
         run: () => update(id, () => {}, "&rollback=previous"),
       })}>Roll back</button>
       <button type="button" class="danger" onClick={() => ask({
-        title: `Remove ${name}`, verb: "Remove", isDangerous: true, text: "Its containers stop. Its volumes stay.",
+        title: `Remove ${name}`, verb: "Remove", isDangerous: true, text: "The service's containers will be stopped. Volumes will be kept.",
         command: () => `gantry service rm ${name}`,
         run: async () => {
           await act("here", `/services/${id}`, undefined, "DELETE");
@@ -137,7 +137,7 @@ const TABS = ["Tasks", "Log", "Usage", "Events", "Specification"];
 export function ServicePage({ id }: { id: string }) {
   const service = services.value.get(id);
   const page = ["services", id];
-  if (!service) return <Page title="Service"><p>There is no such service any more.</p></Page>;
+  if (!service) return <Page title="Service"><p>This service no longer exists.</p></Page>;
   const tabs = !service.HasRuns ? TABS : ["Runs", ...TABS.slice(isTransient(service) ? 2 : 0)];
   const tab = chosenTab(tabs, page);
   const running = current(service).filter((task) => ["running", "unhealthy"].includes(task.State) && task.ContainerID);
@@ -174,8 +174,8 @@ function Tasks({ service }: { service: Service }) {
   const container = (way: string, id: string | undefined) => id && <a href={to("containers", way, id)}>{id.slice(0, 12)}</a>;
   return (
     <>
-      <Card title="Now">
-        <List label="tasks" none="It shall have no containers." head={["Task", "State", "Node", "Since", "Container", "Reason"]}
+      <Card title="Current tasks">
+        <List label="tasks" none="No tasks are scheduled." head={["Task", "State", "Node", "Since", "Container", "Reason"]}
           rows={own.map((task) => ({
             key: task.ID,
             text: `${task.Slot} ${task.State} ${nodeName(task.NodeID)} ${task.Error}`,
@@ -183,7 +183,7 @@ function Tasks({ service }: { service: Service }) {
           }))} />
       </Card>
       {past.length > 0 && (
-        <Card title="Before">
+        <Card title="Task history">
           <List label="past tasks" none="" head={["Task", "State", "Node", "Ended", "Container", "Reason"]}
             rows={past.map((task) => ({
               key: task.ID,

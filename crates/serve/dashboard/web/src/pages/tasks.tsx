@@ -1,4 +1,4 @@
-// A task: how it is, those before and after it in its place, and its specification, events, log and curves.
+// Task detail page.
 
 import { filters, get, type Json } from "../api";
 import { Curves, ofContainer } from "../chart";
@@ -16,7 +16,7 @@ const TABS = ["History", "Log", "Usage", "Events", "Specification"];
 const state = (task: Json) => <State state={stateOf({ State: task.Status.State, Desired: task.DesiredState })} />;
 const reason = (task: Json): string => task.Status.Err ?? task.Status.Message ?? "";
 
-/** The task, and all that the managers remember in its place, the newest first. A global service has one place on each node. */
+/** Fetches the task and its slot's history, newest first. A global service has one slot per node. */
 async function read(id: string, signal: AbortSignal): Promise<{ task: Json; line: Json[] }> {
   const task = await get("here", `/tasks/${encodeURIComponent(id)}`, signal);
   const all: Json[] = task.ServiceID ? await get("here", `/tasks?${filters({ service: [task.ServiceID] })}`, signal) : [];
@@ -35,7 +35,7 @@ export function TaskPage({ id }: { id: string }) {
   const way = wayTo(task.NodeID);
   const { ContainerID: container, ExitCode: code } = task.Status.ContainerStatus ?? {};
   const before = line[line.indexOf(task) + 1];
-  const none = <p class="quiet">It has no container. {reason(task)}</p>;
+  const none = <p class="quiet">This task has no container. {reason(task)}</p>;
   return (
     <Page kind="Task" title={name}>
       <Trouble text={error} />
@@ -44,7 +44,7 @@ export function TaskPage({ id }: { id: string }) {
         ["Reason", reason(task)],
         ["Exit code", container && ["failed", "complete"].includes(task.Status.State) && String(code)],
         ["Desired state", task.DesiredState],
-        ["Made", ago(task.CreatedAt)],
+        ["Created", ago(task.CreatedAt)],
         ["Service", task.ServiceID && <a href={to("services", task.ServiceID)}>{service}</a>],
         ["Node", <NodeLink id={task.NodeID} />],
         ["Container", container && <ContainerLink way={way} id={container} />],
@@ -53,19 +53,19 @@ export function TaskPage({ id }: { id: string }) {
       ]} />
       <Tabs names={TABS} page={page} />
       {tab === "History" && (
-        <Card title="Tasks of this slot">
-          <List label="tasks" none="" head={["Task", "State", "Node", "Made", "Since", "Reason"]}
+        <Card title="Task history">
+          <List label="tasks" none="" head={["Task", "State", "Node", "Created", "Since", "Reason"]}
             rows={line.map((one) => ({
               key: one.ID,
               text: `${one.ID} ${one.Status.State} ${reason(one)}`,
-              cells: [one === task ? <strong>this one</strong> : <TaskLink id={one.ID} />, state(one), <NodeLink id={one.NodeID} />, ago(one.CreatedAt), ago(one.Status.Timestamp), reason(one)],
+              cells: [one === task ? <strong>This task</strong> : <TaskLink id={one.ID} />, state(one), <NodeLink id={one.NodeID} />, ago(one.CreatedAt), ago(one.Status.Timestamp), reason(one)],
             }))} />
         </Card>
       )}
       {tab === "Log" && (container ? <Logs of={[{ way: "here", path: `/tasks/${task.ID}/logs` }]} /> : none)}
       {tab === "Usage" && (container ? <Curves of={[ofContainer(way, container, name)]} /> : none)}
       {tab === "Events" && (task.NodeID ? <Happened on={way} is={({ Actor: { Attributes: more } }) => more?.["com.docker.swarm.task.id"] === task.ID || (container && more?.container === container)} /> : none)}
-      {tab === "Specification" && <Versions all={[{ key: "now", name: "of this task", spec: task.Spec }, ...(before ? [{ key: "before", name: "of the task before", spec: before.Spec }] : [])]} />}
+      {tab === "Specification" && <Versions all={[{ key: "now", name: "this task", spec: task.Spec }, ...(before ? [{ key: "before", name: "previous task", spec: before.Spec }] : [])]} />}
     </Page>
   );
 }

@@ -1,4 +1,4 @@
-// Which service talks to which, as the nodes' sockets tell.
+// Service connection graph, based on each node's sockets.
 
 import { filters, get, read, type Json } from "../api";
 import { fromNodes } from "../everywhere";
@@ -6,8 +6,9 @@ import { reachable, services } from "../live";
 import { to } from "../route";
 import type { ConnectionCount } from "../schema";
 import { Card, Page, Trouble, usePolled } from "../ui";
+import { many } from "../words";
 
-/** A service, a container outside services, or everything else. */
+/** A service, a standalone container, or an external endpoint. */
 interface Place {
   key: string;
   name: string;
@@ -21,10 +22,10 @@ interface Talk {
   count: number;
 }
 
-const OUTSIDE: Place = { key: "outside", name: "outside" };
+const OUTSIDE: Place = { key: "outside", name: "External" };
 const bare = (address: string) => address.split("/")[0] ?? "";
 
-/** Whom each address belongs to. */
+/** Maps IP addresses to services. */
 async function owners(signal: AbortSignal): Promise<Map<string, Place>> {
   const found = new Map<string, Place>();
   if (services.value.size === 0) return found;
@@ -80,11 +81,11 @@ async function readTraffic(signal: AbortSignal): Promise<{ talks: Talk[]; silent
   return { talks: [...talks.values()].sort((a, b) => a.from.name.localeCompare(b.from.name)), silent };
 }
 
-/** Places each one right of those that call it. */
+/** Places each endpoint to the right of its clients. */
 function columns(talks: Talk[]): Map<string, { place: Place; column: number; row: number }> {
   const places = new Map(talks.flatMap((talk) => [talk.from, talk.to]).map((place) => [place.key, place]));
   const depth = new Map([...places.keys()].map((key) => [key, 0]));
-  // Circles would go on for ever.
+  // Limit the iterations, since the graph may have cycles.
   for (let round = 0; round < places.size; round += 1) {
     let isDone = true;
     for (const { from, to } of talks) {
@@ -96,7 +97,7 @@ function columns(talks: Talk[]): Map<string, { place: Place; column: number; row
     }
     if (isDone) break;
   }
-  // Empty columns say nothing.
+  // Drop empty columns.
   const used = [...new Set(depth.values())].sort((a, b) => a - b);
   const rows = new Map<number, number>();
   return new Map([...places.values()].map((place) => {
@@ -127,10 +128,10 @@ export function Traffic() {
   return (
     <Page title="Traffic">
       <Trouble text={error || (answer?.silent ?? "")} />
-      <Card title="Who talks to whom">
-        {talks.length === 0 ? <p class="quiet">{answer ? "Nobody has opened a connection in the last minute." : "Loading…"}</p> : (
+      <Card title="Connections">
+        {talks.length === 0 ? <p class="quiet">{answer ? "No connections were opened in the last minute." : "Loading…"}</p> : (
           <>
-            <div class="scroll" tabIndex={0} role="region" aria-label="Picture of the connections">
+            <div class="scroll" tabIndex={0} role="region" aria-label="Connection graph">
               <svg class="traffic" width={width} height={height} viewBox={`0 0 ${width} ${height}`} aria-hidden="true">
                 <defs><marker id="end" viewBox="0 0 8 8" refX="2" refY="4" markerWidth="7" markerHeight="7" orient="auto"><path d="M0,0L8,4L0,8z" /></marker></defs>
                 {talks.map((talk) => <path key={`${talk.from.key} ${talk.to.key}`} class="talk" d={line(talk)} marker-end="url(#end)" />)}
@@ -145,8 +146,8 @@ export function Traffic() {
             <ul class="changes">
               {talks.map(({ from, to: target, ports, count }) => (
                 <li key={`${from.key} ${target.key}`}>
-                  <span>{from.link ? <a href={from.link}>{from.name}</a> : "Somebody outside"} calls {target.link ? <a href={target.link}>{target.name}</a> : "addresses outside"}</span>
-                  <span class="quiet">port {[...ports].sort((a, b) => a - b).slice(0, 6).join(", ")}{ports.size > 6 && "…"}, {count} connections</span>
+                  <span>{from.link ? <a href={from.link}>{from.name}</a> : "An external client"} connects to {target.link ? <a href={target.link}>{target.name}</a> : "external addresses"}</span>
+                  <span class="quiet">{ports.size === 1 ? "port" : "ports"} {[...ports].sort((a, b) => a - b).slice(0, 6).join(", ")}{ports.size > 6 && "…"}, {many(count, "connection")}</span>
                 </li>
               ))}
             </ul>

@@ -1,4 +1,4 @@
-// Volumes: the list, and each with its size and who mounts it.
+// Volume list and detail pages.
 
 import { filters, get, noSystem, read, type Json } from "../api";
 import { Curves, ofVolume } from "../chart";
@@ -25,14 +25,14 @@ export function Volumes() {
     <Page title="Volumes">
       <Trouble text={error || (answer?.silent ?? "") || lost.value} />
       <Card title={rows ? many(rows.length, "volume") : "Volumes"}>
-        <List label="volumes" none="No volumes." head={["Name", "Size", "Used by", "Node", "Action"]} rows={rows} />
+        <List label="volumes" none="No volumes." head={["Name", "Size", "Used by", "Node", "Actions"]} rows={rows} />
       </Card>
       {!noSystem.value && nodes.value.size > 0 && <BoundVolumes />}
     </Page>
   );
 }
 
-/** The cluster's records of where the services' data is, also on nodes that are down. */
+/** Shows the recorded locations of service volumes, including those on nodes that are down. */
 function BoundVolumes() {
   const [all, error] = usePolled((signal) => read("here", "ListBoundVolumes", {}, signal), 10_000);
   const rows = all?.map((volume) => {
@@ -44,9 +44,9 @@ function BoundVolumes() {
     };
   });
   return (
-    <Card title="Volumes of services">
+    <Card title="Service volumes">
       <Trouble text={error} />
-      {(rows || !error) && <List label="volumes of services" none="No service has a volume." head={["Name", "Node", "Node status", "Services", "Waiting reason"]} rows={rows} />}
+      {(rows || !error) && <List label="service volumes" none="No service volumes." head={["Name", "Node", "Node status", "Services", "Waiting reason"]} rows={rows} />}
     </Card>
   );
 }
@@ -57,13 +57,13 @@ export function VolumePage({ way, name }: { way: string; name: string }) {
     get(way, path, signal),
     get(way, `/containers/json?all=1&${filters({ volume: [name] })}`, signal),
   ]), 5_000, way, name);
-  // Its size takes a look at each file.
+  // Poll infrequently: computing the size scans every file.
   const [usage] = usePolled((signal) => get(way, "/system/df?type=volume", signal), 60_000, way, name);
   if (!answer) return <Page title="Volume">{error ? <Trouble text={error} /> : <p class="quiet">Loading…</p>}</Page>;
   const [volume, users] = answer;
   const size = usage?.Volumes?.find((one: Json) => one.Name === name)?.UsageData?.Size;
   const mount = (container: Json) => container.Mounts.find((mount: Json) => mount.Name === name);
-  const remove = <Remove way={way} path={path} name={name} command={`volume rm ${name}`} text="Its files are gone for ever." then={() => (location.hash = to("volumes"))} />;
+  const remove = <Remove way={way} path={path} name={name} command={`volume rm ${name}`} text="All data in this volume will be permanently deleted." then={() => (location.hash = to("volumes"))} />;
   return (
     <Page kind="Volume" title={name} actions={remove}>
       <Trouble text={error} />
@@ -71,19 +71,19 @@ export function VolumePage({ way, name }: { way: string; name: string }) {
         ["Node", <NodeLink id={way} />],
         ["Size", size === undefined ? "" : bytes(size)],
         ["Driver", volume.Driver],
-        ["Made", ago(volume.CreatedAt)],
-        ["Folder", volume.Mountpoint],
+        ["Created", ago(volume.CreatedAt)],
+        ["Mount point", volume.Mountpoint],
         ...settings(volume.Options, volume.Labels),
       ]} />
       <Card title={`Mounted by ${many(users.length, "container")}`}>
-        <List label="containers" none="Nobody mounts it." head={["Container", "State", "At", "Access"]}
+        <List label="containers" none="Not mounted by any container." head={["Container", "State", "Mount path", "Access"]}
           rows={users.map((container: Json) => ({
             key: container.Id,
             cells: [<ContainerLink way={way} id={container.Id} name={container.Names[0]?.slice(1)} />, <State state={container.State} />,
-              mount(container)?.Destination, mount(container)?.RW === false ? "read only" : "read and write"],
+              mount(container)?.Destination, mount(container)?.RW === false ? "read-only" : "read-write"],
           }))} />
       </Card>
-      <Curves of={[ofVolume(way, name)]} none="No figures yet: the size of a plain folder is taken while a running container mounts it." />
+      <Curves of={[ofVolume(way, name)]} none="No data yet. Directory-backed volumes are measured while mounted by a running container." />
       <Fixed spec={volume} />
       <Happened on={way} is={(event) => event.Type === "volume" && isAbout(name, event)} />
     </Page>
