@@ -10,6 +10,7 @@ use std::process::Command;
 
 /// The tests in this module.
 pub const CASES: &[Case<()>] = &[
+    case("commands that Docker lacks have examples", own_commands_have_examples),
     case("every_flag_of_the_stock_client_exists_here", every_flag_of_the_stock_client_exists_here),
     case(
         "every_command_and_flag_of_docker_compose_exists_here",
@@ -147,4 +148,30 @@ fn every_command_and_flag_of_docker_compose_exists_here(_: &()) {
     }
     assert!(seen > 150, "the list was not understood: only {seen} flags found");
     assert!(missing.is_empty(), "{} are missing:\n{}", missing.len(), missing.join("\n"));
+}
+
+fn own_commands_have_examples(_: &()) {
+    let mut app = gantry_cli::app::definition();
+    app.build();
+    let compose_commands =
+        include_str!("compose-flags.txt").lines().filter_map(|line| line.split(' ').next());
+    let compose_commands: Vec<_> = compose_commands.map(|name| format!("compose {name}")).collect();
+    let docker_has = |name: &str| {
+        let help =
+            Command::new(acceptance::docker::executable()).args(name.split(' ')).arg("--help").output();
+        let help = help.expect("run the docker client").stdout;
+        compose_commands.iter().any(|it| it == name)
+            || String::from_utf8_lossy(&help).contains(&format!("docker {name}"))
+    };
+    let (mut pending, mut missing) = (vec![&app], Vec::new());
+    while let Some(command) = pending.pop() {
+        pending.extend(command.get_subcommands().filter(|it| !it.is_hide_set()));
+        let name = command.get_bin_name().unwrap_or_default().trim_start_matches("gantry ");
+        let has_examples =
+            command.get_after_help().is_some_and(|text| text.to_string().contains("Examples:"));
+        if !command.has_subcommands() && !has_examples && !docker_has(name) {
+            missing.push(name);
+        }
+    }
+    assert!(missing.is_empty(), "add examples to crates/bin/cli/src/help/examples.txt: {missing:?}");
 }

@@ -17,11 +17,6 @@ use std::sync::Arc;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Help text for the server subcommands, which share this executable but parse their own flags.
-const SERVERS_HELP: &str = "Servers:
-  daemon    Run the Gantry daemon; see 'gantry daemon --help'
-  registry  Run an OCI registry; see 'gantry registry --help'";
-
 /// The `gantry` command line.
 #[derive(Debug, Parser)]
 #[command(
@@ -33,7 +28,8 @@ const SERVERS_HELP: &str = "Servers:
     disable_help_subcommand = true,
     infer_subcommands = false,
     max_term_width = 100,
-    after_help = SERVERS_HELP
+    after_help = "Run 'gantry COMMAND --help' for more information on a command.\n\
+                  The manual is in /usr/share/doc/gantry: html/index.html, or docs/ for Markdown."
 )]
 pub struct App {
     #[command(flatten)]
@@ -136,6 +132,16 @@ impl GlobalFlags {
     }
 }
 
+/// Returns the command tree with its complete help, for `--help`, the man pages and the CLI reference.
+pub fn definition() -> clap::Command {
+    crate::help::decorate(App::command())
+}
+
+/// Returns the command tree that parses arguments. Unlike [`definition`], it accepts `--flag=false`.
+pub fn parser() -> clap::Command {
+    with_switches(App::command())
+}
+
 fn bare_command() -> clap::Command {
     clap::Command::new("gantry").version(VERSION).disable_help_flag(true).disable_version_flag(true)
 }
@@ -153,7 +159,7 @@ pub fn main(mut args: Vec<OsString>) -> u8 {
         report_error(&error, "");
         return error.exit_status();
     }
-    let matches = match with_switches(App::command()).try_get_matches_from(&args) {
+    let matches = match parser().try_get_matches_from(&args) {
         Ok(matches) => matches,
         Err(error) => return refuse(&error, &args),
     };
@@ -205,7 +211,7 @@ fn run(app: App) -> Result<()> {
         // The playground creates namespaces, which requires a single-threaded process.
         Command::Playground(arguments) => playground::run(arguments),
         Command::Completion(arguments) => crate::command::completion::run(&arguments, App::command()),
-        Command::Manual(arguments) => crate::command::manual::run(&arguments, App::command()),
+        Command::Manual(arguments) => crate::command::manual::run(&arguments, definition()),
         Command::Context(command) => command.run(&app.global.choice()),
         command => {
             let context = app.global.context()?;
@@ -235,7 +241,7 @@ fn refuse(error: &clap::Error, args: &[OsString]) -> u8 {
         | ErrorKind::DisplayVersion
         | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             // Render help from the original definition, where boolean flags do not show an optional value.
-            let plain = App::command().try_get_matches_from(args).err();
+            let plain = definition().try_get_matches_from(args).err();
             crate::table::out(&name::get().substitute(&plain.as_ref().unwrap_or(error).render().to_string()));
             if error.kind() != ErrorKind::DisplayVersion && command_words(args).is_empty() {
                 let listed =
@@ -364,14 +370,14 @@ mod tests {
 
     fn parse(words: &[&str]) -> Result<App, clap::Error> {
         let args = std::iter::once("gantry").chain(words.iter().copied());
-        let matches = with_switches(App::command()).try_get_matches_from(args)?;
+        let matches = parser().try_get_matches_from(args)?;
         App::from_arg_matches(&matches)
     }
 
     #[test]
     fn the_definition_is_consistent() {
         App::command().debug_assert();
-        with_switches(App::command()).debug_assert();
+        parser().debug_assert();
     }
 
     #[test]
@@ -389,7 +395,7 @@ mod tests {
     fn switches_that_are_on_by_default_stay_on() {
         let proxied = |words: &[&str]| {
             let args = std::iter::once("gantry").chain(words.iter().copied());
-            let matches = with_switches(App::command()).try_get_matches_from(args).expect("arguments");
+            let matches = parser().try_get_matches_from(args).expect("arguments");
             let (_, run) = matches.subcommand().expect("subcommand");
             run.get_one::<bool>("sig_proxy").copied()
         };
@@ -416,5 +422,17 @@ mod tests {
         ] {
             assert!(parse(words).is_ok(), "{words:?}");
         }
+    }
+
+    #[test]
+    fn help_lists_each_command_once_in_a_group() {
+        let mut root = definition();
+        let help = root.render_help().to_string();
+        assert!(help.contains("\nApplication Commands:\n  up  "), "{help}");
+        for command in root.get_subcommands() {
+            let rows = help.matches(&format!("\n  {} ", command.get_name())).count();
+            assert_eq!(rows, usize::from(!command.is_hide_set()), "{}", command.get_name());
+        }
+        assert!(help.lines().all(|line| line.len() <= 100), "{help}");
     }
 }

@@ -20,28 +20,29 @@
 //! - [`playground`]: a multi-node cluster on one machine, also used as a library by tests and the demo.
 
 pub mod app;
-pub mod auth;
-pub mod backup_location;
-pub mod client;
-pub mod command;
-pub mod context;
-pub mod doctor;
-pub mod endpoint;
-pub mod error;
-pub mod host;
-pub mod json;
-pub mod name;
-pub mod output_file;
-pub mod pipe;
+mod auth;
+mod backup_location;
+mod client;
+mod command;
+mod context;
+mod doctor;
+mod endpoint;
+mod error;
+mod help;
+mod host;
+mod json;
+mod name;
+mod output_file;
+mod pipe;
 pub mod playground;
-pub mod plugin;
-pub mod progress;
-pub mod session;
-pub mod sessions;
-pub mod syntax;
-pub mod table;
-pub mod terminal;
-pub mod units;
+mod plugin;
+mod progress;
+mod session;
+mod sessions;
+mod syntax;
+mod table;
+mod terminal;
+mod units;
 
 pub use gantry_model::template;
 

@@ -53,6 +53,8 @@ impl Name {
         let word = self.word();
         let text = text
             .replace("Usage: gantry ", &format!("Usage: {word} "))
+            .replace("\n  gantry ", &format!("\n  {word} "))
+            .replace("'gantry COMMAND", &format!("'{word} COMMAND"))
             .replace("`gantry ", &format!("`{word} "));
         text.replace(&format!("`{word} daemon"), "`gantry daemon")
     }

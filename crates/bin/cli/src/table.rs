@@ -54,11 +54,6 @@ impl List {
         self.rows.push(row);
     }
 
-    /// Returns the number of rows.
-    pub fn len(&self) -> usize {
-        self.rows.len()
-    }
-
     /// Returns whether the list has no rows.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()

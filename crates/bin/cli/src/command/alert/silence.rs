@@ -17,11 +17,7 @@ use std::time::Duration;
 
 /// Arguments of `gantry alert silence`.
 #[derive(Debug, Args)]
-#[command(
-    args_conflicts_with_subcommands = true,
-    subcommand_negates_reqs = true,
-    after_help = "Example:\n  gantry alert silence NodeDown/node3 --duration 2h --comment 'new disk'"
-)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct Arguments {
     #[command(subcommand)]
     action: Option<Action>,

@@ -121,9 +121,4 @@ impl Arguments {
     pub fn into_settings(self) -> Settings {
         self.settings
     }
-
-    /// Returns the flags shared with `create`.
-    pub fn settings(&self) -> &Settings {
-        &self.settings
-    }
 }

@@ -16,9 +16,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `gantry fault create`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  gantry fault create slow-db --target service=db --latency 600ms --jitter 50ms --for 10s --every 1m --duration 1h"
-)]
 pub struct Arguments {
     /// Fault name
     name: String,

@@ -1,0 +1,79 @@
+//! Adds command groups and examples to the CLI definition.
+//!
+//! This runs only when help is printed, so it does not slow down other commands.
+
+use clap::Command;
+use std::collections::BTreeMap;
+
+/// Paragraphs of a comment and a command line. Each appears in the help of the command that it runs.
+const EXAMPLES: &str = include_str!("help/examples.txt");
+
+/// Headings of the top-level help with their commands. All others are listed last, as in Docker's help.
+const GROUPS: &[(&str, &str)] = &[
+    ("Common Commands", "run exec ps build pull push images login logout version info"),
+    ("Application Commands", "up down deploy releases rollback compose job"),
+    ("Monitoring Commands", "status doctor alert dashboard"),
+    (
+        "Management Commands",
+        "builder container context image migrate network playground plugin system volume",
+    ),
+    (
+        "Cluster Commands",
+        "config fault live-migrate maintenance node qos-class quota resource secret service swarm",
+    ),
+    ("Access Control Commands", "audit can-i group provider role socket token user whoami"),
+];
+
+/// Subcommands of the executable that have their own argument parsers.
+const SERVERS: &str = "Server Commands:
+  daemon        Run the node daemon
+  registry      Run a standalone OCI registry";
+
+/// Returns `root` with grouped commands and examples.
+pub fn decorate(root: Command) -> Command {
+    let template = format!(
+        "{{usage-heading}} {{usage}}\n\n{{about}}\n\n{}{SERVERS}\n\nGlobal Options:\n{{options}}{{after-help}}",
+        command_list(&root)
+    );
+    let mut examples = BTreeMap::<_, Vec<_>>::new();
+    for example in EXAMPLES.trim_end().split("\n\n") {
+        examples.entry(command_path(&root, example)).or_default().push(example);
+    }
+    add_examples(root, "", &examples).help_template(template)
+}
+
+fn command_list(root: &Command) -> String {
+    let mut remaining: BTreeMap<_, _> =
+        root.get_subcommands().filter(|it| !it.is_hide_set()).map(|it| (it.get_name(), it)).collect();
+    let row = |command: &Command| {
+        format!("  {:<14}{}\n", command.get_name(), command.get_about().unwrap_or_default())
+    };
+    let mut text = String::new();
+    for (heading, names) in GROUPS {
+        let rows: String = names.split(' ').filter_map(|name| remaining.remove(name)).map(row).collect();
+        text += &format!("{heading}:\n{rows}\n");
+    }
+    format!("{text}Commands:\n{}\n", remaining.into_values().map(row).collect::<String>())
+}
+
+/// Returns the subcommand that an example runs, such as `/job/create`.
+fn command_path(mut command: &Command, example: &str) -> String {
+    let line = example.split_once("\ngantry ").unwrap_or_default().1;
+    let names = line.split_whitespace().map_while(|word| {
+        command = command.find_subcommand(word)?;
+        Some(format!("/{}", command.get_name()))
+    });
+    names.collect()
+}
+
+fn add_examples(mut command: Command, path: &str, examples: &BTreeMap<String, Vec<&str>>) -> Command {
+    if let Some(own) = examples.get(path) {
+        let notes = command.get_after_help().map(|notes| format!("{notes}\n\n")).unwrap_or_default();
+        let indented: Vec<_> = own.iter().map(|example| example.replace('\n', "\n  ")).collect();
+        command = command.after_help(format!("{notes}Examples:\n  {}", indented.join("\n\n  ")));
+    }
+    command.mut_subcommands(|subcommand| {
+        let path = format!("{path}/{}", subcommand.get_name());
+        add_examples(subcommand, &path, examples)
+    })
+}
