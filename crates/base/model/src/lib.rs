@@ -54,6 +54,7 @@ pub mod offer;
 pub mod one_or_many;
 pub mod overlay;
 pub mod platform;
+pub mod ports;
 pub mod proxy_protocol;
 pub mod pull_auth;
 pub mod qos_class;

@@ -203,7 +203,7 @@ impl fmt::Display for Transport {
 
 /// TCP port on which each node's reverse proxy accepts connections for services without tasks. It matches
 /// VXLAN's UDP port number, so no service publishes it.
-pub const WAKE_PORT: u16 = 4789;
+pub const WAKE_PORT: u16 = crate::ports::WAKE;
 
 /// One published port of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -68,7 +68,7 @@ impl Timing {
 }
 
 /// The default port for connections between nodes.
-pub const DEFAULT_PORT: u16 = 2377;
+pub const DEFAULT_PORT: u16 = gantry_model::ports::CLUSTER;
 
 /// Request to create a cluster with this node as its only manager.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -69,7 +69,11 @@ pub struct Scope {
 
 impl Default for Scope {
     fn default() -> Self {
-        Self { vxlan_port: 4789, probe_port: 7946, node_address: None }
+        Self {
+            vxlan_port: gantry_model::ports::VXLAN,
+            probe_port: gantry_model::ports::PROBE,
+            node_address: None,
+        }
     }
 }
 

@@ -133,4 +133,4 @@ pub struct Metrics {
 
 /// The TCP port for connections relayed between nodes. Docker uses this port for gossip, so services do not
 /// publish it.
-pub const RELAY_PORT: u16 = 7946;
+pub const RELAY_PORT: u16 = gantry_model::ports::RELAY;

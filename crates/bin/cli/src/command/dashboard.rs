@@ -17,7 +17,7 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 
 /// Default local port.
-const PORT: u16 = 9321;
+const PORT: u16 = gantry_model::ports::DASHBOARD;
 
 /// Arguments of `gantry dashboard`.
 #[derive(Debug, Args)]

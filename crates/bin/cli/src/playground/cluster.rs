@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 /// Maximum number of managers. Further nodes join as workers.
 const MANAGERS: usize = 3;
-const PORT: u16 = 2377;
+const PORT: u16 = gantry_model::ports::CLUSTER;
 /// Heartbeat period in nanoseconds. It is shorter than Docker's 5 s so that lost nodes are detected sooner.
 const HEARTBEAT_NANOS: u64 = 2_000_000_000;
 

@@ -535,7 +535,11 @@ impl BootstrapData {
             tls_info: authority.tls_info().map_err(failed)?,
             default_addr_pool: request.default_addr_pool.clone(),
             subnet_size: if request.subnet_size == 0 { 24 } else { request.subnet_size },
-            data_path_port: if request.data_path_port == 0 { 4789 } else { request.data_path_port },
+            data_path_port: if request.data_path_port == 0 {
+                gantry_model::ports::VXLAN.into()
+            } else {
+                request.data_path_port
+            },
             ..ClusterObject::default()
         };
         let unlock_key = crate::manager::writes::swarm::unlock_key(&cluster.spec, "", false)?;

@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
 /// Preferred callback port. Some providers require a fixed port in the redirect URI.
-const PORT: u16 = 9322;
+const PORT: u16 = gantry_model::ports::OIDC_REDIRECT;
 /// How long the managers wait for a login to complete.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// Maximum size in bytes of the callback's request headers, which include the cookies of every local web
