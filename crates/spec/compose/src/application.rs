@@ -5,9 +5,9 @@
 mod container;
 mod data;
 mod diff;
+mod extension;
 mod faults;
 mod host;
-mod http_ingress;
 mod mounts;
 mod network;
 mod rollout;

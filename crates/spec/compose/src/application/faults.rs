@@ -2,7 +2,7 @@
 //!
 //! A rule targets its own service by default, and `service=` selectors accept Compose service names.
 
-use super::http_ingress::{KEY, text};
+use super::extension::{KEY, text};
 use super::{Diagnostics, ServiceContext, service_name, shortened};
 use crate::tree::{Node, Value};
 use gantry_model::fault::{APPLICATION_LABEL, FaultSpec, InvalidFault, MAX_NAME_LEN, Settings};

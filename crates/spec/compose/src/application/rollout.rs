@@ -2,7 +2,7 @@
 
 use super::container::nanos;
 use super::network::has_link_address;
-use super::{Diagnostics, ServiceContext, http_ingress};
+use super::{Diagnostics, ServiceContext, extension};
 use crate::model::{
     Deploy, DeployMode, FailureAction as OnFailure, MountKind, Order, PortMode, Resource, Restart,
     RestartCondition as Condition, RestartPolicy, Test, Update,
@@ -28,11 +28,11 @@ const MONITOR_HEALTHY: Duration = Duration::from_millis(500);
 /// Applies the deployment settings to `spec`.
 pub fn apply(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut Diagnostics) {
     let deploy = subject.service.deploy.clone().unwrap_or_default();
-    spec.labels.extend(http_ingress::labels(subject, notes));
+    spec.labels.extend(extension::labels(subject, notes));
     spec.labels.extend(deploy.labels.clone());
-    http_ingress::name_leaders(subject, &mut spec.labels);
+    extension::name_leaders(subject, &mut spec.labels);
     spec.mode = mode(subject, &deploy, notes);
-    http_ingress::check(subject, spec, notes);
+    extension::check(subject, spec, notes);
     if !spec.mode.is_job() {
         let is_alone = !may_overlap(subject)
             || has_link_address(&spec.task_template.networks)

@@ -173,6 +173,16 @@ fn a_service_says_its_host_names_in_a_key_of_its_own() {
     assert_eq!(labels.get("gantry.scale.schedule").map(String::as_str), Some(schedule));
     assert!(made("x-gantry: a.example").unwrap_err().contains("expected a map"));
     assert!(made("x-gantry: {host: {a: b}}").unwrap_err().contains("x-gantry.host"));
+    for (keys, expected) in [
+        ("host: a.example, alow: 10.0.0.0/8", "unknown key (did you mean allow?)"),
+        ("autoscal: {max: 3}", "unknown key (did you mean autoscale?)"),
+        ("retries: 3", "unknown key (did you mean job.retries?)"),
+        ("autoscale.max: 3", "as a nested map"),
+        ("port: 80", "requires x-gantry.host"),
+    ] {
+        let error = made(&format!("x-gantry: {{{keys}}}")).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
     assert!(made("x-gantry: {shedule: daily}").unwrap_err().contains("x-gantry.shedule"));
     assert!(made("x-gantry: {job: {retries: many}}").unwrap_err().contains("gantry.job.retries"));
 }

@@ -1,18 +1,12 @@
-//! Converts a service's `x-gantry` extension to labels.
-//!
-//! | Key | Label |
-//! |---|---|
-//! | HTTP ingress keys such as `host` and `port` | `gantry.http.KEY` |
-//! | `autoscale.KEY` | `gantry.scale.KEY` |
-//! | `function.KEY` | `gantry.function.KEY` |
-//! | `schedule`, `job.KEY` | `gantry.job.KEY` |
-//! | `sockets`, `handover` | `gantry.sockets`, `gantry.handover` |
+//! Converts a service's `x-gantry` extension to the labels in [`crate::labels`].
 
 use super::{Diagnostics, ServiceContext, service_name};
+use crate::labels::extension_keys;
+use crate::suggest::{Hint, nearest};
 use crate::tree::{Node, Value};
-use gantry_model::http_ingress::{SCALE_PREFIX, all_labels};
-use gantry_model::service::{LIFECYCLE_LABEL, ServiceSpec};
-use gantry_model::{function, handover, job};
+use gantry_model::http_ingress::all_labels;
+use gantry_model::service::ServiceSpec;
+use gantry_model::{handover, job};
 use std::collections::BTreeMap;
 
 pub(super) const KEY: &str = "x-gantry";
@@ -25,40 +19,23 @@ pub fn labels(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTreeMap
         notes.refuse(subject.path(KEY), "expected a map, such as {host: shop.example.org}");
         return labels;
     };
-    let mut add = |label, key: &str, node| add(&mut labels, label, node, subject, key, notes);
     for (key, node) in entries.iter() {
+        let is_section = extension_keys().any(|(known, _)| known.starts_with(&format!("{key}.")));
         match (key.as_ref(), &node.value) {
-            ("autoscale", Value::Map(below)) => {
+            (_, Value::Map(below)) if is_section => {
                 for (name, node) in below.iter() {
-                    add(format!("{SCALE_PREFIX}{name}"), &format!("autoscale.{name}"), node);
+                    add(&mut labels, node, subject, &format!("{key}.{name}"), notes);
                 }
             }
-            ("function", Value::Map(below)) => {
-                for (name, node) in below.iter() {
-                    let more = if name.as_ref() == "form" { String::new() } else { format!(".{name}") };
-                    add(format!("{}{more}", function::LABEL), &format!("function.{name}"), node);
-                }
-            }
-            ("handover", Value::Map(below)) => {
-                for (name, node) in below.iter() {
-                    let more = if name.as_ref() == "ask" { String::new() } else { format!(".{name}") };
-                    add(format!("{}{more}", handover::LABEL), &format!("handover.{name}"), node);
-                }
-            }
-            ("handover", _) => add(handover::LABEL.to_owned(), key, node),
-            ("sockets", _) => add(handover::SOCKETS_LABEL.to_owned(), key, node),
-            ("job", Value::Map(below)) => {
-                for (name, node) in below.iter() {
-                    add(job_label(name), &format!("job.{name}"), node);
-                }
-            }
-            ("schedule" | "singleton", _) => add(job_label(key), key, node),
             ("job" | "faults", _) => {}
-            ("lifecycle", _) => add(LIFECYCLE_LABEL.to_owned(), key, node),
-            ("class", _) => add(gantry_model::qos_class::LABEL.to_owned(), key, node),
-            ("owner", _) => add(gantry_model::team::OWNER_LABEL.to_owned(), key, node),
-            ("function", _) => add(function::LABEL.to_owned(), key, node),
-            _ => add(format!("gantry.http.{key}"), key, node),
+            ("autoscale", _) => {
+                notes.refuse(subject.path(&format!("{KEY}.{key}")), "expected a map, such as {max: 10}")
+            }
+            _ if key.contains('.') => notes.refuse(
+                subject.path(&format!("{KEY}.{key}")),
+                "write a dotted key as a nested map, such as autoscale: {max: 10}",
+            ),
+            _ => add(&mut labels, node, subject, key, notes),
         }
     }
     match entries.iter().find(|(key, _)| key.as_ref() == "job").map(|(_, node)| &node.value) {
@@ -70,8 +47,7 @@ pub fn labels(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTreeMap
     labels
 }
 
-/// Rejects invalid job and handover settings, and ingress keys without `host`. Otherwise, a misspelled
-/// `schedule` would make the job run immediately.
+/// Rejects invalid job and handover settings, and ingress keys without `host`.
 pub fn check(subject: &ServiceContext<'_>, spec: &ServiceSpec, notes: &mut Diagnostics) {
     if let Err(reason) = job::JobSpec::from_service(spec) {
         notes.refuse(subject.path(KEY), reason.to_string());
@@ -84,13 +60,24 @@ pub fn check(subject: &ServiceContext<'_>, spec: &ServiceSpec, notes: &mut Diagn
     };
     let has = |key: &str| all_labels(spec).any(|(label, _)| label.strip_prefix("gantry.http.") == Some(key));
     for (key, _) in entries.iter().filter(|(key, _)| has(key.as_ref()) && !has("host")) {
-        let reason = "without a host, the only valid keys are schedule, singleton, job, autoscale, function, lifecycle, class, owner, faults, sockets and handover; other job settings belong under job";
+        let reason = "this key requires x-gantry.host";
         notes.refuse(subject.path(&format!("{KEY}.{key}")), reason);
     }
 }
 
+/// Suggests the key that was meant: the same key in a section, or one with a similar spelling.
+fn suggest(key: &str) -> Hint {
+    let known = || extension_keys().map(|(known, _)| known);
+    let nested: Vec<_> = known().filter(|known| known.ends_with(&format!(".{key}"))).collect();
+    if nested.is_empty() {
+        nearest(key, known().chain(known().filter_map(|known| known.split('.').next())))
+    } else {
+        Hint(Some(nested.join(" or ")))
+    }
+}
+
 fn job_label(key: &str) -> String {
-    if key == "singleton" { job::SINGLETON_LABEL.to_owned() } else { format!("{}{key}", job::PREFIX) }
+    format!("{}{key}", job::PREFIX)
 }
 
 /// Rewrites the Compose service names in a job's `after` list to cluster service names.
@@ -108,12 +95,15 @@ pub fn name_leaders(subject: &ServiceContext<'_>, labels: &mut BTreeMap<String, 
 
 fn add(
     labels: &mut BTreeMap<String, String>,
-    label: String,
     node: &Node,
     subject: &ServiceContext<'_>,
     key: &str,
     notes: &mut Diagnostics,
 ) {
+    let Some((_, label)) = extension_keys().find(|(known, _)| *known == key) else {
+        return notes.refuse(subject.path(&format!("{KEY}.{key}")), format!("unknown key{}", suggest(key)));
+    };
+    let label = label.name.to_owned();
     // Cron expressions can contain commas.
     let separator = if label.ends_with(".schedule") { ";" } else { "," };
     match text(node, separator) {

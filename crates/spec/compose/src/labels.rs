@@ -1,0 +1,198 @@
+//! The labels that users can set, and the `x-gantry` keys that are shorthand for them.
+//!
+//! This table drives the translation of `x-gantry`, and is the source of docs/reference/labels.md,
+//! docs/reference/x-gantry.md and the JSON Schema. Each feature parses the values of its own labels.
+
+/// The labels of one feature.
+#[derive(Debug)]
+pub struct Group {
+    /// Heading in the reference.
+    pub title: &'static str,
+    /// The kinds of object that take these labels, such as "services and nodes".
+    pub applies_to: &'static str,
+    /// Path of the feature's page, relative to the root of the manual.
+    pub guide: &'static str,
+    /// The labels, in the order of the reference.
+    pub labels: &'static [Label],
+}
+
+/// A label that configures a feature.
+#[derive(Debug)]
+pub struct Label {
+    /// Full label key, such as `gantry.scale.max`.
+    pub name: &'static str,
+    /// Dotted paths below `x-gantry` that set the label, such as `autoscale.max`.
+    pub keys: &'static [&'static str],
+    /// A typical value.
+    pub example: &'static str,
+    /// Meaning and default, in Markdown.
+    pub description: &'static str,
+}
+
+/// Returns each `x-gantry` key with the label that it sets.
+pub fn extension_keys() -> impl Iterator<Item = (&'static str, &'static Label)> {
+    GROUPS
+        .iter()
+        .flat_map(|group| group.labels)
+        .flat_map(|label| label.keys.iter().map(move |key| (*key, label)))
+}
+
+const fn label(
+    name: &'static str,
+    keys: &'static [&'static str],
+    example: &'static str,
+    description: &'static str,
+) -> Label {
+    Label { name, keys, example, description }
+}
+
+/// All labels, by feature.
+#[rustfmt::skip]
+pub const GROUPS: &[Group] = &[
+    Group { title: "HTTP ingress", applies_to: "services", guide: "guides/http-ingress.md", labels: &[
+        label("gantry.http.host", &["host"], "shop.example.org",
+            "Hostnames to route to the service, each with an optional path prefix or a leading `*.`. The longest match wins"),
+        label("gantry.http.port", &["port"], "8080",
+            "Container port. Default: the first published port, or 80"),
+        label("gantry.http.strip", &["strip"], "true",
+            "Remove the path prefix in `host` from forwarded requests. Default: `false`"),
+        label("gantry.http.weight", &["weight"], "10",
+            "Share of requests among services with the same `host`. Default: 100"),
+        label("gantry.http.sticky", &["sticky"], "true",
+            "Session affinity: `true`, or the name of the cookie. Default: `false`"),
+        label("gantry.http.tls", &["tls"], "only",
+            "`auto` (default) redirects to HTTPS once a certificate exists, `only` always redirects, `both` never redirects, and `off` serves only HTTP"),
+        label("gantry.http.scheme", &["scheme"], "h2c",
+            "Protocol of the container: `http` (default), or `h2c` or `grpc` for HTTP/2 without TLS"),
+        label("gantry.http.users", &["users"], "ada:$2y$05$...",
+            "Users for HTTP basic authentication, from `htpasswd -nB NAME`. In a Compose file, write `$` as `$$`"),
+        label("gantry.http.allow", &["allow"], "192.0.2.0/24",
+            "Client networks to allow. Default: all"),
+        label("gantry.http.limit", &["limit"], "100",
+            "Rate limit per client, in requests per second"),
+        label("gantry.http.max-body", &["max-body"], "10m",
+            "Maximum size of a request body"),
+        label("gantry.http.maintenance", &["maintenance"], "Back soon",
+            "Respond to every request with this text and status 503"),
+    ] },
+    Group { title: "Autoscaling", applies_to: "services", guide: "guides/autoscaling.md", labels: &[
+        label("gantry.scale.max", &["autoscale.max"], "10",
+            "Maximum number of replicas. Required for autoscaling"),
+        label("gantry.scale.min", &["autoscale.min"], "0",
+            "Minimum number of replicas; 0 enables scale to zero. Default: 1"),
+        label("gantry.scale.at-once", &["autoscale.at-once"], "20",
+            "Target number of concurrent requests per replica"),
+        label("gantry.scale.rate", &["autoscale.rate"], "50",
+            "Target requests per second per replica"),
+        label("gantry.scale.cpu", &["autoscale.cpu"], "0.5",
+            "Target CPU usage per replica, in CPUs or as a percentage of the CPU limit"),
+        label("gantry.scale.memory", &["autoscale.memory"], "200m",
+            "Target memory usage per replica, as a size or a percentage of the memory limit"),
+        label("gantry.scale.metric", &["autoscale.metric"], "http://127.0.0.1:8080/queue",
+            "URL of a custom metric that returns a number or a Prometheus query result"),
+        label("gantry.scale.metric-each", &["autoscale.metric-each"], "100",
+            "Target value of the custom metric per replica"),
+        label("gantry.scale.schedule", &["autoscale.schedule"], "0 8 * * mon-fri for 10h: 5",
+            "Scheduled minimums, as `CRON for DURATION: REPLICAS`, separated by `;`"),
+        label("gantry.scale.zone", &["autoscale.zone"], "Europe/Berlin",
+            "Time zone of the scaling schedule. Default: UTC"),
+        label("gantry.scale.up", &["autoscale.up"], "5",
+            "Maximum number of replicas added per minute"),
+        label("gantry.scale.down", &["autoscale.down"], "1",
+            "Maximum number of replicas removed per minute"),
+        label("gantry.scale.calm", &["autoscale.calm"], "5m",
+            "Stabilization window before scaling down. Default: `1m`"),
+        label("gantry.scale.idle", &["autoscale.idle"], "15m",
+            "Time without requests before scaling to zero. Default: `5m`"),
+    ] },
+    Group { title: "Functions", applies_to: "services", guide: "guides/functions.md", labels: &[
+        label("gantry.function", &["function", "function.form"], "stdio",
+            "Run a new container for each request, using the `stdio` or `cgi` interface"),
+        label("gantry.function.timeout", &["function.timeout"], "5s",
+            "Maximum duration of a call. Default: `30s`"),
+        label("gantry.function.at-once", &["function.at-once"], "4",
+            "Maximum number of concurrent calls per replica. Default: 16"),
+        label("gantry.function.warm", &["function.warm"], "2",
+            "Number of containers started in advance. Default: 0"),
+    ] },
+    Group { title: "Jobs", applies_to: "services", guide: "guides/jobs.md", labels: &[
+        label("gantry.job.schedule", &["schedule", "job.schedule"], "30 2 * * *",
+            "Cron expressions, systemd calendar events, intervals or dates, separated by `;`. If empty, the job runs on demand"),
+        label("gantry.job.zone", &["job.zone"], "Europe/Berlin",
+            "Time zone of the schedule. Default: UTC"),
+        label("gantry.job.after", &["job.after"], "import",
+            "Upstream jobs, as `JOB`, `JOB:failure` or `JOB:always`"),
+        label("gantry.job.overlap", &["job.overlap"], "queue",
+            "Policy when a run is due while another is active: `allow`, `skip` (default), `queue` or `replace`"),
+        label("gantry.job.missed", &["job.missed"], "all",
+            "Runs to catch up on after an outage: `all`, `last` (default) or `drop`"),
+        label("gantry.job.deadline", &["job.deadline"], "1h",
+            "Time after which a run that has not started counts as missed. Default: `24h`"),
+        label("gantry.job.retries", &["job.retries"], "3",
+            "Number of retries of a failed shard, up to 100. Default: 0"),
+        label("gantry.job.backoff", &["job.backoff"], "1m",
+            "Delay before the first retry; it doubles each time, up to one hour. Default: `10s`"),
+        label("gantry.job.timeout", &["job.timeout"], "2h",
+            "Maximum duration of an attempt. Default: unlimited"),
+        label("gantry.job.priority", &["job.priority"], "10",
+            "Scheduling priority, from -1000 to 1000. Default: 0"),
+        label("gantry.job.shards", &["job.shards"], "16",
+            "Number of shards (up to 1000), or a list of `NAME=PARAMETER`. Default: 1"),
+        label("gantry.job.parallel", &["job.parallel"], "4",
+            "Maximum number of shards that run concurrently. Default: all"),
+        label("gantry.job.failover", &["job.failover"], "false",
+            "Repeat an interrupted attempt without counting it as a retry. Default: `true`"),
+        label("gantry.job.resident", &["job.resident"], "stdin",
+            "Keep the container running and trigger each run through `stdin` or `http:PORT/PATH`"),
+        label("gantry.job.keep", &["job.keep"], "50",
+            "Number of runs to keep in the history, up to 1000. Default: 20"),
+        label("gantry.job.keep-for", &["job.keep-for"], "30d",
+            "Maximum age of runs in the history. Default: `90d`"),
+        label("gantry.job.webhook", &["job.webhook"], "https://example.org/hook",
+            "URL that receives a POST request for each failed or missed run"),
+        label("gantry.singleton", &["singleton", "job.singleton"], "true",
+            "Use a lease so that a task and its replacement never run at the same time. Default: `false`"),
+    ] },
+    Group { title: "Live updates", applies_to: "services", guide: "guides/live-updates.md", labels: &[
+        label("gantry.sockets", &["sockets"], "80",
+            "Listening sockets that stay open across updates (socket activation), as `[NAME=]PORT[/udp]`"),
+        label("gantry.handover", &["handover", "handover.ask"], "SIGUSR1",
+            "How to ask the old process for its state: `SIGUSR1`, `SIGUSR2`, `SIGHUP`, `SIGWINCH` or `http:PORT/PATH`"),
+        label("gantry.handover.start", &["handover.start"], "2m",
+            "Time allowed for the new process to become ready. Default: `1m`"),
+        label("gantry.handover.timeout", &["handover.timeout"], "2s",
+            "Time allowed for the state transfer. Default: `10s`"),
+    ] },
+    Group { title: "Lifecycle", applies_to: "services", guide: "concepts/applications.md", labels: &[
+        label("gantry.lifecycle", &["lifecycle"], "swarm",
+            "Restart, health check and rollback behavior: `compose` (default for `gantry up`) or `swarm` (default otherwise)"),
+    ] },
+    Group { title: "QoS classes", applies_to: "services", guide: "guides/qos-classes.md", labels: &[
+        label("gantry.class", &["class"], "video",
+            "Name of the QoS class"),
+    ] },
+    Group { title: "Quotas", applies_to: "services and nodes", guide: "guides/quotas.md", labels: &[
+        label("gantry.owner", &["owner"], "shop",
+            "Owner whose quota the service counts against. On a node, reserves the node for that owner"),
+    ] },
+    Group { title: "Reserve nodes", applies_to: "nodes", guide: "guides/autoscaling.md", labels: &[
+        label("gantry.reserve", &[], "true",
+            "Schedule tasks on this node only if no other node has capacity"),
+    ] },
+    Group { title: "TLS certificates", applies_to: "secrets", guide: "guides/http-ingress.md", labels: &[
+        label("gantry.http.certificate", &[], "true",
+            "Marks a secret that contains a PEM certificate chain and private key for the HTTP ingress"),
+    ] },
+    Group { title: "Cache volumes", applies_to: "volumes", guide: "guides/volumes.md", labels: &[
+        label("gantry.cache", &[], "true",
+            "Marks the data as disposable, so the volume does not pin its service to a node"),
+    ] },
+    Group { title: "Garbage collection", applies_to: "containers, images, networks and volumes", guide: "guides/garbage-collection.md", labels: &[
+        label("gantry.keep", &[], "true",
+            "Exempt from automatic garbage collection"),
+    ] },
+    Group { title: "Fault injection", applies_to: "containers, services and nodes", guide: "guides/fault-injection.md", labels: &[
+        label("gantry.fault.exempt", &[], "true",
+            "Never select as the target of a fault"),
+    ] },
+];
