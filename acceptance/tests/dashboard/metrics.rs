@@ -66,13 +66,13 @@ pub fn rules(bench: &Fixture) {
     ];
     told(&listeners, "firing", &[&by_rules[..], &[("TaskFails", "non-zero exit (3)")]].concat());
     write("{\n\"limits\": {\"DiskFul\": 1}}");
-    let refused = alert(bench, "RulesRefused");
+    let refused = alert(bench, "InvalidAlertRules");
     assert!(refused.contains("unknown field `DiskFul`") && refused.contains("line 2"), "{refused}");
     alert(bench, "Busy");
     write(RULES);
     told(&listeners, "resolved", &by_rules);
     let all = get(bench, "/gantry/alerts").to_string();
-    assert!(!all.contains("Busy") && !all.contains("RulesRefused"), "{all}");
+    assert!(!all.contains("Busy") && !all.contains("InvalidAlertRules"), "{all}");
 }
 
 /// `/metrics` covers the managers, a registry with one image and the application's network.
@@ -96,8 +96,8 @@ pub fn metrics(bench: &Fixture) {
         (first, "gantry_swarm_network_addresses{network=\"shop_default\"}", 256.0..=65536.0),
         // Three tasks and two services.
         (first, "gantry_swarm_network_used_addresses{network=\"shop_default\"}", 5.0..=5.0),
-        (first, "gantry_services_left_out", 0.0..=0.0),
-        (first, "gantry_containers_left_out", 0.0..=0.0),
+        (first, "gantry_services_omitted", 0.0..=0.0),
+        (first, "gantry_containers_omitted", 0.0..=0.0),
     ] {
         let value = sum(texts, series);
         assert!(wanted.contains(&value), "{series} is {value}");

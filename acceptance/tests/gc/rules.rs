@@ -105,7 +105,7 @@ fn by_age() {
     let events = events(docker, "collect");
     has(&events, &[&format!("name={unused}"), &format!("container collect {forgotten}"), "builder collect"]);
     let metrics = http::request(docker.socket(), "GET", "/metrics", "").body;
-    has(&metrics, &[r#"gantry_collected_total{kind="image"} 3"#]);
+    has(&metrics, &[r#"gantry_gc_removed_total{kind="image"} 3"#]);
     server.nodes.kill_daemon(1);
     server.nodes.start_daemon(1);
     let explained = explanation(&gantry);

@@ -142,7 +142,7 @@ fn storm((): &()) {
         "  {count} jobs, {seconds} s: all {} due runs have succeeded, {again} of them after an interruption",
         runs.len()
     );
-    has(&(1..=3).map(|number| nodes.daemon_log(number)).collect::<String>(), &["ClockOff"]);
+    has(&(1..=3).map(|number| nodes.daemon_log(number)).collect::<String>(), &["ClockSkew"]);
 }
 
 /// Waits until a job has exactly one successful run for every scheduled time so far.

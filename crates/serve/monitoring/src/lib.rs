@@ -17,9 +17,9 @@
 //! ```
 //! use gantry_monitoring::alerts::rules::Rules;
 //!
-//! let json = r#"{"off": ["ClockOff"], "limits": {"DiskFull": 20}}"#;
+//! let json = r#"{"off": ["ClockSkew"], "limits": {"DiskFull": 20}}"#;
 //! let rules: Rules = serde_json::from_str(json).unwrap();
-//! assert!(!rules.has("ClockOff"));
+//! assert!(!rules.has("ClockSkew"));
 //! assert_eq!(rules.limits.disk_full, 20);
 //! ```
 

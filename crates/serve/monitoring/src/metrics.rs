@@ -4,6 +4,7 @@
 //! libraries, so existing dashboards work. All other names start with `gantry_`. Per-object series are
 //! limited to `MAX_LABELED_OBJECTS` of each kind, and a gauge reports how many were omitted.
 
+pub mod catalog;
 mod containers;
 mod http_ingress;
 mod jobs;
@@ -16,6 +17,7 @@ use crate::Monitor;
 use axum::Router;
 use axum::body::Body;
 use axum::response::Response;
+use catalog::Descriptor;
 use gantry_http_server::{ApiError, Reply};
 use http::{HeaderValue, header};
 use prometheus_client::collector::Collector;
@@ -33,11 +35,10 @@ const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset
 const MAX_LABELED_OBJECTS: usize = 1000;
 
 /// Truncates `all` to the cardinality limit, and returns a gauge with the number of omitted objects.
-fn bound<T>(all: &mut Vec<T>, name: &'static str) -> Metric {
+fn bound<T>(all: &mut Vec<T>, descriptor: Descriptor) -> Metric {
     let left_out = all.len().saturating_sub(MAX_LABELED_OBJECTS);
     all.truncate(MAX_LABELED_OBJECTS);
-    Metric::gauge(name, "Number of objects omitted from per-object metrics because of the cardinality limit")
-        .with_value(number(left_out))
+    Metric::new(descriptor).with_value(number(left_out))
 }
 
 /// Label name and value pairs.
@@ -46,21 +47,13 @@ type Labels = Vec<(&'static str, String)>;
 /// A metric family and its samples.
 #[derive(Debug)]
 struct Metric {
-    /// The metric name without the `_total` suffix.
-    name: &'static str,
-    help: &'static str,
-    kind: MetricType,
+    descriptor: Descriptor,
     values: Vec<(Labels, f64)>,
 }
 
 impl Metric {
-    /// Creates a counter, which resets only when the daemon, container or host restarts.
-    fn counter(name: &'static str, help: &'static str) -> Metric {
-        Metric { name, help, kind: MetricType::Counter, values: Vec::new() }
-    }
-
-    fn gauge(name: &'static str, help: &'static str) -> Metric {
-        Metric { kind: MetricType::Gauge, ..Metric::counter(name, help) }
+    fn new(descriptor: Descriptor) -> Metric {
+        Metric { descriptor, values: Vec::new() }
     }
 
     /// Adds an unlabeled sample.
@@ -88,11 +81,12 @@ struct Snapshot(Vec<Metric>);
 
 impl Collector for Snapshot {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        for figure in self.0.iter().filter(|figure| !figure.values.is_empty()) {
-            let mut all = encoder.encode_descriptor(figure.name, figure.help, None, figure.kind)?;
-            for (labels, value) in &figure.values {
+        for metric in self.0.iter().filter(|metric| !metric.values.is_empty()) {
+            let Descriptor { name, help, kind, .. } = metric.descriptor;
+            let mut all = encoder.encode_descriptor(name, help, None, kind)?;
+            for (labels, value) in &metric.values {
                 let one = all.encode_family(labels)?;
-                match figure.kind {
+                match kind {
                     MetricType::Counter => ConstCounter::new(*value).encode(one)?,
                     _ => ConstGauge::new(*value).encode(one)?,
                 }
@@ -142,17 +136,18 @@ mod tests {
             (MAX_LABELED_OBJECTS + 7, MAX_LABELED_OBJECTS, 7.0),
         ] {
             let mut all: Vec<usize> = (0..count).collect();
-            assert_eq!(bound(&mut all, "a").values, [(Labels::new(), left_out)]);
+            assert_eq!(bound(&mut all, catalog::CONTAINERS_OMITTED).values, [(Labels::new(), left_out)]);
             assert_eq!(all, (0..kept).collect::<Vec<_>>());
         }
     }
 
     #[test]
     fn metrics_are_written_as_openmetrics() {
+        let metric = |kind, name, help| Metric::new(Descriptor { name, kind, labels: &[], help });
         let metrics = vec![
-            Metric::gauge("a", "A").with_value(1.5),
-            Metric::counter("b", "B").by("state", [("x\"y", 2.0)]),
-            Metric::gauge("c", "C"),
+            metric(MetricType::Gauge, "a", "A").with_value(1.5),
+            metric(MetricType::Counter, "b", "B").by("state", [("x\"y", 2.0)]),
+            metric(MetricType::Gauge, "c", "C"),
         ];
         let mut registry = Registry::default();
         registry.register_collector(Box::new(Snapshot(metrics)));

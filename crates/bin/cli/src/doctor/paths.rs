@@ -133,7 +133,7 @@ impl Daemon {
 fn of_alert(alert: &Alert) -> Option<Finding> {
     let (what, remedy) = (alert.summary.clone(), alert.advice.clone());
     match alert.rule.as_str() {
-        "FrontDoorClosed" => Some(Finding::fail(
+        "HttpIngressDown" => Some(Finding::fail(
             "HTTP ingress",
             what,
             "services are not reachable by hostname on this node",
@@ -146,13 +146,13 @@ fn of_alert(alert: &Alert) -> Option<Finding> {
         "JobTraceFails" => {
             Some(Finding::warn("job trace", what, "events are missing from the trace", &remedy))
         }
-        "ClockOff" => {
+        "ClockSkew" => {
             Some(Finding::warn("clock", what, "the affected node may reject certificates", &remedy))
         }
         "CertificateExpires" => {
             Some(Finding::warn("certificate", what, "clients reject expired certificates", &remedy))
         }
-        "CertificateRefused" => {
+        "CertificateOrderFailed" => {
             let cost =
                 "browsers show a security warning for the host unless an older certificate is still valid";
             Some(Finding::warn("HTTP ingress certificate", what, cost, &remedy))
@@ -258,12 +258,12 @@ mod tests {
             node: String::new(),
             silenced_by: Vec::new(),
         };
-        let found = of_alert(&alert("CertificateRefused")).expect("a finding");
+        let found = of_alert(&alert("CertificateOrderFailed")).expect("a finding");
         assert_eq!(
             (found.verdict, found.what.as_str(), found.remedy.as_str()),
             (Severity::Warn, "It is so.", "Do this")
         );
-        assert_eq!(of_alert(&alert("FrontDoorClosed")).map(|found| found.verdict), Some(Severity::Fail));
+        assert_eq!(of_alert(&alert("HttpIngressDown")).map(|found| found.verdict), Some(Severity::Fail));
         assert!(of_alert(&alert("CertificateExpires")).is_some());
         assert!(of_alert(&alert("DiskFull")).is_none());
     }

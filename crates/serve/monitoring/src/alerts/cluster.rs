@@ -83,7 +83,7 @@ fn refused_certificates(state: &State) -> impl Iterator<Item = Alert> {
                 "{host} must resolve to a node of this cluster, and port 80 or 443 must be open. The request \
              is retried automatically. To retry now: `gantry resource rm certificate {host}`"
             );
-            Alert::new("CertificateRefused", Severity::Warning, host).summary(summary).advice(advice)
+            Alert::new("CertificateOrderFailed", Severity::Warning, host).summary(summary).advice(advice)
         },
     )
 }
@@ -224,7 +224,7 @@ fn clock(node: &Node) -> Option<Alert> {
     let summary = format!("The clock of node {} is {span} {side} the cluster time.", name(node));
     let advice = "Jobs still start on schedule, but logs and processes on the node have the wrong time. Enable time synchronization: `timedatectl set-ntp true`";
     (node.clock_skew != 0).then(|| {
-        Alert::new("ClockOff", Severity::Warning, name(node)).summary(summary).advice(advice).after(10)
+        Alert::new("ClockSkew", Severity::Warning, name(node)).summary(summary).advice(advice).after(10)
     })
 }
 
@@ -314,7 +314,7 @@ fn service_alert(
         runs_nowhere(state, service, status, rules.limits.tasks_missing),
     ];
     let mut found = found.into_iter().flatten().filter(|alert| rules.has(&alert.rule)).peekable();
-    let update = found.next_if(|alert| matches!(&*alert.rule, "UpdateTakenBack" | "UpdateFailed"));
+    let update = found.next_if(|alert| matches!(&*alert.rule, "UpdateRolledBack" | "UpdateFailed"));
     update.into_iter().chain(found.next()).collect()
 }
 
@@ -348,7 +348,7 @@ fn update(state: &State, service: &Service, reason: &str, now: Timestamp) -> Opt
             let summary = format!("The last update of {name} failed and was rolled back.{reason}");
             let advice = format!("See why the new version failed: `gantry service ps --no-trunc {name}`");
             Some(
-                Alert::new("UpdateTakenBack", Severity::Warning, name)
+                Alert::new("UpdateRolledBack", Severity::Warning, name)
                     .summary(summary)
                     .advice(advice)
                     .since(update.completed_at),
@@ -464,7 +464,7 @@ mod tests {
             let alerts = service_alert(&state, web, &status, &CrashLoops::default(), &Rules::default(), now);
             Vec::from_iter(alerts.into_iter().map(|alert| alert.rule))
         };
-        assert_eq!(rules(&web), ["UpdateTakenBack", "TasksMissing"]);
+        assert_eq!(rules(&web), ["UpdateRolledBack", "TasksMissing"]);
         web.previous_spec = Some(Box::new(web.spec.clone()));
         assert_eq!(rules(&web), ["TasksMissing"]);
     }

@@ -24,7 +24,7 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         match &rule.about {
             MetricScope::Node(name) if name.matches(&monitor.name) => alerts.extend(node(monitor, rule)),
             MetricScope::Node(_) => {}
-            MetricScope::Service(name) if rule.figure == Metric::Restarts => {
+            MetricScope::Service(name) if rule.metric == Metric::Restarts => {
                 let failing = cluster::failures(monitor).into_iter();
                 let found = failing.filter(|(service, _)| name.matches(service));
                 alerts.extend(found.filter_map(|(service, count)| {
@@ -57,32 +57,32 @@ fn is_meant(about: &MetricScope, view: &ContainerView) -> bool {
 }
 
 fn node(monitor: &Monitor, rule: &Rule) -> Option<Alert> {
-    if rule.figure == Metric::Disk {
+    if rule.metric == Metric::Disk {
         let disk = Disk::for_path(&monitor.settings.data_root)?;
         return check(rule, &monitor.name, number(disk.size - disk.free.min(disk.size)), number(disk.size));
     }
-    let amount = metric_value(rule.figure, monitor.history.latest(&Subject::Node)?)?;
+    let amount = metric_value(rule.metric, monitor.history.latest(&Subject::Node)?)?;
     check(rule, &monitor.name, amount, number(monitor.host.memory))
 }
 
 fn container(monitor: &Monitor, rule: &Rule, view: &ContainerView) -> Option<Alert> {
-    if rule.figure == Metric::Restarts {
+    if rule.metric == Metric::Restarts {
         return check(rule, &view.name, number(view.restart_count), 0.0);
     }
     if view.state.status != ContainerStatus::Running {
         return None;
     }
     let amount =
-        metric_value(rule.figure, monitor.history.latest(&Subject::Container(view.id.to_string()))?)?;
+        metric_value(rule.metric, monitor.history.latest(&Subject::Container(view.id.to_string()))?)?;
     let limit = u64::try_from(view.spec.resources.memory).unwrap_or_default();
     let memory = if limit == 0 { monitor.host.memory } else { limit };
     check(rule, &view.name, amount, number(memory))
 }
 
 /// Extracts one metric from a sample. Returns `None` for metrics that are not sampled.
-fn metric_value(figure: Metric, values: Values) -> Option<f64> {
+fn metric_value(metric: Metric, values: Values) -> Option<f64> {
     let [cpu, memory, received, sent, read, written, processes] = values.map(f64::from);
-    match figure {
+    match metric {
         Metric::Cpu => Some(cpu),
         Metric::Memory => Some(memory),
         Metric::Received => Some(received),
@@ -99,7 +99,7 @@ fn check(rule: &Rule, about: &str, amount: f64, whole: f64) -> Option<Alert> {
     if !rule.above.is_passed(amount, whole) {
         return None;
     }
-    let what = match rule.figure {
+    let what = match rule.metric {
         Metric::Cpu => format!("uses {amount:.0}% CPU"),
         Metric::Memory => format!("uses {} of memory", bytes(amount)),
         Metric::Disk => format!("uses {} of disk space ({:.0}%)", bytes(amount), amount * 100.0 / whole),

@@ -95,7 +95,7 @@ fn http_ingress(monitor: &Monitor) -> Option<Alert> {
     }
     let summary = format!("HTTP ingress is unavailable on {}: {}.", monitor.name, reason.join("; "));
     let advice = "Find the process that holds the port with `ss -ltnp` and stop it, or give the reverse proxy another address (--http-ingress-listen, --http-ingress-tls-listen)";
-    Some(Alert::new("FrontDoorClosed", Severity::Critical, &monitor.name).summary(summary).advice(advice))
+    Some(Alert::new("HttpIngressDown", Severity::Critical, &monitor.name).summary(summary).advice(advice))
 }
 
 /// Returns alerts for failing controllers. They fire after a minute, because occasional write conflicts are

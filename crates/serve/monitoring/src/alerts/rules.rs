@@ -9,49 +9,60 @@ use crate::metrics::number;
 use gantry_dockerfile::glob::{Glob, InvalidPattern};
 use gantry_model::error::chain;
 use gantry_model::{duration, size};
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The names of the built-in rules.
-const BUILT_IN: &[&str] = &[
-    "NoLeader",
-    "ManagerLost",
-    "NodeDown",
-    "NodeRebooted",
-    "DrainIncomplete",
-    "PathBroken",
-    "TasksMissing",
-    "TaskFails",
-    "UpdateFailed",
-    "UpdateTakenBack",
-    "JobFails",
-    "JobRunFailed",
-    "JobStuck",
-    "JobLate",
-    "JobTraceFails",
-    "ClockOff",
-    "ContainerFails",
-    "ContainerUnhealthy",
-    "OutOfMemory",
-    "DiskFilling",
-    "DiskFull",
-    "CertificateExpires",
-    "FaultInjected",
-    "FrontDoorClosed",
-    "CertificateRefused",
-    "ControllerFails",
-    "InvalidResource",
-    "InvalidRoute",
-    "HttpErrors",
-    "VolumeUnavailable",
-    "VolumeDuplicated",
-    "VolumeMoveFailed",
-    INVALID_RULES_ALERT,
+/// The names and conditions of the built-in rules. This is the source of docs/reference/alerts.md.
+#[rustfmt::skip]
+pub const BUILT_IN: &[(&str, &str)] = &[
+    ("NoLeader", "The managers have no leader, usually because they have lost quorum"),
+    ("ManagerLost", "A manager is unreachable"),
+    ("NodeDown", "A node has stopped sending heartbeats"),
+    ("NodeRebooted", "The node has rebooted in the last 10 minutes"),
+    ("DrainIncomplete", "A one-off task that writes to a volume is still running on a drained node"),
+    ("PathBroken", "Two nodes cannot reach each other over the overlay network"),
+    ("TasksMissing", "A service has had fewer running replicas than desired for longer than the limit, in seconds"),
+    ("TaskFails", "A service is in a crash loop: its task failures in the last 10 minutes have reached the limit"),
+    ("UpdateFailed", "A service update has failed"),
+    ("UpdateRolledBack", "An update was rolled back automatically. Ends after one hour, or with the next update or successful `gantry up`"),
+    ("JobFails", "A job's runs fail repeatedly"),
+    ("JobRunFailed", "A job's run failed or was missed, and none has succeeded since"),
+    ("JobStuck", "A job's run is taking much longer than usual"),
+    ("JobLate", "A job's run has not started on time"),
+    ("JobTraceFails", "The daemon cannot write to the `job-trace` destination"),
+    ("ClockSkew", "A node's clock differs from the cluster's by more than 5 seconds"),
+    ("ContainerFails", "A standalone container is in a crash loop: its restarts have reached the limit"),
+    ("ContainerUnhealthy", "A standalone container is failing its health check"),
+    ("OutOfMemory", "The OOM killer has killed a process in a running container in the last 10 minutes"),
+    ("DiskFilling", "More than 75% of the data disk is used by data that garbage collection cannot remove"),
+    ("DiskFull", "Free space on the data disk is below the limit, in percent"),
+    ("CertificateExpires", "A TLS certificate expires within the limit, in days. An ACME certificate counts only if its renewal is overdue"),
+    ("FaultInjected", "Fault injection is active on a container or node"),
+    ("HttpIngressDown", "The reverse proxy cannot listen, usually because another process uses port 80 or 443"),
+    ("CertificateOrderFailed", "The ACME server did not issue a certificate for a hostname"),
+    ("ControllerFails", "A controller on the leader has been failing for one minute"),
+    ("InvalidResource", "A stored resource or a service's labels cannot be parsed"),
+    ("InvalidRoute", "A service's routing labels have been invalid for 30 seconds, so its route is disabled"),
+    ("HttpErrors", "The percentage of 5xx responses for a service has reached the limit, out of at least 10 requests in the last minute. Critical from 50%"),
+    ("VolumeUnavailable", "A service cannot start because its volume is unavailable"),
+    ("VolumeDuplicated", "Another node has an unused volume with the same name as a service's volume"),
+    ("VolumeMoveFailed", "A volume move has failed in the last hour"),
+    (INVALID_RULES_ALERT, "The `alert-rules` file is invalid, so the last valid rules still apply"),
 ];
+
+/// Former rule names with their current ones. Existing rules files must stay valid after an upgrade.
+const RENAMED: &[(&str, &str)] = &[
+    ("FrontDoorClosed", "HttpIngressDown"),
+    ("UpdateTakenBack", "UpdateRolledBack"),
+    ("ClockOff", "ClockSkew"),
+    ("RulesRefused", "InvalidAlertRules"),
+    ("CertificateRefused", "CertificateOrderFailed"),
+];
+
 /// The alert for an invalid rules file.
-const INVALID_RULES_ALERT: &str = "RulesRefused";
+const INVALID_RULES_ALERT: &str = "InvalidAlertRules";
 
 /// The contents of the rules file.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
@@ -68,7 +79,7 @@ pub struct Rules {
 }
 
 /// The thresholds of the built-in rules.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "PascalCase")]
 pub struct Limits {
     /// The free disk space percentage below which `DiskFull` fires.
@@ -105,7 +116,7 @@ pub struct Rule {
     /// The unique rule name, which is also the alert name.
     pub name: String,
     /// The metric to check.
-    pub figure: Metric,
+    pub metric: Metric,
     /// The nodes or containers that the rule applies to.
     pub about: MetricScope,
     /// The threshold that the metric must exceed.
@@ -177,7 +188,8 @@ impl Limit {
 #[serde(deny_unknown_fields)]
 struct RawRule {
     name: String,
-    figure: Metric,
+    #[serde(alias = "figure")]
+    metric: Metric,
     above: Number,
     node: Option<String>,
     container: Option<String>,
@@ -230,12 +242,12 @@ impl TryFrom<RawRule> for Rule {
     type Error = InvalidRule;
 
     fn try_from(rule: RawRule) -> Result<Rule, InvalidRule> {
-        let RawRule { name, figure, .. } = rule;
+        let RawRule { name, metric, .. } = rule;
         let wrong = |problem: RuleProblem| InvalidRule { name: name.clone(), problem };
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
             return Err(wrong(RuleProblem::Name));
         }
-        if BUILT_IN.contains(&name.as_str()) {
+        if is_built_in(&name) {
             return Err(wrong(RuleProblem::BuiltIn));
         }
         let glob = |text: String| Glob::parse(&text).map_err(|error| wrong(RuleProblem::Pattern(error)));
@@ -250,14 +262,14 @@ impl TryFrom<RawRule> for Rule {
             _ => return Err(wrong(RuleProblem::Scope)),
         };
         let is_node = matches!(about, MetricScope::Node(_));
-        if figure == Metric::Disk && !is_node || figure == Metric::Restarts && is_node {
-            return Err(wrong(RuleProblem::Metric(figure)));
+        if metric == Metric::Disk && !is_node || metric == Metric::Restarts && is_node {
+            return Err(wrong(RuleProblem::Metric(metric)));
         }
         let text = match rule.above {
             Number::Plain(number) => number.to_string(),
             Number::Text(text) => text,
         };
-        let limit = match (text.strip_suffix('%').map(|number| number.trim_end().parse()), figure) {
+        let limit = match (text.strip_suffix('%').map(|number| number.trim_end().parse()), metric) {
             (Some(Ok(share)), Metric::Memory | Metric::Disk) => Some(Limit::Share(share)),
             (Some(Ok(amount)), Metric::Cpu) => Some(Limit::Amount(amount)),
             (Some(_), _) => None,
@@ -266,11 +278,11 @@ impl TryFrom<RawRule> for Rule {
             }
             (None, _) => size::parse(&text).ok().map(|bytes| Limit::Amount(number(bytes))),
         };
-        let above = limit.ok_or_else(|| wrong(RuleProblem::Limit { text, metric: figure }))?;
+        let above = limit.ok_or_else(|| wrong(RuleProblem::Limit { text, metric }))?;
         let timeout = rule.pending_for.as_deref().map_or(Ok(Duration::from_secs(60)), duration::parse);
         let timeout = timeout.map_err(|error| wrong(RuleProblem::Duration(error)))?;
         Ok(Rule {
-            figure,
+            metric,
             about,
             above,
             pending_for: timeout,
@@ -280,12 +292,19 @@ impl TryFrom<RawRule> for Rule {
     }
 }
 
+fn is_built_in(name: &str) -> bool {
+    BUILT_IN.iter().any(|(known, _)| *known == name)
+}
+
 fn built_in<'a, D: Deserializer<'a>>(json: D) -> Result<Vec<String>, D::Error> {
-    let names = Vec::<String>::deserialize(json)?;
-    match names.iter().find(|name| !BUILT_IN.contains(&name.as_str())) {
+    let current = |name: String| {
+        RENAMED.iter().find(|(old, _)| *old == name).map_or(name, |(_, new)| (*new).to_owned())
+    };
+    let names: Vec<String> = Vec::deserialize(json)?.into_iter().map(current).collect();
+    match names.iter().find(|name| !is_built_in(name)) {
         Some(name) => Err(serde::de::Error::custom(format!(
             "there is no rule {name:?} to turn off: expected one of {}",
-            BUILT_IN.join(", ")
+            BUILT_IN.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
         ))),
         None => Ok(names),
     }
@@ -365,9 +384,9 @@ mod tests {
     fn rules_are_changed_turned_off_and_added() {
         let rules = parsed(
             r#"{"off": ["ContainerUnhealthy"], "limits": {"DiskFull": 20},
-                "rules": [{"name": "Busy", "figure": "cpu", "service": "shop_*", "above": "80%", "for": "5m"},
-                          {"name": "Large", "figure": "memory", "label": "tier=db", "above": "2g", "severity": "critical"},
-                          {"name": "Tight", "figure": "memory", "node": "*", "above": "90%"}]}"#,
+                "rules": [{"name": "Busy", "metric": "cpu", "service": "shop_*", "above": "80%", "for": "5m"},
+                          {"name": "Large", "metric": "memory", "label": "tier=db", "above": "2g", "severity": "critical"},
+                          {"name": "Tight", "metric": "memory", "node": "*", "above": "90%"}]}"#,
         )
         .unwrap();
         assert!(!rules.has("ContainerUnhealthy") && rules.has("DiskFull"));
@@ -384,24 +403,24 @@ mod tests {
         let rule =
             |rest: &str| parsed(&format!("{{\"rules\": [\n{{\"name\": \"A\", {rest}}}]}}")).unwrap_err();
         for (rest, words) in [
-            (r#""figure": "heat", "above": 1, "node": "*""#, "unknown variant `heat`"),
-            (r#""figure": "cpu", "above": 1"#, "rule \"A\": specify exactly one of node"),
-            (r#""figure": "cpu", "above": 1, "node": "*", "container": "*""#, "specify exactly one of node"),
-            (r#""figure": "cpu", "above": "much", "node": "*""#, "\"much\" is not a valid threshold for cpu"),
+            (r#""metric": "heat", "above": 1, "node": "*""#, "unknown variant `heat`"),
+            (r#""metric": "cpu", "above": 1"#, "rule \"A\": specify exactly one of node"),
+            (r#""metric": "cpu", "above": 1, "node": "*", "container": "*""#, "specify exactly one of node"),
+            (r#""metric": "cpu", "above": "much", "node": "*""#, "\"much\" is not a valid threshold for cpu"),
             (
-                r#""figure": "processes", "above": "5%", "node": "*""#,
+                r#""metric": "processes", "above": "5%", "node": "*""#,
                 "\"5%\" is not a valid threshold for processes",
             ),
-            (r#""figure": "disk", "above": "5%", "container": "*""#, "the metric disk is not available"),
-            (r#""figure": "cpu", "above": 1, "node": "[""#, "syntax error in pattern"),
-            (r#""figure": "cpu", "above": 1, "node": "*", "for": "long""#, "long"),
-            (r#""figure": "cpu", "above": 1, "node": "*", "fro": "1m""#, "unknown field `fro`"),
+            (r#""metric": "disk", "above": "5%", "container": "*""#, "the metric disk is not available"),
+            (r#""metric": "cpu", "above": 1, "node": "[""#, "syntax error in pattern"),
+            (r#""metric": "cpu", "above": 1, "node": "*", "for": "long""#, "long"),
+            (r#""metric": "cpu", "above": 1, "node": "*", "fro": "1m""#, "unknown field `fro`"),
         ] {
             let error = rule(rest);
             assert!(error.contains(words) && error.contains("line 2"), "{error}");
         }
         let twice = rule(
-            r#""figure": "cpu", "above": 1, "node": "*"}, {"name": "A", "figure": "memory", "above": 1, "node": "*""#,
+            r#""metric": "cpu", "above": 1, "node": "*"}, {"name": "A", "metric": "memory", "above": 1, "node": "*""#,
         );
         assert!(twice.contains("duplicate rule name \"A\""), "{twice}");
         assert!(parsed(r#"{"off": ["DiskFul"]}"#).unwrap_err().contains("DiskFull"));
@@ -424,5 +443,15 @@ mod tests {
             alert.summary
         );
         assert_eq!(current.rules.limits.task_fails, 9);
+    }
+
+    #[test]
+    fn former_names_are_accepted() {
+        let parse = |off: &str, key: &str| {
+            let rule = serde_json::json!({"name": "A", key: "cpu", "node": "*", "above": 1});
+            serde_json::from_value::<Rules>(serde_json::json!({"off": [off], "rules": [rule]})).unwrap()
+        };
+        assert_eq!(parse("FrontDoorClosed", "figure"), parse("HttpIngressDown", "metric"));
+        assert!(RENAMED.iter().all(|(_, name)| is_built_in(name)));
     }
 }

@@ -1,6 +1,6 @@
 //! Metrics for running containers, with cAdvisor's names and labels.
 
-use super::{Labels, Metric, bound, number};
+use super::{Labels, Metric, bound, catalog, number};
 use crate::EXPORTED_LABELS;
 use crate::Monitor;
 use gantry_engine::stats::Stats;
@@ -14,14 +14,14 @@ struct ContainerUsage {
 }
 
 /// Fills a metric with one sample per container.
-fn each(mut figure: Metric, all: &[ContainerUsage], value: impl Fn(&ContainerUsage) -> f64) -> Metric {
-    figure.values = all.iter().map(|used| (used.labels.clone(), value(used))).collect();
-    figure
+fn each(mut metric: Metric, all: &[ContainerUsage], value: impl Fn(&ContainerUsage) -> f64) -> Metric {
+    metric.values = all.iter().map(|used| (used.labels.clone(), value(used))).collect();
+    metric
 }
 
 /// Fills a metric with several samples per container, distinguished by `label`.
 fn parts<'a, I: Iterator<Item = (String, f64)>>(
-    mut figure: Metric,
+    mut metric: Metric,
     label: &'static str,
     all: &'a [ContainerUsage],
     values: impl Fn(&'a ContainerUsage) -> I,
@@ -31,9 +31,9 @@ fn parts<'a, I: Iterator<Item = (String, f64)>>(
             let labels = used.labels.iter().cloned().chain([(label, part)]).collect();
             (labels, value)
         });
-        figure.values.extend(labelled);
+        metric.values.extend(labelled);
     }
-    figure
+    metric
 }
 
 /// Collects the container metrics. Above the cardinality limit, the oldest containers are kept so that series
@@ -41,7 +41,7 @@ fn parts<'a, I: Iterator<Item = (String, f64)>>(
 pub async fn metrics(monitor: &Monitor) -> Vec<Metric> {
     let mut running = monitor.running(|view| view).await;
     running.sort_by_key(|(view, _)| view.created);
-    let left_out = bound(&mut running, "gantry_containers_left_out");
+    let left_out = bound(&mut running, catalog::CONTAINERS_OMITTED);
     let all: Vec<ContainerUsage> = running
         .into_iter()
         .map(|(view, stats)| ContainerUsage { labels: labels(monitor, &view), view, stats })
@@ -66,95 +66,47 @@ fn usage(all: &[ContainerUsage]) -> Vec<Metric> {
     let seconds = |nanoseconds: u64| number(nanoseconds) / 1e9;
     let working = |used: &ContainerUsage| number(used.stats.memory.in_use());
     vec![
-        each(
-            Metric::counter(
-                "container_cpu_usage_seconds",
-                "Cumulative CPU time consumed by the container, in seconds",
-            ),
-            all,
-            |used| seconds(used.stats.cpu.total),
-        ),
-        each(
-            Metric::counter(
-                "container_cpu_user_seconds",
-                "Cumulative user CPU time consumed by the container, in seconds",
-            ),
-            all,
-            |used| seconds(used.stats.cpu.user),
-        ),
-        each(
-            Metric::counter(
-                "container_cpu_system_seconds",
-                "Cumulative system CPU time consumed by the container, in seconds",
-            ),
-            all,
-            |used| seconds(used.stats.cpu.system),
-        ),
-        each(
-            Metric::counter(
-                "container_cpu_cfs_throttled_seconds",
-                "Cumulative time the container was throttled by its CPU limit, in seconds",
-            ),
-            all,
-            |used| seconds(used.stats.cpu.throttled_time),
-        ),
-        each(
-            Metric::gauge(
-                "container_memory_usage_bytes",
-                "Container memory usage including caches, in bytes",
-            ),
-            all,
-            |used| number(used.stats.memory.usage),
-        ),
-        each(
-            Metric::gauge("container_memory_working_set_bytes", "Container working set memory, in bytes"),
-            all,
-            working,
-        ),
-        each(
-            Metric::gauge(
-                "container_spec_memory_limit_bytes",
-                "Container memory limit in bytes, or 0 if unlimited",
-            ),
-            all,
-            |used| number(used.view.spec.resources.memory),
-        ),
-        each(
-            Metric::gauge("container_processes", "Number of processes and threads in the container"),
-            all,
-            |used| number(used.stats.pids),
-        ),
+        each(Metric::new(catalog::CONTAINER_CPU_USAGE_SECONDS), all, |used| seconds(used.stats.cpu.total)),
+        each(Metric::new(catalog::CONTAINER_CPU_USER_SECONDS), all, |used| seconds(used.stats.cpu.user)),
+        each(Metric::new(catalog::CONTAINER_CPU_SYSTEM_SECONDS), all, |used| seconds(used.stats.cpu.system)),
+        each(Metric::new(catalog::CONTAINER_CPU_CFS_THROTTLED_SECONDS), all, |used| {
+            seconds(used.stats.cpu.throttled_time)
+        }),
+        each(Metric::new(catalog::CONTAINER_MEMORY_USAGE_BYTES), all, |used| number(used.stats.memory.usage)),
+        each(Metric::new(catalog::CONTAINER_MEMORY_WORKING_SET_BYTES), all, working),
+        each(Metric::new(catalog::CONTAINER_SPEC_MEMORY_LIMIT_BYTES), all, |used| {
+            number(used.view.spec.resources.memory)
+        }),
+        each(Metric::new(catalog::CONTAINER_PROCESSES), all, |used| number(used.stats.pids)),
     ]
 }
 
 fn traffic(all: &[ContainerUsage]) -> Vec<Metric> {
     type InterfaceCounter = fn(&gantry_engine::stats::InterfaceStats) -> u64;
-    let networks: [(&'static str, &'static str, InterfaceCounter); 8] = [
-        ("container_network_receive_bytes", "Total network bytes received", |all| all.rx_bytes),
-        ("container_network_receive_packets", "Total network packets received", |all| all.rx_packets),
-        ("container_network_receive_errors", "Total network receive errors", |all| all.rx_errors),
-        ("container_network_receive_packets_dropped", "Total inbound packets dropped", |all| all.rx_dropped),
-        ("container_network_transmit_bytes", "Total network bytes transmitted", |all| all.tx_bytes),
-        ("container_network_transmit_packets", "Total network packets transmitted", |all| all.tx_packets),
-        ("container_network_transmit_errors", "Total network transmit errors", |all| all.tx_errors),
-        ("container_network_transmit_packets_dropped", "Total outbound packets dropped", |all| {
-            all.tx_dropped
-        }),
+    let networks: [(catalog::Descriptor, InterfaceCounter); 8] = [
+        (catalog::CONTAINER_NETWORK_RECEIVE_BYTES, |all| all.rx_bytes),
+        (catalog::CONTAINER_NETWORK_RECEIVE_PACKETS, |all| all.rx_packets),
+        (catalog::CONTAINER_NETWORK_RECEIVE_ERRORS, |all| all.rx_errors),
+        (catalog::CONTAINER_NETWORK_RECEIVE_PACKETS_DROPPED, |all| all.rx_dropped),
+        (catalog::CONTAINER_NETWORK_TRANSMIT_BYTES, |all| all.tx_bytes),
+        (catalog::CONTAINER_NETWORK_TRANSMIT_PACKETS, |all| all.tx_packets),
+        (catalog::CONTAINER_NETWORK_TRANSMIT_ERRORS, |all| all.tx_errors),
+        (catalog::CONTAINER_NETWORK_TRANSMIT_PACKETS_DROPPED, |all| all.tx_dropped),
     ];
-    let networks = networks.into_iter().map(|(name, help, read)| {
-        parts(Metric::counter(name, help), "interface", all, move |used| {
+    let networks = networks.into_iter().map(|(descriptor, read)| {
+        parts(Metric::new(descriptor), "interface", all, move |used| {
             used.stats.networks.iter().map(move |(interface, all)| (interface.clone(), number(read(all))))
         })
     });
     type BlkioCounter = fn(&gantry_engine::stats::BlkioEntry) -> u64;
-    let disks: [(&'static str, &'static str, BlkioCounter); 4] = [
-        ("container_fs_reads_bytes", "Total bytes read from the block device", |disk| disk.read_bytes),
-        ("container_fs_writes_bytes", "Total bytes written to the block device", |disk| disk.write_bytes),
-        ("container_fs_reads", "Total read operations on the block device", |disk| disk.reads),
-        ("container_fs_writes", "Total write operations on the block device", |disk| disk.writes),
+    let disks: [(catalog::Descriptor, BlkioCounter); 4] = [
+        (catalog::CONTAINER_FS_READS_BYTES, |disk| disk.read_bytes),
+        (catalog::CONTAINER_FS_WRITES_BYTES, |disk| disk.write_bytes),
+        (catalog::CONTAINER_FS_READS, |disk| disk.reads),
+        (catalog::CONTAINER_FS_WRITES, |disk| disk.writes),
     ];
-    let disks = disks.into_iter().map(|(name, help, read)| {
-        parts(Metric::counter(name, help), "device", all, move |used| {
+    let disks = disks.into_iter().map(|(descriptor, read)| {
+        parts(Metric::new(descriptor), "device", all, move |used| {
             let device = |disk: &gantry_engine::stats::BlkioEntry| format!("{}:{}", disk.major, disk.minor);
             used.stats.blkio.iter().map(move |disk| (device(disk), number(read(disk))))
         })
@@ -165,10 +117,7 @@ fn traffic(all: &[ContainerUsage]) -> Vec<Metric> {
 fn state(all: &[ContainerUsage]) -> Vec<Metric> {
     let started =
         |used: &ContainerUsage| used.view.state.started_at.map_or(0.0, |time| number(time.as_second()));
-    let mut health = Metric::gauge(
-        "gantry_container_healthy",
-        "Whether the container's health check is passing (1) or not (0)",
-    );
+    let mut health = Metric::new(catalog::CONTAINER_HEALTHY);
     let checked = all.iter().filter_map(|used| Some((used, used.view.state.health.as_ref()?)));
     health.values = checked
         .map(|(used, health)| {
@@ -176,22 +125,8 @@ fn state(all: &[ContainerUsage]) -> Vec<Metric> {
         })
         .collect();
     vec![
-        each(
-            Metric::gauge(
-                "container_start_time_seconds",
-                "Container start time in seconds since the Unix epoch",
-            ),
-            all,
-            started,
-        ),
-        each(
-            Metric::counter(
-                "gantry_container_restarts",
-                "Total container restarts triggered by the restart policy",
-            ),
-            all,
-            |used| number(used.view.restart_count),
-        ),
+        each(Metric::new(catalog::CONTAINER_START_TIME_SECONDS), all, started),
+        each(Metric::new(catalog::CONTAINER_RESTARTS), all, |used| number(used.view.restart_count)),
         health,
     ]
 }

@@ -1,6 +1,6 @@
 //! HTTP ingress metrics: per-service requests through this node's reverse proxy.
 
-use super::{Metric, number};
+use super::{Metric, catalog, number};
 use crate::Monitor;
 use gantry_router::protocol::Metrics;
 use std::sync::Arc;
@@ -12,14 +12,9 @@ pub async fn metrics(monitor: &Monitor) -> Vec<Metric> {
     // Get service names from the agent, which also has them on workers.
     let name =
         |one: &Metrics| monitor.http_ingress.name_of(&one.service).unwrap_or_else(|| one.service.to_string());
-    let mut answers =
-        Metric::counter("gantry_front_requests", "Total HTTP ingress requests, by service and status class");
-    let mut seconds = Metric::counter(
-        "gantry_front_request_seconds",
-        "Cumulative response time of HTTP ingress requests, in seconds",
-    );
-    let mut at_once =
-        Metric::gauge("gantry_front_requests_at_once", "Number of HTTP ingress requests in flight");
+    let mut answers = Metric::new(catalog::HTTP_INGRESS_REQUESTS);
+    let mut seconds = Metric::new(catalog::HTTP_INGRESS_REQUEST_SECONDS);
+    let mut at_once = Metric::new(catalog::HTTP_INGRESS_REQUESTS_IN_FLIGHT);
     for one in &all {
         let name = name(one);
         for (digit, count) in (1..).zip(one.answers) {

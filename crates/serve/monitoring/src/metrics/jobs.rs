@@ -1,6 +1,6 @@
 //! Job metrics. There may be 100,000 jobs, so only failing, stuck or late ones get their own series.
 
-use super::{MAX_LABELED_OBJECTS, Metric, number};
+use super::{MAX_LABELED_OBJECTS, Metric, catalog, number};
 use crate::Monitor;
 use gantry_model::job::{JobProblemKind, RunState};
 use gantry_planner::job::problems;
@@ -15,16 +15,14 @@ pub fn metrics(monitor: &Monitor) -> Vec<Metric> {
     let open = |which: &RunState| {
         (which.as_str(), number(state.open_runs().filter(|run| run.state == *which).count()))
     };
-    let mut named =
-        Metric::gauge("gantry_job_trouble", "Set to 1 for each job that is failing, stuck or late");
+    let mut named = Metric::new(catalog::JOB_TROUBLE);
     let labels =
         troubles.iter().map(|(name, has)| vec![("name", name.clone()), ("trouble", has.kind.to_string())]);
     named.values.extend(labels.take(MAX_LABELED_OBJECTS).map(|labels| (labels, 1.0)));
     vec![
-        Metric::gauge("gantry_jobs", "Number of jobs in the cluster").with_value(number(state.jobs().len())),
-        Metric::gauge("gantry_jobs_in_trouble", "Number of jobs that are failing, stuck or late, by problem")
-            .by("trouble", JobProblemKind::ALL.iter().map(with)),
-        Metric::gauge("gantry_job_open_runs", "Number of unfinished job runs, by state")
+        Metric::new(catalog::JOBS).with_value(number(state.jobs().len())),
+        Metric::new(catalog::JOBS_IN_TROUBLE).by("trouble", JobProblemKind::ALL.iter().map(with)),
+        Metric::new(catalog::JOB_OPEN_RUNS)
             .by("state", RunState::ALL.iter().filter(|state| !state.has_ended()).map(open)),
         named,
     ]

@@ -1,6 +1,6 @@
 //! Network metrics: connected containers and address usage.
 
-use super::{Metric, bound, number};
+use super::{Metric, bound, catalog, number};
 use crate::Monitor;
 use gantry_model::id::{NetworkId, SandboxId};
 use gantry_model::network::Network;
@@ -20,10 +20,7 @@ fn of_node(monitor: &Monitor) -> Vec<Metric> {
     let mut sizes: BTreeMap<String, f64> =
         monitor.networks.list().iter().map(|network| (network.spec.name.clone(), size(network))).collect();
     let mut members: BTreeMap<String, f64> = sizes.keys().map(|name| (name.clone(), 0.0)).collect();
-    let mut interfaces = Metric::gauge(
-        "gantry_network_interface_info",
-        "Mapping from a container interface to its network; the value is always 1",
-    );
+    let mut interfaces = Metric::new(catalog::NETWORK_INTERFACE_INFO);
     let mut containers = monitor.engine.containers.list();
     containers.sort_by_key(|view| view.created);
     for id in containers.iter().map(|view| &view.id) {
@@ -39,18 +36,14 @@ fn of_node(monitor: &Monitor) -> Vec<Metric> {
         }
     }
     let mut members: Vec<(String, f64)> = members.into_iter().collect();
-    let left_out = bound(&mut members, "gantry_networks_left_out");
+    let left_out = bound(&mut members, catalog::NETWORKS_OMITTED);
     let sizes = members.iter().filter_map(|(name, _)| Some((name.as_str(), sizes.remove(name)?)));
     vec![
-        Metric::gauge(
-            "gantry_network_containers",
-            "Number of running containers on this node that are connected to the network",
-        )
-        .by("network", members.iter().map(|(name, count)| (name.as_str(), *count))),
-        Metric::gauge("gantry_network_addresses", "Number of IPv4 addresses in the local network's subnets")
-            .by("network", sizes),
+        Metric::new(catalog::NETWORK_CONTAINERS)
+            .by("network", members.iter().map(|(name, count)| (name.as_str(), *count))),
+        Metric::new(catalog::NETWORK_ADDRESSES).by("network", sizes),
         left_out,
-        bound(&mut interfaces.values, "gantry_network_interfaces_left_out"),
+        bound(&mut interfaces.values, catalog::NETWORK_INTERFACES_OMITTED),
         interfaces,
     ]
 }
@@ -72,17 +65,11 @@ fn of_swarm(state: &State) -> [Metric; 3] {
     all.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     let used = |network: &Network| number(used.get(&network.id).map_or(0, HashSet::len));
     [
-        bound(&mut all, "gantry_swarm_networks_left_out"),
-        Metric::gauge(
-            "gantry_swarm_network_addresses",
-            "Number of IPv4 addresses in the cluster network's subnets",
-        )
-        .by("network", all.iter().map(|network| (network.spec.name.as_str(), size(network)))),
-        Metric::gauge(
-            "gantry_swarm_network_used_addresses",
-            "Number of the cluster network's IPv4 addresses allocated to tasks and services",
-        )
-        .by("network", all.iter().map(|network| (network.spec.name.as_str(), used(network)))),
+        bound(&mut all, catalog::SWARM_NETWORKS_OMITTED),
+        Metric::new(catalog::SWARM_NETWORK_ADDRESSES)
+            .by("network", all.iter().map(|network| (network.spec.name.as_str(), size(network)))),
+        Metric::new(catalog::SWARM_NETWORK_USED_ADDRESSES)
+            .by("network", all.iter().map(|network| (network.spec.name.as_str(), used(network)))),
     ]
 }
 

@@ -1,6 +1,6 @@
 //! Swarm metrics. Each manager computes them from its local state, so they remain available without a leader.
 
-use super::{Metric, bound, number};
+use super::{Metric, bound, catalog, number};
 use crate::Monitor;
 use gantry_model::service::{Service, ServiceMode};
 use gantry_model::task::TaskState;
@@ -26,27 +26,16 @@ pub fn metrics(monitor: &Monitor) -> Vec<Metric> {
         state.nodes().iter().map(|node| (node.description.hostname.clone(), number(node.paths.len())));
     let paths: BTreeMap<String, f64> = paths.collect();
     let mut metrics = vec![
-        Metric::gauge("gantry_swarm_nodes", "Number of cluster nodes, by state")
+        Metric::new(catalog::SWARM_NODES)
             .by("state", nodes.iter().map(|(state, count)| (state.as_str(), *count))),
-        Metric::gauge("gantry_swarm_services", "Number of services in the cluster")
-            .with_value(number(state.services().iter().count())),
-        Metric::gauge(
-            "gantry_swarm_tasks",
-            "Number of tasks that are meant to run or have completed, by current state",
-        )
-        .by("state", tasks),
-        Metric::gauge("gantry_swarm_broken_paths", "Number of broken network paths to other nodes, by node")
+        Metric::new(catalog::SWARM_SERVICES).with_value(number(state.services().iter().count())),
+        Metric::new(catalog::SWARM_TASKS).by("state", tasks),
+        Metric::new(catalog::SWARM_BROKEN_PATHS)
             .by("node", paths.iter().map(|(node, count)| (node.as_str(), *count))),
-        Metric::gauge("gantry_raft_is_leader", "Whether this manager is the leader (1) or not (0)")
-            .with_value(f64::from(u8::from(raft.leads))),
-        Metric::gauge("gantry_raft_term", "Current Raft term").with_value(number(raft.term)),
-        Metric::gauge("gantry_raft_last_index", "Index of the last entry in this manager's Raft log")
-            .with_value(number(raft.last)),
-        Metric::gauge(
-            "gantry_raft_applied_index",
-            "Index of the last Raft log entry applied by this manager",
-        )
-        .with_value(number(raft.applied)),
+        Metric::new(catalog::RAFT_IS_LEADER).with_value(f64::from(u8::from(raft.leads))),
+        Metric::new(catalog::RAFT_TERM).with_value(number(raft.term)),
+        Metric::new(catalog::RAFT_LAST_INDEX).with_value(number(raft.last)),
+        Metric::new(catalog::RAFT_APPLIED_INDEX).with_value(number(raft.applied)),
     ];
     metrics.extend(services(&state));
     metrics
@@ -74,10 +63,10 @@ fn services(state: &State) -> [Metric; 3] {
         .collect();
     all.sort_by_key(|(name, wanted, running)| (running >= wanted, *name));
     [
-        bound(&mut all, "gantry_services_left_out"),
-        Metric::gauge("gantry_service_tasks_wanted", "Desired number of tasks for the service")
+        bound(&mut all, catalog::SERVICES_OMITTED),
+        Metric::new(catalog::SERVICE_TASKS_DESIRED)
             .by("service", all.iter().map(|(name, wanted, _)| (*name, *wanted))),
-        Metric::gauge("gantry_service_tasks_running", "Number of running tasks for the service")
+        Metric::new(catalog::SERVICE_TASKS_RUNNING)
             .by("service", all.iter().map(|(name, _, running)| (*name, *running))),
     ]
 }
