@@ -94,7 +94,10 @@ fn by_age() {
     ];
 
     has(&gantry.ok("system gc --dry-run"), &[&unused, "build-cache", "Would reclaim 2"]);
-    has(&gantry.ok("system df"), &["Local Volumes", "goes", "stays", "it has a restart policy", "% full"]);
+    has(
+        &gantry.ok("system df"),
+        &["Local Volumes", " remove ", " keep ", "it has a restart policy", "% full"],
+    );
     assert!(garbage.iter().all(|(kind, name)| exists(docker, kind, name)));
     let before = server.disk.used();
     has(&gantry.ok("system gc"), &[&unused, "removed", "Reclaimed 2"]);

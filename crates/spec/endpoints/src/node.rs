@@ -126,6 +126,10 @@ pub enum GcDecision {
 
 impl fmt::Display for GcDecision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
+        f.write_str(match self {
+            Self::Remove => "remove",
+            Self::Removable => "reclaimable",
+            Self::Keep => "keep",
+        })
     }
 }

@@ -33,7 +33,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let report =
         if is_forecast { client.call(PreviewGc { all }).await? } else { client.call(RunGc { all }).await? };
     let shown = report.things.iter().filter(|thing| arguments.explain || thing.fate == GcDecision::Remove);
-    let list = each(shown, if is_forecast { "goes" } else { "removed" });
+    let list = each(shown, if is_forecast { "remove" } else { "removed" });
     if arguments.format.is_some() {
         return list.print(&ListOptions { format: arguments.format.as_deref(), quiet: false });
     }
@@ -147,6 +147,6 @@ mod tests {
         let shape = ListOptions { format: Some("{{.Fate}} {{.Count}} {{.Size}} {{.Why}}"), quiet: false };
         let report = GcReport { enabled: true, disk_size: 0, disk_used: 0, high: 0, low: 0, things };
         let text = summary(&report).render(&shape).unwrap();
-        assert_eq!(text, "could go 1 1B c\nstays 2 5B b\nstays 1 1B a\n");
+        assert_eq!(text, "reclaimable 1 1B c\nkeep 2 5B b\nkeep 1 1B a\n");
     }
 }
