@@ -10,6 +10,9 @@
 //! Run the tests through `cargo xtask`, which builds the executables and sets the required environment
 //! variables.
 
+// Test helpers return errors only as text for a failing test to print.
+#![allow(clippy::missing_errors_doc)]
+
 pub mod bench;
 pub mod certificates;
 pub mod cgroup_layout;

@@ -5,6 +5,7 @@ mod build;
 mod cycles;
 mod dashboard;
 mod dependencies;
+mod docs;
 mod fuzz;
 mod mutants;
 mod names;
@@ -18,6 +19,7 @@ mod test;
 mod tools;
 mod vm;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
@@ -31,7 +33,8 @@ const USAGE: &str = "cargo xtask COMMAND
       --area NAME    Select the system tests NAME::… and the tests of the crate gantry-NAME
       --exact NAME   Select the test with this name; tags such as [full] may be left out
       --shard I/N    Run shard I of N
-  check            Check formatting, clippy, licenses and project lints without modifying any files
+  check            Check formatting, clippy, licenses, documentation and project lints without modifying any files
+  docs             Check the manual and build it in target/manual
   build            Build gantry, gantry-runtime (static) and the sample server; --release optimizes them
   build-runtime    Build only the static release executables
   package          Build gantry.deb, gantry-docker.deb and gantry.tar.gz in target/dist/release/package; --debug uses a development build
@@ -57,6 +60,7 @@ fn main() -> ExitCode {
     };
     let outcome = match command {
         "check" => rules::check_all(),
+        "docs" => docs::run_all(),
         "build" => build::all(build::Profile::from_args(rest)).map(|_| ()),
         "build-runtime" => build::static_executables(build::Profile::Release),
         "package" => package::run_all(rest),
@@ -93,6 +97,25 @@ fn root() -> PathBuf {
 /// Creates a directory and its parents.
 fn create_directory(path: &Path) -> Outcome {
     std::fs::create_dir_all(path).map_err(|e| format!("failed to create {}: {e}", path.display()))
+}
+
+/// Reads the files with an extension below directories of the workspace. Keys are relative to the root.
+fn read_files(directories: &[&str], extension: &str) -> Result<BTreeMap<String, String>, String> {
+    let mut files = BTreeMap::new();
+    let mut pending: Vec<PathBuf> = directories.iter().map(PathBuf::from).collect();
+    while let Some(relative) = pending.pop() {
+        let (path, name) = (root().join(&relative), relative.display().to_string());
+        let failed = |error| format!("failed to read {name}: {error}");
+        if path.is_dir() {
+            for entry in path.read_dir().map_err(failed)? {
+                pending.push(relative.join(entry.map_err(failed)?.file_name()));
+            }
+        } else if path.extension().is_some_and(|found| found == extension) {
+            let text = std::fs::read_to_string(path).map_err(failed)?;
+            files.insert(name, text);
+        }
+    }
+    Ok(files)
 }
 
 fn cargo() -> Command {

@@ -1,7 +1,7 @@
-//! Rejects identifiers that use a retired term, and names the standard term to use instead.
+//! Rejects retired terms in identifiers and prose, and names the standard term to use instead.
 //!
-//! Only terms that have no legitimate use in this project are listed. Comments and string literals are not
-//! checked, so a stored name can stay in a `#[serde(rename = "…")]` attribute.
+//! Only terms that have no legitimate use in this project are listed. String literals are not checked, so a
+//! stored name can stay in a `#[serde(rename = "…")]` attribute.
 
 use proc_macro2::{TokenStream, TokenTree};
 use std::collections::BTreeSet;
@@ -42,6 +42,28 @@ const RETIRED_IDENTIFIERS: &[(&str, &str)] = &[
     ("Thing", "Resource"),
     ("why", "reason"),
 ];
+
+/// Terms that may not appear in comments or documentation, with their replacements.
+const RETIRED_PROSE: &[(&str, &str)] = &[
+    ("figures", "metrics"),
+    ("folder", "directory"),
+    ("front door", "HTTP ingress"),
+    ("hand-over", "handover"),
+    ("log-in", "login"),
+    ("panel", "dashboard"),
+    ("plug-in", "plugin"),
+    ("rehearsal", "dry run"),
+    ("web hook", "webhook"),
+];
+
+/// Returns one message for each retired term in English text.
+pub fn check_prose(text: &str) -> impl Iterator<Item = String> {
+    let text = format!(" {} ", text.to_lowercase().replace(|c: char| !c.is_alphanumeric() && c != '-', " "));
+    RETIRED_PROSE
+        .iter()
+        .filter(move |(term, _)| ["", "s"].iter().any(|plural| text.contains(&format!(" {term}{plural} "))))
+        .map(|(term, standard)| format!("{term:?} is a retired term; use {standard:?}"))
+}
 
 /// Returns one message for each distinct retired identifier in a Rust source file.
 pub fn check(source: &str) -> BTreeSet<String> {
@@ -122,7 +144,7 @@ mod tests {
     #[test]
     fn comments_literals_and_longer_words_are_accepted() {
         let source = r#"
-            /// A folder.
+            /// A `folder`.
             #[serde(rename = "folder")] // A folder.
             struct Record(Placement, Theirs);
             fn size_of() { option::of(1); configures("{panel}"); }

@@ -33,6 +33,7 @@ pub fn run_all(args: &[String]) -> Outcome {
         [flag] if flag == "--debug" => Profile::Dev,
         _ => return Err("usage: cargo xtask package [--debug]".to_owned()),
     };
+    packages::install(packages::FOR_BUILDS)?;
     let directory = make(&build::all(profile)?, profile)?;
     run(Command::new("sha256sum").args(PRODUCTS.map(|name| directory.join(name))))
 }

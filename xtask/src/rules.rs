@@ -2,7 +2,6 @@
 
 use crate::{Outcome, cargo, root, run, tools};
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The directories in `crates/`, lowest layer first. A crate may depend on its own layer and on lower ones.
@@ -332,7 +331,9 @@ pub fn check_all() -> Outcome {
         let shown = file.strip_prefix(root()).unwrap_or(file).display().to_string();
         source(&shown, text, &mut broken);
         broken.extend(crate::names::check(text).into_iter().map(|message| format!("{shown}: {message}")));
+        broken.extend(comments(text).into_iter().map(|message| format!("{shown}:{message}")));
     }
+    crate::docs::check(&mut broken)?;
     crate::cycles::check(&sources, &mut broken);
     crate::string_errors::check(&sources, &mut broken);
     if broken.is_empty() {
@@ -391,30 +392,24 @@ fn locate(path: &Path) -> Option<(&str, &str)> {
 }
 
 fn sources() -> Result<Vec<(PathBuf, String)>, String> {
-    let mut found = Vec::new();
-    for directory in ["crates", "acceptance", "xtask"] {
-        collect(&root().join(directory), &mut found)?;
-    }
-    found.sort();
-    let read = |file: PathBuf| match fs::read_to_string(&file) {
-        Ok(text) => Ok((file, text)),
-        Err(e) => Err(format!("failed to read {}: {e}", file.display())),
-    };
-    found.into_iter().map(read).collect()
+    let files = crate::read_files(&["crates", "acceptance", "xtask"], "rs")?;
+    Ok(files.into_iter().map(|(name, text)| (root().join(name), text)).collect())
 }
 
-fn collect(directory: &Path, found: &mut Vec<PathBuf>) -> Outcome {
-    let entries =
-        fs::read_dir(directory).map_err(|e| format!("failed to list {}: {e}", directory.display()))?;
-    for entry in entries {
-        let path = entry.map_err(|e| format!("failed to list {}: {e}", directory.display()))?.path();
-        if path.is_dir() {
-            collect(&path, found)?;
-        } else if path.extension().is_some_and(|e| e == "rs") {
-            found.push(path);
+/// Checks the terminology and the width of comments, which stable rustfmt does not wrap.
+fn comments(source: &str) -> Vec<String> {
+    // `max_width` in rustfmt.toml.
+    const MAX_WIDTH: usize = 110;
+    let mut problems = Vec::new();
+    for (number, line) in (1..).zip(source.lines()).filter(|(_, line)| line.trim_start().starts_with("//")) {
+        // A long URL cannot be wrapped.
+        if line.chars().count() > MAX_WIDTH && line.split_whitespace().count() > 2 {
+            problems.push(format!("{number}: comment is wider than {MAX_WIDTH} columns"));
         }
+        let prose: String = line.split('`').step_by(2).collect();
+        problems.extend(crate::names::check_prose(&prose).map(|problem| format!("{number}: {problem}")));
     }
-    Ok(())
+    problems
 }
 
 fn source(shown: &str, text: &str, broken: &mut Vec<String>) {
@@ -498,5 +493,13 @@ mod tests {
         assert_eq!(count("crates/control/cluster/src/a.rs", "use std::fs;"), 0);
         assert_eq!(count("crates/base/model/src/a.rs", "unsafe {}"), 1);
         assert_eq!(count("crates/base/linux/src/a.rs", "unsafe {}"), 0);
+    }
+
+    #[test]
+    fn comments_are_wrapped_and_use_standard_terms() {
+        let source = format!("// Stored as `folder`.\n/// Folders.\n// {}\n", "word ".repeat(22));
+        let expected =
+            ["2: \"folder\" is a retired term; use \"directory\"", "3: comment is wider than 110 columns"];
+        assert_eq!(comments(&source), expected);
     }
 }

@@ -1,12 +1,12 @@
-//! The cargo plugins that the checks and tests use. A missing one is installed into `target/tools`.
+//! The tools that the checks and tests use. A missing one is installed into `target/tools`.
 
 use crate::{build, cargo, printed, run, without_package_variables};
 use std::path::PathBuf;
 use std::process::Command;
 
-/// A cargo plugin that is published under the same name on crates.io and conda-forge.
+/// A tool that is published under the same name on crates.io and conda-forge.
 pub struct Tool {
-    /// The subcommand: the executable is `cargo-NAME`.
+    /// The name of the package and of its executable.
     name: &'static str,
     /// The version to install, and the oldest one to accept from `PATH`.
     version: &'static str,
@@ -16,30 +16,36 @@ pub struct Tool {
 
 /// The test runner.
 pub const NEXTEST: Tool = Tool {
-    name: "nextest",
+    name: "cargo-nextest",
     version: "0.9.132",
     flags: &["--no-default-features", "--features", "default-no-update"],
 };
 
-/// The dependency license and source checker.
-pub const DENY: Tool = Tool { name: "deny", version: "0.19.0", flags: &[] };
+/// The checker of licenses and sources.
+pub const DENY: Tool = Tool { name: "cargo-deny", version: "0.19.0", flags: &[] };
+
+/// The generator of the manual.
+pub const MDBOOK: Tool =
+    Tool { name: "mdbook", version: "0.5.2", flags: &["--no-default-features", "--features", "search"] };
 
 impl Tool {
-    /// Returns the command `cargo-NAME NAME`, in the workspace's root. Installs the tool first if necessary.
+    /// Returns a command that runs the tool in the workspace root, installing it first if necessary.
     pub fn command(&self) -> Result<Command, String> {
         let mut command = Command::new(self.executable()?);
-        without_package_variables(command.current_dir(crate::root()).arg(self.name));
+        // A cargo plugin expects its subcommand as the first argument.
+        command.args(self.name.strip_prefix("cargo-"));
+        without_package_variables(command.current_dir(crate::root()));
         Ok(command)
     }
 
     fn executable(&self) -> Result<PathBuf, String> {
-        let (package, version) = (format!("cargo-{}", self.name), self.version);
-        let on_path = printed(Command::new(&package).arg("--version"));
+        let (package, version) = (self.name, self.version);
+        let on_path = printed(Command::new(package).arg("--version"));
         if on_path.is_ok_and(|text| is_at_least(&text, version)) {
             return Ok(package.into());
         }
         let prefix = build::target().join("tools").join(format!("{package}-{version}"));
-        let executable = prefix.join("bin").join(&package);
+        let executable = prefix.join("bin").join(package);
         if executable.exists() {
             return Ok(executable);
         }
@@ -53,7 +59,7 @@ impl Tool {
             // processes.
             let mut command = cargo();
             command.env("CARGO_PROFILE_DEV_DEBUG", "false").env_remove("CARGO_TARGET_DIR");
-            command.args(["install", "--debug", "--locked", &package, "--version", version]).args(self.flags);
+            command.args(["install", "--debug", "--locked", package, "--version", version]).args(self.flags);
             run(command.arg("--root").arg(&prefix))?;
         }
         Ok(executable)
@@ -63,7 +69,10 @@ impl Tool {
 /// Returns whether `--version` output (`NAME 1.2.3 …`) reports `version` or newer.
 fn is_at_least(output: &str, version: &str) -> bool {
     let numbers = |text: &str| text.split('.').map_while(|part| part.parse().ok()).collect::<Vec<u32>>();
-    output.split_whitespace().nth(1).is_some_and(|found| numbers(found) >= numbers(version))
+    output
+        .split_whitespace()
+        .nth(1)
+        .is_some_and(|found| numbers(found.trim_start_matches('v')) >= numbers(version))
 }
 
 #[cfg(test)]
@@ -75,6 +84,7 @@ mod tests {
         assert!(is_at_least("cargo-nextest 0.9.143 (60fa45f63 2026-08-04)", "0.9.132"));
         assert!(is_at_least("cargo-deny 0.19.0", "0.19.0"));
         assert!(!is_at_least("cargo-nextest 0.9.99", "0.9.132"));
+        assert!(is_at_least("mdbook v0.5.2", "0.5.2"));
         assert!(!is_at_least("", "0.9.132"));
     }
 }

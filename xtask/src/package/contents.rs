@@ -29,7 +29,17 @@ pub fn shared(source: &Source<'_>, work: &Tree) -> Result<Tree, String> {
     manual(source, &tree)?;
     tree.write("lib/sysusers.d/gantry.conf", given("sysusers.conf")?)?;
     tree.write("share/doc/gantry/examples/daemon.json", given("daemon.json")?)?;
-    tree.write("share/doc/gantry/install.md", tree::read(&root().join("docs/install.md"))?)?;
+    crate::docs::render(&tree.directory("share/doc/gantry/html")?)?;
+    // Servers often have no browser, and help texts refer to pages as `docs/…`.
+    for (name, text) in crate::read_files(&["docs"], "md")? {
+        tree.write(&format!("share/doc/gantry/{name}"), text)?;
+    }
+    for (target, source) in [
+        ("share/gantry/x-gantry.schema.json", "docs/reference/x-gantry.schema.json"),
+        ("share/doc/gantry/examples/scheduler.py", "examples/scheduler.py"),
+    ] {
+        tree.write(target, tree::read(&root().join(source))?)?;
+    }
     let parts = sbom::Sbom::find()?;
     tree.write(
         "share/gantry/gantry.cdx.json",
