@@ -24,6 +24,7 @@ mod gc;
 
 pub(crate) use events::forward_events;
 use gantry_auth::registry::RegistryAuthorizer;
+pub use gc::command as gc_command;
 
 /// The default data directory of `gantry registry`.
 const DEFAULT_DATA_DIR: &str = "/var/lib/gantry-registry";
@@ -180,7 +181,8 @@ fn security_config(
     Ok(ServeOptions { tls, access: Access { method, anonymous_pull: told.anonymous_pull, authorizer } })
 }
 
-fn command() -> clap::Command {
+/// Returns the command-line definition of `gantry registry`.
+pub fn command() -> clap::Command {
     clap::Command::new("gantry registry")
         .override_usage("gantry registry [OPTIONS]\n       gantry registry gc [OPTIONS]")
         .about("Serve an OCI registry, by default on 127.0.0.1:5000. Use `gantry registry gc` to run garbage collection")
@@ -189,7 +191,11 @@ fn command() -> clap::Command {
         .arg(option("insecure-registry", "HOST", "Allow plain HTTP or an unverified certificate for a remote registry, repeatable").id("insecure-registries"))
         .arg(option("certs-dir", "DIR", "Directory with a HOST[:PORT] subdirectory of CA certificates for each remote registry [default: /etc/gantry/certs.d]"))
         .arg(switch("debug", "Enable debug logging").short('D'))
-        .after_help("Without --htpasswd or --auth-token-*, every client may push, pull and delete.")
+        .after_help("Without --htpasswd or --auth-token-*, every client may push, pull and delete.
+
+Examples:
+  # Serve images from a directory
+  gantry registry --data /srv/registry")
 }
 
 /// The parsed arguments of `gantry registry`.

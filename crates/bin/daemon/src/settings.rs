@@ -16,6 +16,7 @@ mod registries;
 pub use defaults::Defaults;
 pub use embedded_registry::{EmbeddedRegistrySettings, TokenIssuer};
 pub use features::Features;
+pub use flags::{FLAG_ONLY, command};
 use gantry_gc::GcSettings;
 pub use gantry_http_server::listen::{Host, TlsFiles};
 pub use http_ingress::HttpIngressSettings;
@@ -412,7 +413,7 @@ struct Tls {
 fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Result<(), SettingsError> {
     let text = || value.to_owned();
     match name {
-        "config-file" | "validate" | "halt" | "handover" => {}
+        _ if FLAG_ONLY.contains(&name) => {}
         "delegated-cgroup" => settings.delegated_cgroup = Some(value.trim_matches('/').to_owned()),
         "data-root" => settings.data_root = value.into(),
         "run-root" | "exec-root" => settings.run_root = value.into(),

@@ -203,7 +203,8 @@ pub(super) fn record_storage(dir: &Path, bucket: Option<&Address>) -> std::io::R
     }
 }
 
-fn command() -> clap::Command {
+/// Returns the command-line definition of `gantry registry gc`.
+pub fn command() -> clap::Command {
     clap::Command::new("gantry registry gc")
         .override_usage("gantry registry gc [OPTIONS]")
         .about("Remove unreferenced content from a registry, whether it is running or not. A running registry also does this every hour")
@@ -211,7 +212,11 @@ fn command() -> clap::Command {
         .arg(option("keep-untagged", "AGE", "Remove an untagged image after this time, such as 30d, 12h or 0s"))
         .arg(option("keep-last", "NUMBER", "Keep this many untagged images per repository, regardless of age"))
         .arg(option("grace", "AGE", "Keep content pushed within this period [default: 6h, or 0s if the registry is not running]"))
-        .after_help("Without --keep-untagged and --keep-last, the registry's own settings apply. If it has none, untagged images are kept.")
+        .after_help("Without --keep-untagged and --keep-last, the registry's own settings apply. If it has none, untagged images are kept.
+
+Examples:
+  # Also remove images that have been untagged for 30 days
+  gantry registry gc --data /srv/registry --keep-untagged 30d")
 }
 
 fn parse(args: &[String]) -> Result<(PathBuf, GcRequest), SettingsError> {

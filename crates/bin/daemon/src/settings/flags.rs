@@ -5,6 +5,9 @@
 use super::{Pair, SettingsError, dockerd, embedded_registry};
 use clap::{Arg, ArgAction, Command};
 
+/// Flags that select a mode of `gantry daemon` or its configuration file, and have no effect in daemon.json.
+pub const FLAG_ONLY: [&str; 4] = ["config-file", "validate", "halt", "handover"];
+
 /// Returns a repeatable flag that takes a value.
 pub(crate) fn option(long: &str, value: &'static str, help: &'static str) -> Arg {
     Arg::new(long.to_owned())
@@ -38,7 +41,7 @@ pub(crate) fn parse(command: Command, args: &[String]) -> Result<Vec<Pair>, Sett
 }
 
 /// Returns the command-line definition of `gantry daemon`.
-pub(super) fn command() -> Command {
+pub fn command() -> Command {
     let sections = [
         ("Storage and configuration", storage()),
         ("API and monitoring", api()),
@@ -46,16 +49,17 @@ pub(super) fn command() -> Command {
         ("Networks", networks()),
         ("Registries", registries()),
         ("Built-in registry", embedded_registry::flags("registry-")),
-        ("Plugins (docs/plugins.md)", plugins()),
-        ("HTTP ingress (docs/front-door.md)", http_ingress()),
+        ("Plugins (docs/guides/plugins.md)", plugins()),
+        ("HTTP ingress (docs/guides/http-ingress.md)", http_ingress()),
         ("Cluster", cluster()),
-        ("systemd (docs/install.md)", systemd()),
+        ("systemd (docs/getting-started/installation.md)", systemd()),
         ("Logging", logging()),
     ];
     let command = Command::new("gantry daemon")
         .override_usage("gantry daemon [OPTIONS]")
         .about("Run the node daemon, which serves the Docker Engine API. In rootless mode, state is stored under XDG_DATA_HOME and XDG_RUNTIME_DIR")
         .version(env!("CARGO_PKG_VERSION"))
+        .after_help("Examples:\n  # Check daemon.json before restarting the daemon\n  gantry daemon --validate")
         .disable_version_flag(true)
         .arg(Arg::new("version").short('v').long("version").action(ArgAction::Version).help("Print version information and quit"))
         .args(dockerd::flags());
@@ -85,7 +89,7 @@ fn storage() -> Vec<Arg> {
             "gc",
             "KEY=VALUE",
             "Garbage collection setting, such as high=85, low=80, image-age=90d, keep-labels=KEY[=VALUE] \
-             or enabled=false, repeatable (docs/disk.md)",
+             or enabled=false, repeatable (docs/guides/garbage-collection.md)",
         ),
         option("feature", "NAME=BOOL", "Enable or disable a daemon feature (buildkit or cdi), repeatable")
             .id("features"),
@@ -123,12 +127,12 @@ fn api() -> Vec<Arg> {
         option(
             "alert-rules",
             "FILE",
-            "Path to a file of alert rules and thresholds, reloaded on change (docs/panel.md)",
+            "Path to a file of alert rules and thresholds, reloaded on change (docs/guides/dashboard.md)",
         ),
         option(
             "job-trace",
             "FILE|URL",
-            "JSON Lines file or postgres:// URL to which a manager writes job events (docs/jobs.md)",
+            "JSON Lines file or postgres:// URL to which a manager writes job events (docs/guides/jobs.md)",
         ),
         option(
             "dashboard-listen",
@@ -187,7 +191,7 @@ fn containers() -> Vec<Arg> {
             "userns-remap",
             "USER[:GROUP]",
             "User whose /etc/subuid range is used for user namespace remapping, or `default` \
-             (docs/isolation.md)",
+             (docs/guides/isolation.md)",
         ),
         switch("selinux-enabled", "Enable SELinux support, labeling each container with its own categories"),
         option(
@@ -266,7 +270,7 @@ fn registries() -> Vec<Arg> {
         option(
             "signature-policy",
             "FILE",
-            "Path to the image signature policy, reloaded on every pull (docs/signatures.md)",
+            "Path to the image signature policy, reloaded on every pull (docs/guides/image-signatures.md)",
         ),
         option(
             "certs-dir",
@@ -332,13 +336,13 @@ fn cluster() -> Vec<Arg> {
         option(
             "node-generic-resource",
             "KIND=NUMBER|NAME",
-            "Advertise a user-defined node resource that tasks can reserve, repeatable (docs/devices.md)",
+            "Advertise a user-defined node resource that tasks can reserve, repeatable (docs/guides/devices.md)",
         )
         .id("node-generic-resources"),
         option(
             "network-rate",
             "[LINK=]RATE",
-            "Bandwidth of the node's network link, from which QoS classes reserve (docs/classes.md)",
+            "Bandwidth of the node's network link, from which QoS classes reserve (docs/guides/qos-classes.md)",
         ),
         option(
             "cluster-heartbeat-ms",

@@ -1,5 +1,5 @@
 //! The format version of all files in the data and runtime directories that are not versioned individually
-//! (docs/formats.md).
+//! (docs/internals/formats.md).
 //!
 //! Code that reads these files deletes any it cannot parse, assuming an interrupted write. The daemon must
 //! therefore reject a newer version's directory before reading them.
