@@ -5,6 +5,7 @@
 
 mod machine;
 mod migration;
+mod tutorials;
 
 use acceptance::suite::{Case, Suite, case, full};
 use machine::Machine;
@@ -33,6 +34,7 @@ const HELPER_PROCS: &str = "/sys/fs/cgroup/gantry.slice/gantry-containers.servic
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
     suite.add("package", Machine::new, &[CASES]);
+    tutorials::register(suite);
 }
 
 fn install(machine: &Machine) {
@@ -67,6 +69,7 @@ fn installed_it_runs_a_container_at_once(machine: &Machine) {
         assert!(machine.ok(&format!("man {page}")).contains(wanted), "{page}");
     }
     machine.ok("cd /usr/share; test -s bash-completion/completions/gantry -a -s zsh/vendor-completions/_gantry -a -s fish/vendor_completions.d/gantry.fish");
+    machine.ok("cd /usr/share/doc/gantry; grep -q quorum html/searchindex*.js; test -s html/index.html -a -s docs/index.md");
     let refused = machine
         .try_run("echo nonsense >/etc/gantry/daemon.json; systemctl stop gantry; timeout 60 gantry ps");
     assert_eq!(refused.code, 1, "a client does not wait for a daemon that can't start: {refused:?}");

@@ -29,11 +29,12 @@ pub struct Machine {
 
 /// Builds a Debian tree that includes package lists and the man page index, so that apt timings are
 /// realistic.
-fn debian() -> PathBuf {
+fn debian(packages: &[&str]) -> PathBuf {
     fixtures::built_by("systemd-machine", |path| {
         let mut command = fixtures::with_private_mounts("mmdebstrap");
         command.args(["--quiet", "--variant=apt", "--dpkgopt=force-unsafe-io", "--skip=cleanup/apt/lists"]);
         command.arg("--include=systemd-sysv,dbus,ca-certificates,man-db");
+        command.args(packages.iter().map(|package| format!("--include={package}")));
         command.arg("bookworm").arg(path).arg("deb http://deb.debian.org/debian bookworm main");
         command
     })
@@ -42,12 +43,17 @@ fn debian() -> PathBuf {
 impl Machine {
     /// Boots a fresh machine.
     pub fn new() -> Self {
-        let name = format!("gantry-package-{}", std::process::id());
+        Self::with_packages("machine", &[])
+    }
+
+    /// Boots a machine with additional Debian packages. `name` must be unique within the test.
+    pub fn with_packages(name: &str, packages: &[&str]) -> Self {
+        let name = format!("gantry-package-{}-{name}", std::process::id());
         let cgroup = Hierarchies::detect().and_then(|all| Cgroup::at(&all.only_unified(), &name));
         let cgroup = cgroup.unwrap_or_else(|e| panic!("find the cgroups: {e}"));
         let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
         let machine = Self { root, cgroup, parent: RefCell::default() };
-        wait::stdout(Command::new("cp").arg("--archive").arg(debian()).arg(&machine.root));
+        wait::stdout(Command::new("cp").arg("--archive").arg(debian(packages)).arg(&machine.root));
         let own = || gantry().with_file_name("package/gantry.deb");
         let deb = std::env::var_os("GANTRY_DEB").map_or_else(own, PathBuf::from);
         let beside = |name| (deb.with_file_name(name), name);
@@ -102,7 +108,8 @@ impl Machine {
         self.cgroup.remove().unwrap_or_else(|e| panic!("remove the machine's cgroup: {e}"));
     }
 
-    fn first_process(&self) -> Option<u32> {
+    /// Returns the host PID of the machine's systemd, or `None` if it is not running.
+    pub fn first_process(&self) -> Option<u32> {
         let parent = self.parent.borrow().as_ref()?.id();
         fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).ok()?.trim().parse().ok()
     }

@@ -8,7 +8,7 @@ const ENGINE: &str = "docker -H unix:///var/run/docker.sock info --format '{{.Do
 const STATES: &str = "systemctl is-active docker.service docker.socket || true";
 
 /// Provides Debian's Docker and its missing dependencies to the machine, which has no network access.
-fn bring_docker(machine: &Machine) {
+pub fn bring_docker(machine: &Machine) {
     let downloaded = fixtures::built_by("docker-packages", |path| {
         let script = "mkdir \"$0\" && cd \"$0\" && apt-get -qq -o APT::Sandbox::User=root download docker.io containerd runc tini";
         let mut command = Command::new("sh");
