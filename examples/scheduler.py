@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""An example scheduler that runs a batch of tasks using Gantry's resource offers (docs/teams.md).
+"""An example scheduler that runs a batch of tasks using Gantry's resource offers (docs/guides/custom-schedulers.md).
 
     scheduler.py --owner research --count 20 IMAGE [COMMAND...]
 

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-/// Returns the directory of the example plugins from docs/plugins.md.
+/// Returns the directory of the example plugins from docs/guides/plugins.md.
 pub fn examples() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/plugins")
 }

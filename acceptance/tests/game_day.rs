@@ -1,4 +1,4 @@
-//! Fault injection on three nodes (docs/game-day.md). Each fault is measured from a neighboring container or
+//! Fault injection on three nodes (docs/guides/fault-injection.md). Each fault is measured from a neighboring container or
 //! from inside the target.
 
 mod cleanup;

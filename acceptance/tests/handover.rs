@@ -1,4 +1,4 @@
-//! Live updates (socket and state handover) and live migration on two nodes. See docs/handover.md.
+//! Live updates (socket and state handover) and live migration on two nodes. See docs/guides/live-updates.md.
 
 mod live_migration;
 mod sockets;

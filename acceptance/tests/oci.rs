@@ -3,7 +3,7 @@
 //!
 //! The full tier also runs them with runc and crun, to confirm that they test the specification rather than
 //! Gantry's behavior. Known deviations are listed in [`exceptions`], and a stale entry is a failure.
-//! `GANTRY_OCI_DOCUMENT=write` updates the tables in docs/oci-conformance.md.
+//! `GANTRY_OCI_DOCUMENT=write` updates the tables in docs/internals/oci-conformance.md.
 
 mod bundle;
 mod command_line;
@@ -34,7 +34,7 @@ pub const CHAPTERS: &[(&str, &[&[Property]])] = &[
 pub fn register(suite: &mut Suite) {
     suite.push("oci::the document lists the properties and exceptions".to_owned(), Tags::default(), || {
         document::check(CHAPTERS, exceptions::EXCEPTIONS)
-            .unwrap_or_else(|e| panic!("docs/oci-conformance.md: {e}"));
+            .unwrap_or_else(|e| panic!("docs/internals/oci-conformance.md: {e}"));
     });
     for runtime in Runtime::ALL {
         for property in CHAPTERS.iter().flat_map(|(_, parts)| parts.concat()) {

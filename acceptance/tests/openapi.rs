@@ -1,5 +1,5 @@
 //! Validates Gantry's API against its OpenAPI document with Schemathesis and a generated client
-//! (docs/api.md).
+//! (docs/guides/http-api.md).
 
 use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::nodes::{IMAGE, Nodes};

@@ -1,4 +1,4 @@
-//! Tests of every plugin type with the Docker CLI: the examples from docs/plugins.md, with and without
+//! Tests of every plugin type with the Docker CLI: the examples from docs/guides/plugins.md, with and without
 //! injected faults, and third-party plugins.
 
 mod authorization;

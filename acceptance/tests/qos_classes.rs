@@ -1,4 +1,4 @@
-//! QoS classes on three nodes with 200 Mbit/s links (docs/classes.md), each measured against a noisy
+//! QoS classes on three nodes with 200 Mbit/s links (docs/guides/qos-classes.md), each measured against a noisy
 //! neighbor.
 
 use acceptance::cluster::{WAIT_TIMEOUT, image, running, with_image};

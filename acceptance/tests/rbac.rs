@@ -1,4 +1,4 @@
-//! Access control on three nodes (docs/rights.md). Authorization decisions have their own unit tests; these
+//! Access control on three nodes (docs/guides/access-control.md). Authorization decisions have their own unit tests; these
 //! tests verify that every entry point enforces them.
 
 mod builds;

@@ -1,4 +1,4 @@
-//! End-to-end multi-tenancy tests on three nodes (docs/teams.md). The scheduling decisions are tested in the
+//! End-to-end multi-tenancy tests on three nodes (docs/guides/quotas.md). The scheduling decisions are tested in the
 //! planner.
 
 mod offers;

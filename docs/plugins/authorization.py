@@ -1,4 +1,4 @@
-"""An authorization plug-in with three rules. Usage: authorization.py SOCKET"""
+"""Example authorization plugin that enforces three rules. Usage: authorization.py SOCKET"""
 
 import base64
 import json
@@ -10,7 +10,7 @@ import plugin
 
 
 def objects(body):
-    """All objects in a body, with keys in lower case. The engine reads keys in any case, and merges double ones."""
+    """Return all key-value pairs with case-folded keys, because the daemon ignores case and merges duplicates."""
     found = []
     json.loads(base64.b64decode(body or "e30="), object_pairs_hook=lambda pairs: found.extend(pairs))
     return [(key.casefold(), value) for key, value in found]

@@ -1,4 +1,4 @@
-"""An IPAM plug-in: it hands out addresses from the top of a subnet down. Usage: ipam.py SOCKET"""
+"""Example IPAM plugin that allocates a subnet's addresses in descending order. Usage: ipam.py SOCKET"""
 
 import ipaddress
 import sys
@@ -35,7 +35,7 @@ def release_pool(request):
 
 
 plugin.serve(sys.argv[1], "IpamDriver", {
-    # It keeps nothing on a disk. So the engine has to tell it again what is taken.
+    # State is held only in memory, so ask the daemon to replay existing allocations.
     "IpamDriver.GetCapabilities": lambda _: {"RequiresRequestReplay": True},
     "IpamDriver.GetDefaultAddressSpaces": lambda _: {"LocalDefaultAddressSpace": "here", "GlobalDefaultAddressSpace": "all"},
     "IpamDriver.RequestPool": request_pool,

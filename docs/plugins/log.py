@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""A log plug-in: `docker run --log-driver prefix --log-opt prefix=WORD` prints each line here, as JSON."""
+"""Example log plugin that prints each line as JSON. Select it with `--log-driver prefix --log-opt prefix=WORD`."""
 import http.server, json, os, signal, socketserver, sys, threading
 
 def varint(data):
     byte = next(data)
     return byte if byte < 128 else byte & 127 | varint(data) << 7
 
-def fields(message):  # protobuf: 1 is the stream, 2 the time in nanoseconds, 3 the line
+def fields(message):  # Protobuf fields: 1 = stream, 2 = timestamp in nanoseconds, 3 = line.
     data, found = iter(message), {}
     for key in data:
         number = varint(data)
@@ -30,7 +30,7 @@ class Plugin(http.server.BaseHTTPRequestHandler):
             answer = {"Err": "the option prefix is missing"}
         elif self.path == "/LogDriver.StartLogging":
             threading.Thread(target=read, args=(open(request["File"], "rb"), request["Info"])).start()
-        elif self.path == "/LogDriver.StopLogging":  # `read` ends by itself, when the FIFO is closed
+        elif self.path == "/LogDriver.StopLogging":  # The reader thread exits when the FIFO is closed.
             os.write(1, json.dumps({"tag": "stopped", "text": request["File"]}).encode() + b"\n")
         self.send_response(200)
         self.end_headers()
@@ -38,7 +38,7 @@ class Plugin(http.server.BaseHTTPRequestHandler):
 
     def log_message(self, *_): pass
 
-signal.signal(signal.SIGTERM, lambda *_: os._exit(0))  # the first process of a managed plug-in would ignore it
+signal.signal(signal.SIGTERM, lambda *_: os._exit(0))  # A managed plugin is PID 1, which ignores SIGTERM by default.
 path = sys.argv[1] if sys.argv[1:] else "/run/docker/plugins/prefix.sock"
 os.makedirs(os.path.dirname(path), exist_ok=True)
 if os.path.exists(path):

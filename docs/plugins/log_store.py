@@ -1,6 +1,6 @@
-"""A log plug-in that keeps the lines in memory, and gives them to `docker logs`. Usage: log_store.py SOCKET
+"""Example log plugin that stores lines in memory and serves them to `gantry logs`. Usage: log_store.py SOCKET
 
-    docker run --log-driver NAME --log-opt cache-disabled=true …
+    gantry run --log-driver NAME --log-opt cache-disabled=true IMAGE
 """
 
 import collections
@@ -26,7 +26,7 @@ def start(request):
 
 
 def read(request):
-    """The messages go back as they came. Gantry leaves out those before `Since` and after `Until`."""
+    """Yield the stored messages unchanged. The daemon applies the `Since` and `Until` filters."""
     container, config = request["Info"]["ContainerID"], request["Config"]
     log, is_open = logs[container], True
     sent = 0 if config["Tail"] < 0 else max(len(log) - config["Tail"], 0)

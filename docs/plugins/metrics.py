@@ -1,6 +1,6 @@
-"""A metrics plug-in: it copies the node's figures into a file every second. Usage: metrics.py SOCKET FILE
+"""Example metrics plugin that writes the node's metrics to a file every second. Usage: metrics.py SOCKET FILE
 
-Only a managed plug-in has /run/docker/metrics.sock."""
+Run it as a managed plugin: /run/docker/metrics.sock is not available otherwise."""
 
 import os
 import socket

@@ -1,4 +1,4 @@
-"""A network plug-in: each network is a bridge, and each endpoint a pair of links. Usage: network.py SOCKET"""
+"""Example network plugin that creates a bridge per network and a veth pair per endpoint. Usage: network.py SOCKET"""
 
 import json
 import subprocess
@@ -31,7 +31,7 @@ def create_endpoint(request):
 
 def join(request):
     gateway = ip(f"-4 address show {bridge(request)}")[0]["addr_info"][0]["local"]
-    # The engine moves this link into the container, names it eth0, and gives it its address.
+    # The daemon moves this interface into the container, renames it to eth0 and assigns its address.
     return {"InterfaceName": {"SrcName": "pi" + request["EndpointID"][:12], "DstPrefix": "eth"}, "Gateway": gateway}
 
 

@@ -1,4 +1,4 @@
-"""What all plug-ins share: JSON over HTTP, on a Unix socket. The examples beside this file import it."""
+"""Shared server for the example plugins: JSON over HTTP on a Unix socket."""
 
 import contextlib
 import json
@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler
 
 
 def serve(socket, kind, calls):
-    """Answers calls for ever. `calls` has a function for each, which gets the request and returns the answer, or yields bytes."""
+    """Serve forever. `calls` maps method names to handlers that take a request and return a dict or yield bytes."""
     calls = {"Plugin.Activate": lambda _: {"Implements": [kind]}, **calls}
 
     class Handler(BaseHTTPRequestHandler):
@@ -35,7 +35,7 @@ def serve(socket, kind, calls):
     class Server(socketserver.ThreadingUnixStreamServer):
         daemon_threads, request_queue_size = True, 1024
 
-    # As the first process of a managed plug-in, it would ignore SIGTERM without a handler.
+    # A managed plugin runs as PID 1, which ignores SIGTERM unless it installs a handler.
     signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
     os.makedirs(os.path.dirname(socket), exist_ok=True)
     with contextlib.suppress(FileNotFoundError):

@@ -1,4 +1,4 @@
-"""A volume plug-in: each volume is a folder. Usage: volume.py SOCKET FOLDER [local|global]"""
+"""Example volume plugin that stores each volume in a directory. Usage: volume.py SOCKET DIRECTORY [local|global]"""
 
 import os
 import shutil
@@ -23,7 +23,7 @@ def create(request):
 
 
 def describe(request):
-    files = len(os.listdir(path(request)))  # This fails for a volume that does not exist, as it should.
+    files = len(os.listdir(path(request)))  # Intentionally raises if the volume does not exist.
     return {"Name": request["Name"], "Mountpoint": path(request), "Status": {"files": files}}
 
 
@@ -33,7 +33,7 @@ plugin.serve(socket, "VolumeDriver", {
     "VolumeDriver.Create": create,
     "VolumeDriver.Get": lambda request: {"Volume": describe(request)},
     "VolumeDriver.List": lambda _: {"Volumes": [describe({"Name": name}) for name in os.listdir(folder)]},
-    # A real plug-in attaches a disk here, for the first ID, and detaches it after the last.
+    # A real plugin would attach a disk for the first mount ID and detach it after the last unmount.
     "VolumeDriver.Mount": lambda request: {"Mountpoint": path(request)},
     "VolumeDriver.Unmount": lambda _: None,
     "VolumeDriver.Path": lambda request: {"Mountpoint": path(request)},

@@ -57,9 +57,9 @@ pub fn run() -> Result<(), String> {
         median_ms(&mut times)
     );
     lost.iter().take(5).for_each(|reason| println!("  failed: {reason}"));
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/day.svg");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/images/autoscaling.svg");
     std::fs::write(&path, chart::draw(&moments)).map_err(|e| format!("write {}: {e}", path.display()))?;
-    println!("chart written to docs/day.svg");
+    println!("chart written to docs/images/autoscaling.svg");
     if lost.is_empty() { Ok(()) } else { Err(format!("failed requests: {}", lost.len())) }
 }
 

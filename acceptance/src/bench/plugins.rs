@@ -1,5 +1,5 @@
 //! Measures starting a container with a plugin volume. Both engines use the example plugin from
-//! docs/plugins.md.
+//! docs/guides/plugins.md.
 
 use super::docker_comparison::Pair;
 use super::{api, median_ms, timed};

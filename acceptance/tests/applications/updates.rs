@@ -131,7 +131,7 @@ fn visitors(bench: &Fixture) -> Traffic {
 fn update(bench: &Fixture) {
     bench.up(&site("one"));
     let visitors = visitors(bench);
-    // The last two versions have no health check, like the example in docs/applications.md.
+    // The last two versions have no health check, like the example in docs/guides/applications.md.
     let unchecked = |text| site(text).replace("healthcheck:", "x-healthcheck:");
     for (text, file) in [("two", site("two")), ("three", unchecked("three")), ("four", unchecked("four"))] {
         bench.up(&file);

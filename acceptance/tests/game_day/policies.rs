@@ -52,7 +52,7 @@ fn game_day(nodes: &Nodes) {
         .create();
     let ask = || acceptance::request::get_at(&format!("{}:80", nodes.address(2)), "shop.example.org", "");
     wait::until("the shop answers", WAIT_TIMEOUT, ask);
-    let document = include_str!("../../../docs/game-day.md");
+    let document = include_str!("../../../docs/guides/fault-injection.md");
     let file = document
         .split("```yaml\n# game-day.yml\n")
         .nth(1)

@@ -124,9 +124,9 @@ fn overtaken(nodes: &Nodes) {
     docker.try_run(["kill", &second, &third]);
 }
 
-/// Extracts the example script from docs/handover.md.
+/// Extracts the example script from docs/guides/live-updates.md.
 fn tutorial_script() -> &'static str {
-    let page = include_str!("../../../docs/handover.md");
+    let page = include_str!("../../../docs/guides/live-updates.md");
     page.split("```sh\n").nth(1).and_then(|rest| rest.split("```").next()).expect("a script")
 }
 

@@ -1,4 +1,4 @@
-//! Generates the tables in docs/oci-conformance.md from the properties and exceptions, keeping them in sync
+//! Generates the tables in docs/internals/oci-conformance.md from the properties and exceptions, keeping them in sync
 //! with the tests.
 
 use std::fmt::Write;
@@ -15,7 +15,7 @@ const END: &str = "<!-- end of what the suite makes -->\n";
 /// Checks that the document is up to date, or rewrites its tables if `GANTRY_OCI_DOCUMENT=write`.
 pub fn check(chapters: &[(&str, &[&[Property]])], exceptions: &'static [Exception]) -> Result<(), String> {
     names_are_right(chapters, exceptions)?;
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/oci-conformance.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/oci-conformance.md");
     let text = fs::read_to_string(&path).map_err(|error| format!("read it: {error}"))?;
     let (head, rest) = text.split_once(BEGIN).ok_or("the line that begins the tables is missing")?;
     let (_, tail) = rest.split_once(END).ok_or("the line that ends the tables is missing")?;
@@ -54,7 +54,7 @@ fn tables(chapters: &[(&str, &[&[Property]])], exceptions: &'static [Exception])
     for (title, parts) in chapters {
         let _ = write!(
             text,
-            "\n## {title}\n\n| property (= test) | what holds | gantry | runc | crun |\n|---|---|---|---|---|\n"
+            "\n## {title}\n\n| Test | Expected behavior | gantry | runc | crun |\n|---|---|---|---|---|\n"
         );
         for property in parts.iter().flat_map(|part| part.iter()) {
             let _ = write!(text, "| `{}` | {} |", property.id, property.says.replace('|', "\\|"));
@@ -74,7 +74,7 @@ fn tables(chapters: &[(&str, &[&[Property]])], exceptions: &'static [Exception])
             text.push('\n');
         }
     }
-    text.push_str("\n### Why not\n\n");
+    text.push_str("\n## Known deviations\n\n");
     for (at, note) in notes.iter().enumerate() {
         let _ = writeln!(text, "{}. {note}", at + 1);
     }

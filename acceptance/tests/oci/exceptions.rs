@@ -38,19 +38,19 @@ pub const EXCEPTIONS: &[Exception] = &[
     Exception {
         runtime: Runtime::Runc,
         certainty: Certainty::Always,
-        reason: "runc does not use the controllers that a hybrid layout leaves to the unified hierarchy",
+        reason: "runc ignores cgroup v2 controllers in a hybrid layout",
         properties: &["linux/resources/hugepageLimits"],
     },
     Exception {
         runtime: Runtime::Runc,
         certainty: Certainty::Always,
-        reason: "runc does not judge the version",
+        reason: "runc does not validate the version",
         properties: &["config/version/other_major", "config/version/no_version"],
     },
     Exception {
         runtime: Runtime::Runc,
         certainty: Certainty::Always,
-        reason: "newer than the specification 1.0.2 that runc 1.1.5 follows: it ignores what it does not know",
+        reason: "runc 1.1.5 implements spec 1.0.2 and ignores newer fields",
         properties: &[
             "config/domainname",
             "config/mounts/idmap",
@@ -77,43 +77,43 @@ pub const EXCEPTIONS: &[Exception] = &[
     Exception {
         runtime: Runtime::Runc,
         certainty: Certainty::Always,
-        reason: "runc allows a tmpfs over a part of /proc when it covers only what it names (CVE-2025-52881 came later)",
+        reason: "runc allows a tmpfs over part of /proc (it predates CVE-2025-52881)",
         properties: &["config/mounts/destination/proc"],
     },
     Exception {
         runtime: Runtime::Runc,
         certainty: Certainty::Always,
-        reason: "runc takes the last of several limits of one kind",
+        reason: "runc uses the last of several limits of the same type",
         properties: &["config/process/rlimits/twice"],
     },
     Exception {
         runtime: Runtime::Runc,
         certainty: Certainty::Always,
-        reason: "runc starts the poststart hooks at `create`, before the program and beside the startContainer hooks",
+        reason: "runc runs poststart hooks at `create`, before the process starts",
         properties: &["config/hooks/order", "config/hooks/state", "config/hooks/poststart"],
     },
     Exception {
         runtime: Runtime::Runc,
         certainty: Certainty::Always,
-        reason: "runc gives up on poststop hooks after the first that fails",
+        reason: "runc skips the remaining poststop hooks after a failure",
         properties: &["config/hooks/poststop/failure"],
     },
     Exception {
         runtime: Runtime::Runc,
         certainty: Certainty::Always,
-        reason: "runc 1.1.5 wants mappings also for a user namespace that is joined",
+        reason: "runc 1.1.5 requires mappings even when joining a user namespace",
         properties: &["linux/namespaces/path/user"],
     },
     Exception {
         runtime: Runtime::Runc,
         certainty: Certainty::Always,
-        reason: "runc leaves another file in the place of a device, and does not say so",
+        reason: "runc silently keeps a conflicting file at the device path",
         properties: &["linux/devices/other_file"],
     },
     Exception {
         runtime: Runtime::Runc,
         certainty: Certainty::Always,
-        reason: "runc 1.1.5 has no flags of filters",
+        reason: "runc 1.1.5 does not support seccomp filter flags",
         properties: &["linux/seccomp/flags"],
     },
     Exception {
@@ -137,25 +137,25 @@ pub const EXCEPTIONS: &[Exception] = &[
     Exception {
         runtime: Runtime::Runc,
         certainty: Certainty::Always,
-        reason: "runc 1.1.5 names the option `defaults`, and gives it to the file system",
+        reason: "runc 1.1.5 lists the `defaults` option but passes it to the file system",
         properties: &["features/mountOptions"],
     },
     Exception {
         runtime: Runtime::Runc,
         certainty: Certainty::Sometimes,
-        reason: "runc is written in Go, whose start raises the soft limit of files, and an exec may be left with that",
+        reason: "runc's Go runtime raises the soft open file limit, which an exec can inherit",
         properties: &["command/exec/defaults"],
     },
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "crun 1.8.1 knows versions 1.0.x only",
+        reason: "crun 1.8.1 supports only versions 1.0.x",
         properties: &["config/version/patch_and_minor"],
     },
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "newer than the specification 1.0 that crun 1.8.1 follows: it ignores what it does not know",
+        reason: "crun 1.8.1 implements spec 1.0 and ignores newer fields",
         properties: &[
             "config/mounts/options/nosymfollow",
             "config/process/scheduler/batch",
@@ -173,7 +173,7 @@ pub const EXCEPTIONS: &[Exception] = &[
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "crun 1.8.1 has no command `features`",
+        reason: "crun 1.8.1 has no `features` command",
         properties: &[
             "features/json",
             "features/hooks",
@@ -188,13 +188,13 @@ pub const EXCEPTIONS: &[Exception] = &[
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "crun gives a container all devices of the host that no rule denies",
+        reason: "crun allows all host devices that no rule denies",
         properties: &["linux/devices/rules/silent"],
     },
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "crun 1.8.1 has no such command or option, or prints it in its own shape",
+        reason: "crun 1.8.1 lacks this command or option, or uses a different output format",
         properties: &[
             "command/spec/rootless",
             "command/run/keep",
@@ -224,7 +224,7 @@ pub const EXCEPTIONS: &[Exception] = &[
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "crun 1.8.1 hands `rnoatime` to the kernel in a way that it refuses",
+        reason: "crun 1.8.1 passes `rnoatime` in a form that the kernel rejects",
         properties: &["config/mounts/options/rnosuid"],
     },
     Exception {
@@ -241,7 +241,7 @@ pub const EXCEPTIONS: &[Exception] = &[
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "crun accepts what it does not understand here, or what contradicts itself",
+        reason: "crun accepts this invalid or contradictory input",
         properties: &[
             "config/process/cwd/relative",
             "config/process/rlimits/twice",
@@ -262,19 +262,19 @@ pub const EXCEPTIONS: &[Exception] = &[
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "crun's complaint does not name SELinux",
+        reason: "crun's error does not mention SELinux",
         properties: &["config/process/selinuxLabel"],
     },
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "crun 1.8.1 warns of a poststart hook that fails, as the specification had it before 1.3",
+        reason: "crun 1.8.1 only warns if a poststart hook fails, as specified before 1.3",
         properties: &["config/hooks/poststart/failure"],
     },
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Sometimes,
-        reason: "crun dies of SIGPIPE when a hook ends before it has read the state",
+        reason: "crun dies of SIGPIPE if a hook exits without reading the state",
         properties: &[
             "config/hooks/prestart/failure",
             "config/hooks/createRuntime/failure",
@@ -285,25 +285,25 @@ pub const EXCEPTIONS: &[Exception] = &[
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Sometimes,
-        reason: "crun's `start` does not wait until the startContainer hooks have ended",
+        reason: "crun's `start` does not wait for startContainer hooks",
         properties: &["config/hooks/order"],
     },
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "crun 1.8.1 cannot make time namespaces without CLONE_NEWTIME for itself: its own process dies",
+        reason: "crun 1.8.1 dies when creating a time namespace without CLONE_NEWTIME for itself",
         properties: &["linux/namespaces/new/time", "linux/namespaces/path/time", "linux/timeOffsets"],
     },
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "crun writes -1 where the kernel wants `max`",
+        reason: "crun writes -1 where the kernel expects `max`",
         properties: &["linux/resources/memory/unlimited"],
     },
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "crun fails at empty limits of a controller that the machine does not mount",
+        reason: "crun fails on empty limits for an unmounted controller",
         properties: &["linux/resources/null"],
     },
     Exception {
@@ -315,55 +315,55 @@ pub const EXCEPTIONS: &[Exception] = &[
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "crun's exec takes neither user nor environment of the container",
+        reason: "crun's exec does not inherit the container's user or environment",
         properties: &["command/exec/defaults", "command/exec/env"],
     },
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "crun leaves a frozen container frozen: the signal waits for `resume`",
+        reason: "crun does not thaw the container, so the signal is pending until `resume`",
         properties: &["command/kill/paused"],
     },
     Exception {
         runtime: Runtime::Runc,
         certainty: Certainty::Always,
-        reason: "runc 1.1.5 leaves a container on the CPUs to which its caller is bound",
+        reason: "runc 1.1.5 inherits the caller's CPU affinity",
         properties: &["config/process/affinity"],
     },
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "crun 1.8.1 leaves a container on the CPUs to which its caller is bound",
+        reason: "crun 1.8.1 inherits the caller's CPU affinity",
         properties: &["config/process/affinity"],
     },
     Exception {
         runtime: Runtime::Runc,
         certainty: Certainty::Always,
-        reason: "runc joins a container's terminal only to a terminal of its own",
+        reason: "runc attaches a container's terminal only if it has a terminal itself",
         properties: &["command/run/terminal_to_file"],
     },
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "crun joins a container's terminal only to a terminal of its own",
+        reason: "crun attaches a container's terminal only if it has a terminal itself",
         properties: &["command/run/terminal_to_file"],
     },
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "crun 1.8.1 opens a tmpfs without `mode` to everybody, whatever it covers",
+        reason: "crun 1.8.1 always makes a tmpfs without `mode` world-writable",
         properties: &["config/mounts/tmpfs/mode_of_folder"],
     },
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "only KILL ends a created container of crun 1.8.1",
+        reason: "crun 1.8.1 stops a created container only on KILL",
         properties: &["runtime/kill/created/term"],
     },
     Exception {
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
-        reason: "crun refuses a hybrid layout, so it runs without the controllers of the unified hierarchy",
+        reason: "crun rejects a hybrid layout, so it is tested without cgroup v2 controllers",
         properties: &["linux/resources/hugepageLimits"],
     },
 ];

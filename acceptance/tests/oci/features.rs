@@ -9,13 +9,13 @@ use crate::oci::property::{Property, property};
 /// The properties of this chapter.
 pub const PROPERTIES: &[&[Property]] = &[&[
     property("features/json", "`features` prints JSON with the range of versions", versions),
-    property("features/hooks", "it names the kinds of hooks, and each of them runs", hooks),
-    property("features/mountOptions", "it names the options of mounts", mount_options),
-    property("features/namespaces", "it names the kinds of namespaces", namespaces),
-    property("features/capabilities", "it names the capabilities", capabilities),
-    property("features/cgroup", "it says which cgroups it can", cgroup),
-    property("features/seccomp", "it names actions, operators, architectures", seccomp),
-    property("features/mountExtensions", "what it says of id-mapped mounts is true", idmap),
+    property("features/hooks", "`features` lists hook types, and each one runs", hooks),
+    property("features/mountOptions", "`features` lists mount options", mount_options),
+    property("features/namespaces", "`features` lists namespace types", namespaces),
+    property("features/capabilities", "`features` lists the capabilities", capabilities),
+    property("features/cgroup", "`features` reports cgroup support", cgroup),
+    property("features/seccomp", "`features` lists actions, operators, architectures", seccomp),
+    property("features/mountExtensions", "`features` reports ID-mapped mount support correctly", idmap),
 ]];
 
 fn features(lab: &Fixture) -> Value {

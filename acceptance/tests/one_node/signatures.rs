@@ -20,81 +20,79 @@ pub const CASES: &[Case<Nodes>] = &[
 const LEGACY_FORMAT_FLAG: &str = "--new-bundle-format=false";
 
 fn signatures_of_cosign(_: &Nodes) {
-    let worker_load = Fixture::new();
-    worker_load.cosign("import-key-pair --key anna.key --output-key-prefix sealed");
+    let fixture = Fixture::new();
+    fixture.cosign("import-key-pair --key anna.key --output-key-prefix sealed");
     let sign = |repository: &str, flags: &str| {
-        let image = worker_load.push(repository);
-        worker_load.cosign(&format!("sign {} --key sealed.key {flags} {image}", fixture::OFFLINE));
+        let image = fixture.push(repository);
+        fixture.cosign(&format!("sign {} --key sealed.key {flags} {image}", fixture::OFFLINE));
         image
     };
     let tagged =
         sign("tagged", &format!("{LEGACY_FORMAT_FLAG} --certificate anna.crt --certificate-chain chain.crt"));
     let bundled = sign("bundled", "--certificate anna.crt");
     let referring = sign("referring", &format!("{LEGACY_FORMAT_FLAG} --registry-referrers-mode oci-1-1"));
-    worker_load.needs(json!([{"key": "bert.pub"}, {"key": "anna.pub"}]));
+    fixture.needs(json!([{"key": "bert.pub"}, {"key": "anna.pub"}]));
     for (image, format) in [(&tagged, "cosign"), (&bundled, "cosign bundle"), (&referring, "cosign")] {
-        assert!(worker_load.verify(image).ends_with(&format!("Signed by anna.pub ({format})")));
+        assert!(fixture.verify(image).ends_with(&format!("Signed by anna.pub ({format})")));
     }
-    worker_load.needs(json!([{"key": "bert.pub"}]));
-    worker_load.is_refused(&bundled, "is not by bert.pub: the key does not match");
+    fixture.needs(json!([{"key": "bert.pub"}]));
+    fixture.is_refused(&bundled, "is not by bert.pub: the key does not match");
 
     // A bundle cannot carry intermediate certificates.
-    worker_load.needs(json!([{"authority": "root.crt", "identity": "anna@example.test"}]));
-    assert!(worker_load.verify(&tagged).ends_with("Signed by anna@example.test (cosign)"));
-    worker_load.is_refused(&referring, "it has no certificate");
-    worker_load.needs(json!([{"authority": "chain.crt", "identity": "anna@example.test"}]));
-    worker_load.verify(&bundled);
-    worker_load.needs(json!([{"authority": "root.crt", "identity": "bert@example.test"}]));
-    worker_load.is_refused(&tagged, "its certificate was issued to");
-    worker_load.needs(json!([{"authority": "bert.crt"}]));
-    worker_load.is_refused(&tagged, "its certificate is not trusted");
+    fixture.needs(json!([{"authority": "root.crt", "identity": "anna@example.test"}]));
+    assert!(fixture.verify(&tagged).ends_with("Signed by anna@example.test (cosign)"));
+    fixture.is_refused(&referring, "it has no certificate");
+    fixture.needs(json!([{"authority": "chain.crt", "identity": "anna@example.test"}]));
+    fixture.verify(&bundled);
+    fixture.needs(json!([{"authority": "root.crt", "identity": "bert@example.test"}]));
+    fixture.is_refused(&tagged, "its certificate was issued to");
+    fixture.needs(json!([{"authority": "bert.crt"}]));
+    fixture.is_refused(&tagged, "its certificate is not trusted");
     let both =
         [json!({"authority": "root.crt", "identity": "anna@example.test"}), json!({"key": "anna.pub"})];
-    worker_load.policy(json!([{"images": "*", "needs": "all", "signers": both}]));
-    worker_load.is_refused(&tagged, "matches anna.pub, but its key is already counted for another signer");
+    fixture.policy(json!([{"images": "*", "needs": "all", "signers": both}]));
+    fixture.is_refused(&tagged, "matches anna.pub, but its key is already counted for another signer");
 
-    worker_load.needs(json!([{"key": "anna.pub"}]));
-    worker_load.nodes.docker(1).ok(&format!("pull --all-tags {}", worker_load.name("tagged")));
-    assert!(worker_load.verify(&format!("--format json {tagged}")).contains(r#""Signer":"anna.pub""#));
-    let other = worker_load.push_other("tagged");
+    fixture.needs(json!([{"key": "anna.pub"}]));
+    fixture.nodes.docker(1).ok(&format!("pull --all-tags {}", fixture.name("tagged")));
+    assert!(fixture.verify(&format!("--format json {tagged}")).contains(r#""Signer":"anna.pub""#));
+    let other = fixture.push_other("tagged");
     let place =
-        |tag: &str| format!("tagged/manifests/{}.sig", worker_load.digest("tagged", tag).replace(':', "-"));
-    worker_load.put(&place("other"), &worker_load.get(&place("1")));
-    worker_load.is_refused(&other, "a signature is for another image");
+        |tag: &str| format!("tagged/manifests/{}.sig", fixture.digest("tagged", tag).replace(':', "-"));
+    fixture.put(&place("other"), &fixture.get(&place("1")));
+    fixture.is_refused(&other, "a signature is for another image");
 
     // A platform manifest's signature is valid in any index, but only for that platform.
     let entry = |tag: &str, architecture: &str| {
-        let text = worker_load.get(&format!("tagged/manifests/{tag}"));
+        let text = fixture.get(&format!("tagged/manifests/{tag}"));
         let kind = &serde_json::from_str::<Value>(&text).expect("a manifest")["mediaType"];
         let platform = json!({"os": "linux", "architecture": architecture});
-        json!({"mediaType": kind, "digest": worker_load.digest("tagged", tag), "size": text.len(), "platform": platform})
+        json!({"mediaType": kind, "digest": fixture.digest("tagged", tag), "size": text.len(), "platform": platform})
     };
     let manifests = [entry("1", "riscv64"), entry("other", "s390x")];
     let index = json!({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": manifests});
-    worker_load.put("tagged/manifests/both", &index.to_string());
-    let both = worker_load.name("tagged:both");
+    fixture.put("tagged/manifests/both", &index.to_string());
+    let both = fixture.name("tagged:both");
     assert!(
-        worker_load
-            .verify(&format!("--platform linux/riscv64 {both}"))
-            .ends_with(&worker_load.digest("tagged", "1"))
+        fixture.verify(&format!("--platform linux/riscv64 {both}")).ends_with(&fixture.digest("tagged", "1"))
     );
-    worker_load.is_refused(&format!("--platform linux/s390x {both}"), "needs a signature by anna.pub");
-    worker_load.cosign(&format!("sign {} --key sealed.key {both}", fixture::OFFLINE));
-    worker_load.verify(&format!("--platform linux/s390x {both}"));
+    fixture.is_refused(&format!("--platform linux/s390x {both}"), "needs a signature by anna.pub");
+    fixture.cosign(&format!("sign {} --key sealed.key {both}", fixture::OFFLINE));
+    fixture.verify(&format!("--platform linux/s390x {both}"));
 
-    let attested = worker_load.push("attested");
-    worker_load.write("predicate.json", "{}");
+    let attested = fixture.push("attested");
+    fixture.write("predicate.json", "{}");
     let flags = "--key sealed.key --predicate predicate.json --type https://example.test/is-bad";
-    worker_load.cosign(&format!("attest {} {flags} {attested}", fixture::OFFLINE));
-    worker_load.is_refused(&attested, "needs a signature by anna.pub");
+    fixture.cosign(&format!("attest {} {flags} {attested}", fixture::OFFLINE));
+    fixture.is_refused(&attested, "needs a signature by anna.pub");
 }
 
 fn signatures_of_notation(_: &Nodes) {
-    let worker_load = Fixture::new();
-    worker_load.notation("cert generate-test rsa");
+    let fixture = Fixture::new();
+    fixture.notation("cert generate-test rsa");
     let sign = |repository: &str, flags: &str| {
-        let image = worker_load.push(repository);
-        worker_load.notation(&format!("sign --insecure-registry {flags} {image}"));
+        let image = fixture.push(repository);
+        fixture.notation(&format!("sign --insecure-registry {flags} {image}"));
         image
     };
     let (anna, rsa) = (
@@ -103,21 +101,21 @@ fn signatures_of_notation(_: &Nodes) {
     );
     for (format, shown) in [("jws", "JWS"), ("cose", "COSE")] {
         let image = sign(format, &format!("--key anna --signature-format {format} --expiry 1h"));
-        worker_load.needs(json!([anna]));
-        assert!(worker_load.verify(&image).ends_with(&format!("Signed by root.crt (notation {shown})")));
-        worker_load.needs(json!([{"authority": "root.crt", "subject": {"CN": "anna", "O": "others"}}]));
-        worker_load.is_refused(&image, "its certificate was issued to");
+        fixture.needs(json!([anna]));
+        assert!(fixture.verify(&image).ends_with(&format!("Signed by root.crt (notation {shown})")));
+        fixture.needs(json!([{"authority": "root.crt", "subject": {"CN": "anna", "O": "others"}}]));
+        fixture.is_refused(&image, "its certificate was issued to");
 
-        worker_load.policy(json!([{"images": "*", "needs": "all", "signers": [anna, rsa]}]));
-        worker_load.is_refused(&image, "needs a signature by notation/localkeys/rsa.crt;");
+        fixture.policy(json!([{"images": "*", "needs": "all", "signers": [anna, rsa]}]));
+        fixture.is_refused(&image, "needs a signature by notation/localkeys/rsa.crt;");
         sign(format, &format!("--key rsa --signature-format {format}"));
-        assert_eq!(worker_load.verify(&image).matches("Signed by").count(), 2);
+        assert_eq!(fixture.verify(&image).matches("Signed by").count(), 2);
 
         let brief =
             sign(&format!("brief-{format}"), &format!("--key anna --signature-format {format} --expiry 1s"));
-        worker_load.needs(json!([anna]));
+        fixture.needs(json!([anna]));
         wait::until("the signature expires", Duration::from_secs(10), || {
-            let answer = worker_load.nodes.cli(1).try_run(["image", "verify", &brief]);
+            let answer = fixture.nodes.cli(1).try_run(["image", "verify", &brief]);
             wait::that(answer.err.contains("a signature expired"), answer.err)
         });
     }
@@ -125,25 +123,25 @@ fn signatures_of_notation(_: &Nodes) {
 
 fn no_way_to_pull_without_signatures(plain: &Nodes) {
     assert!(plain.cli(1).fails("image verify app").err.contains("has no signature policy"));
-    let worker_load = Fixture::new();
+    let fixture = Fixture::new();
     let (docker, pushed, (old, asked)) =
-        (worker_load.nodes.docker(1), worker_load.push("team/app"), worker_load.old_registry());
+        (fixture.nodes.docker(1), fixture.push("team/app"), fixture.old_registry());
     let image = format!("{old}/team/app:1");
     docker.ok("image prune --all --force");
     let free = json!({"images": format!("{old}/free"), "needs": "nothing"});
     let team = json!({"images": format!("{old}/team/*"), "signers": [{"name": "Anna", "key": "anna.pub"}]});
-    worker_load.policy(json!([free, team, {"images": "*"}]));
-    worker_load.write("Dockerfile", &format!("FROM {image}\n"));
+    fixture.policy(json!([free, team, {"images": "*"}]));
+    fixture.write("Dockerfile", &format!("FROM {image}\n"));
     let told = format!(
         "image {image} was rejected: the rule for {old}/team/* needs a signature by Anna; no signature was found"
     );
     for line in
-        [format!("pull {image}"), format!("run {image}"), format!("build {}", worker_load.path("").display())]
+        [format!("pull {image}"), format!("run {image}"), format!("build {}", fixture.path("").display())]
     {
         let refused = docker.fails(&line);
         assert!(refused.err.contains(&told), "{line}: {}", refused.err);
     }
-    docker.ok(&format!("swarm init --advertise-addr {}", worker_load.nodes.address(1)));
+    docker.ok(&format!("swarm init --advertise-addr {}", fixture.nodes.address(1)));
     docker.ok(&format!("service create -d --name app --no-resolve-image {image}"));
     wait::until("the task says why", Duration::from_secs(30), || {
         let errors = docker.ok("service ps app --no-trunc --format {{.Error}}");
@@ -155,18 +153,18 @@ fn no_way_to_pull_without_signatures(plain: &Nodes) {
     assert!(docker.ok("info").contains("policy.json"));
     let asked: Vec<String> = asked.try_iter().collect();
     assert!(!asked.is_empty() && !asked.iter().any(|line| line.contains("/blobs/")), "{asked:?}");
-    worker_load.is_refused(&pushed, "the rule for * accepts no image");
+    fixture.is_refused(&pushed, "the rule for * accepts no image");
 
     // notation falls back to the referrers tag schema on registries without the referrers API.
-    worker_load.notation(&format!("sign --insecure-registry --key anna {pushed}"));
+    fixture.notation(&format!("sign --insecure-registry --key anna {pushed}"));
     assert_eq!(docker.ok(&format!("run --rm {image} echo signed")), "signed");
-    worker_load.write("policy.json", "{");
+    fixture.write("policy.json", "{");
     assert!(docker.fails(&format!("pull {image}")).err.contains("read the signature policy"));
     assert!(docker.try_run(["info"]).err.contains("No image can be pulled"));
-    worker_load.policy(json!([free]));
+    fixture.policy(json!([free]));
     docker.ok(&format!("pull {pushed}"));
     assert!(
-        worker_load
+        fixture
             .nodes
             .cli(1)
             .fails(&format!("image verify {pushed}"))
@@ -177,54 +175,51 @@ fn no_way_to_pull_without_signatures(plain: &Nodes) {
 
 fn plugins_caches_and_mirrors(_: &Nodes) {
     // An unreachable proxy blocks access to Docker Hub.
-    let worker_load = Fixture::with_flags(&[
+    let fixture = Fixture::with_flags(&[
         "--registry-mirror=http://127.0.0.1:5001",
         "--https-proxy=http://127.0.0.1:9",
         "--no-proxy=10.0.0.0/8",
     ]);
-    let (docker, (mirror, asked)) = (worker_load.nodes.docker(1), worker_load.old_registry());
+    let (docker, (mirror, asked)) = (fixture.nodes.docker(1), fixture.old_registry());
     let (app, store_dir, cache) =
-        (worker_load.push("library/app"), worker_load.name("shelf:1"), worker_load.name("cache:1"));
+        (fixture.push("library/app"), fixture.name("shelf:1"), fixture.name("cache:1"));
     docker.ok(&format!(
         "plugin create {store_dir} {}",
-        plugin::write(&worker_load.path("shelf"), &plugin::volumes())
+        plugin::write(&fixture.path("shelf"), &plugin::volumes())
     ));
     docker.ok(&format!("plugin push {store_dir}"));
     docker.ok(&format!("plugin rm {store_dir}"));
-    std::fs::create_dir(worker_load.path("project")).expect("a folder");
-    worker_load
+    std::fs::create_dir(fixture.path("project")).expect("a folder");
+    fixture
         .write("project/Dockerfile", &format!("FROM {IMAGE}\nRUN cat /proc/sys/kernel/random/uuid >/made\n"));
     let build = |flags: &str| {
-        worker_load.nodes.cli(1).ok("builder prune --all --force");
-        worker_load
-            .nodes
-            .cli(1)
-            .ok(&format!("build -t {cache} {flags} {}", worker_load.path("project").display()));
+        fixture.nodes.cli(1).ok("builder prune --all --force");
+        fixture.nodes.cli(1).ok(&format!("build -t {cache} {flags} {}", fixture.path("project").display()));
         let made = docker.ok(&format!("run --rm {cache} cat /made"));
         docker.ok(&format!("rmi {cache}"));
         made
     };
     let pushed = build("--push --cache-to type=inline");
     let (stack, text) =
-        (worker_load.name("stack:1"), format!("{{name: shop, services: {{web: {{image: '{app}'}}}}}}"));
-    worker_load.write("project/compose.yaml", &text);
-    worker_load
+        (fixture.name("stack:1"), format!("{{name: shop, services: {{web: {{image: '{app}'}}}}}}"));
+    fixture.write("project/compose.yaml", &text);
+    fixture
         .nodes
         .cli(1)
-        .ok(&format!("compose -f {} publish -y {stack}", worker_load.path("project/compose.yaml").display()));
+        .ok(&format!("compose -f {} publish -y {stack}", fixture.path("project/compose.yaml").display()));
     let show = format!("compose -f oci://{stack} config");
 
     // A rule for the mirror's own name does not apply to Docker Hub images pulled through it.
     let free = json!({"images": format!("{mirror}/*"), "needs": "nothing"});
-    worker_load.policy(json!([free, {"images": "*", "signers": [{"key": "anna.pub"}]}]));
+    fixture.policy(json!([free, {"images": "*", "signers": [{"key": "anna.pub"}]}]));
     let install = format!("plugin install --grant-all-permissions --disable {store_dir}");
     assert!(docker.fails(&install).err.contains("needs a signature by anna.pub"));
     assert_eq!(docker.ok("plugin ls -q"), "");
     assert_ne!(build(&format!("--cache-from {cache}")), pushed);
-    assert!(worker_load.nodes.cli(1).fails(&show).err.contains("needs a signature by anna.pub"));
+    assert!(fixture.nodes.cli(1).fails(&show).err.contains("needs a signature by anna.pub"));
     let disguised = format!(
         "create {}@{}",
-        worker_load.name("other"),
+        fixture.name("other"),
         docker.ok(&format!("image inspect -f {{{{.Id}}}} {IMAGE}"))
     );
     docker.fails(&disguised);
@@ -233,10 +228,10 @@ fn plugins_caches_and_mirrors(_: &Nodes) {
     assert!(!asked.is_empty() && !asked.iter().any(|line| line.contains("/blobs/")), "{asked:?}");
 
     for image in [&app, &store_dir, &cache, &stack] {
-        worker_load.notation(&format!("sign --insecure-registry --key anna {image}"));
+        fixture.notation(&format!("sign --insecure-registry --key anna {image}"));
     }
     docker.ok(&install);
-    assert!(worker_load.nodes.cli(1).ok(&show).contains(&app));
+    assert!(fixture.nodes.cli(1).ok(&show).contains(&app));
     assert_eq!(build(&format!("--cache-from {cache}")), pushed);
     docker.ok("pull app:1");
 }

@@ -1,4 +1,4 @@
-//! Verifies every cell of the permission matrix in docs/rights.md by sending a real request as each role, and
+//! Verifies every cell of the permission matrix in docs/guides/access-control.md by sending a real request as each role, and
 //! as a user who lacks only that permission. Most authorized requests are designed to fail later, so their
 //! target survives.
 
@@ -101,9 +101,9 @@ use host-network POST /containers/create?name=box {"Image":"sample:1","HostConfi
 
 /// Returns the non-empty cells as verb, kind and the least privileged role with that permission.
 fn table() -> Vec<[&'static str; 3]> {
-    let lines = include_str!("../../../docs/rights.md")
+    let lines = include_str!("../../../docs/guides/access-control.md")
         .lines()
-        .skip_while(|line| !line.starts_with("| kind | read |"));
+        .skip_while(|line| !line.starts_with("| Kind | read |"));
     let rows: Vec<Vec<&str>> = lines
         .take_while(|line| !line.is_empty())
         .map(|line| line.split('|').map(str::trim).collect())

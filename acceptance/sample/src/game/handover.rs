@@ -1,4 +1,4 @@
-//! Both sides of a handover (docs/handover.md). State is sent over a Unix socket, which can carry file
+//! Both sides of a handover (docs/guides/live-updates.md). State is sent over a Unix socket, which can carry file
 //! descriptors.
 //!
 //! The stream starts with the counter and the client count, followed by batches of clients. Each batch

@@ -57,7 +57,7 @@ enum Step {
     Clock(usize),
     /// Waits until the probe returns this value on both engines.
     Same(Probe, &'static str),
-    /// An intended difference. `documented` is the text that lists it in docs/applications.md.
+    /// An intended difference. `documented` is the text that lists it in docs/guides/applications.md.
     Differs { probe: Probe, docker: &'static str, gantry: &'static str, documented: &'static str },
 }
 
@@ -85,7 +85,7 @@ const NEW_CONTAINER: Step = Differs {
     probe: Containers("app"),
     docker: "1",
     gantry: "2",
-    documented: "| `start`, `restart`, and `up` of a stopped container | a new container takes the place",
+    documented: "A stopped or restarted container is replaced",
 };
 
 const SEQUENCES: &[Sequence] = &[
@@ -258,7 +258,7 @@ const SEQUENCES: &[Sequence] = &[
                 probe: Containers("app"),
                 docker: "1",
                 gantry: "3",
-                documented: "| a restart by the restart policy | a new container",
+                documented: "A restart creates a new container",
             },
         ],
     },
@@ -320,7 +320,7 @@ const SEQUENCES: &[Sequence] = &[
                 probe: ExitCode,
                 docker: "0",
                 gantry: "1",
-                documented: "| `up -d` | waits until everything runs, and fails if",
+                documented: "Waits until all services are running. Fails if",
             },
             Clock(2),
             Same(State("app"), "exited"),
@@ -330,7 +330,7 @@ const SEQUENCES: &[Sequence] = &[
                 probe: ExitCode,
                 docker: "0",
                 gantry: "1",
-                documented: "| `docker start` of a container that has exited by itself, or after `compose stop` | is refused",
+                documented: "Rejected if the container exited by itself",
             },
         ],
     },
@@ -346,10 +346,10 @@ struct Engine {
 }
 
 fn compare() {
-    let page = include_str!("../../../../docs/applications.md");
+    let page = include_str!("../../../../docs/guides/applications.md");
     for step in SEQUENCES.iter().flat_map(|sequence| sequence.steps) {
         if let Differs { documented, .. } = *step {
-            assert!(page.contains(documented), "docs/applications.md does not list {documented:?}");
+            assert!(page.contains(documented), "docs/guides/applications.md does not list {documented:?}");
         }
     }
     let machine = Machine::new(Kind::Classic);

@@ -9,19 +9,19 @@ use crate::oci::property::{Property, property};
 
 /// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
-    property("command/version", "`--version` names the runtime and the specification", version),
+    property("command/version", "`--version` prints the runtime and spec versions", version),
     property("command/help", "`--help` lists the commands", help),
-    property("command/unknown", "an unknown command is refused", unknown),
-    property("command/unknown_option", "an unknown option is refused", unknown_option),
+    property("command/unknown", "an unknown command is rejected", unknown),
+    property("command/unknown_option", "an unknown option is rejected", unknown_option),
     property("command/log/text", "`--log` writes errors to a file", log_text),
-    property("command/log/json", "`--log-format json` writes them as JSON with level and msg", log_json),
-    property("command/log/format", "an unknown format is refused", log_format),
-    property("command/debug", "`--debug` tells the steps", debug),
+    property("command/log/json", "`--log-format json` writes JSON with level and msg", log_json),
+    property("command/log/format", "an unknown format is rejected", log_format),
+    property("command/debug", "`--debug` logs each step", debug),
     property("command/stderr", "errors are on standard error, with the runtime's name or level", on_stderr),
     property("command/root", "containers of one `--root` are not seen in another", root),
     property("command/spec", "`spec` writes a config.json that runs", spec),
-    property("command/spec/twice", "`spec` does not write over a config.json", spec_twice),
-    property("command/spec/bundle", "`spec --bundle` writes to that folder", spec_bundle),
+    property("command/spec/twice", "`spec` does not overwrite config.json", spec_twice),
+    property("command/spec/bundle", "`spec --bundle` writes to that directory", spec_bundle),
     property("command/spec/rootless", "`spec --rootless` writes a user namespace", spec_rootless),
 ];
 

@@ -7,23 +7,23 @@ use crate::oci::property::{Property, property};
 
 /// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
-    property("command/run/exit_code", "`run` ends with the program's exit code", exit_code),
-    property("command/run/signal", "`run` ends with 128 and the signal that ended the program", signal),
+    property("command/run/exit_code", "`run` exits with the process's exit code", exit_code),
+    property("command/run/signal", "`run` exits with 128 plus the fatal signal", signal),
     property("command/run/deletes", "`run` deletes the container at the end", deletes),
-    property("command/run/keep", "`run --keep` does not", keep),
-    property("command/run/detach", "`run --detach` returns while the program runs", detach),
+    property("command/run/keep", "`run --keep` keeps the container", keep),
+    property("command/run/detach", "`run --detach` returns while the process runs", detach),
     property("command/run/bundle", "`--bundle` names the bundle", bundle_option),
-    property("command/run/forwards_signals", "`run` passes signals on to the program", forwards),
+    property("command/run/forwards_signals", "`run` passes signals on to the process", forwards),
     property(
         "command/run/terminal_to_file",
-        "what a terminal shows ends its lines as the program did, when it goes to a file",
+        "terminal output to a file keeps its line endings",
         terminal_to_file,
     ),
-    property("command/create/pid_file", "`--pid-file` holds the pid of the first process", pid_file),
+    property("command/create/pid_file", "`--pid-file` holds the PID of the first process", pid_file),
     property("command/create/no_pivot", "`--no-pivot` works without pivot_root", no_pivot),
     property("command/create/new_keyring", "a container has a session keyring of its own", keyring),
-    property("command/create/no_new_keyring", "`--no-new-keyring` leaves it the caller's", no_keyring),
-    property("command/create/no_id", "a missing id is refused", no_id),
+    property("command/create/no_new_keyring", "`--no-new-keyring` keeps the caller's keyring", no_keyring),
+    property("command/create/no_id", "a missing ID is rejected", no_id),
 ];
 
 fn exit_code(lab: &Fixture) {

@@ -9,25 +9,21 @@ use crate::oci::property::{Property, property};
 /// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("command/list/table", "`list` is a table with a heading", list_table),
-    property("command/list/json", "`list --format json` has a member for each container", list_json),
+    property("command/list/json", "`list --format json` has one entry per container", list_json),
     property("command/list/quiet", "`list --quiet` prints names only", list_quiet),
-    property("command/list/format", "an unknown format is refused", list_format),
+    property("command/list/format", "an unknown format is rejected", list_format),
     property("command/list/empty", "without containers `list --quiet` prints nothing", list_empty),
     property("command/ps/table", "`ps` is the table of ps(1) with the container's processes", ps_table),
     property("command/ps/json", "`ps --format json` is a list of pids", ps_json),
-    property("command/ps/stopped", "`ps` of a container that does not exist is refused", ps_missing),
+    property("command/ps/stopped", "`ps` of a container that does not exist is rejected", ps_missing),
     property("command/events/stats", "`events --stats` prints the usage of memory, cpu and pids", stats),
-    property(
-        "command/events/shape",
-        "a reading has every part that runc's has, and its word for no limit",
-        shape,
-    ),
+    property("command/events/shape", "stats have runc's fields and its value for unlimited", shape),
     property(
         "command/events/missing",
-        "`events` of a container that does not exist is refused",
+        "`events` of a container that does not exist is rejected",
         events_missing,
     ),
-    property("command/state/additions", "`state` says rootfs, created and owner too", additions),
+    property("command/state/additions", "`state` includes rootfs, created and owner", additions),
 ];
 
 fn waiting(lab: &Fixture) -> Bundle {

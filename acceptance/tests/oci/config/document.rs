@@ -9,16 +9,16 @@ use crate::oci::property::{Property, property};
 /// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("config/version/patch_and_minor", "every 1.x version is accepted", minor_versions),
-    property("config/version/other_major", "a version that is not supported is refused", other_major),
-    property("config/version/no_version", "a version that is not SemVer is refused", no_version),
-    property("config/missing", "a bundle without config.json is refused", missing),
-    property("config/malformed", "a configuration that is not JSON is refused", malformed),
-    property("config/extensibility/unknown_members", "unknown members are ignored", unknown_members),
+    property("config/version/other_major", "a version that is not supported is rejected", other_major),
+    property("config/version/no_version", "a version that is not SemVer is rejected", no_version),
+    property("config/missing", "a bundle without config.json is rejected", missing),
+    property("config/malformed", "a configuration that is not JSON is rejected", malformed),
+    property("config/extensibility/unknown_members", "unknown fields are ignored", unknown_members),
     property("config/process/missing", "`process` is needed by `start` at the latest", no_process),
-    property("config/hostname", "the container's host name is `hostname`", hostname),
+    property("config/hostname", "the container's hostname is `hostname`", hostname),
     property(
         "config/hostname/without_namespace",
-        "`hostname` without a new uts namespace is refused",
+        "`hostname` without a new UTS namespace is rejected",
         hostname_of_host,
     ),
     property("config/domainname", "the NIS domain name is `domainname`", domainname),

@@ -10,23 +10,15 @@ use crate::oci::property::{Property, property};
 
 /// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
-    property(
-        "config/hooks/order",
-        "the kinds run in the order of the life cycle, each list in its own order",
-        order,
-    ),
+    property("config/hooks/order", "hooks run in lifecycle order, then in list order", order),
     property("config/hooks/state", "each hook gets the state on its standard input", state),
     property(
         "config/hooks/args_and_env",
-        "`args` and `env` are those of the hook, `args[0]` included",
+        "a hook gets its `args` and `env`, including `args[0]`",
         args_and_env,
     ),
-    property(
-        "config/hooks/timeout",
-        "a hook that takes longer than `timeout` is killed, and has failed",
-        timeout,
-    ),
-    property("config/hooks/path/relative", "a `path` that is not absolute, or missing, is refused", path),
+    property("config/hooks/timeout", "a hook that exceeds `timeout` is killed and fails", timeout),
+    property("config/hooks/path/relative", "a `path` that is not absolute, or missing, is rejected", path),
     property(
         "config/hooks/prestart/namespace",
         "prestart and createRuntime run in the runtime's namespaces",
@@ -52,20 +44,20 @@ pub const PROPERTIES: &[Property] = &[
         "a startContainer hook without `env` has the variables of the process",
         env_of_process,
     ),
-    property("config/hooks/prestart/failure", "a prestart hook that fails ends the creation", prestart_fails),
+    property("config/hooks/prestart/failure", "a prestart hook that fails aborts creation", prestart_fails),
     property(
         "config/hooks/createRuntime/failure",
-        "a createRuntime hook that fails ends the creation",
+        "a createRuntime hook that fails aborts creation",
         runtime_fails,
     ),
     property(
         "config/hooks/createContainer/failure",
-        "a createContainer hook that fails ends the creation",
+        "a createContainer hook that fails aborts creation",
         container_fails,
     ),
     property(
         "config/hooks/startContainer/failure",
-        "a startContainer hook that fails keeps the program from running",
+        "a startContainer hook that fails keeps the process from running",
         start_fails,
     ),
     property(
@@ -80,10 +72,10 @@ pub const PROPERTIES: &[Property] = &[
     ),
     property(
         "config/hooks/poststart/failure",
-        "a poststart hook that fails is an error of `start`, and ends the program (1.3)",
+        "a failed poststart hook fails `start` and stops the process (1.3)",
         poststart_fails,
     ),
-    property("config/hooks/poststart", "poststart runs after the program was started", poststart),
+    property("config/hooks/poststart", "poststart runs after the process was started", poststart),
 ];
 
 const FAIL: &str = "/bin/false";

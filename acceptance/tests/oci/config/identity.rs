@@ -10,7 +10,7 @@ use crate::oci::property::{Property, property};
 pub const PROPERTIES: &[Property] = &[
     property(
         "config/process/user/uid_and_gid",
-        "real, effective, saved and file system ids are `uid` and `gid`",
+        "real, effective, saved and file system IDs are `uid` and `gid`",
         ids,
     ),
     property(
@@ -32,24 +32,16 @@ pub const PROPERTIES: &[Property] = &[
         effective,
     ),
     property("config/process/capabilities/inheritable", "the inheritable set is `inheritable`", inheritable),
-    property("config/process/capabilities/ambient", "an ordinary user keeps what is ambient", ambient),
+    property("config/process/capabilities/ambient", "a non-root user keeps ambient capabilities", ambient),
     property("config/process/capabilities/absent", "without `capabilities` there are none", no_capabilities),
-    property(
-        "config/process/capabilities/user",
-        "an ordinary user has no effective ones that are not ambient",
-        of_user,
-    ),
-    property(
-        "config/process/capabilities/unknown",
-        "an unknown capability is not given, and need not be refused",
-        unknown,
-    ),
-    property("config/process/capabilities/in_force", "what is not there is refused by the kernel", in_force),
+    property("config/process/capabilities/user", "a non-root user has only ambient capabilities", of_user),
+    property("config/process/capabilities/unknown", "an unknown capability is ignored or rejected", unknown),
+    property("config/process/capabilities/in_force", "the kernel enforces dropped capabilities", in_force),
     property("config/process/noNewPrivileges", "`noNewPrivileges` is set", no_new_privileges),
-    property("config/process/noNewPrivileges/absent", "it is not set otherwise", new_privileges),
+    property("config/process/noNewPrivileges/absent", "`noNewPrivileges` is off by default", new_privileges),
     property(
         "config/process/apparmorProfile",
-        "a profile without AppArmor is refused or ignored, never half applied",
+        "a profile without AppArmor is rejected or ignored, never half applied",
         apparmor,
     )
     .requires(|| {

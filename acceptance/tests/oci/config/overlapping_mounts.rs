@@ -15,25 +15,21 @@ use crate::oci::property::{Property, property};
 pub const PROPERTIES: &[Property] = &[
     property(
         "config/mounts/tmpfs/mode_of_folder",
-        "a tmpfs without `mode` has the mode of the folder that it covers",
+        "a tmpfs without `mode` has the mode of the directory that it covers",
         mode_of_dir,
     ),
     property(
         "config/mounts/options/ro_of_tmpfs",
-        "later mounts find their place in a read-only tmpfs",
+        "mount points are created in a read-only tmpfs",
         ro_of_tmpfs,
     ),
     property("config/mounts/options/ro_of_dev", "a read-only /dev has its devices", ro_of_dev),
     property(
         "config/mounts/source/of_earlier_mount",
-        "the source of a bind mount may lie in an earlier mount",
+        "a bind source can be inside an earlier mount",
         of_earlier_mount,
     ),
-    property(
-        "config/mounts/rbind_and_bind",
-        "`bind` beside `rbind` leaves the mounts below along",
-        rbind_and_bind,
-    ),
+    property("config/mounts/rbind_and_bind", "`bind` with `rbind` includes submounts", rbind_and_bind),
     property(
         "config/mounts/propagation/this",
         "`slave` and `shared` reach a mount whose source is shared",

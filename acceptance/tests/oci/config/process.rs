@@ -9,36 +9,32 @@ use crate::oci::property::{Property, property};
 
 /// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
-    property("config/process/args", "the program gets `args` unchanged", args),
-    property("config/process/args/empty", "empty `args` are refused", no_args),
-    property("config/process/args/path", "a name without slash is looked for in the PATH of `env`", by_path),
-    property(
-        "config/process/args/missing",
-        "a program that does not exist is refused, and named",
-        no_program,
-    ),
-    property(
-        "config/process/args/not_executable",
-        "a program that cannot be executed is refused",
-        not_executable,
-    ),
-    property("config/process/env", "the environment holds what `env` says, in order", env),
+    property("config/process/args", "the process gets `args` unchanged", args),
+    property("config/process/args/empty", "empty `args` are rejected", no_args),
+    property("config/process/args/path", "a bare command is resolved with PATH from `env`", by_path),
+    property("config/process/args/missing", "a missing executable is reported by name", no_program),
+    property("config/process/args/not_executable", "a non-executable file is rejected", not_executable),
+    property("config/process/env", "the environment matches `env`, in order", env),
     property(
         "config/process/env/nothing_else",
-        "nothing of the runtime's own environment leaks in",
+        "the runtime's environment is not inherited",
         env_nothing_else,
     ),
-    property("config/process/cwd", "the program starts in `cwd`", cwd),
-    property("config/process/cwd/relative", "a `cwd` that is not absolute is refused", cwd_relative),
-    property("config/process/cwd/missing", "a `cwd` that does not exist is made, as runc does", cwd_missing),
-    property("config/process/cwd/file", "a `cwd` that is not a folder is refused", cwd_file),
+    property("config/process/cwd", "the process starts in `cwd`", cwd),
+    property("config/process/cwd/relative", "a `cwd` that is not absolute is rejected", cwd_relative),
+    property(
+        "config/process/cwd/missing",
+        "a `cwd` that does not exist is created, as runc does",
+        cwd_missing,
+    ),
+    property("config/process/cwd/file", "a `cwd` that is not a directory is rejected", cwd_file),
     property("config/process/rlimits", "soft and hard limits are set", rlimits),
-    property("config/process/rlimits/all", "every kind of limit is known", all_rlimits),
-    property("config/process/rlimits/unknown", "a limit of unknown type is refused", unknown_rlimit),
-    property("config/process/rlimits/twice", "a limit that is listed twice is refused", rlimit_twice),
+    property("config/process/rlimits/all", "all rlimit types are supported", all_rlimits),
+    property("config/process/rlimits/unknown", "a limit of unknown type is rejected", unknown_rlimit),
+    property("config/process/rlimits/twice", "a limit that is listed twice is rejected", rlimit_twice),
     property(
         "config/process/rlimits/soft_above_hard",
-        "a soft limit above the hard one is refused",
+        "a soft limit above the hard one is rejected",
         rlimit_crossed,
     ),
     property("config/process/oomScoreAdj", "`oomScoreAdj` is set", oom_score),
@@ -59,10 +55,10 @@ pub const PROPERTIES: &[Property] = &[
                 "new cgroups of this kernel have no real-time budget",
             )
         }),
-    property("config/process/scheduler/unknown", "an unknown policy is refused", scheduler_unknown),
+    property("config/process/scheduler/unknown", "an unknown policy is rejected", scheduler_unknown),
     property("config/process/ioPriority", "class and priority of `ioPriority` are set", io_priority),
-    property("config/process/ioPriority/unknown", "an unknown class is refused", io_priority_unknown),
-    property("config/process/affinity", "a process may use all CPUs, whatever its runtime may use", affinity)
+    property("config/process/ioPriority/unknown", "an unknown class is rejected", io_priority_unknown),
+    property("config/process/affinity", "the runtime's CPU affinity is not inherited", affinity)
         .requires(two_cpus),
     property("config/process/execCPUAffinity", "`final` is the affinity of an exec'd process", exec_affinity)
         .requires(two_cpus),

@@ -10,9 +10,9 @@ use crate::oci::property::{Property, property};
 pub const PROPERTIES: &[Property] = &[
     property("config/root/relative", "a relative `root.path` is relative to the bundle", relative),
     property("config/root/absolute", "an absolute `root.path` is used as it is", absolute),
-    property("config/root/missing", "a `root.path` that does not exist is refused", missing),
-    property("config/root/file", "a `root.path` that is not a folder is refused", file),
-    property("config/root/absent", "a configuration without `root` is refused", absent),
+    property("config/root/missing", "a `root.path` that does not exist is rejected", missing),
+    property("config/root/file", "a `root.path` that is not a directory is rejected", file),
+    property("config/root/absent", "a configuration without `root` is rejected", absent),
     property("config/root/writable", "the root can be written when `readonly` is false", writable),
     property("config/root/readonly", "the root cannot be written when `readonly` is true", readonly),
     property(
@@ -20,7 +20,7 @@ pub const PROPERTIES: &[Property] = &[
         "`readonly` leaves other mounts as they are",
         readonly_leaves_mounts,
     ),
-    property("config/root/is_root", "nothing outside of the root is seen, not even by `..`", is_root),
+    property("config/root/is_root", "nothing outside the root is visible, even through `..`", is_root),
     property(
         "config/root/mount_point",
         "the root is a mount point of its own, and the only mount at /",

@@ -15,17 +15,17 @@ use crate::oci::receiver::Receiver;
 pub const PROPERTIES: &[Property] = &[
     property(
         "config/process/terminal/false",
-        "without a terminal the standard descriptors are the runtime's",
+        "without a terminal the standard file descriptors are the runtime's",
         none,
     ),
     property(
         "config/process/terminal/true",
-        "the program has a pseudo-terminal of the container's devpts",
+        "the process has a pseudo-terminal of the container's devpts",
         terminal,
     ),
     property(
         "config/process/terminal/controlling",
-        "it is the controlling terminal of a new session",
+        "the pty is the controlling terminal of a new session",
         controlling,
     ),
     property("config/process/terminal/console", "/dev/console is the terminal", console),
@@ -36,7 +36,7 @@ pub const PROPERTIES: &[Property] = &[
     ),
     property(
         "config/process/terminal/socket_unneeded",
-        "a console socket without a terminal is refused",
+        "a console socket without a terminal is rejected",
         socket_unneeded,
     ),
     property("config/process/terminal/owner", "the terminal belongs to the user of the process", owner),

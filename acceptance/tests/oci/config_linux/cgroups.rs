@@ -17,21 +17,21 @@ pub const PROPERTIES: &[Property] = &[
         "the process is in the cgroup of an absolute path, in every hierarchy",
         absolute,
     ),
-    property(
-        "linux/cgroupsPath/relative",
-        "a relative path is below a place that the runtime chooses",
-        relative,
-    ),
+    property("linux/cgroupsPath/relative", "the runtime chooses the base of a relative path", relative),
     property("linux/cgroupsPath/absent", "without a path the container has a cgroup of its own", absent),
-    property("linux/cgroupsPath/deleted", "the cgroup goes with the container", deleted),
-    property("linux/cgroupsPath/nested", "the cgroup goes although the container made more below it", nested),
+    property("linux/cgroupsPath/deleted", "the cgroup is removed with the container", deleted),
+    property("linux/cgroupsPath/nested", "child cgroups do not prevent removal", nested),
     property("linux/cgroups/mount", "a mount of type cgroup shows the container's cgroup", mounted),
-    property("linux/cgroups/mount/ro", "a read-only one cannot be written", mounted_ro),
+    property("linux/cgroups/mount/ro", "a read-only cgroup mount cannot be written", mounted_ro),
     property("linux/resources/memory/limit", "the memory limit is set", memory_limit),
-    property("linux/resources/memory/enforced", "a program above it is killed", memory_enforced),
+    property(
+        "linux/resources/memory/enforced",
+        "a process that exceeds the limit is killed",
+        memory_enforced,
+    ),
     property("linux/resources/memory/reservation", "the soft limit is set", memory_reservation)
         .requires(|| require(is_v2() || keeps_soft_limits(), "this kernel ignores soft limits")),
-    property("linux/resources/memory/swap", "the limit of memory and swap is set", memory_swap).requires(
+    property("linux/resources/memory/swap", "the memory plus swap limit is set", memory_swap).requires(
         || {
             require(
                 is_v2() || has_file("memory", "memory.memsw.limit_in_bytes"),
@@ -40,27 +40,27 @@ pub const PROPERTIES: &[Property] = &[
         },
     ),
     property("linux/resources/memory/swappiness", "swappiness is set (v1)", swappiness).requires(only_v1),
-    property("linux/resources/memory/disableOOMKiller", "the killer is switched off (v1)", oom_killer)
+    property("linux/resources/memory/disableOOMKiller", "the OOM killer is disabled (v1)", oom_killer)
         .requires(only_v1),
-    property("linux/resources/memory/unlimited", "-1 is no limit", memory_unlimited),
-    property("linux/resources/cpu/shares", "shares, or the weight that corresponds, are set", cpu_shares),
+    property("linux/resources/memory/unlimited", "-1 means unlimited", memory_unlimited),
+    property("linux/resources/cpu/shares", "shares or the equivalent weight are set", cpu_shares),
     property("linux/resources/cpu/quota", "quota and period are set", cpu_quota),
     property("linux/resources/cpu/burst", "burst is set", cpu_burst)
         .requires(|| require(is_v2() || has_file("cpu", "cpu.cfs_burst_us"), "this kernel has no CPU burst")),
     property("linux/resources/cpu/idle", "idle is set", cpu_idle),
-    property("linux/resources/cpu/cpus", "the processors are restricted", cpus),
+    property("linux/resources/cpu/cpus", "the CPUs are restricted", cpus),
     property(
         "linux/resources/cpu/cpus/unknown",
-        "processors that the machine does not have are refused",
+        "CPUs that the machine does not have are rejected",
         unknown_cpus,
     ),
-    property("linux/resources/pids/limit", "the limit of processes is set", pids_limit),
-    property("linux/resources/pids/enforced", "more threads than the limit cannot be", pids_enforced),
+    property("linux/resources/pids/limit", "the PID limit is set", pids_limit),
+    property("linux/resources/pids/enforced", "the PID limit is enforced for threads", pids_enforced),
     property("linux/resources/blockIO/weight", "the weight is set", block_weight).requires(|| {
         let has = has_file("blkio", "blkio.weight") || has_file("blkio", "blkio.bfq.weight");
         require(is_v2() || has, "this kernel has no I/O scheduler with weights")
     }),
-    property("linux/resources/blockIO/throttle", "rates of a device are set", block_throttle).requires(
+    property("linux/resources/blockIO/throttle", "per-device rate limits are set", block_throttle).requires(
         || {
             require(some_disk().is_some(), "this machine has no block device")?;
             require(
@@ -71,24 +71,24 @@ pub const PROPERTIES: &[Property] = &[
     ),
     property("linux/resources/network", "class and priorities are set (v1)", network)
         .requires(|| only_v1().and(require(has_file("net_cls", ""), "net_cls is not mounted"))),
-    property("linux/resources/hugepageLimits", "limits of huge pages are set", huge_pages).requires(|| {
+    property("linux/resources/hugepageLimits", "huge page limits are set", huge_pages).requires(|| {
         let unified = fs::read_to_string(unified_dir().join("cgroup.controllers")).unwrap_or_default();
         require(
             has_file("hugetlb", "") || unified.contains("hugetlb"),
             "this machine has no hugetlb controller",
         )
     }),
-    property("linux/resources/unified", "files of v2 are set by name", unified)
+    property("linux/resources/unified", "cgroup v2 files are set by name", unified)
         .requires(|| require(is_v2(), "needs cgroup v2")),
-    property("linux/resources/unified/on_v1", "`unified` on a machine of v1 is refused", unified_on_v1)
+    property("linux/resources/unified/on_v1", "`unified` is rejected on cgroup v1", unified_on_v1)
         .requires(only_v1),
     property(
         "linux/resources/absent_controller",
-        "a limit without its controller is refused",
+        "a limit without its controller is rejected",
         absent_controller,
     )
     .requires(|| only_v1().and(require(!has_file("net_cls", ""), "net_cls is mounted"))),
-    property("linux/resources/null", "empty resources are no limits", empty),
+    property("linux/resources/null", "empty resources set no limits", empty),
 ];
 
 fn resources(bundle: &mut Bundle) -> &mut Value {

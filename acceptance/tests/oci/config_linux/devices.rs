@@ -8,40 +8,36 @@ use crate::oci::property::{Property, property};
 
 /// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
-    property("linux/devices/default", "null, zero, full, random, urandom and tty are there", default),
+    property("linux/devices/default", "null, zero, full, random, urandom and tty exist", default),
     property("linux/devices/default/work", "the default devices can be used", work),
-    property("linux/devices/ptmx", "/dev/ptmx leads to the container's own devpts", ptmx),
-    property("linux/devices/links", "/dev/fd, stdin, stdout and stderr lead to /proc/self/fd", links),
-    property("linux/devices/character", "a listed character device is made with its numbers", character),
-    property("linux/devices/block", "a listed block device is made with its numbers", block),
-    property("linux/devices/fifo", "a listed fifo is made", fifo),
+    property("linux/devices/ptmx", "/dev/ptmx points to the container's devpts", ptmx),
+    property("linux/devices/links", "/dev/fd, stdin, stdout and stderr point to /proc/self/fd", links),
+    property(
+        "linux/devices/character",
+        "a listed character device is created with its major and minor numbers",
+        character,
+    ),
+    property(
+        "linux/devices/block",
+        "a listed block device is created with its major and minor numbers",
+        block,
+    ),
+    property("linux/devices/fifo", "a listed FIFO is created", fifo),
     property(
         "linux/devices/mode_and_owner",
-        "`fileMode`, `uid` and `gid` are those of the node",
+        "`fileMode`, `uid` and `gid` apply to the device node",
         mode_and_owner,
     ),
     property("linux/devices/mode_and_umask", "`fileMode` is not reduced by a umask", mode_and_umask),
-    property("linux/devices/folder", "folders on the way to a node are made", dir),
-    property("linux/devices/existing", "a node that is there already and the same is kept", existing),
-    property("linux/devices/other_file", "another file in its place is refused", other_file),
-    property("linux/devices/unknown_type", "an unknown type is refused", unknown_type),
-    property(
-        "linux/devices/link",
-        "a link in place of a folder does not lead a node outside of the root",
-        link,
-    ),
+    property("linux/devices/folder", "a device's parent directories are created", dir),
+    property("linux/devices/existing", "an identical existing device node is kept", existing),
+    property("linux/devices/other_file", "a conflicting file at the device path is rejected", other_file),
+    property("linux/devices/unknown_type", "an unknown type is rejected", unknown_type),
+    property("linux/devices/link", "a symlinked parent cannot place a device outside the root", link),
     property("linux/devices/rules/deny", "a device that the rules deny cannot be opened", deny),
-    property(
-        "linux/devices/rules/silent",
-        "without rules, or with none that denies, only what is allowed can be opened (runc's)",
-        silent,
-    ),
+    property("linux/devices/rules/silent", "devices are denied by default, as in runc", silent),
     property("linux/devices/rules/allow", "a device that the rules allow can be opened", allow),
-    property(
-        "linux/devices/rules/default",
-        "the default devices can be opened whatever the rules deny",
-        defaults_stay,
-    ),
+    property("linux/devices/rules/default", "the default devices are always allowed", defaults_stay),
 ];
 
 fn default(lab: &Fixture) {

@@ -8,28 +8,24 @@ use crate::oci::property::{Property, property};
 
 /// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
-    property(
-        "linux/namespaces/new/pid",
-        "a pid namespace is new, its first process has the number 1",
-        new_pid,
-    ),
+    property("linux/namespaces/new/pid", "init is PID 1 in a new PID namespace", new_pid),
     property(
         "linux/namespaces/new/others",
-        "network, ipc, uts, mount and cgroup namespaces are new",
+        "network, IPC, UTS, mount and cgroup namespaces are new",
         new_others,
     ),
     property("linux/namespaces/new/user", "a user namespace is new", new_user),
     property("linux/namespaces/new/time", "a time namespace is new", new_time),
-    property("linux/namespaces/inherited", "a namespace that is not listed is the runtime's", inherited),
+    property("linux/namespaces/inherited", "unlisted namespaces are inherited", inherited),
     property(
         "linux/namespaces/network/loopback",
-        "a new network namespace has a loopback link that is up, and no other",
+        "a new network namespace has only a loopback interface, which is up",
         loopback,
     ),
     property("linux/namespaces/path/network", "a network namespace is joined by path", join_network),
-    property("linux/namespaces/path/ipc", "an ipc namespace is joined by path", join_ipc),
-    property("linux/namespaces/path/uts", "a uts namespace is joined by path", join_uts),
-    property("linux/namespaces/path/pid", "a pid namespace is joined by path", join_pid),
+    property("linux/namespaces/path/ipc", "an IPC namespace is joined by path", join_ipc),
+    property("linux/namespaces/path/uts", "a UTS namespace is joined by path", join_uts),
+    property("linux/namespaces/path/pid", "a PID namespace is joined by path", join_pid),
     property("linux/namespaces/path/cgroup", "a cgroup namespace is joined by path", join_cgroup),
     property(
         "linux/namespaces/path/user",
@@ -37,19 +33,23 @@ pub const PROPERTIES: &[Property] = &[
         join_user,
     ),
     property("linux/namespaces/path/time", "a time namespace is joined by path", join_time),
-    property("linux/namespaces/path/missing", "a path that does not exist is refused", path_missing),
+    property("linux/namespaces/path/missing", "a path that does not exist is rejected", path_missing),
     property(
         "linux/namespaces/path/other_kind",
-        "a path of a namespace of another kind is refused",
+        "a path to the wrong namespace type is rejected",
         other_kind,
     ),
-    property("linux/namespaces/path/no_namespace", "a path that is no namespace is refused", no_namespace),
-    property("linux/namespaces/twice", "a kind that is listed twice is refused", twice),
-    property("linux/namespaces/unknown", "an unknown kind is refused", unknown),
+    property(
+        "linux/namespaces/path/no_namespace",
+        "a path that is not a namespace is rejected",
+        no_namespace,
+    ),
+    property("linux/namespaces/twice", "a duplicate namespace type is rejected", twice),
+    property("linux/namespaces/unknown", "an unknown namespace type is rejected", unknown),
     property("linux/timeOffsets", "a new time namespace has the offsets of `timeOffsets`", time_offsets),
     property(
         "linux/timeOffsets/without_namespace",
-        "`timeOffsets` without a new time namespace is refused",
+        "`timeOffsets` without a new time namespace is rejected",
         offsets_alone,
     ),
     property(

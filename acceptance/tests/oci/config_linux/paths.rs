@@ -9,11 +9,11 @@ use crate::oci::property::{Property, property};
 
 /// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
-    property("linux/maskedPaths/file", "a hidden file shows nothing", masked_file),
-    property("linux/maskedPaths/folder", "a hidden folder is empty and cannot be written", masked_dir),
-    property("linux/maskedPaths/missing", "a hidden path that does not exist is ignored", masked_missing),
-    property("linux/maskedPaths/proc", "files of /proc are hidden", masked_proc),
-    property("linux/readonlyPaths", "a read-only path cannot be written, with everything below", readonly),
+    property("linux/maskedPaths/file", "a masked file is empty", masked_file),
+    property("linux/maskedPaths/folder", "a masked directory is empty and cannot be written", masked_dir),
+    property("linux/maskedPaths/missing", "a masked path that does not exist is ignored", masked_missing),
+    property("linux/maskedPaths/proc", "files of /proc are masked", masked_proc),
+    property("linux/readonlyPaths", "a read-only path and its contents cannot be written", readonly),
     property(
         "linux/readonlyPaths/flags",
         "a read-only path keeps the other flags of its mount",
@@ -29,7 +29,7 @@ pub const PROPERTIES: &[Property] = &[
     property("linux/rootfsPropagation/slave", "a slave root", slave),
     property("linux/rootfsPropagation/shared", "a shared root", shared),
     property("linux/rootfsPropagation/unbindable", "an unbindable root", unbindable),
-    property("linux/rootfsPropagation/unknown", "an unknown propagation is refused", unknown_propagation),
+    property("linux/rootfsPropagation/unknown", "an unknown propagation is rejected", unknown_propagation),
 ];
 
 fn masked_file(lab: &Fixture) {

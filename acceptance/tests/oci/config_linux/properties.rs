@@ -8,19 +8,19 @@ use crate::oci::property::{Property, property};
 
 /// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
-    property("linux/sysctl/network", "parameters of a new network namespace are set", network),
-    property("linux/sysctl/ipc", "parameters of a new ipc namespace are set", ipc),
+    property("linux/sysctl/network", "sysctls of a new network namespace are set", network),
+    property("linux/sysctl/ipc", "sysctls of a new IPC namespace are set", ipc),
     property(
         "linux/sysctl/host_network",
-        "net.* in the runtime's network namespace is refused",
+        "net.* in the runtime's network namespace is rejected",
         host_network,
     ),
-    property("linux/sysctl/host_ipc", "parameters of the runtime's ipc namespace are refused", host_ipc),
-    property("linux/sysctl/global", "a parameter of the whole machine is refused", global),
-    property("linux/sysctl/unknown", "a parameter that does not exist is refused", unknown),
+    property("linux/sysctl/host_ipc", "sysctls of the runtime's IPC namespace are rejected", host_ipc),
+    property("linux/sysctl/global", "a non-namespaced sysctl is rejected", global),
+    property("linux/sysctl/unknown", "a sysctl that does not exist is rejected", unknown),
     property("linux/personality", "`domain` LINUX32 is set", personality),
-    property("linux/personality/unknown", "an unknown domain is refused", unknown_personality),
-    property("linux/intelRdt", "`intelRdt` on a machine without resctrl is refused", intel_rdt).requires(
+    property("linux/personality/unknown", "an unknown domain is rejected", unknown_personality),
+    property("linux/intelRdt", "`intelRdt` on a machine without resctrl is rejected", intel_rdt).requires(
         || {
             require(
                 !std::fs::read_to_string("/proc/mounts").unwrap().contains(" resctrl "),
@@ -30,15 +30,15 @@ pub const PROPERTIES: &[Property] = &[
     ),
     property(
         "linux/mountLabel",
-        "`mountLabel` on a machine without SELinux is refused or has no effect",
+        "`mountLabel` on a machine without SELinux is rejected or has no effect",
         mount_label,
     )
     .requires(no_selinux),
-    property("linux/memoryPolicy/unknown", "an unknown memory policy is refused", unknown_memory_policy),
-    property("linux/netDevices/missing", "a network device that does not exist is refused", missing_device),
+    property("linux/memoryPolicy/unknown", "an unknown memory policy is rejected", unknown_memory_policy),
+    property("linux/netDevices/missing", "a network device that does not exist is rejected", missing_device),
     property(
         "linux/netDevices/host_network",
-        "`netDevices` without a new network namespace is refused",
+        "`netDevices` without a new network namespace is rejected",
         device_of_host,
     ),
 ];

@@ -8,14 +8,10 @@ use crate::oci::property::{Property, property};
 
 /// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
-    property("linux/uidMappings", "ids inside are those outside plus the offset of the mapping", mappings),
+    property("linux/uidMappings", "IDs are shifted by the mapping's offset", mappings),
     property("linux/uidMappings/several", "several ranges are mapped", several),
-    property(
-        "linux/uidMappings/owner",
-        "root inside makes files that belong to the mapped user outside",
-        owner,
-    ),
-    property("linux/uidMappings/missing", "a new user namespace without mappings is refused", missing),
+    property("linux/uidMappings/owner", "files created by root belong to the mapped host user", owner),
+    property("linux/uidMappings/missing", "a new user namespace without mappings is rejected", missing),
     property(
         "linux/uidMappings/without_namespace",
         "mappings without a user namespace do not take effect",
@@ -32,7 +28,7 @@ pub const PROPERTIES: &[Property] = &[
         "capabilities are those of the user namespace only",
         capabilities,
     ),
-    property("linux/uidMappings/user", "a mapped user other than root runs the program", user),
+    property("linux/uidMappings/user", "a mapped user other than root runs the process", user),
     property("linux/uidMappings/exec", "exec enters the user namespace", exec),
 ];
 

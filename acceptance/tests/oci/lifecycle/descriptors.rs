@@ -11,17 +11,25 @@ use crate::oci::property::{Property, property};
 
 /// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
-    property("runtime/descriptors/three", "the program has descriptors 0, 1 and 2, and no others", three),
-    property("runtime/descriptors/not_inherited", "descriptors of the caller do not leak in", not_inherited),
-    property("runtime/descriptors/preserve", "`--preserve-fds` keeps as many as it says", preserve),
-    property("runtime/descriptors/exec", "exec has no others either", of_exec),
+    property(
+        "runtime/descriptors/three",
+        "the process has file descriptors 0, 1 and 2, and no others",
+        three,
+    ),
+    property(
+        "runtime/descriptors/not_inherited",
+        "file descriptors of the caller do not leak in",
+        not_inherited,
+    ),
+    property(
+        "runtime/descriptors/preserve",
+        "`--preserve-fds` keeps the given number of file descriptors",
+        preserve,
+    ),
+    property("runtime/descriptors/exec", "`exec` leaks no file descriptors", of_exec),
     property("runtime/signals/default", "no signal is ignored or blocked", signals),
     property("runtime/stdio", "standard output and error are those of the caller", stdio),
-    property(
-        "runtime/environment/host_name_of_files",
-        "nothing of the host's files is open",
-        nothing_of_host,
-    ),
+    property("runtime/environment/host_name_of_files", "no host files are open", nothing_of_host),
 ];
 
 fn numbers(look: &Value) -> Vec<u32> {

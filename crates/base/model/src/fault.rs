@@ -1,4 +1,4 @@
-//! Fault injection (docs/game-day.md).
+//! Fault injection (docs/guides/fault-injection.md).
 //!
 //! A *fault* is a policy that consists of an effect, targets, a schedule and a budget. Users write it as
 //! [`Settings`], which are identical in the CLI, in files and in the API. An *injection* applies a fault's

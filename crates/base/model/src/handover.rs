@@ -1,5 +1,5 @@
 //! Handover of listening sockets and application state from a task to its successor in the same slot
-//! (docs/handover.md).
+//! (docs/guides/live-updates.md).
 //!
 //! Handover is configured with labels. Managers parse them into the task template, so changing them triggers
 //! a service update.

@@ -1,7 +1,7 @@
 //! Jobs: services that run on a schedule, after other jobs, or on demand.
 //!
 //! The `gantry.job.*` labels turn a service into a job ([`JobSpec`]). A [`Run`] has one or more shards, and
-//! each attempt at a shard is a task. See docs/jobs.md for the guarantees.
+//! each attempt at a shard is a task. See docs/guides/jobs.md for the guarantees.
 
 mod run;
 mod spec;

@@ -1,4 +1,4 @@
-//! QoS classes: resource guarantees and limits for a service's tasks (docs/classes.md).
+//! QoS classes: resource guarantees and limits for a service's tasks (docs/guides/qos-classes.md).
 //!
 //! A service selects its class with a label. Managers copy the class's values into the task template, so
 //! nodes never need to look up the class.

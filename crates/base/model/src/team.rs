@@ -1,4 +1,4 @@
-//! Team ownership labels for services and nodes, and quota status (docs/teams.md).
+//! Team ownership labels for services and nodes, and quota status (docs/guides/quotas.md).
 
 use crate::http_ingress::all_labels;
 use crate::names::InvalidName;

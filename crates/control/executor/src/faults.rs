@@ -1,4 +1,4 @@
-//! Fault injection on one node (docs/game-day.md). The leader decides; this module runs the injector
+//! Fault injection on one node (docs/guides/fault-injection.md). The leader decides; this module runs the injector
 //! processes.
 //!
 //! | module | what it does |

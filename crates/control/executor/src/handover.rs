@@ -1,4 +1,4 @@
-//! Coordinates the handover of a process's state to its successor (docs/handover.md).
+//! Coordinates the handover of a process's state to its successor (docs/guides/live-updates.md).
 //!
 //! The containers in a slot share a tmpfs directory through which the two processes transfer the state
 //! themselves. This module only signals each process in turn and enforces timeouts. All progress is recorded

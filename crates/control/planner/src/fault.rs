@@ -1,4 +1,4 @@
-//! Target selection and reports for fault injection (docs/game-day.md).
+//! Target selection and reports for fault injection (docs/guides/fault-injection.md).
 //!
 //! Each fault is a stored resource. Everything else is derived from the time and the node inventories, so a
 //! new leader can resume a running fault. [`decide`] returns the injections that should currently be active.

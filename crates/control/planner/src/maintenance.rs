@@ -1,4 +1,4 @@
-//! Maintenance windows: scheduled periods during which nodes are drained (docs/teams.md).
+//! Maintenance windows: scheduled periods during which nodes are drained (docs/guides/quotas.md).
 //!
 //! ```text
 //!  active ─► paused ─► drained ─────────────────► active

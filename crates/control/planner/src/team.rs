@@ -1,4 +1,4 @@
-//! Multi-tenancy: per-owner usage and quotas (docs/teams.md).
+//! Multi-tenancy: per-owner usage and quotas (docs/guides/quotas.md).
 //!
 //! - `ledger` adjusts the [`crate::index::Accounts`] for one decision and computes fair shares.
 //! - `admission` checks service specs against quotas.

@@ -1,4 +1,4 @@
-//! Moves volumes, and the services that use them, to another node (docs/volumes.md).
+//! Moves volumes, and the services that use them, to another node (docs/guides/volumes.md).
 //!
 //! A move is a [`VolumeMove`] resource, so it outlives its client, the leader and the daemons of both nodes.
 //! It advances in [`report`], when the target has done its part, and in each plan.

@@ -178,7 +178,7 @@ impl Context {
 
     /// Rejects `operation` if the engine runs without cgroups.
     pub fn need_cgroups(&self, operation: &str) -> Result<()> {
-        let reason = "no cgroups are delegated to the daemon's user (see docs/isolation.md)";
+        let reason = "no cgroups are delegated to the daemon's user (see docs/guides/isolation.md)";
         if self.config.has_cgroups {
             Ok(())
         } else {

@@ -1,4 +1,4 @@
-//! Image signature verification (docs/signatures.md).
+//! Image signature verification (docs/guides/image-signatures.md).
 //!
 //! - `policy` selects the rule for an image name.
 //! - `find` fetches the signatures from the registry.

@@ -1,4 +1,4 @@
-//! Bandwidth guarantees and limits (docs/classes.md).
+//! Bandwidth guarantees and limits (docs/guides/qos-classes.md).
 //!
 //! A **limit** is a token bucket at each end of a container's veth pair, and needs no node configuration.
 //!

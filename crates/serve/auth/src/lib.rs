@@ -1,4 +1,4 @@
-//! Authentication, authorization and auditing of API requests (docs/rights.md).
+//! Authentication, authorization and auditing of API requests (docs/guides/access-control.md).
 //!
 //! The `gantry_rbac` crate evaluates the policy, and this crate enforces it on every request. [`Authorizer`]
 //! holds the node's state, and handlers receive each client as a [`Principal`].

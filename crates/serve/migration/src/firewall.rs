@@ -34,7 +34,7 @@ pub fn notes() -> Vec<String> {
     // Ignore the unconditional rule that Docker adds by default.
     let rules = nft::rules(&mut socket, Family::Ip, FILTER, USER_CHAIN).unwrap_or_default();
     if rules.iter().any(|rule| ["cmp", "match", "lookup"].iter().any(|condition| rule.mentions(condition))) {
-        notes.push("The DOCKER-USER chain has custom rules, which only apply until the next reboot. Move them to Gantry's gantry-user chain (docs/networks.md).");
+        notes.push("The DOCKER-USER chain has custom rules, which only apply until the next reboot. Move them to Gantry's gantry-user chain (docs/concepts/networking.md).");
     }
     let chains = nft::contents(&mut socket, Family::Ip, FILTER).unwrap_or_default().chains;
     if chains.iter().any(|chain| chain.starts_with("ufw-")) {

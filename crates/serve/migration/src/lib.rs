@@ -1,5 +1,5 @@
 //! Migrates the workloads of the local Docker daemon to Gantry, with support for rollback
-//! (docs/switching.md).
+//! (docs/guides/docker-migration.md).
 //!
 //! [`Migrations`] is the entry point and operates on the subsystems in a [`Node`]. A migration goes through
 //! these phases:

@@ -1,4 +1,4 @@
-//! Gantry-specific endpoints for migrating from Docker (docs/switching.md).
+//! Gantry-specific endpoints for migrating from Docker (docs/guides/docker-migration.md).
 //!
 //! | Request | Body | Response |
 //! |---|---|---|

@@ -1,4 +1,4 @@
-//! Applications, deployments (docs/applications.md) and Gantry's service extensions.
+//! Applications, deployments (docs/guides/applications.md) and Gantry's service extensions.
 
 use crate::content::{Empty, Json};
 use gantry_api::container::CreateBody;

@@ -1,4 +1,4 @@
-//! Users, groups, roles, OpenID Connect providers, scoped sockets, tokens and the audit log (docs/rights.md).
+//! Users, groups, roles, OpenID Connect providers, scoped sockets, tokens and the audit log (docs/guides/access-control.md).
 
 use crate::content::{Empty, Json};
 use gantry_api::filters::Filters;

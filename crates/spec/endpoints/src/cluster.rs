@@ -1,4 +1,4 @@
-//! The cluster's store (docs/stores.md), upgrades, and connections to other nodes.
+//! The cluster's store (docs/concepts/high-availability.md), upgrades, and connections to other nodes.
 
 use crate::content::{Bytes, Empty, Json, Text};
 use gantry_model::store::{Recovery, RepairRequest, StoreInfo, StoreSpec};

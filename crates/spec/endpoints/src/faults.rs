@@ -1,4 +1,4 @@
-//! Fault injection (docs/game-day.md).
+//! Fault injection (docs/guides/fault-injection.md).
 
 use crate::content::Json;
 use gantry_api::filters::Filters;

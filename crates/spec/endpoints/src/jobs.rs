@@ -1,4 +1,4 @@
-//! Jobs and their runs (docs/jobs.md). A job is created and updated as a service.
+//! Jobs and their runs (docs/guides/jobs.md). A job is created and updated as a service.
 
 use crate::content::{Empty, Json, LogFrames};
 use gantry_api::filters::Filters;

@@ -1,5 +1,5 @@
 //! Resources of any kind, and views of quotas, QoS classes, maintenance windows and volumes
-//! (docs/resources.md).
+//! (docs/concepts/resources.md).
 
 use crate::content::{Empty, Json};
 use gantry_api::filters::Filters;

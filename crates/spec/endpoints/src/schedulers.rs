@@ -1,4 +1,4 @@
-//! Resource offers for external schedulers (docs/teams.md).
+//! Resource offers for external schedulers (docs/guides/quotas.md).
 
 use crate::content::{Empty, Json, JsonLines};
 use gantry_model::offer::{Event, Report};

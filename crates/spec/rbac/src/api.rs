@@ -1,4 +1,4 @@
-//! Request and response bodies of the access control API (docs/rights.md).
+//! Request and response bodies of the access control API (docs/guides/access-control.md).
 
 use crate::Grant;
 use crate::record::{Token, User};

@@ -1,4 +1,4 @@
-//! Role-based access control (docs/rights.md).
+//! Role-based access control (docs/guides/access-control.md).
 //!
 //! A [`Grant`] allows [`Verb`]s on objects selected by [`Kind`], name and labels. A [`Policy`] compiles the
 //! stored records and resolves an [`Identity`] to [`Permissions`], which allow or deny each [`Operation`].

@@ -87,8 +87,8 @@ fn permissions(granted: &str) -> Permissions {
 fn the_table_of_the_documents_is_the_codes() {
     let table = role::table();
     assert!(
-        include_str!("../../../../docs/rights.md").contains(&table),
-        "docs/rights.md needs `gantry role table`:\n{table}"
+        include_str!("../../../../docs/guides/access-control.md").contains(&table),
+        "docs/guides/access-control.md needs `gantry role table`:\n{table}"
     );
 }
 

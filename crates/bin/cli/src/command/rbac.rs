@@ -1,4 +1,4 @@
-//! Access control (RBAC) commands and their shared helpers. See docs/rights.md.
+//! Access control (RBAC) commands and their shared helpers. See docs/guides/access-control.md.
 
 pub mod audit;
 pub mod browser;

@@ -1,4 +1,4 @@
-//! The endpoints for users, groups, roles, providers, tokens and scoped sockets (docs/rights.md).
+//! The endpoints for users, groups, roles, providers, tokens and scoped sockets (docs/guides/access-control.md).
 
 mod access_review;
 mod audit;

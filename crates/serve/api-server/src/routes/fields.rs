@@ -23,7 +23,7 @@ use gantry_model::swarm::SwarmSpec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-const DOCUMENT: &str = include_str!("../../../../../docs/docker-compatibility.md");
+const DOCUMENT: &str = include_str!("../../../../../docs/reference/docker-compatibility.md");
 
 /// Checks the field list's rows for `request` against the body type, and checks that every key of the type is
 /// listed.

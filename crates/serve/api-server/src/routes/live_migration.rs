@@ -1,4 +1,4 @@
-//! Live migration endpoints (docs/handover.md). A client sends `POST /gantry/tasks/{id}/move` to a manager,
+//! Live migration endpoints (docs/guides/live-updates.md). A client sends `POST /gantry/tasks/{id}/move` to a manager,
 //! which then calls `/gantry/moves` on the source and target nodes.
 
 use crate::daemon::Shared;

@@ -1,4 +1,4 @@
-//! The `/gantry/schedulers` endpoints, which offer resources to external schedulers (docs/teams.md).
+//! The `/gantry/schedulers` endpoints, which offer resources to external schedulers (docs/guides/quotas.md).
 
 mod subscription;
 

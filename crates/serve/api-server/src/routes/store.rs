@@ -1,5 +1,5 @@
 //! The `/gantry/store` endpoints, which inspect, migrate, back up, restore and repair the cluster store
-//! (docs/stores.md).
+//! (docs/concepts/high-availability.md).
 
 use super::swarm::{advertised, need_root, resolve};
 use crate::daemon::Shared;

@@ -103,8 +103,8 @@ impl LineWriter {
 /// Splits `[stage-1 2/5] RUN make` into `2/5` and `RUN make`. Returns `None` for internal steps, which have
 /// no number.
 fn numbered(title: &str) -> Option<(&str, &str)> {
-    let (http_ingress, text) = title.strip_prefix('[')?.split_once("] ")?;
-    let number = http_ingress.rsplit(' ').next()?;
+    let (prefix, text) = title.strip_prefix('[')?.split_once("] ")?;
+    let number = prefix.rsplit(' ').next()?;
     let (step, count) = number.split_once('/')?;
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     (is_number(step) && is_number(count)).then_some((number, text))

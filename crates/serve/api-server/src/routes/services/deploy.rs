@@ -379,7 +379,7 @@ impl<'a> Admission<'a> {
         Err(ApiError::conflict(format!(
             "the deployment would remove the label {key}={value} from {name}, so users whose grants select it would lose access. \
              Deploy as one of those users, put the label into the Compose file on the service (deploy.labels) and on the \
-             objects that it uses (see docs/rights.md), or remove it with `gantry service update --label-rm {key} {name}`"
+             objects that it uses (see docs/guides/access-control.md), or remove it with `gantry service update --label-rm {key} {name}`"
         )))
     }
 
