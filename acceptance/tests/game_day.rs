@@ -1,5 +1,5 @@
-//! Fault injection on three nodes (docs/guides/fault-injection.md). Each fault is measured from a neighboring container or
-//! from inside the target.
+//! Fault injection on three nodes (docs/guides/fault-injection.md). Each fault is measured from a neighboring
+//! container or from inside the target.
 
 mod cleanup;
 mod packets;

@@ -1,5 +1,5 @@
-//! QoS classes on three nodes with 200 Mbit/s links (docs/guides/qos-classes.md), each measured against a noisy
-//! neighbor.
+//! QoS classes on three nodes with 200 Mbit/s links (docs/guides/qos-classes.md), each measured against a
+//! noisy neighbor.
 
 use acceptance::cluster::{WAIT_TIMEOUT, image, running, with_image};
 use acceptance::container::{Container, Flow};
@@ -181,7 +181,11 @@ fn waits_for(nodes: &Nodes, service: &str, words: &[&str]) {
 fn reservations(nodes: &Nodes) {
     nodes.cli(1).ok("qos-class create wide --network-out 100mbit");
     let _wide = nodes.service("wide").replicas(4).flags("--label gantry.class=wide").submit();
-    waits_for(nodes, "wide", &["insufficient resources on 3 nodes", "has network-out-kbit 100000 on node1"]);
+    waits_for(
+        nodes,
+        "wide",
+        &["insufficient resources on 3 nodes", "holds network-out-kbit 100000 on node1"],
+    );
     wait::until("three tasks run", WAIT_TIMEOUT, || {
         wait::that(nodes.docker(1).ok("service ls").contains("3/4"), "no")
     });

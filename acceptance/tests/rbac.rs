@@ -1,5 +1,5 @@
-//! Access control on three nodes (docs/guides/access-control.md). Authorization decisions have their own unit tests; these
-//! tests verify that every entry point enforces them.
+//! Access control on three nodes (docs/guides/access-control.md). Authorization decisions have their own unit
+//! tests; these tests verify that every entry point enforces them.
 
 mod builds;
 mod clients;

@@ -198,7 +198,7 @@ const ROUNDS: &[&[Fault]] = &[
             inject: |nodes, name| {
                 create(nodes, 1, name, "--mode global --constraint node.labels.ssd==yes", &[])
             },
-            expected: &["TasksMissing", "runs nowhere"],
+            expected: &["TasksMissing", "is not running on any node"],
             repair: |nodes, _| gantry(nodes, "node update --label-add ssd=yes node1"),
         },
         Fault {

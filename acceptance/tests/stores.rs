@@ -1,4 +1,5 @@
-//! Runs the commands from docs/concepts/high-availability.md on three nodes with Debian's etcd, while a service handles traffic.
+//! Runs the commands from docs/guides/etcd.md on three nodes with Debian's etcd, while a
+//! service handles traffic.
 
 use acceptance::cluster::{WAIT_TIMEOUT, up_with_image};
 use acceptance::docker::answer;

@@ -1,5 +1,5 @@
-//! End-to-end multi-tenancy tests on three nodes (docs/guides/quotas.md). The scheduling decisions are tested in the
-//! planner.
+//! End-to-end multi-tenancy tests on three nodes (docs/guides/quotas.md). The scheduling decisions are tested
+//! in the planner.
 
 mod offers;
 
@@ -82,7 +82,7 @@ fn quotas(nodes: &Nodes) {
 
     has(
         &nodes.gantry(1, &["quota", "update", "shop", "--cpu", "0.5"]).err,
-        &["above its quota for cpu, with 1 of 0.5"],
+        &["is over its cpu quota (1 of 0.5)"],
     );
     docker.ok("service update -d --no-resolve-image --env-add NEW=1 web");
     shows(nodes, "service inspect --format {{.UpdateStatus.State}} web", &["completed"]);

@@ -1,4 +1,5 @@
-//! A sample game server whose in-memory counter and open WebSockets survive a live update (docs/guides/live-updates.md).
+//! A sample game server whose in-memory counter and open WebSockets survive a live update
+//! (docs/guides/live-updates.md).
 //!
 //! Every WebSocket message and HTTP request increments the counter. The server inherits its sockets from
 //! Gantry: one for HTTP and an optional second one for UDP.

@@ -214,7 +214,7 @@ fn stack_deploy(bench: &Fixture) {
     let file =
         bench.write("stack.yaml", "version: '3'\nservices: {web: {image: 'sample:1'}}").display().to_string();
     let answer = docker.try_run(["stack", "deploy", "--resolve-image", "never", "-c", &file, "app"]);
-    assert!(answer.code == 0 && answer.err.contains("loses the settings"), "{answer:?}");
+    assert!(answer.code == 0 && answer.err.contains("will lose the settings"), "{answer:?}");
     await_privileged("false");
     bench.up(privileged);
     await_privileged("true");

@@ -105,7 +105,7 @@ fn refusals(bench: &Fixture) {
                 "sysctls: {net.ipv4.conf.eth0.rp_filtr: 2}",
                 "services.b.sysctls: sysctl 'net.ipv4.conf.eth0.rp_filtr' does not",
             ),
-            ("ipc: 'container:plain'", "services.b.ipc: container:plain was not made with"),
+            ("ipc: 'container:plain'", "services.b.ipc: container:plain was not created with"),
             ("tmpfs: ['/t:size=much']", "services.b.tmpfs: tmpfs at /t"),
             ("network_mode: 'container:nope'", "services.b.network_mode: container:nope does not exist"),
             ("volumes_from: ['container:nope:ro']", "services.b.volumes_from: container:nope does not exist"),

@@ -53,7 +53,8 @@ fn releases(bench: &Fixture) {
     });
     let told = other.try_run(["rollback", "-p", "site"]).err;
     assert!(
-        told.contains("back to release 1") && told.contains("as release 3, the same as 1: updated web"),
+        told.contains("rolling back site to release 1")
+            && told.contains("as release 3 (same as release 1): updated web"),
         "{told}"
     );
     assert_eq!(page(), "one");

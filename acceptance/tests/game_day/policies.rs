@@ -154,7 +154,10 @@ fn node_down(nodes: &Nodes) {
     wait::until("the new leader keeps the majority", WAIT_TIMEOUT, || {
         let entries = report(nodes, other, "second")?.entries;
         wait::that(
-            entries.iter().filter_map(|entry| why_not(&entry.what)).any(|reason| reason.contains("quorum")),
+            entries
+                .iter()
+                .filter_map(|entry| why_not(&entry.what))
+                .any(|reason| reason.contains("might lose quorum")),
             format!("{entries:?}"),
         )
     });

@@ -104,7 +104,7 @@ fn archives_of_images_and_containers_round_trip(nodes: &Nodes) {
     gantry.ok("rm packed");
     gantry.ok("rmi flat:1");
     let (_, screen) = gantry.typed(&format!("save {IMAGE}"), "refused", b"");
-    assert!(screen.contains("refused to save to a terminal") || screen.contains("terminal"), "{screen}");
+    assert!(screen.contains("refusing to save to a terminal"), "{screen}");
 }
 
 fn commit_history_tag_rmi(nodes: &Nodes) {

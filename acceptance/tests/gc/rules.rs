@@ -57,7 +57,7 @@ fn wanted_things(server: &Server) -> Vec<String> {
     let path = docker.inspect(&bound)["Mountpoint"].as_str().expect("a path").to_owned();
     let reasons = [
         (make("run -d", &format!("-v {path}:/data")), "it is running"),
-        (bound, "a container or a volume mounts it by its path"),
+        (bound, "its path is mounted by a container or volume"),
         (make("run -d", ""), "it is running"),
         (paused, "it is paused"),
         // `sleep sleep` fails, so the container alternates between restarting and running.
@@ -68,13 +68,13 @@ fn wanted_things(server: &Server) -> Vec<String> {
         (make("create", &format!("--name pet --volumes-from {giver}")), "it has a name"),
         (giver, "another container refers to it"),
         ("renamed".to_owned(), "it has a name"),
-        (image.clone(), "a container uses it"),
+        (image.clone(), "in use by a container"),
         ("127.0.0.1:5999/retagged:1".to_owned(), "its tag is not known to exist in a registry"),
         ("committed:1".to_owned(), "its tag is not known to exist in a registry"),
         ("named".to_owned(), "it has a name"),
         (linked, "its data is stored externally"),
     ];
-    reasons.map(|(name, reason)| format!("{name} stays: {reason}")).into()
+    reasons.map(|(name, reason)| format!("{name} keep: {reason}")).into()
 }
 
 fn by_age() {
@@ -126,7 +126,7 @@ fn room_for_a_pull() {
     let mut build = gantry.spawn(&format!("build {context}"));
     wait::until("the build has its base", WAIT_TIMEOUT, || {
         let explained = explanation(&gantry);
-        wait::that(explained.contains(&format!("{base} stays: a build")), explained)
+        wait::that(explained.contains(&format!("{base} keep: in use by a build")), explained)
     });
     let old: Vec<String> = (0..5).map(|number| server.pull(&format!("old{number}"), 8 * MB)).collect();
     docker.ok(&format!("run --rm --network none {}", old[0]));
@@ -197,12 +197,12 @@ fn on_a_worker() {
         wait::that(!exists(&worker, "image", unused), explanation(&worker))
     });
     let explained = explanation(&worker);
-    reasons.iter().for_each(|(image, who)| has(&explained, &[&format!("{image} stays: {who} needs it")]));
+    reasons.iter().for_each(|(image, who)| has(&explained, &[&format!("{image} keep: {who} needs it")]));
 
     manager.ok("service rm web");
     nodes.kill_daemon(1);
     worker.ok("system gc --all");
-    has(&explanation(&worker), &[&format!("{now} stays: cannot check whether a service needs it")]);
+    has(&explanation(&worker), &[&format!("{now} keep: cannot check whether a service needs it")]);
     nodes.start_daemon(1);
     wait::until("the images of the removed service go", WAIT_TIMEOUT, || {
         worker.ok("system gc");

@@ -106,7 +106,7 @@ fn failures(nodes: &Nodes) {
     });
     drop(odd);
     let told = told(nodes, "gantry.function=perl");
-    assert!(told.code != 0 && told.err.contains("neither stdio nor cgi"), "{} {}", told.out, told.err);
+    assert!(told.code != 0 && told.err.contains("expected stdio or cgi"), "{} {}", told.out, told.err);
 }
 
 fn warm(nodes: &Nodes) {

@@ -52,7 +52,7 @@ fn one_holder((): &()) {
     assert_eq!(machine.run("--gpus all", SHOW), "/dev/gpu1");
 
     cli.ok(&format!("{create} gpu=2 --name both sample:1"));
-    let held = format!("{train} has gpu test.org/gpu=GPU-aa");
+    let held = format!("{train} holds gpu test.org/gpu=GPU-aa");
     await_text(&held, || docker.ok("service ps --no-trunc both"));
     assert!(cli.ok("node inspect --pretty self").contains(&format!("seat 2 by {train}")));
 
@@ -98,7 +98,7 @@ fn vanishing((): &()) {
     machine.sh("rm gpu0 gpu1");
     await_text("device remove test.org/gpu=1 (containers=user,", events);
     assert_eq!(offers(), "null");
-    refuses(docker, "run --rm --gpus all sample:1 true", "gpu0 is gone");
+    refuses(docker, "run --rm --gpus all sample:1 true", "gpu0 does not exist");
     refuses(docker, "run --rm --device test.org/gpu=0 sample:1 true", "a requested device is missing");
     machine.write(
         "cdi/slip.yaml",

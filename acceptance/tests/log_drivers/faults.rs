@@ -33,7 +33,7 @@ fn assert_counts_to(numbers: &[u64], last: u64) {
 fn lines_outlast_everything(nodes: &Nodes) {
     run(nodes, "--rm --name removed", TCP, "seq 3000");
     let failed = await_event(nodes, "removed", "log_failed");
-    assert_eq!(failed["error"], "connect to log receiver tcp://127.0.0.1:5514: Connection refused");
+    assert_eq!(failed["error"], "failed to connect to log receiver tcp://127.0.0.1:5514: Connection refused");
     let dir = nodes.path("gate");
     std::fs::create_dir_all(&dir).expect("a folder");
     let script =

@@ -1,5 +1,5 @@
-//! Generates the tables in docs/internals/oci-conformance.md from the properties and exceptions, keeping them in sync
-//! with the tests.
+//! Generates the tables in docs/internals/oci-conformance.md from the properties and exceptions, keeping them
+//! in sync with the tests.
 
 use std::fmt::Write;
 use std::fs;

@@ -443,7 +443,7 @@ fn macvlan_reaches_the_parents_segment(nodes: &Nodes) {
         docker.ok("network rm shared");
     } else {
         assert!(
-            ipvlan.err.contains("has no ipvlan links") && ipvlan.err.contains("CONFIG_IPVLAN"),
+            ipvlan.err.contains("does not support ipvlan links") && ipvlan.err.contains("CONFIG_IPVLAN"),
             "{}",
             ipvlan.err
         );

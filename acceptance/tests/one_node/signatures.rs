@@ -36,7 +36,7 @@ fn signatures_of_cosign(_: &Nodes) {
         assert!(fixture.verify(image).ends_with(&format!("Signed by anna.pub ({format})")));
     }
     fixture.needs(json!([{"key": "bert.pub"}]));
-    fixture.is_refused(&bundled, "is not by bert.pub: the key does not match");
+    fixture.is_refused(&bundled, "does not match signer bert.pub: the key does not match");
 
     // A bundle cannot carry intermediate certificates.
     fixture.needs(json!([{"authority": "root.crt", "identity": "anna@example.test"}]));
@@ -60,7 +60,7 @@ fn signatures_of_cosign(_: &Nodes) {
     let place =
         |tag: &str| format!("tagged/manifests/{}.sig", fixture.digest("tagged", tag).replace(':', "-"));
     fixture.put(&place("other"), &fixture.get(&place("1")));
-    fixture.is_refused(&other, "a signature is for another image");
+    fixture.is_refused(&other, "a signature is for a different image");
 
     // A platform manifest's signature is valid in any index, but only for that platform.
     let entry = |tag: &str, architecture: &str| {
@@ -153,7 +153,7 @@ fn no_way_to_pull_without_signatures(plain: &Nodes) {
     assert!(docker.ok("info").contains("policy.json"));
     let asked: Vec<String> = asked.try_iter().collect();
     assert!(!asked.is_empty() && !asked.iter().any(|line| line.contains("/blobs/")), "{asked:?}");
-    fixture.is_refused(&pushed, "the rule for * accepts no image");
+    fixture.is_refused(&pushed, "the rule for * rejects all images");
 
     // notation falls back to the referrers tag schema on registries without the referrers API.
     fixture.notation(&format!("sign --insecure-registry --key anna {pushed}"));

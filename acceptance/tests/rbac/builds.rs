@@ -342,7 +342,7 @@ fn users(site: &Fixture) {
     succeeds(&over_tls(&gantry, None, "three"));
     project.build(&gantry, "-t four");
     // buildx does not send the configured HTTP headers. If that changes, update the documentation.
-    has(&over_tls(&buildx, None, "five").err, &["needs a client certificate or a token"]);
+    has(&over_tls(&buildx, None, "five").err, &["requires a client certificate or a token"]);
     for name in ["one", "two", "three", "four"] {
         assert_eq!(team_of(site, name), "a");
     }

@@ -41,7 +41,7 @@ fn the_dashboard_acts_as_its_user_on_every_node(site: &Fixture) {
     answers(
         &stranger.dashboard("POST", "/session", &json!({"User": "paula", "Password": "wrong"})),
         401,
-        "wrong user",
+        "incorrect username",
     );
     answers(&stranger.bearing(&token).get(WHOAMI), 401, "only session tokens");
     let paula = stranger.as_user("paula");

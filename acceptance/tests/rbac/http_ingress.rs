@@ -106,7 +106,10 @@ fn rollback(site: &Fixture) {
     b.ok(&format!(
         "{SERVICE} --replicas 0 --name shop -l gantry.http.host=old.test -l gantry.http.port=80 {IMAGE}"
     ));
-    has(&root.fails("rollback -p blog 1").err, &["shop of another owner has the hostname old.test"]);
+    has(
+        &root.fails("rollback -p blog 1").err,
+        &["shop, which belongs to another owner, has the hostname old.test"],
+    );
     b.ok("service rm shop");
     root.ok("rollback -p blog 1");
     root.ok("down -p blog");

@@ -1,6 +1,6 @@
-//! Verifies every cell of the permission matrix in docs/guides/access-control.md by sending a real request as each role, and
-//! as a user who lacks only that permission. Most authorized requests are designed to fail later, so their
-//! target survives.
+//! Verifies every cell of the permission matrix in docs/guides/access-control.md by sending a real request as
+//! each role, and as a user who lacks only that permission. Most authorized requests are designed to fail
+//! later, so their target survives.
 
 use crate::rbac::{Fixture, PASSWORD};
 use acceptance::http::{self, Response};

@@ -167,7 +167,7 @@ fn the_command_line_logs_in_at_a_provider(site: &Fixture) {
     assert!(own.contains("read,kind=node") && !own.contains("team-a"), "{own}");
     cli.ok("logout --cluster");
     provider.tell(&json!({}));
-    has(&provider.by_command(paste).err, &["has refused: not today"]);
+    has(&provider.by_command(paste).err, &["denied the login: not today"]);
     cli.ok("provider rm corp");
     assert_eq!(cli.ok("user ls -q"), "admin");
     assert!(!(site.daemon_log(1) + &cli.ok("audit --format json")).contains("s3cret"));

@@ -67,7 +67,7 @@ fn first_user(site: &Fixture) {
         &["alice may not create container", "An administrator (admin) can grant it"],
     );
     has(&tls(Some("stranger"), "ps").err, &["user stranger does not exist in the cluster"]);
-    has(&tls(None, "ps").err, &["needs a client certificate or a token"]);
+    has(&tls(None, "ps").err, &["requires a client certificate or a token"]);
     succeeds(&over_tls(site, 2, &site.stock(2, &token), None, "ps"));
     has(&as_nobody(site, "ps").err, &["user nobody does not exist in the cluster"]);
     site.cli(1).ok("user create nobody --grant viewer");
@@ -93,7 +93,10 @@ fn sessions(site: &Fixture) {
     root.ok("user update alice --group-add shop");
     has(&root.ok("group ls"), &["shop", "restarter,label=team=a", "alice"]);
     has(&root.fails("role rm restarter").err, &["role restarter: it is still granted to group shop"]);
-    has(&root.fails("user update alice --grant-rm viewer").err, &["there is no grant viewer"]);
+    has(
+        &root.fails("user update alice --grant-rm viewer").err,
+        &["cannot remove grant viewer: not assigned"],
+    );
     site.docker(2).ok(&format!("create --name own -l team=a {IMAGE}"));
     site.docker(2).ok(&format!("create --name other {IMAGE}"));
     site.settle();
@@ -123,7 +126,7 @@ fn sessions(site: &Fixture) {
 
     has(
         &alice.with_input("user passwd --password-stdin", b"wrong one\nanother password").err,
-        &["wrong user or password"],
+        &["incorrect username or password"],
     );
     succeeds(
         &alice.with_input("user passwd --password-stdin", format!("{PASSWORD}\nanother password").as_bytes()),

@@ -106,7 +106,7 @@ fn by_hand(nodes: &Nodes) {
     assert_eq!(ask(nodes, 3, "GET", "tasks/bad", json!({})).status, 404);
 
     Events::subscribe(nodes, 2, "own", &wish).next(json!({"Type": "subscribed"}));
-    has(&events.next(json!({"Type": "error"})).to_string(), &["has subscribed again"]);
+    has(&events.next(json!({"Type": "error"})).to_string(), &["opened a newer subscription"]);
 }
 
 /// A scheduler process that is killed on drop.

@@ -86,7 +86,7 @@ a_user_with_a_delegated_cgroup_has_limits() {
 
 # Repeats a command until it succeeds.
 soon() { for _ in $(seq 300); do "$@" > /dev/null 2>&1 && return; sleep 0.3; done; "$@"; }
-hit() { gantry fault report "$1" | grep "gets $2"; }
+hit() { gantry fault report "$1" | grep "injected into .*: $2"; }
 # Prints the minimum of three round-trip times to an address, in whole milliseconds.
 trip() { ping -c 3 -i 0.4 "$1" | sed -n 's|.* = \([0-9]*\).*|\1|p'; }
 
@@ -98,7 +98,7 @@ latency_uses_netem_and_else_the_queue() {
     soon hit first "latency 200ms, by netem"
     is $(($(trip "$address") / 20)) 10
     gantry fault create second --target container=box --latency 100ms --for 10m > /dev/null
-    soon hit second "latency 100ms, by a queue"
+    soon hit second "latency 100ms, by a netfilter queue"
     is $(($(trip "$address") / 30)) 10
     gantry fault stop second > /dev/null
     kill -9 $(ps | awk '/gantry [i]njector/ { print $1 }')

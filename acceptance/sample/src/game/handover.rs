@@ -1,5 +1,5 @@
-//! Both sides of a handover (docs/guides/live-updates.md). State is sent over a Unix socket, which can carry file
-//! descriptors.
+//! Both sides of a handover (docs/guides/live-updates.md). State is sent over a Unix socket, which can carry
+//! file descriptors.
 //!
 //! The stream starts with the counter and the client count, followed by batches of clients. Each batch
 //! consists of a length, with the file descriptors attached, and the client records.

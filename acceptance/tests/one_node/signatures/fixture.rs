@@ -35,9 +35,9 @@ impl Fixture {
         let nodes =
             Setup::new(1).flags(&[&format!("--signature-policy={}", policy.display())]).flags(flags).up();
         nodes.import_quick_to_stop(1);
-        let worker_load = Fixture { nodes, dir };
-        worker_load.make_keys();
-        worker_load
+        let fixture = Fixture { nodes, dir };
+        fixture.make_keys();
+        fixture
     }
 
     pub fn path(&self, name: &str) -> PathBuf {

@@ -18,17 +18,17 @@ use tokio::sync::Semaphore;
 /// brute-force attack must not occupy every CPU.
 const HASH_CONCURRENCY: usize = 2;
 
-/// The longest password that is hashed, in bytes. APR1 reads the password almost 2,000 times, and `htpasswd`
-/// itself accepts only 255 bytes.
+/// Maximum password length in bytes. APR1 hashes the password almost 2,000 times, and `htpasswd` itself
+/// accepts only 255 bytes.
 const MAX_PASSWORD_LEN: usize = 1024;
 
 /// A line that is not a valid [`Entry`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
-    /// There is no colon, or no name before it.
+    /// The line has no colon, or the username is empty.
     #[error("invalid user entry: expected name:hash (see htpasswd -nB NAME)")]
     Syntax,
-    /// The hash of this user is not in a supported format.
+    /// The given user's password hash has an unsupported format.
     #[error("the password of {0:?} is not hashed in a supported htpasswd format")]
     Hash(String),
 }
@@ -94,7 +94,7 @@ impl Users {
         self.hashes.is_empty()
     }
 
-    /// Returns whether a user has this name.
+    /// Returns whether the user `name` exists.
     pub fn contains(&self, name: &str) -> bool {
         self.hashes.contains_key(name)
     }
@@ -117,13 +117,13 @@ impl Users {
             return true;
         }
         let Ok(permit) = Arc::clone(&self.permits).acquire_owned().await else { return false };
-        // Clients send their first requests in parallel, so another one may have verified the password by
-        // now.
+        // Clients send their first requests in parallel, so a concurrent request may have verified the
+        // password by now.
         if is_cached() {
             return true;
         }
         let (hash, password) = (hash.clone(), password.to_owned());
-        // The task holds the permit, because it continues if the client disconnects.
+        // Move the permit into the task, because hashing continues even if the client disconnects.
         let hashing = gantry_task::spawn_blocking(move || {
             let _permit = permit;
             hash.matches(&password)

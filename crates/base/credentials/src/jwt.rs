@@ -28,7 +28,7 @@ pub enum JwtError {
     /// `iss` does not match the expected issuer.
     #[error("has an unexpected issuer")]
     Issuer,
-    /// `aud` does not include the audience.
+    /// `aud` does not include the expected audience.
     #[error("was issued for a different audience")]
     Audience,
     /// `exp` is missing or in the past.
@@ -42,9 +42,9 @@ pub enum JwtError {
 /// The registered claims that a token must have.
 #[derive(Debug, Clone, Copy)]
 pub struct Expected<'a> {
-    /// The value of `iss`.
+    /// The expected `iss` claim.
     pub issuer: &'a str,
-    /// The value of `aud`, or one of its values.
+    /// The audience that the `aud` claim must equal or contain.
     pub audience: &'a str,
     /// The current time, in seconds since the Unix epoch.
     pub now: f64,
@@ -126,7 +126,7 @@ impl PublicKey {
     pub fn from_spki(der: &[u8]) -> Option<Self> {
         let (_, info) = SubjectPublicKeyInfo::from_der(der).ok()?;
         let bytes = info.subject_public_key.data.to_vec();
-        // The object identifiers are those of RFC 3279, RFC 5480 and RFC 8410.
+        // The OIDs are defined in RFC 3279, RFC 5480 and RFC 8410.
         let material = match info.algorithm.algorithm.to_id_string().as_str() {
             "1.2.840.113549.1.1.1" => match info.parsed().ok()? {
                 x509_parser::public_key::PublicKey::RSA(key) => Material::rsa(key.modulus, key.exponent),

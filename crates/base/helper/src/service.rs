@@ -72,7 +72,7 @@ pub fn prepare(mut args: impl Iterator<Item = OsString>) -> Option<PathBuf> {
 ///
 /// Fails if a stale socket cannot be removed, or the new one cannot be bound or restricted to its owner.
 pub fn serve<S: Service>(identity: Identity, dir: &Path, service: Arc<S>) -> Result<Server<S>, Error> {
-    // This fails if the process already leads a session.
+    // This fails if the process is already a session leader.
     let _ = rustix::process::setsid();
     let path = dir.join(identity.socket());
     let listener = bind(&path).map_err(failed("listen"))?;

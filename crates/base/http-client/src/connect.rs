@@ -48,7 +48,7 @@ pub enum ConnectError {
         source: Arc<io::Error>,
     },
     /// The proxy rejected the `CONNECT` request.
-    #[error("proxy {proxy} refused a tunnel to {target}: {answer}")]
+    #[error("proxy {proxy} refused to open a tunnel to {target}: {answer}")]
     Tunnel {
         /// The proxy's URL, without credentials.
         proxy: String,
@@ -157,7 +157,7 @@ fn tls_cause(error: &io::Error) -> Option<&rustls::Error> {
 
 type Result<T> = std::result::Result<T, ConnectError>;
 
-/// Opens connections for the transport to one server.
+/// Opens connections for a single server's transport.
 pub(crate) struct Connector {
     config: Config,
     endpoint: Endpoint,

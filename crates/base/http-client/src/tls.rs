@@ -90,8 +90,8 @@ struct ClientIdentity {
 }
 
 impl Trust {
-    /// Trusts `authorities`, or the operating system's CA certificates if that is `None`. Certificates that
-    /// cannot be a trust anchor are skipped, because bundles often contain some.
+    /// Trusts `authorities`, or the system CA certificates if `None`. Skips certificates that are not valid
+    /// trust anchors, which are common in CA bundles.
     pub fn new(authorities: Option<Vec<CertificateDer<'static>>>) -> Trust {
         let roots = if authorities.is_some() { RootCertStore::empty() } else { native_roots().clone() };
         let mut trust = Trust { private: Vec::new(), roots, own: None };
@@ -99,7 +99,7 @@ impl Trust {
         trust
     }
 
-    /// Presents this certificate chain to servers that ask for one.
+    /// Sets the client certificate chain and key for mutual TLS.
     pub fn with_identity(self, chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Trust {
         Trust { own: Some(ClientIdentity { chain, key, path: None }), ..self }
     }
@@ -118,7 +118,7 @@ impl Trust {
             for path in files(&dir, "crt")? {
                 trust.add(read_authorities(&path)?);
             }
-            // TLS can present only one certificate: the first by name.
+            // A TLS client can present only one certificate, so use the first in file name order.
             let own = files(&dir, "cert")?.into_iter().next();
             if let Some(path) = own.filter(|_| trust.own.is_none()) {
                 trust.own = Some(ClientIdentity::read(path.with_extension("key"), path)?);

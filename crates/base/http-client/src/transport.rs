@@ -125,8 +125,8 @@ impl std::fmt::Debug for Transport {
 }
 
 impl Transport {
-    /// Creates a transport for one server. It can also reach others, such as the targets of redirects, but
-    /// presents the client certificate only to `endpoint`.
+    /// Creates a transport for `endpoint`. Other servers, such as redirect targets, are also reachable but
+    /// never receive the client certificate.
     pub fn new(endpoint: Endpoint, config: &Config) -> Transport {
         let connector = Arc::new(Connector::new(endpoint.clone(), config.clone()));
         let opener = Arc::clone(&connector);
@@ -204,12 +204,12 @@ impl Transport {
         })
     }
 
-    /// Like [`Transport::send`], for callers that limit the wait themselves: only the connect timeout
-    /// applies.
+    /// Like [`Transport::send`], but applies only the connect timeout. Intended for callers that enforce
+    /// their own deadline.
     ///
     /// # Errors
     ///
-    /// Fails if no connection can be established, or if it breaks.
+    /// Fails if the connection cannot be established or is lost.
     pub fn request(&self, mut request: Request<Body>) -> BoxFuture<'_, Result<Response>> {
         Box::pin(async move {
             let (method, uri) = (request.method().clone(), request.uri().clone());
@@ -240,7 +240,7 @@ async fn while_moving<F: Future>(
         tokio::select! {
             answer = &mut answer => return Ok(answer),
             moved = tokio::time::timeout(limit, sent.changed()) => {
-                // The sender lives as long as the upload, so only the timeout can end this.
+                // The sender lives as long as the upload, so only the timeout can end the wait.
                 if moved.is_err() {
                     return Err(limit);
                 }

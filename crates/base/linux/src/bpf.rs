@@ -34,8 +34,8 @@ pub(crate) fn instruction(code: u8, destination: u8, source: u8, offset: i16, im
 pub(crate) struct Attributes(pub [u64; 16]);
 
 pub(crate) fn bpf(command: libc::c_int, attributes: &mut Attributes) -> io::Result<i32> {
-    // SAFETY: the union may be shorter than the kernel's version, and its size is passed. Every pointer in it
-    // lives through the call (see the callers).
+    // SAFETY: the size is passed, so the union may be shorter than the kernel's version. Callers keep all
+    // pointers in the union valid for the duration of the call.
     let result =
         unsafe { libc::syscall(libc::SYS_bpf, command, &raw mut *attributes, size_of::<Attributes>()) };
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result as i32) }

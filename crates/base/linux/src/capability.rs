@@ -190,7 +190,7 @@ pub fn set(effective: CapSet, permitted: CapSet, inheritable: CapSet) -> io::Res
         permitted: u32,
         inheritable: u32,
     }
-    // _LINUX_CAPABILITY_VERSION_3 of linux/capability.h: two words for each set.
+    // _LINUX_CAPABILITY_VERSION_3 from linux/capability.h uses two words per set.
     let header = Header { version: 0x2008_0522, pid: 0 };
     let word = |set: CapSet, shift: u32| ((set.0 >> shift) & 0xffff_ffff) as u32;
     let data = [0, 32].map(|shift| Data {
@@ -198,7 +198,7 @@ pub fn set(effective: CapSet, permitted: CapSet, inheritable: CapSet) -> io::Res
         permitted: word(permitted, shift),
         inheritable: word(inheritable, shift),
     });
-    // SAFETY: header and data live through the call, and have the layout of version 3.
+    // SAFETY: `header` and `data` outlive the call and have the version 3 layout.
     let result = unsafe { libc::syscall(libc::SYS_capset, &raw const header, data.as_ptr()) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

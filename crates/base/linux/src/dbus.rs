@@ -75,7 +75,7 @@ pub struct Connection {
     address: String,
     stream: UnixStream,
     serial: u32,
-    /// Messages that arrived while the caller waited for another one.
+    /// Messages queued while the caller was waiting for a different message.
     waiting: VecDeque<Message>,
 }
 

@@ -40,7 +40,7 @@ impl Host {
             distribution_version: field("VERSION_ID").unwrap_or_default(),
             cpus: std::thread::available_parallelism().map_or(1, usize::from),
             memory: memory(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default()),
-            // The root of the hierarchy has a list of controllers only on a pure v2 host.
+            // `cgroup.controllers` exists at the root only on a pure cgroup v2 host.
             cgroup_version: if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() { 2 } else { 1 },
         }
     }

@@ -26,7 +26,7 @@ use rustix::mount::{
     move_mount, open_tree,
 };
 
-/// A mount operation that failed.
+/// An error from a mount operation.
 #[derive(Debug, thiserror::Error)]
 pub enum MountError {
     /// The filesystem could not be created or reconfigured.
@@ -419,7 +419,7 @@ pub fn lock(trees: &mut [&mut DetachedMount]) -> Result<(), MountError> {
     })
 }
 
-/// Runs `work` on a new thread in a mount namespace, so that the caller stays in its own.
+/// Runs `work` in a mount namespace. Uses a new thread so that the caller's namespace is unaffected.
 fn in_namespace<T: Send>(
     namespace: BorrowedFd<'_>,
     work: impl FnOnce() -> Result<T, MountError> + Send,

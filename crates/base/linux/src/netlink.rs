@@ -238,7 +238,7 @@ impl Socket {
     pub fn transaction(&mut self, mut messages: Vec<Message>) -> Result<(), Error> {
         let first = self.seq;
         let mut bytes = Vec::with_capacity(messages.iter().map(Message::size).sum());
-        // The begin and end markers are never acknowledged, but the last request before the end is.
+        // The kernel never acknowledges the batch begin and end markers, so wait for the last request's ACK.
         let last = messages.len().saturating_sub(2);
         for (index, message) in messages.iter_mut().enumerate() {
             let seq = self.next_seq();

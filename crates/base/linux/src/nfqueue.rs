@@ -16,7 +16,7 @@ const NFQA_CAP_LEN: u16 = 13;
 /// Queue numbers to try, chosen to avoid other software, which usually starts at 0.
 const QUEUE_NUMBERS: std::ops::Range<u16> = 0x6a00..0x6b00;
 
-/// A packet that waits for its verdict.
+/// A queued packet awaiting a verdict.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Packet {
     /// The packet ID to pass to [`Queue::decide`].

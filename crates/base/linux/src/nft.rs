@@ -206,7 +206,7 @@ impl Transaction {
         self.push(m)
     }
 
-    /// Deletes the table with its content. The table must exist; calling [`Self::table`] first ensures that.
+    /// Deletes the table and its contents. The table must exist, so call [`Self::table`] first if in doubt.
     pub fn delete_table(&mut self) -> &mut Self {
         let mut m = self.message(DELETE_TABLE, 0, format!("delete table {}", self.table));
         m.attr_str(1, &self.table);
@@ -276,8 +276,8 @@ impl Transaction {
         self.push(m)
     }
 
-    /// Creates a named set or map with its elements. If one with the same type exists, the elements are added
-    /// to it.
+    /// Creates and populates a named set or map. If it already exists with the same type, only adds the
+    /// elements.
     pub fn set(&mut self, name: &str, set: &Set) -> &mut Self {
         self.write_set(name, set, 0);
         self

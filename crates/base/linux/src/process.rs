@@ -21,7 +21,7 @@ pub struct Child {
     pub pidfd: OwnedFd,
 }
 
-/// The process in which [`clone`] returned.
+/// Indicates whether [`clone`] returned in the parent or the child.
 #[derive(Debug)]
 pub enum Cloned {
     /// The parent, with a handle to the new child.
@@ -68,7 +68,7 @@ fn clone_with(flags: u64, exit_signal: libc::c_int, cgroup: Option<BorrowedFd<'_
     args.pidfd = (&raw mut pidfd) as u64;
     args.exit_signal = u64::from(exit_signal.cast_unsigned());
     // SAFETY: without CLONE_VM the child has its own copy of memory and stack, so both processes can return
-    // here. args and pidfd live through the call.
+    // here. `args` and `pidfd` outlive the call.
     let result = unsafe { libc::syscall(libc::SYS_clone3, &raw const args, size_of::<libc::clone_args>()) };
     match result {
         0 => Ok(Cloned::Child),
@@ -116,7 +116,7 @@ impl ExecStrings {
 /// Executes `path` in the current process (execve(2)). Returns only on failure.
 pub fn exec(path: &CStr, args: &ExecStrings, env: &ExecStrings) -> io::Error {
     let (args, env) = (args.pointers(), env.pointers());
-    // SAFETY: both arrays end with a null pointer and their strings live through the call.
+    // SAFETY: both arrays are null-terminated and their strings outlive the call.
     unsafe { libc::execve(path.as_ptr(), args.as_ptr(), env.as_ptr()) };
     io::Error::last_os_error()
 }
@@ -179,7 +179,7 @@ pub fn place_fd(fd: BorrowedFd<'_>, number: RawFd) -> io::Result<()> {
         rustix::io::fcntl_setfd(fd, rustix::io::FdFlags::empty())?;
         return Ok(());
     }
-    // SAFETY: dup2 replaces at most the descriptor with this number, which the caller asked for.
+    // SAFETY: dup2 replaces only file descriptor `number`, as the caller requested.
     let result = unsafe { libc::dup2(fd.as_raw_fd(), number) };
     if result == number { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
@@ -469,7 +469,7 @@ fn parse_start_time(stat: &str) -> Option<u64> {
     // 3, num_threads 20, starttime 22).
     let mut fields = stat.get(stat.rfind(')')? + 2..)?.split(' ');
     let (state, threads) = (fields.next()?, fields.nth(16)?.parse::<u32>().ok()?);
-    // The state is that of the main thread, which may exit long before the others.
+    // The state describes only the main thread, which may exit long before the other threads.
     if matches!(state, "Z" | "X") && threads <= 1 {
         return None;
     }

@@ -4,7 +4,7 @@
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-/// struct fsxattr of linux/fs.h.
+/// `struct fsxattr` from linux/fs.h.
 #[repr(C)]
 #[derive(Default)]
 struct Attributes {
@@ -93,7 +93,7 @@ pub fn limit(file: BorrowedFd<'_>, project: u32, bytes: u64) -> io::Result<()> {
 /// Fails if the filesystem does not support project IDs or the caller may not change them.
 pub fn assign(dir: BorrowedFd<'_>, project: u32) -> io::Result<()> {
     let call = |request, attributes: &mut Attributes| {
-        // SAFETY: both requests take a struct fsxattr, which lives through the call.
+        // SAFETY: both ioctls take a struct fsxattr, and the argument outlives the call.
         let result = unsafe { libc::ioctl(dir.as_raw_fd(), request, std::ptr::from_mut(attributes)) };
         if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     };

@@ -45,7 +45,7 @@ pub enum RootError {
         #[source]
         source: io::Error,
     },
-    /// The path has no last component that could be created or removed (it is empty, or ends in `..`).
+    /// The path is empty or ends in `..`, so it has no final component to create or remove.
     #[error("cannot {operation} {} beneath {}: the path has no file name", path.display(), root.display())]
     NoName {
         /// The failed action.

@@ -45,7 +45,7 @@ pub struct SchedulerAttributes {
 /// Fails if the attributes are invalid, require a missing `CAP_SYS_NICE`, or fail deadline admission control.
 pub fn set_scheduler(mut attributes: SchedulerAttributes) -> io::Result<()> {
     attributes.size = size_of::<SchedulerAttributes>() as u32;
-    // SAFETY: the structure has the layout of the first version of sched_attr and lives through the call.
+    // SAFETY: the struct matches the first version of sched_attr and outlives the call.
     let result = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
@@ -114,8 +114,8 @@ fn range(text: &str) -> Option<RangeInclusive<usize>> {
 /// Fails if `cpus` contains no online CPU that the thread's cpuset allows.
 pub fn set_affinity(cpus: &BitList) -> io::Result<()> {
     let size = cpus.words.len() * size_of::<u64>();
-    // SAFETY: the kernel reads `size` bytes of the words, which live through the call. On the architectures
-    // that this crate supports, its masks are little-endian words of the same size.
+    // SAFETY: the kernel reads `size` bytes from the mask, which outlives the call. On all supported
+    // architectures, kernel masks use little-endian words of the same size.
     let result = unsafe { libc::syscall(libc::SYS_sched_setaffinity, 0, size, cpus.words.as_ptr()) };
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
@@ -136,13 +136,13 @@ pub fn reset_affinity() -> io::Result<()> {
 ///
 /// Fails if `mode` is invalid, `nodes` is invalid for that mode, or the kernel lacks NUMA support.
 pub fn set_memory_policy(mode: u32, nodes: &BitList) -> io::Result<()> {
-    // The kernel expects the number of bits plus one (BUGS of set_mempolicy(2)). Without nodes it expects a
-    // null pointer.
+    // The kernel expects the number of bits plus one (see BUGS in set_mempolicy(2)), or a null pointer for an
+    // empty node list.
     let (pointer, bits) = match nodes.words.as_slice() {
         [] => (std::ptr::null(), 0),
         words => (words.as_ptr(), words.len() * 64 + 1),
     };
-    // SAFETY: the kernel reads at most `bits` - 1 bits of the list, which lives through the call.
+    // SAFETY: the kernel reads at most `bits` - 1 bits of the list, which outlives the call.
     let result = unsafe { libc::syscall(libc::SYS_set_mempolicy, mode, pointer, bits) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

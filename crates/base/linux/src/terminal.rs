@@ -15,9 +15,9 @@ use rustix::{
 /// The two ends of a pseudo-terminal.
 #[derive(Debug)]
 pub struct Terminal {
-    /// The end that the monitor reads and writes.
+    /// The master side, used by the monitor.
     pub master: OwnedFd,
-    /// The end that the process uses.
+    /// The slave side, used by the process.
     pub slave: OwnedFd,
 }
 

@@ -140,7 +140,7 @@ pub fn new_network(owner: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     UnshareTask::new(Some(owner.as_raw_fd()), Namespaces::NETWORK, c"/proc/self/ns/net").run(|_| Ok(()))
 }
 
-/// Creates a copy of the caller's mount namespace that is owned by a new user namespace.
+/// Copies the caller's mount namespace. The copy is owned by a new user namespace.
 pub(crate) fn new_unprivileged_mount_ns() -> io::Result<OwnedFd> {
     UnshareTask::new(None, Namespaces::USER | Namespaces::MOUNT, c"/proc/self/ns/mnt").run(|_| Ok(()))
 }

@@ -44,7 +44,7 @@ pub struct Endpoint {
     pub mac: String,
     /// DNS names that resolve to this endpoint.
     pub names: Vec<String>,
-    /// DNS names for other containers that only this container can look up.
+    /// DNS aliases for other containers, visible only to this container.
     #[serde(default)]
     pub links: BTreeMap<String, String>,
     /// Requested gateway priority.

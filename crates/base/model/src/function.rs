@@ -57,11 +57,11 @@ pub struct Function {
 /// The error returned for invalid function labels.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidFunction {
-    /// The label with this key is set without [`LABEL`].
+    /// The given label is set without [`LABEL`].
     #[error("label {0} requires the label {LABEL}")]
     MissingLabel(String),
     /// This value is not an [`IoFormat`].
-    #[error("label {LABEL}: {0:?} is neither stdio nor cgi")]
+    #[error("label {LABEL}: expected stdio or cgi, not {0:?}")]
     Format(String),
     /// This timeout is not a positive duration.
     #[error("label {LABEL}.timeout: {0:?} is not a positive duration such as 30s")]

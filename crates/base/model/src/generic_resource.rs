@@ -64,7 +64,7 @@ impl GenericResource {
     }
 }
 
-/// A generic resource with its own name.
+/// A generic resource identified by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NamedResource {

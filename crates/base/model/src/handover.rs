@@ -26,7 +26,7 @@ const SECOND: i64 = 1_000_000_000;
 /// The error returned for invalid handover labels.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidHandover {
-    /// This entry of the socket list does not parse.
+    /// A socket list entry is malformed.
     #[error("label {SOCKETS_LABEL}: invalid socket {0:?}: expected a value such as 8080 or game=7777/udp")]
     Socket(String),
     /// This socket name is invalid.
@@ -35,13 +35,13 @@ pub enum InvalidHandover {
          without colons or spaces"
     )]
     SocketName(String),
-    /// Two sockets have this port.
+    /// Two sockets use the same port.
     #[error("label {SOCKETS_LABEL}: port {0} is listed twice")]
     DuplicatePort(Port),
     /// The socket list is too long.
     #[error("label {SOCKETS_LABEL}: at most {MAX_SOCKETS} sockets are allowed")]
     TooManySockets,
-    /// The setting with this name is given without [`LABEL`].
+    /// The given setting requires [`LABEL`], which is not set.
     #[error("label {LABEL}.{0} requires the label {LABEL}")]
     MissingLabel(String),
     /// The value of [`LABEL`] does not parse.

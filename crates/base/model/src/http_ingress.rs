@@ -85,7 +85,7 @@ impl HttpIngressService {
     }
 }
 
-/// One task that accepts requests.
+/// A backend task that accepts requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpIngressTask {
     /// Task ID.

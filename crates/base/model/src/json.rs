@@ -226,7 +226,7 @@ impl<'de> Visitor<'de> for AnyValueVisitor {
     }
 
     fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
-        // JSON has no infinite numbers.
+        // JSON cannot represent non-finite numbers.
         Ok(serde_json::Number::from_f64(value).map_or(Value::Null, Value::Number))
     }
 

@@ -3,7 +3,7 @@
 use crate::shared::Shared;
 use serde::{Deserialize, Serialize};
 
-/// An item of a list that is sorted by unique keys.
+/// An element of a list sorted by unique key.
 pub trait Keyed: Clone + PartialEq {
     /// The type of the keys.
     type Key: Ord + Clone + Serialize + serde::de::DeserializeOwned + std::fmt::Debug + PartialEq;

@@ -48,7 +48,7 @@ pub struct OverlayNetwork {
     /// network. They are reachable only locally, because no tunnel entry points to them.
     #[serde(rename = "gateway", with = "one_or_many")]
     pub gateways: Vec<IpAddr>,
-    /// MTU, if the user set one. The default is the underlay's minus 50.
+    /// User-configured MTU. Defaults to the underlay MTU minus 50.
     #[serde(default)]
     pub mtu: Option<u32>,
     /// Whether the network is isolated from external networks.

@@ -8,7 +8,7 @@ pub const VXLAN: u16 = 4789;
 pub const PROBE: u16 = 7946;
 /// TCP port on which reverse proxies relay requests to each other.
 pub const RELAY: u16 = 7946;
-/// TCP port to which the firewall redirects connections for services that are scaled to zero.
+/// TCP port that receives redirected connections for services scaled to zero.
 pub const WAKE: u16 = 4789;
 /// Loopback TCP port of `gantry dashboard`.
 pub const DASHBOARD: u16 = 9321;
@@ -23,7 +23,7 @@ pub const ALL: &[(u16, &str, &str, &str)] = &[
     (CLUSTER, "TCP", "Other nodes", "Cluster management and Raft, over mutual TLS. Set with `--listen-addr` of `swarm init` and `swarm join`"),
     (VXLAN, "UDP", "Other nodes", "Overlay networks and the routing mesh (VXLAN, unencrypted). Set with `swarm init --data-path-port`"),
     (PROBE, "UDP", "Other nodes", "Connectivity probes"),
-    (RELAY, "TCP", "Routing mesh", "HTTP requests that a reverse proxy relays to the node of a task. They travel inside VXLAN from 198.18.0.0/15, so only a firewall on the node itself sees this port"),
+    (RELAY, "TCP", "Routing mesh", "HTTP requests that a reverse proxy relays to the node of a task. They travel inside VXLAN from 198.18.0.0/16, so only a firewall on the node itself sees this port"),
     (WAKE, "TCP", "Local redirects", "Holds connections to a service that is scaled to zero until a task starts"),
     (DASHBOARD, "TCP", "Loopback", "`gantry dashboard`, on the client machine. Set with `--port`"),
     (OIDC_REDIRECT, "TCP", "Loopback", "OpenID Connect redirect of `gantry login`, on the client machine"),

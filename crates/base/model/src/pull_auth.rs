@@ -1,11 +1,10 @@
-//! Credentials for pulling the image of a task on the cluster's nodes.
+//! Registry credentials that nodes use to pull a task's image.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The value of the `X-Registry-Auth` header that a client sent with a service: base64 of Docker's
-/// `AuthConfig`.
+/// The `X-Registry-Auth` header submitted with a service: Docker's `AuthConfig`, base64-encoded.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct PullAuth(String);

@@ -149,7 +149,7 @@ pub enum InvalidSetting {
     /// The value is outside this range.
     #[error("must be {0}")]
     OutOfRange(&'static str),
-    /// The guaranteed bandwidth with this key exceeds its limit.
+    /// The given bandwidth guarantee exceeds the corresponding limit.
     #[error("must not exceed {0}-limit")]
     AboveLimit(&'static str),
 }
@@ -286,7 +286,7 @@ impl Display for QosClassUsage {
             part("out", self.outward, outward.promised, outward.limit, rate::format),
             part("disk/s", self.disk_rate, 0, class.disk_rate, mebibytes),
             part("iops", self.disk_iops, 0, class.disk_iops, |count| count.to_string()),
-            (class.disk_latency > 0).then(|| format!("disk latency within {latency}")),
+            (class.disk_latency > 0).then(|| format!("disk latency target {latency}")),
             (class.cpu_shares > 0)
                 .then(|| format!("cpu {:.0}% ({} shares)", self.cpus * 100.0, class.cpu_shares)),
             part("memory", self.memory, class.memory_protection, 0, mebibytes),

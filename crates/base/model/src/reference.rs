@@ -78,7 +78,7 @@ impl Reference {
                 (rest, Some(Digest::parse(digest).map_err(|e| InvalidReference::Digest(shown(), e))?))
             }
         };
-        // A colon after the last slash separates the tag; one before it belongs to the registry's port.
+        // A colon after the last slash starts the tag. An earlier colon starts the registry port.
         let name_end = rest.rfind('/').map_or(0, |slash| slash + 1);
         let (name, tag) = match rest[name_end..].find(':') {
             None => (rest, None),
@@ -228,7 +228,7 @@ fn valid_component(component: &str) -> bool {
     if !bytes.first().is_some_and(|b| letter(*b)) || !bytes.last().is_some_and(|b| letter(*b)) {
         return false;
     }
-    // Everything between two letters or digits must be a valid separator.
+    // Every run of non-alphanumeric characters must be a valid separator.
     component
         .split(|c: char| c.is_ascii_lowercase() || c.is_ascii_digit())
         .all(|separator| matches!(separator, "" | "." | "_" | "__") || separator.bytes().all(|b| b == b'-'))

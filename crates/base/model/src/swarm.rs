@@ -8,15 +8,15 @@ use crate::{empty_as_none, is_zero, nullable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The highest cluster feature version that this release supports, and the version of new clusters.
+/// The highest cluster feature version supported by this release. New clusters start at this version.
 ///
-/// An upgraded cluster keeps its version, and writes only what the previous release can read, until an
-/// operator raises it.
+/// An upgraded cluster keeps its feature version until an operator raises it. Until then, all data is written
+/// in formats that the previous release can read.
 ///
-/// | version | adds |
+/// | Version | Adds |
 /// |---|---|
 /// | 0 | the formats of commit 1108bca9 |
-/// | 1 | resources as objects of the store |
+/// | 1 | resources as store objects |
 pub const FEATURE_VERSION: u32 = 1;
 
 /// The cluster (Docker API: `ClusterInfo`).
@@ -87,7 +87,7 @@ pub struct SwarmSpec {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct OrchestrationConfig {
-    /// Number of old tasks that are kept for each slot; `None` means 5.
+    /// Number of old tasks to retain per slot. Defaults to 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task_history_retention_limit: Option<i64>,
 }
@@ -99,9 +99,9 @@ pub struct RaftConfig {
     /// Number of log entries between snapshots.
     #[serde(deserialize_with = "nullable")]
     pub snapshot_interval: u64,
-    /// Number of old snapshots that are kept.
+    /// Number of old snapshots to retain.
     pub keep_old_snapshots: Option<u64>,
-    /// Number of entries that are kept for slow followers.
+    /// Number of log entries to retain for slow followers.
     #[serde(deserialize_with = "nullable")]
     pub log_entries_for_slow_followers: u64,
     /// Number of ticks without leader contact before a follower starts an election.

@@ -245,7 +245,7 @@ impl Task {
     }
 }
 
-/// A local volume of a task. Managers send it with the task, and nodes report it with the task's container.
+/// A task's local volume, included in both the manager's task assignment and the node's container report.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskVolume {

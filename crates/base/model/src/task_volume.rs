@@ -247,7 +247,7 @@ impl Task {
 
     /// Returns the volume names and host paths to which the task can write data.
     pub fn writable_data(&self) -> BTreeSet<String> {
-        // A call to a resident job has no container of its own.
+        // An invocation of a resident job has no container of its own.
         let (replica, mounts) =
             (self.replica(), if self.call().is_some() { &[] } else { self.spec.mounts() });
         let named: Vec<String> = mounts.iter().filter_map(|mount| replica.source(mount)).collect();

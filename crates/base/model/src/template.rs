@@ -76,7 +76,7 @@ enum Node {
     Range { key: Option<String>, item: Option<String>, over: Pipeline, body: Vec<Node>, otherwise: Vec<Node> },
 }
 
-/// Commands, each of which passes its result to the next.
+/// A sequence of commands, each piping its result into the next.
 type Pipeline = Vec<Vec<Operand>>;
 
 /// A function name or argument in a command.

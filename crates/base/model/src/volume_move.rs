@@ -19,7 +19,7 @@ string_enum! {
     Stopping = "stopping",
     /// The target copies the remaining changes, and verifies its copy.
     Syncing = "syncing",
-    /// The volumes are bound to the target, which turns its copies into volumes.
+    /// The volumes are now bound to the target node, which promotes its copies to regular volumes.
     Publishing = "publishing",
     /// The services start on the target.
     Starting = "starting",
@@ -66,7 +66,7 @@ pub struct MoveAssignment {
     pub id: String,
     /// Current phase.
     pub phase: MovePhase,
-    /// Whether this node is the source. Otherwise it is the target.
+    /// True if this node is the source, false if it is the target.
     pub is_source: bool,
     /// The other node.
     pub peer: NodeId,
@@ -93,14 +93,14 @@ pub struct MoveReport {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MoveEvent {
-    /// The current pass over a volume has advanced.
+    /// Progress update for the current copy pass.
     Progress {
         /// Bytes processed so far.
         copied: u64,
         /// Total size in bytes of the files that this pass reads.
         total: u64,
     },
-    /// The copy is close enough to the original that the services can stop.
+    /// The copy has nearly caught up with the source, so the services can be stopped.
     Copied,
     /// The final pass completed with no writers on the source. The copy is verified and flushed to disk.
     Synced,

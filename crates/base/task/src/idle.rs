@@ -9,8 +9,8 @@ pub fn work_ended() {
     WORK_ENDED.notify_one();
 }
 
-/// Waits for the next call of [`work_ended`], or returns at once if there was one since the last wait. Only
-/// one task may wait.
+/// Waits for the next call to [`work_ended`]. Returns immediately if it was called since the last wait.
+/// Supports only one waiter.
 pub async fn wait_for_work_ended() {
     WORK_ENDED.notified().await;
 }

@@ -150,7 +150,7 @@ pub struct Exporter {
     pub http: Config,
 }
 
-/// Exports the queued records until `stop`. Records that the collector does not accept are dropped with a
+/// Exports queued records until `stop` is canceled. Records rejected by the collector are dropped with a
 /// warning.
 pub async fn export(exporter: Exporter, stop: CancellationToken) {
     let Some(queue) = RECORDS.get() else { return };

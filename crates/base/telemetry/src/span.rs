@@ -201,8 +201,8 @@ pub fn carried<F: Future>(work: F) -> impl Future<Output = F::Output> {
     }
 }
 
-/// Serves an HTTP request as a server span. `route` is the path with placeholders. A `traceparent` header
-/// makes the span part of the client's trace.
+/// Wraps an HTTP request handler in a server span. `route` is the path template. If the request has a
+/// `traceparent` header, the span joins the client's trace.
 pub async fn server<A, B, F>(
     route: &str,
     request: Request<A>,

@@ -80,7 +80,7 @@ pub struct GlobalFlags {
     #[arg(short, long, action = ArgAction::Version)]
     version: Option<bool>,
     /// Print usage
-    #[arg(long, global = true, action = ArgAction::HelpShort)]
+    #[arg(long, global = true, display_order = usize::MAX, action = ArgAction::HelpShort)]
     help: Option<bool>,
 }
 

@@ -180,7 +180,7 @@ pub enum Command {
     Attach(container::attach::Arguments),
     /// Create a new image from a container's changes
     Commit(container::commit::Arguments),
-    /// Copy files/folders between a container and the local filesystem
+    /// Copy files and directories between a container and the local filesystem
     Cp(container::cp::Arguments),
     /// Create a new container
     #[command(override_usage = "gantry create [OPTIONS] IMAGE [COMMAND] [ARG...]")]

@@ -5,10 +5,11 @@
 use clap::Command;
 use std::collections::BTreeMap;
 
-/// Paragraphs of a comment and a command line. Each appears in the help of the command that it runs.
+/// Help examples, one per paragraph: a comment followed by a command line. Each example is shown in the help
+/// of the command it runs.
 const EXAMPLES: &str = include_str!("help/examples.txt");
 
-/// Headings of the top-level help with their commands. All others are listed last, as in Docker's help.
+/// Top-level help headings and their commands. Ungrouped commands are listed last, as in Docker.
 const GROUPS: &[(&str, &str)] = &[
     ("Common Commands", "run exec ps build pull push images login logout version info"),
     ("Application Commands", "up down deploy releases rollback compose job"),

@@ -80,7 +80,7 @@ impl View {
         self.step(id, status, current, total);
     }
 
-    /// Shows the status of an object, with a bar unless `total` is 0 bytes.
+    /// Shows an object's status, with a progress bar if `total` (in bytes) is nonzero.
     pub fn step(&mut self, id: &str, status: &str, current: u64, total: u64) {
         if self.bars.is_some() && !id.is_empty() && !is_pull_heading(status) {
             return self.bar(id, status, current, total);

@@ -604,7 +604,7 @@ pub(crate) fn number<T: std::str::FromStr>(
     value.parse().map_err(|_| bad(name, value, expected))
 }
 
-/// Parses a duration, which may be in days: `30d`.
+/// Parses a duration. Also accepts days, such as `30d`.
 pub(crate) fn age(name: &str, value: &str) -> Result<std::time::Duration, SettingsError> {
     let days = value.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
     match days {

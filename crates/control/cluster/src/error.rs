@@ -42,8 +42,8 @@ pub struct Error {
     pub kind: ErrorKind,
     /// Complete user-facing message. Matches Docker's wording where Docker has an equivalent.
     pub message: String,
-    /// Whether this is [`Error::no_leader`]. It is not a kind, because the previous release cannot parse new
-    /// kinds.
+    /// Whether this is [`Error::no_leader`]. This is a flag rather than an [`ErrorKind`] variant because the
+    /// previous release cannot parse new variants.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_no_leader: bool,
 }

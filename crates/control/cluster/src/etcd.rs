@@ -318,7 +318,7 @@ impl Backend for Etcd {
 
     async fn hand_over(&self) -> Result<()> {
         if !self.can_lose(&self.shared.id) {
-            return Err(Error::precondition("no other manager can take over the leadership"));
+            return Err(Error::precondition("no other manager can take over as leader"));
         }
         self.shared.change(|view| view.resting = Instant::now() + self.shared.lease_life());
         self.shared.notify.notify_one();

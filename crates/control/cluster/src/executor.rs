@@ -251,7 +251,7 @@ impl ImageSource {
             async move {
                 let client = ImagesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
                 let mut parts = { client }.fetch(request).await?.into_inner();
-                // The first part shows whether the manager has the image.
+                // The first message indicates whether the manager has the image.
                 let first = parts.message().await?;
                 Ok((first, parts))
             }
@@ -281,13 +281,13 @@ pub struct TaskContext {
 /// Runs one task. Every method is idempotent.
 #[async_trait]
 pub trait TaskController: Send + Sync {
-    /// Looks for a container from an earlier run of the daemon. It must not change anything.
+    /// Looks for a container left by a previous daemon run. Must not have side effects.
     async fn adopt(&self) -> Adopted;
 
-    /// Pulls the image and creates the container, but does not start it. After an error the task is rejected.
+    /// Pulls the image and creates the container without starting it. An error marks the task as rejected.
     async fn prepare(&self) -> Result<(), TaskError>;
 
-    /// Starts the container. Returns once it runs and, if it has a health check, is healthy.
+    /// Starts the container and waits until it is running and has passed its health check, if any.
     async fn start(&self) -> Result<(), TaskError>;
 
     /// Waits for the container to exit and returns its status. Fails if it was stopped for being unhealthy.
@@ -297,7 +297,7 @@ pub trait TaskController: Send + Sync {
     /// nothing to stop.
     async fn stop(&self) -> Result<(), TaskError>;
 
-    /// Removes the container and everything that belongs to it. Stops it first if necessary.
+    /// Removes the container and its associated resources, stopping it first if necessary.
     async fn remove(&self) -> Result<(), TaskError>;
 
     /// Returns whether the failed step was interrupted by the node rather than caused by the task.
@@ -311,7 +311,7 @@ pub trait TaskController: Send + Sync {
         None
     }
 
-    /// Waits until the condition of the container differs from `known`, and returns the new one.
+    /// Waits until the container's condition differs from `known`, and returns the new condition.
     async fn next_condition(&self, _known: Option<TaskCondition>) -> Option<(TaskCondition, String)> {
         std::future::pending().await
     }

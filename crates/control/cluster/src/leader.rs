@@ -26,7 +26,7 @@ pub fn register(controllers: &Controllers) {
     controllers.register(|_| resources::ResourceCollector::default());
 }
 
-/// Waits for leadership, then runs the controllers, until the manager stops.
+/// Runs the controllers whenever this manager is the leader. Returns when the manager stops.
 pub async fn run(manager: Manager, controllers: Controllers) {
     let stopped = manager.stopped();
     loop {
@@ -36,8 +36,8 @@ pub async fn run(manager: Manager, controllers: Controllers) {
                 () = stopped.cancelled() => return,
             }
         }
-        // A new leader has every committed entry in its log, but may not have applied all of them yet. Once
-        // this empty batch is applied, so are the entries before it.
+        // A new leader has every committed entry in its log, but may not have applied them all. The empty
+        // batch acts as a barrier for all earlier entries.
         match manager.store.propose(Vec::new()).await {
             Ok(index) => manager.sessions.leads_from(index),
             Err(_) => {

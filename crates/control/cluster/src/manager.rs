@@ -156,8 +156,8 @@ impl Manager {
     async fn serve(self, listener: Listener, credentials: Credentials, executor: Arc<dyn Executor>) {
         let (incoming, accepting) =
             listen::accept(listener, credentials, stream_handler(&executor), self.stop.clone());
-        // `shutdown` must wait for the listener to close, because the next manager binds the same address at
-        // once.
+        // `shutdown` must wait for the listener to close, because the next manager immediately binds the same
+        // address.
         self.spawn(accepting);
         let identity =
             proto::identity_server::IdentityServer::new(identity::IdentityService::new(self.clone()));
@@ -357,8 +357,8 @@ impl ForwardError {
             // A former leader rejects the request before executing it.
             return if error.kind == ErrorKind::Unavailable { Self::Retryable } else { Self::Final(error) };
         }
-        // There was no connection (refused, absent, or lost during the handshake), so nothing can have been
-        // executed.
+        // The connection was never established (refused, absent, or lost during the handshake), so the write
+        // cannot have run.
         if never_connected(status) {
             return Self::Retryable;
         }

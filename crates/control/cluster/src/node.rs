@@ -183,7 +183,8 @@ struct Shared {
 }
 
 impl Node {
-    /// Starts the node with its settings and identity: first the manager, if it is one, then the agent.
+    /// Starts the node with the given settings and identity. On manager nodes, the manager starts before the
+    /// agent.
     pub fn start(
         config: ClusterConfig,
         settings: Settings,

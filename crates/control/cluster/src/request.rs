@@ -56,7 +56,7 @@ pub enum Request {
     Job {
         name: String,
         action: JobAction,
-        /// The jobs whose runs [`JobAction::RunFailed`] may repeat; `None` for all.
+        /// The jobs that [`JobAction::RunFailed`] may rerun. `None` allows all jobs.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         allowed: Option<Vec<ServiceId>>,
     },
@@ -104,7 +104,7 @@ pub enum Request {
         resource: Box<RawResource>,
         mode: PutMode,
     },
-    /// Writes only the status, if the resource still has the version in its metadata.
+    /// Updates only the status, provided the stored version matches the version in the metadata.
     PutStatus(Box<RawResource>),
     RemoveResource(ResourceKey),
     Deploy(Box<Submission>),
@@ -212,7 +212,7 @@ pub enum Reply {
     Attached { task: Box<Task>, network: Box<gantry_model::network::Network> },
 }
 
-/// A reply, with the index that a client has to wait for to read its own write.
+/// A reply and the log index a client must wait for to get read-your-writes consistency.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Outcome {
     /// Log index at which the write is visible.

@@ -111,7 +111,7 @@ impl Store {
         own.checked_add(SignedDuration::from_millis(self.clock_offset())).unwrap_or(own)
     }
 
-    /// Waits until this node has applied the entry with this index.
+    /// Waits until this node has applied the log entry at `index`.
     pub async fn wait_applied(&self, index: u64, limit: Duration) -> Result<()> {
         let mut applied = self.watch();
         let reached = tokio::time::timeout(limit, applied.wait_for(|now| *now >= index)).await;

@@ -87,7 +87,7 @@ pub struct Acme {
     pub http: Arc<Config>,
 }
 
-/// Keeps a [`Certificate`] resource and a valid certificate for each hostname that needs one.
+/// Maintains a [`Certificate`] resource and a valid certificate for each hostname that requires one.
 pub struct AcmeController {
     acme: Arc<Acme>,
     /// The order in progress. Orders run one at a time because they share the account.

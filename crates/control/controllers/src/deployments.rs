@@ -26,7 +26,7 @@ impl DeploymentController {
 impl Controller for DeploymentController {
     const NAME: &'static str = "deployments";
     const IS_CPU_BOUND: bool = true;
-    // Services are checked against quotas and ports, as when a client writes them.
+    // Services go through the same quota and port checks as client writes.
     const IS_EXCLUSIVE: bool = true;
     type Observation = Ids;
     type Effect = Infallible;

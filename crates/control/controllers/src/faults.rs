@@ -72,7 +72,7 @@ pub struct Round {
 
 impl Controller for FaultController {
     const NAME: &'static str = "faults";
-    /// `None` if no fault runs, or if the nodes cannot be polled.
+    /// `None` if no fault is active or the nodes cannot be polled.
     type Observation = Option<Inventories>;
     type Effect = Round;
 

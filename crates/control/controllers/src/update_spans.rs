@@ -50,7 +50,7 @@ pub struct UpdateSpans {
 impl Controller for UpdateSpans {
     const NAME: &'static str = "update-spans";
     type Observation = ();
-    /// A service, with the start and the end of its update.
+    /// A service and the start and end times of its update.
     type Effect = (Arc<Service>, (Timestamp, Timestamp));
 
     async fn observe(&mut self, _: &Term) -> gantry_cluster::Result<()> {

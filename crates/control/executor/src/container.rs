@@ -48,7 +48,7 @@ pub fn restart_count(view: &gantry_engine::ContainerView) -> u32 {
 #[derive(Debug, thiserror::Error)]
 pub enum SpecError {
     /// The task has no container spec.
-    #[error("task {0} has no container specification")]
+    #[error("task {0} has no container spec")]
     NoContainer(String),
     /// A template is invalid.
     #[error(transparent)]

@@ -193,7 +193,7 @@ impl Controller {
                 }
             })
             .collect();
-        // Replacing a container that a user has stopped would start it.
+        // Do not replace a container stopped by a user, because the replacement would start running.
         if ends.next().await.is_none()
             || self.engine.containers.wait_until(id.as_str(), |view| !self.stays_stopped(view)).await.is_err()
         {
@@ -372,7 +372,8 @@ impl Controller {
         }
     }
 
-    /// Keeps users from starting the container again, because a successor may get its addresses and its data.
+    /// Prevents users from restarting the container, because a successor may take over its addresses and
+    /// data.
     async fn disable(&self, id: &ContainerId) {
         let service = &self.context.task.service_name;
         let command = match self.lifecycle() {
@@ -613,7 +614,7 @@ impl Controller {
     async fn begin(&self) -> Result<(), TaskError> {
         let view = self.needed()?;
         if !self.is_prepared.load(Ordering::Relaxed) {
-            // The agent does not prepare a container that an earlier daemon has created.
+            // The agent skips `prepare` for containers created by a previous daemon.
             self.identify_volumes(&view).await?;
         }
         let task = &self.context.task;
@@ -704,7 +705,7 @@ impl Controller {
     }
 }
 
-/// Renames a container to the name of its task.
+/// Frees a container's name by renaming the container after its task.
 async fn free_name(engine: &Engine, holder: &ContainerView) -> Result<(), gantry_engine::Error> {
     let (id, task) =
         (holder.id.as_str(), holder.spec.program.labels.get(LABEL_TASK_NAME).map_or("", String::as_str));
@@ -716,12 +717,12 @@ async fn free_name(engine: &Engine, holder: &ContainerView) -> Result<(), gantry
 }
 
 fn is_unhealthy(view: &ContainerView) -> bool {
-    // A paused container is shown as unhealthy, but is not checked.
+    // A paused container is reported as unhealthy even though its health check is not running.
     view.state.status == ContainerStatus::Running
         && view.state.health.as_ref().is_some_and(|health| health.status == HealthStatus::Unhealthy)
 }
 
-/// Returns the failure of an unhealthy container, with the output of its last check.
+/// Builds the failure for an unhealthy container, including the last health check output.
 fn unhealthy(view: &ContainerView) -> Failure {
     let last = view.state.health.as_ref().and_then(|health| health.log.last());
     Failure::Unhealthy { output: last.map(|check| check.output.trim().to_owned()).unwrap_or_default() }
@@ -781,7 +782,7 @@ impl TaskController for Controller {
         self.has_run.store(true, Ordering::Relaxed);
         let view = Box::new(self.needed()?);
         if view.state.status == ContainerStatus::Running {
-            // An earlier daemon may have started it.
+            // A previous daemon may have started the container.
             Box::pin(self.open(&view)).await?;
         }
         let (id, owners, has_check) = (view.id.clone(), owners(&view), view.spec.program.health.is_some());

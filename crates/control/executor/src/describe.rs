@@ -1,4 +1,4 @@
-//! This node's description for the managers.
+//! Builds the node description reported to the managers.
 
 use gantry_engine::Engine;
 use gantry_linux::host::Host;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
-    #[error("task {0} has no container specification")]
+    #[error("task {0} has no container spec")]
     NoSpec(TaskId),
     #[error("image {name} was not found on this node or on any manager")]
     NoImage { name: String, source: PullError },

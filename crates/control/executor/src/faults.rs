@@ -1,5 +1,5 @@
-//! Fault injection on one node (docs/guides/fault-injection.md). The leader decides; this module runs the injector
-//! processes.
+//! Fault injection on one node (docs/guides/fault-injection.md). The leader decides; this module runs the
+//! injector processes.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 pub struct FaultAgent {
     /// The node's name.
     pub name: String,
-    /// The containers that faults target.
+    /// The engine that runs the target containers.
     pub engine: Engine,
     /// Cluster handle, used to read the cluster time.
     pub cluster: Cluster,

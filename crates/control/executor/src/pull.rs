@@ -193,7 +193,7 @@ fn is_for(auth: &AuthConfig, reference: &Reference) -> bool {
     }
 }
 
-/// Converts the API's credentials for the images crate.
+/// Converts API credentials to the type used by the images crate.
 pub fn registry_auth(auth: AuthConfig) -> RegistryAuth {
     RegistryAuth {
         username: auth.username,

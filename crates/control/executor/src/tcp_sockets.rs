@@ -44,7 +44,7 @@ pub fn inbound_connections(pid: i32) -> u64 {
 /// Returns the TCP connection and loopback packet counters for the network namespace of `pid`.
 pub fn traffic(pid: i32) -> Traffic {
     let read = |name: &str| std::fs::read_to_string(format!("/proc/{pid}/net/{name}")).unwrap_or_default();
-    // Two lines: the names, and the values.
+    // A line of field names is followed by a line of values.
     let snmp = read("snmp");
     let mut tcp = snmp.lines().filter_map(|line| line.strip_prefix("Tcp:")).map(str::split_whitespace);
     let counts: Vec<(&str, &str)> =

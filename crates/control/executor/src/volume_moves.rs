@@ -76,7 +76,7 @@ struct ActiveMove {
     assignment: MoveAssignment,
     /// Canceled when the move ends or the agent stops.
     cancel: CancellationToken,
-    /// Cancels the pass that the source is sending. It sends one at a time.
+    /// Cancels the source's current copy pass. Only one pass runs at a time.
     pass: Arc<Mutex<CancellationToken>>,
 }
 
@@ -96,8 +96,7 @@ impl VolumeMoves {
         Self { engine, puller, active: watch::Sender::default() }
     }
 
-    /// Creates, renames and removes the directories and fences that the moves need. Copies run in the
-    /// background.
+    /// Reconciles directories and fences with the assigned moves. Data is copied in the background.
     pub async fn follow(&self, moves: &[MoveAssignment], client: &MoveClient) -> Result<(), TaskError> {
         let before = self.active.borrow().clone();
         for (id, old) in &before {
@@ -175,7 +174,7 @@ impl VolumeMoves {
         Ok(())
     }
 
-    /// Sends one pass to the node that has opened a stream.
+    /// Sends one copy pass to the peer on `stream`.
     pub async fn serve(self, stream: NodeStream) {
         let peer = stream.peer().clone();
         if let Err(error) = self.send(stream, &peer).await {
@@ -200,7 +199,7 @@ impl VolumeMoves {
         request: &PassRequest,
     ) -> Result<(Export, CancellationToken), MoveError> {
         let mut active = self.active.subscribe();
-        // The target may get its assignment first.
+        // The target may receive its assignment before this node does.
         let allowed = async {
             let moves = active.wait_for(|moves| find_allowed(moves, peer, request).is_some()).await.ok()?;
             find_allowed(&moves, peer, request)
@@ -263,7 +262,7 @@ async fn deliver(client: MoveClient, id: String, event: MoveEvent) {
     }
 }
 
-/// The target's task for one move, from its first pass to its last.
+/// The task on the target node that receives all copy passes of a move.
 struct Receiver {
     /// The assignment as of the start of this task.
     assignment: MoveAssignment,
@@ -287,11 +286,11 @@ impl Receiver {
     }
 
     async fn copy(&self) -> Result<(), TaskError> {
-        // An earlier daemon may have reported this already, so the copies must not change.
+        // A previous daemon may have already reported completion, so the copies must not change.
         if self.copies.iter().all(|copy| copy.lock().is_complete()) {
             return Ok(());
         }
-        // The checksums were lost with the daemon, and the services must not wait for a whole new copy.
+        // The daemon restart lost the checksums, and a full recopy would keep the services down too long.
         if self.assignment.phase != MovePhase::Copying {
             return Err(MoveError::Restarted.into());
         }

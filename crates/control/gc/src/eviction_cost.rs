@@ -82,7 +82,7 @@ pub fn kept_volume(stock: &VolumeGcInfo, settings: &Settings) -> Option<Eviction
     // Check the name too, because users can put Docker's anonymous-volume label on a named volume.
     let is_anonymous =
         stock.volume.anonymous && gantry_model::id::ContainerId::parse(&stock.volume.name).is_ok();
-    let reasons = [(!is_anonymous, "it has a name"), (!stock.containers.is_empty(), "a container uses it")];
+    let reasons = [(!is_anonymous, "it has a name"), (!stock.containers.is_empty(), "in use by a container")];
     let kept = Some(unless(reasons, EvictionCost::Scratch)).filter(|worth| *worth != EvictionCost::Scratch);
     kept.or_else(|| by_label(&stock.volume.labels, settings))
 }
@@ -114,7 +114,7 @@ pub fn image(stocked: &ImageUsage, settings: &Settings) -> EvictionCost {
     let is_replaceable = !remote.is_empty() && image.repo_tags.iter().all(|tag| remote.contains(tag));
     let is_careful = !is_replaceable && !settings.also.contains(&ExtraTarget::Images);
     let reasons = [
-        (stocked.is_busy, "a build, pull or push uses it"),
+        (stocked.is_busy, "in use by a build, pull or push"),
         (stocked.is_sibling, "it is a platform variant of another image"),
         (is_careful && !image.is_dangling(), "its tag is not known to exist in a registry"),
         (is_careful && image.record.parent.is_some(), "it was committed from a container"),

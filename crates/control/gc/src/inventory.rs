@@ -89,7 +89,7 @@ async fn volume(
         dir.is_some_and(|dir| bound.iter().any(|path| path.starts_with(&dir)))
     };
     let kept = kept.or_else(|| {
-        is_bound().then(|| EvictionCost::Kept("a container or a volume mounts it by its path".to_owned()))
+        is_bound().then(|| EvictionCost::Kept("its path is mounted by a container or volume".to_owned()))
     });
     let contents = match (&kept, sizes) {
         (Some(_), Sizes::OfCandidates) => Contents::Elsewhere,
@@ -128,7 +128,7 @@ fn cached(
         CacheRecordKind::CacheMount | CacheRecordKind::Context => (kept.is_busy, kept.size, Vec::new()),
     };
     let worth =
-        if is_busy { EvictionCost::Kept("a build uses it".to_owned()) } else { EvictionCost::Replaceable };
+        if is_busy { EvictionCost::Kept("in use by a build".to_owned()) } else { EvictionCost::Replaceable };
     Some(Resource { size, parts, ..resource(Kind::BuildCache, kept.id, kept.description, worth, kept.used) })
 }
 

@@ -1,4 +1,5 @@
-//! Garbage collection of unused images, containers, volumes and build cache records (docs/guides/garbage-collection.md).
+//! Garbage collection of unused images, containers, volumes and build cache records
+//! (docs/guides/garbage-collection.md).
 //!
 //! A [`Collector`] runs periodically, when disk usage exceeds the high watermark, before a pull that would
 //! not fit, and on request. Only one run is active at a time. [`watch`] drives automatic runs, [`collect`]

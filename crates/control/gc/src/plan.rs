@@ -111,7 +111,7 @@ impl Disposition {
             Disposition::Goes(Cause::Age(age)) => format!("unused for more than {}", span(*age)),
             Disposition::Goes(Cause::CacheSize) => "the build cache is too large".to_owned(),
             Disposition::Goes(Cause::Disk) => "disk space is low".to_owned(),
-            Disposition::CouldGo => "nothing uses it".to_owned(),
+            Disposition::CouldGo => "not in use".to_owned(),
             Disposition::Stays(reason) => reason.clone(),
         }
     }
@@ -194,7 +194,7 @@ fn each_by_itself(resources: &mut [Resource], settings: &Settings, now: Timestam
         let users: Vec<_> = resource.containers.iter().map(|id| containers.get(id)).collect();
         resource.used = users.iter().flatten().map(|(used, _)| *used).fold(resource.used, Timestamp::max);
         if users.iter().any(|user| user.is_none_or(|(_, fate)| matches!(fate, Disposition::Stays(_)))) {
-            return Disposition::Stays("a container uses it".to_owned());
+            return Disposition::Stays("in use by a container".to_owned());
         }
         match by_age(resource, settings, now) {
             Disposition::Goes(_) if users.iter().flatten().any(|(_, fate)| *fate == Disposition::CouldGo) => {
@@ -218,13 +218,13 @@ fn by_age(resource: &Resource, settings: &Settings, now: Timestamp) -> Dispositi
     let least = match (&resource.eviction_cost, age) {
         (EvictionCost::Kept(reason), _) => return Disposition::Stays(reason.clone()),
         (_, Some(age)) if unused >= age => return Disposition::Goes(Cause::Age(age)),
-        (EvictionCost::Data, None) => return Disposition::Stays("it has files".to_owned()),
+        (EvictionCost::Data, None) => return Disposition::Stays("it contains files".to_owned()),
         (EvictionCost::Data, Some(age)) => age,
         (EvictionCost::Scratch, _) => settings.scratch_min_age,
         (EvictionCost::Replaceable, _) => settings.min_age,
     };
     if unused < least {
-        Disposition::Stays(format!("used within {}", span(least)))
+        Disposition::Stays(format!("used in the last {}", span(least)))
     } else {
         Disposition::CouldGo
     }

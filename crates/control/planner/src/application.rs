@@ -1,7 +1,7 @@
-//! Deployments of applications, and their releases.
+//! Application deployments and releases.
 //!
-//! The API server admits a deployment, and the leader stores it with [`submit`]. From then on [`Deployer`]
-//! needs only the store, so the deployment finishes even if the client and the leader are gone.
+//! The API server admits a deployment, and the leader stores it with [`submit`]. From then on, [`Deployer`]
+//! depends only on the store, so the deployment survives client disconnects and leader changes.
 
 mod deployer;
 pub mod order;
@@ -107,7 +107,7 @@ pub fn submit(
     if let Some(key) = Some(secret_key(state, name)).filter(|key| !key.0.is_empty()) {
         spec.secret_key = key;
     }
-    // The pins are in this batch, so that no task is placed without them.
+    // Write the pins in the same batch, so no task is placed before they exist.
     let mut ids = Ids::new(*Digest::from_content(id.as_str().as_bytes()).as_bytes());
     let pins = pin::plan(state, name, &spec, &submission.origin, now, &mut ids);
     let mut changes = pins.map_err(|error| ValidationError::Precondition(error.to_string()))?.changes;
@@ -126,7 +126,7 @@ pub fn submit(
     status.deployments.drain(..status.deployments.len().saturating_sub(MAX_DEPLOYMENTS));
 
     let mut new = RawResource::new(Application::KIND, name, &spec).with_status(&status);
-    // A stored value that no longer parses is replaced, so that it does not block deployments.
+    // Overwrite an unparsable stored value so that it cannot block deployments.
     let stored = state.resources().raw(&ResourceKey::new(Application::KIND, name));
     match stored {
         Some(stored) => new.metadata = stored.metadata.clone(),

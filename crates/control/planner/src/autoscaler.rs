@@ -109,7 +109,7 @@ impl Autoscaler {
         now: Timestamp,
     ) -> Option<Scale> {
         if service.spec.is_stopped() {
-            // The time until the next start must not count as idle time.
+            // Time spent stopped must not count as idle time.
             *self = Self::default();
             return None;
         }

@@ -45,7 +45,7 @@ pub enum Change {
 }
 
 impl Change {
-    /// Creates an object that must not exist.
+    /// Returns a change that creates an object. The object must not already exist.
     pub fn create(object: Object) -> Self {
         Self::Put { object, expect: Precondition::Absent }
     }
@@ -83,7 +83,7 @@ pub enum Precondition {
     Any,
     /// The object must not exist.
     Absent,
-    /// The object must exist in exactly this version.
+    /// The object must exist at exactly this version.
     At(Version),
 }
 

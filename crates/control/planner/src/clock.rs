@@ -30,8 +30,8 @@ pub fn offset<'m>(
     noticeable(std::cmp::min_by_key(low, high, |clock| (clock + skew(own)).abs()))
 }
 
-/// Returns the changes that store the measured skews, in milliseconds, where they differ from the stored
-/// ones.
+/// Returns changes that update each stored clock skew that differs from its measured value. Skews are in
+/// milliseconds.
 pub fn record_skews(state: &State, skews: &[(NodeId, i64)]) -> Vec<Change> {
     let record = |(id, skew): &(NodeId, i64)| {
         let node = state.node(id).filter(|node| (skew - node.clock_skew).abs() >= TOLERANCE_MILLIS)?;

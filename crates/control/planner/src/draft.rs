@@ -157,7 +157,7 @@ impl<'p> Draft<'p> {
         }
     }
 
-    /// Sets the observed status of a task whose node cannot report it.
+    /// Sets a task's observed status when its node cannot report one.
     pub fn observe(&mut self, task: &TaskId, state: TaskState, message: &str, err: &str) {
         let status = TaskStatus {
             timestamp: Some(self.now),

@@ -52,10 +52,10 @@ pub fn service_updated(
     updated
         .update_status
         .take_if(|status| status.state != UpdateState::Updating || spec.is_stopped() || is_transient(&spec));
-    // An automatic rollback must not return to a spec whose own update has not completed.
+    // An automatic rollback must not revert to a spec that was never fully rolled out.
     let keeps_previous = updated.update_status.is_some()
         && spec.update_config.as_ref().is_some_and(|it| it.failure_action() == FailureAction::Rollback);
-    // Scaling is not part of the update in progress, so a rollback of that update must not undo it.
+    // Scaling is independent of the in-progress update and must survive its rollback.
     if keeps_previous && !new_tasks && spec.mode != service.spec.mode {
         updated.previous_spec.iter_mut().for_each(|previous| previous.mode = spec.mode);
     }
@@ -82,8 +82,8 @@ fn with_start_version(old: &Service, mut new: Service) -> Service {
     new
 }
 
-/// Copies the registry credentials of `from`, unless `spec` has some. Clients never see them, so they cannot
-/// send them back.
+/// Copies registry credentials from `from` if `spec` has none. Credentials are never returned to clients, so
+/// updates cannot echo them.
 pub fn inherit_pull_auth(spec: &mut ServiceSpec, from: Option<&ServiceSpec>) {
     if let Some(container) = spec.task_template.container_spec.as_mut().filter(|it| it.pull_auth.is_none()) {
         container.pull_auth =

@@ -42,7 +42,7 @@ pub enum Eligibility {
     Open,
     /// The node is paused or unresponsive. It keeps an existing task but gets no new one.
     Kept,
-    /// The node must not have a task.
+    /// The node must not run a task of the service.
     Closed,
 }
 

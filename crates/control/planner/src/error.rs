@@ -50,7 +50,7 @@ pub enum ValidationError {
         /// Number of matching objects.
         matches: usize,
     },
-    /// Another object has the name.
+    /// The name is already in use.
     #[error("{}", name_conflict(kind, name))]
     NameConflict {
         /// Object kind, such as `service`.

@@ -71,7 +71,7 @@ pub fn dead_nodes(state: &State, evidence: &Evidence) -> BTreeSet<NodeId> {
             .map(|(witness, _)| witness)
             .collect();
         let others = answering.len() - usize::from(answering.contains(id));
-        // A single witness may itself be the one that is cut off.
+        // A lone witness may itself be partitioned.
         !evidence.heard.contains(id)
             && accusers.len() >= 2
             && accusers.contains(&evidence.leader)

@@ -15,7 +15,7 @@ impl Ids {
             *word = bytes.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
         }
         if words == [0; 4] {
-            // The generator can never leave the all-zero state.
+            // An all-zero state would make the generator produce only zeros.
             words[0] = 0x9e37_79b9_7f4a_7c15;
         }
         let mut ids = Self(words);

@@ -249,7 +249,7 @@ pub struct Indexes {
     pub open_runs: NumberSet,
     /// Handles of the runs with a pending webhook notification.
     pub unnotified_runs: NumberSet,
-    /// Published ports, with the services that publish them and in which mode.
+    /// The publishing services and their publish modes, by port.
     pub ports: Arc<BTreeMap<(Transport, u16), BTreeMap<ServiceId, PublishMode>>>,
     /// Tasks and addresses in use, by network.
     pub networks: Table<NetworkUse>,
@@ -389,8 +389,7 @@ impl Indexes {
     /// Updates the indexes after a change to a service.
     pub fn service(&mut self, index: u64, handle: Handle, old: Option<&Service>, new: Option<&Service>) {
         self.service_uses(handle, old, new);
-        // The labels alone would not do as a key: the parsers also read the mode, constraints and resource
-        // limits.
+        // Comparing labels is not enough: the parsers also read the mode, constraints and resource limits.
         let is_same_spec = old.zip(new).is_some_and(|(old, new)| old.spec == new.spec);
         if !is_same_spec && let Some(service) = new.or(old) {
             self.service_labels(handle, &service.id, new.and_then(|new| ParsedLabels::parse(&new.spec)));
@@ -415,7 +414,7 @@ impl Indexes {
         self.service_stack(handle, old, new);
         self.service_ports(old, new);
         self.accounts.service(old, new);
-        // New addresses are marked first, so that an address which stays in use is never free in between.
+        // Mark new addresses first, so a retained address is never temporarily free.
         for (service, mark) in [(new, Mark::Use), (old, Mark::Free)] {
             for vip in service.iter().flat_map(|service| &service.endpoint.virtual_ips) {
                 self.mark(&vip.network_id, &vip.addr, mark);
@@ -423,7 +422,7 @@ impl Indexes {
         }
     }
 
-    /// Replaces the parsed labels of a service, and updates the indexes that are derived from them.
+    /// Replaces a service's parsed labels and updates the derived indexes.
     fn service_labels(&mut self, handle: Handle, id: &ServiceId, new: Option<Arc<ParsedLabels>>) {
         let old = match &new {
             Some(new) => self.labels.set(handle, Arc::clone(new)),
@@ -528,8 +527,8 @@ impl Indexes {
         }
     }
 
-    /// Updates the indexes after a change to a network. The addresses of its tasks stay as they are, because
-    /// a network with tasks is neither deleted nor given another subnet.
+    /// Updates the indexes after a network change. Task addresses are unaffected, because a network with
+    /// tasks cannot be deleted or change its subnet.
     pub fn network(&mut self, index: u64, old: Option<&ClusterNetwork>, new: Option<&ClusterNetwork>) {
         self.networks_touched = index;
         match new {

@@ -62,7 +62,7 @@ pub(crate) fn scheduler_of(spec: &ServiceSpec) -> Option<&str> {
 pub(crate) fn reconcile(draft: &mut Draft<'_>, service: &Service) {
     let job = match &draft.state.labels(&service.id).job {
         Some(Ok(spec)) => Job { service, spec: Arc::clone(spec) },
-        // The record and the runs stay as they are, so that the job continues once its labels are corrected.
+        // Keep the record and runs, so the job resumes once its labels are fixed.
         Some(Err(_)) => return,
         None => return forget(draft, &service.id),
     };

@@ -46,8 +46,8 @@ pub trait Admission: Resource {
     /// Whether Gantry writes these resources itself, so that clients can only read and remove them.
     const IS_MANAGED: bool = false;
 
-    /// Checks a write, and returns the changes to other objects that belong in the same batch. `state`
-    /// already contains `new`.
+    /// Validates a write and returns related changes to commit in the same batch. `state` already contains
+    /// `new`.
     ///
     /// # Errors
     ///
@@ -62,7 +62,7 @@ pub trait Admission: Resource {
         Ok(Vec::new())
     }
 
-    /// Returns the names of the services that prevent a removal.
+    /// Returns the names of the services that block removal of the resource.
     fn users(_state: &State, _name: &str) -> Vec<String> {
         Vec::new()
     }
@@ -104,7 +104,7 @@ impl Admission for Volume {
                  volume move --cancel {name}`"
             )));
         }
-        // A copy that was made before the writer stopped would lack its last writes.
+        // A copy taken while the writer is still running would miss its final writes.
         match old.filter(|old| old.node_id != *node).and_then(|old| volume::writer(state, name, &old.node_id))
         {
             Some((task, node)) => Err(ValidationError::Precondition(format!(
@@ -126,7 +126,7 @@ impl Admission for Silence {
         if new.spec.is_expired(now) {
             let (name, end) = (&new.metadata.name, new.spec.ends_at);
             return error::spec(format!(
-                "invalid silence {name}: EndsAt: {end} has passed; the cluster's time is {now:.0}"
+                "invalid silence {name}: EndsAt: {end} is in the past (the cluster time is {now:.0})"
             ));
         }
         Ok(Vec::new())
@@ -168,7 +168,7 @@ impl Admission for FaultPolicy {
 impl Admission for Class {
     /// Updates the services that use the class, since each holds a copy of its values.
     fn admit(state: &State, new: Typed<'_, Self>, _: Option<&Self>, now: Timestamp) -> Result<Vec<Change>> {
-        // Each update counts in the quota that the next one is checked against.
+        // Apply updates cumulatively, so each quota check includes the earlier updates.
         let (mut next, mut changes) = (state.clone(), Vec::new());
         for service in qos_class::behind(state, &new.spec.values) {
             let spec =
@@ -194,7 +194,7 @@ impl Admission for Class {
     }
 }
 
-/// A kind of resource, with its type erased.
+/// A type-erased resource kind.
 #[derive(Debug)]
 pub struct Kind {
     /// Name of the kind, from [`Resource::KIND`].
@@ -247,7 +247,7 @@ impl Kind {
         })
     }
 
-    /// Returns the error for a resource of this kind that does not exist.
+    /// Returns the not-found error for a resource of this kind.
     pub fn not_found(&self, name: &str) -> ValidationError {
         ValidationError::NoSuchResource { noun: self.noun, name: name.to_owned() }
     }
@@ -325,7 +325,7 @@ pub fn put(state: &State, wanted: &RawResource, mode: PutMode, now: Timestamp) -
     Ok(is_changed.then_some(put).into_iter().chain(others).collect())
 }
 
-/// Returns the change that writes the status of `read`, and nothing else.
+/// Returns a change that updates only the status of the resource `read`.
 ///
 /// # Errors
 ///
@@ -385,7 +385,7 @@ pub fn collect_garbage(state: &State, now: Timestamp) -> Vec<Change> {
     if changes.is_empty() { upgrade::convert(state) } else { changes }
 }
 
-/// Returns the stored resources that this release cannot parse, and that therefore have no effect.
+/// Returns the stored resources this release cannot parse. Such resources have no effect.
 pub fn invalid(state: &State) -> impl Iterator<Item = (ResourceKey, FieldError)> {
     state.resources().iter().filter_map(|stored| {
         let kind =

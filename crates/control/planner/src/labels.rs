@@ -1,10 +1,10 @@
-//! The parsed labels of a stored service: its job, autoscaling and function settings.
+//! Job, autoscaling and function settings parsed from a stored service's labels.
 //!
-//! [`State`](crate::State) parses them when a service's spec is written or a snapshot is loaded. They are
-//! never stored. Labels that were valid when they were written may not parse after an upgrade or a restore,
-//! so errors are kept.
+//! [`State`](crate::State) parses the labels when a service spec is written or a snapshot is loaded. The
+//! results are never persisted. Parse errors are retained because previously valid labels may become invalid
+//! after an upgrade or restore.
 //!
-//! Handover, QoS class and owner labels are not here, because validation copies their values into the task
+//! Handover, QoS class and owner labels are excluded because validation copies their values into the task
 //! template.
 
 use crate::autoscaler::Policy;
@@ -14,14 +14,13 @@ use gantry_model::service::ServiceSpec;
 use std::error::Error;
 use std::sync::Arc;
 
-/// One group of labels: `None` if the service has none of them, and otherwise their value or the parser's
-/// error.
+/// The parse result for a group of labels, or `None` if the service has no labels in the group.
 pub type Setting<T> = Option<Result<Arc<T>, Arc<ParseError>>>;
 
-/// The error of one of the parsers. It is only reported, so its type does not matter.
+/// A label parse error. It is type-erased because it is only ever displayed.
 pub type ParseError = dyn Error + Send + Sync;
 
-/// The settings in the labels of a service and of its containers.
+/// Settings parsed from service and container labels.
 #[derive(Debug)]
 pub struct ParsedLabels {
     /// Job settings from `gantry.job.*`.
@@ -32,11 +31,11 @@ pub struct ParsedLabels {
     pub function: Setting<Function>,
 }
 
-/// The value for a service without such labels.
+/// The value for a service with no job, autoscaling or function labels.
 pub(crate) static NO_LABELS: ParsedLabels = ParsedLabels { job: None, autoscaling: None, function: None };
 
 impl ParsedLabels {
-    /// Parses the labels. Returns `None` if the spec has none of them.
+    /// Parses the labels. Returns `None` if the spec has no relevant labels.
     pub(crate) fn parse(spec: &ServiceSpec) -> Option<Arc<Self>> {
         let labels = Self {
             job: setting(JobSpec::from_service(spec)),
@@ -47,12 +46,12 @@ impl ParsedLabels {
             .then(|| Arc::new(labels))
     }
 
-    /// Returns the job settings, unless the service is not a job or they do not parse.
+    /// Returns the job settings, if present and valid.
     pub fn valid_job(&self) -> Option<&Arc<JobSpec>> {
         self.job.as_ref()?.as_ref().ok()
     }
 
-    /// Returns the autoscaling policy, unless the service has none or it does not parse.
+    /// Returns the autoscaling policy, if present and valid.
     pub fn valid_autoscaling(&self) -> Option<&Arc<Policy>> {
         self.autoscaling.as_ref()?.as_ref().ok()
     }
@@ -68,7 +67,7 @@ impl ParsedLabels {
         self.valid_job().into_iter().flat_map(|job| &job.after)
     }
 
-    /// Returns the first error, if any labels do not parse.
+    /// Returns the first parse error, if any.
     pub(crate) fn error(&self) -> Option<&ParseError> {
         error(&self.job).or(error(&self.autoscaling)).or(error(&self.function))
     }

@@ -46,7 +46,7 @@ pub fn fence(state: &State, node: &NodeId, now: Timestamp) -> Vec<Change> {
         err: "its node is not responding and the lease has expired".to_owned(),
         ..TaskStatus::default()
     };
-    // A container that a user has stopped stays stopped.
+    // Containers stopped by a user remain stopped.
     let changes = held.map(|task| Change::Status {
         task: task.id.clone(),
         status: TaskStatus { condition: task.status.condition, ..status.clone() },

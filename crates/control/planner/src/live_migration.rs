@@ -1,4 +1,5 @@
-//! Live migration of a running task, with its memory and addresses, to another node (docs/guides/live-updates.md).
+//! Live migration of a running task, with its memory and addresses, to another node
+//! (docs/guides/live-updates.md).
 //!
 //! A task never changes nodes, so a migration creates a target task with the same addresses. The target is
 //! prepared but occupies no slot and receives no traffic. After a manager transfers the memory, one batch

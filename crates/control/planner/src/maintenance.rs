@@ -1,4 +1,4 @@
-//! Maintenance windows: scheduled periods during which nodes are drained (docs/guides/quotas.md).
+//! Maintenance windows: scheduled periods during which nodes are drained (docs/guides/maintenance.md).
 //!
 //! ```text
 //!  active ─► paused ─► drained ─────────────────► active

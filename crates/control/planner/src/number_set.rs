@@ -75,7 +75,7 @@ impl NumberSet {
         self.chunks.partition_point(|chunk| chunk.last().is_none_or(|last| *last < number))
     }
 
-    /// Adds a number that is greater than all others.
+    /// Appends a number, which must exceed every number in the set.
     fn append(&mut self, number: u32) -> bool {
         let chunks = Arc::make_mut(&mut self.chunks);
         match chunks.last_mut().filter(|chunk| chunk.len() < MAX_CHUNK_LEN) {

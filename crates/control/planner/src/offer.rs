@@ -1,4 +1,5 @@
-//! Mesos-style resource offers, which let external schedulers place their own tasks (docs/guides/quotas.md).
+//! Mesos-style resource offers, which let external schedulers place their own tasks
+//! (docs/guides/custom-schedulers.md).
 //!
 //! - `capacity` computes the resources available to an owner.
 //! - `session` generates a subscriber's events: offers, rescinds and task updates.

@@ -27,7 +27,7 @@ impl Default for Quota {
 
 impl gantry_resources::Resource for Quota {
     const KIND: &'static str = "quota";
-    const DESCRIPTION: &'static str = "Limits on the CPUs, memory, storage and services of an owner";
+    const DESCRIPTION: &'static str = "Per-owner limits on CPUs, memory, storage and services";
     const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::Setting;
     type Spec = gantry_resources::Settings;
     type Status = ();

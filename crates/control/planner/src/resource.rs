@@ -47,7 +47,7 @@ impl StoredResource {
         Self { raw, parsed: OnceLock::new() }
     }
 
-    /// Parses the spec and the status, or returns the earlier result.
+    /// Parses the spec and status, caching the result.
     ///
     /// # Errors
     ///
@@ -55,7 +55,7 @@ impl StoredResource {
     ///
     /// # Panics
     ///
-    /// Panics if the resource was read as another type before.
+    /// Panics if the resource was previously read as a different type.
     pub fn typed<R: Resource>(&self) -> Result<Typed<'_, R>, FieldError> {
         let raw = &self.raw;
         let parse = || -> Parsed<R> {
@@ -91,7 +91,7 @@ impl Resources {
         self.of_kind(R::KIND).get(name)?.typed().ok()
     }
 
-    /// Returns the resources of a kind that parse, in arbitrary order.
+    /// Returns all resources of kind `R` in arbitrary order, skipping any that fail to parse.
     pub fn all<R: Resource>(&self) -> impl Iterator<Item = Typed<'_, R>> {
         self.of_kind(R::KIND).iter().filter_map(|stored| stored.typed().ok())
     }

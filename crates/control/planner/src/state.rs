@@ -139,12 +139,12 @@ impl State {
         self.services.listed(Some(&self.indexes.persistent))
     }
 
-    /// Returns the services and jobs whose stack label has this value.
+    /// Returns the services and jobs in the stack `name`.
     pub(crate) fn services_of_stack(&self, name: &str) -> impl Iterator<Item = &Arc<Service>> {
         self.services.listed(self.indexes.by_stack.get(name).map(|stack| &stack.services))
     }
 
-    /// Returns the parsed labels of a service. They are empty if the service does not exist.
+    /// Returns a service's parsed labels, or empty labels if the service does not exist.
     pub fn labels(&self, id: &ServiceId) -> &ParsedLabels {
         let labels = self.services.handle(id.as_str()).and_then(|handle| self.indexes.labels.get(handle));
         labels.map_or(&NO_LABELS, Arc::as_ref)
@@ -698,7 +698,7 @@ pub fn moves_forward(from: &TaskStatus, to: &TaskStatus) -> bool {
 pub(crate) struct Placement<'p> {
     /// The chosen node.
     pub node: &'p NodeId,
-    /// The addresses, if the task had none.
+    /// Network attachments to assign if the task has none yet.
     pub attachments: Vec<NetworkAttachment>,
     /// Timestamp for the task's status.
     pub now: Time,

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A task that has run for this long was healthy, so its failure is not part of an earlier crash loop.
+/// Uptime after which a task is considered healthy, so a later failure does not extend an earlier crash loop.
 const HEALTHY_RUN: Duration = Duration::from_secs(10 * 60);
 
 /// Returns whether the managers consider a node responsive. Tasks on unresponsive nodes receive no requests.
@@ -67,7 +67,7 @@ pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
     status
 }
 
-/// Returns the newest task of each slot of a service, without the slots that are being removed.
+/// Returns the newest task in each of a service's slots, skipping slots that are being removed.
 pub fn latest_tasks<'s>(state: &'s State, service: &Service) -> Vec<&'s Task> {
     let mut slots: BTreeMap<(u64, Option<&NodeId>), &Task> = BTreeMap::new();
     for task in state.tasks_of_service(&service.id).filter(|task| task.desired_state < TaskState::Remove) {
@@ -86,7 +86,7 @@ pub fn finished_tasks<'s>(state: &'s State, service: &Service) -> Vec<&'s Task> 
     // A restart sets the desired state and creates the successor in one batch.
     let has_succeeded =
         |task: &Task| task.status.state == TaskState::Complete && task.desired_state == TaskState::Shutdown;
-    // Most services have no such task, and need no grouping by slot.
+    // Fast path: most services have no successfully completed task, so skip grouping by slot.
     if !state.tasks_of_service(&service.id).any(|task| has_succeeded(task)) || is_server(state, service) {
         return Vec::new();
     }
@@ -107,7 +107,7 @@ fn is_server(state: &State, Service { spec, .. }: &Service) -> bool {
         && !dependencies.any(|entry| entry.starts_with(&awaited))
 }
 
-/// Returns the task that began the current streak of failures in the slot of `task`.
+/// Returns the first task in the current failure streak of `task`'s slot.
 pub fn first_failure<'s>(state: &'s State, service: &Service, task: &Task) -> Option<&'s Task> {
     let is_by_node = service.spec.mode.is_by_node();
     let in_slot =

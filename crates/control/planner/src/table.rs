@@ -95,7 +95,7 @@ impl<T: Keyed> Table<T> {
         self.get(key).is_some()
     }
 
-    /// Inserts an object. Returns the one that it replaced.
+    /// Inserts an object and returns the replaced object, if any.
     pub fn insert(&mut self, object: Arc<T>) -> Option<Arc<T>> {
         self.put(object).1
     }
@@ -137,7 +137,7 @@ impl<T: Keyed> Table<T> {
         handles.into_iter().flat_map(NumberSet::iter).filter_map(|handle| self.at(handle))
     }
 
-    /// Removes an object, and returns it with the handle that it had.
+    /// Removes an object and returns it with its former handle.
     pub(crate) fn take(&mut self, key: &str) -> Option<(Handle, Arc<T>)> {
         let handle = self.handle(key)?;
         Some((handle, self.remove_at(handle)?))
@@ -148,7 +148,7 @@ impl<T: Keyed> Table<T> {
         self.objects.get_mut(handle)
     }
 
-    /// Inserts an object. Returns its handle, and the object that it replaced.
+    /// Inserts an object and returns its handle and the replaced object, if any.
     pub(crate) fn put(&mut self, object: Arc<T>) -> (Handle, Option<Arc<T>>) {
         let hash = Hash::from_key(object.key());
         if let Some((handle, _)) = self.find(object.key(), hash) {
@@ -287,7 +287,7 @@ impl<T> Default for TableBuilder<T> {
 }
 
 impl<T: Keyed> TableBuilder<T> {
-    /// Adds an object. Returns the handle that it will have.
+    /// Adds an object and returns its handle in the finished table.
     pub fn push(&mut self, object: Arc<T>) -> Handle {
         self.0.push((Hash::from_key(object.key()), object));
         Handle::try_from(self.0.len() - 1).unwrap_or(Handle::MAX)
@@ -320,7 +320,7 @@ impl<T: Keyed> TableBuilder<T> {
     }
 }
 
-/// The hash of a key. Its upper half selects the bucket, and its lower half identifies the key there.
+/// A key's hash. The upper half selects the bucket, and the lower half identifies the key within the bucket.
 #[derive(Clone, Copy)]
 struct Hash(u64);
 

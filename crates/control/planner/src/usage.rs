@@ -44,13 +44,13 @@ pub enum User {
     Job(String),
     /// The previous spec of the service with this name.
     Rollback(String),
-    /// The move of the volume with this name.
+    /// A move of the named volume.
     Move(String),
     /// A service of a retained release.
     Release {
         /// The name of the release.
         name: String,
-        /// The name of its application.
+        /// The name of the release's application.
         application: String,
         /// The name of the service.
         service: String,
@@ -181,7 +181,7 @@ fn joins(spec: &ServiceSpec, target: &str) -> bool {
     spec.effective_networks().iter().any(|network| network.target == target)
 }
 
-/// Returns the users of a network of the cluster, services and jobs first.
+/// Returns the users of a cluster network, with services and jobs first.
 pub fn network(state: &State, network: &ClusterNetwork) -> impl Iterator<Item = User> {
     let network = &network.network;
     let refers =
@@ -266,7 +266,7 @@ fn images(state: &State, names: &BTreeSet<String>) -> Users {
     found
 }
 
-/// Returns all names under which a node may have an image.
+/// Returns every name under which a node may store an image.
 fn forms(text: &str) -> Vec<String> {
     let mut forms = vec![text.to_owned(), format!("sha256:{text}")];
     let Ok(name) = Reference::parse(text).map(Reference::with_default_tag) else { return forms };
@@ -278,7 +278,8 @@ fn forms(text: &str) -> Vec<String> {
 /// The set of volume users to consider.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub enum Scope {
-    /// All, including rollbacks, replicas that were scaled away, and services that use another node's volume.
+    /// All users, including rollback specs, scaled-down replicas, and services that use another node's
+    /// volume.
     All,
     /// Only services and jobs that mount this node's volume under their current spec, including stopped ones.
     Current,
@@ -350,8 +351,8 @@ pub(crate) fn volume_record(state: &State, name: &str) -> Vec<User> {
     volumes(state, &record.spec.node_id, &names, Scope::Current).into_values().collect()
 }
 
-/// Decides which of its volumes a node may remove. Returns the changes that remove their records, and the
-/// users of the others.
+/// Determines which volumes a node may remove. Returns changes that delete the unused volumes' records, along
+/// with the users of the volumes still in use.
 pub fn release_volumes(
     state: &State,
     node: &NodeId,

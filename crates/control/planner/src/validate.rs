@@ -39,7 +39,7 @@ fn check_dns_name(name: &str) -> Result<(), ValidationError> {
     Ok(())
 }
 
-/// Returns why an object cannot be removed if releases are among its users.
+/// Returns the reason an object cannot be removed if a release still uses it.
 fn needed_by_releases(kind: &str, name: &str, users: &[User]) -> Option<String> {
     let releases = users.iter().filter_map(|user| match user {
         User::Release { name, .. } => Some(name.as_str()),

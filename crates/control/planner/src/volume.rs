@@ -85,7 +85,7 @@ pub enum Unavailable {
         /// The node's hostname.
         hostname: String,
     },
-    /// There is no record, and several nodes have data under the name.
+    /// The volume has no record, and several nodes have data under its name.
     #[error("volume {volume} exists on several nodes: {}; choose one with `gantry volume bind {volume} NODE`", .hostnames.join(", "))]
     Ambiguous {
         /// The name of the volume.
@@ -96,7 +96,7 @@ pub enum Unavailable {
     /// Two volumes of the task are on different nodes.
     #[error("its volumes are on different nodes: {} on {}, and {} on {}; move them to one node with `gantry volume move VOLUME NODE`", .0[0].0, .0[0].1, .0[1].0, .0[1].1)]
     Split(Box<[(String, String); 2]>),
-    /// There is no record, and a node that may have the volume runs the previous release.
+    /// The volume has no record and may be on a node that runs the previous release.
     #[error(
         "volume {volume} may be on node {hostname}, which has not reported its volumes; upgrade that node \
          or run `gantry volume bind {volume} NODE`"
@@ -125,7 +125,7 @@ pub enum Unavailable {
 struct Need {
     /// Volume name on the node or, for a host path, the record name that the replicas share.
     name: String,
-    /// The name of its record, which may not exist yet.
+    /// The name of the volume record, which may not exist yet.
     record: String,
 }
 
@@ -156,8 +156,8 @@ pub(crate) fn data_id<'n>(node: &'n Node, name: &str) -> Option<&'n str> {
     }
 }
 
-/// Returns the mount points of a service's anonymous volumes, except those at which `template` mounts
-/// something else.
+/// Returns the mount points of a service's anonymous volumes, excluding paths overridden by mounts in
+/// `template`.
 fn anonymous_paths<'s>(service: &'s Service, template: &'s TaskSpec) -> impl Iterator<Item = &'s String> {
     service.anonymous_volumes.iter().filter(|path| {
         let mount =
@@ -173,8 +173,8 @@ pub(crate) fn is_exclusive(service: &Service) -> bool {
         && (has_anonymous || exclusive_source(&service.spec).is_some())
 }
 
-/// Returns a volume or host path that only one container writes to. If several replicas write to the same
-/// one, the user has declared that they can share it.
+/// Returns a volume or host path with a single writer. A source configured with several writing replicas is
+/// assumed to be safe to share.
 pub(crate) fn exclusive_source(spec: &ServiceSpec) -> Option<&str> {
     let template = &spec.task_template;
     let is_shared = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. }) && !is_spread(spec);
@@ -251,7 +251,7 @@ fn needs(state: &State, task: &Task) -> Vec<Need> {
     host_paths.into_iter().map(|name| (name, false)).chain(volumes).map(need).collect()
 }
 
-/// Returns the names of the records of a task's volumes. Some may not exist yet.
+/// Returns the record names for a task's volumes. Some records may not exist yet.
 pub(crate) fn record_names(state: &State, task: &Task) -> Vec<String> {
     needs(state, task).into_iter().map(|need| need.record).collect()
 }
@@ -299,7 +299,7 @@ pub fn locate_service(state: &State, spec: &ServiceSpec) -> Result<Option<Locati
     locate(state, &first_task(state, spec))
 }
 
-/// Returns the names of the records that a service needs for its first replica and for its current tasks.
+/// Returns the volume record names needed by a service's first replica and current tasks.
 pub fn service_records(state: &State, service: &Service) -> BTreeSet<String> {
     if !has_bound_volumes(service) {
         return BTreeSet::new();
@@ -333,7 +333,7 @@ fn eligible<'s>(state: &'s State, task: &Task) -> impl Iterator<Item = &'s Arc<N
     state.nodes().iter().filter(is_eligible)
 }
 
-/// Returns the only node on which a waiting task can run, if it has one.
+/// Returns the node a pending task is restricted to, if any.
 pub(crate) fn required_node(state: &State, task: &Task) -> Option<NodeId> {
     let own = Some(&task.node_id).filter(|node| !node.is_empty()).cloned();
     own.or_else(|| Some(locate(state, task).ok()??.node.id.clone()))
@@ -439,7 +439,7 @@ fn last_node<'s>(state: &'s State, task: &Task) -> Option<&'s Arc<Node>> {
     state.node(&attempts.rfind(|attempt| attempt.started_at.is_some())?.node_id)
 }
 
-/// Returns all records of a volume name.
+/// Returns all records for the named volume.
 pub(crate) fn records<'s>(state: &'s State, name: &'s str) -> impl Iterator<Item = Typed<'s, Volume>> {
     state.resources().all::<Volume>().filter(move |record| Volume::name_of(&record.metadata.name) == name)
 }
@@ -466,7 +466,7 @@ impl<'s> RecordIndex<'s> {
         Self { state, by_name }
     }
 
-    /// Returns all records of a volume name.
+    /// Returns all records for the named volume.
     pub(crate) fn get(&self, name: &str) -> &[Typed<'s, Volume>] {
         self.by_name.get(name).map(Vec::as_slice).unwrap_or_default()
     }
@@ -486,7 +486,7 @@ impl<'s> RecordIndex<'s> {
     }
 }
 
-/// Returns a task that uses a volume on a node that is up, and its node.
+/// Returns a task using the volume on `node`, together with the node, provided the node is up.
 pub(crate) fn writer<'s>(state: &'s State, record: &str, node: &NodeId) -> Option<(&'s Task, &'s Node)> {
     let node = state.node(node).filter(|node| node.status.state == NodeState::Ready)?;
     let uses = |task: &&Arc<Task>| {

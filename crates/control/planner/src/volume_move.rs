@@ -1,31 +1,32 @@
-//! Moves volumes, and the services that use them, to another node (docs/guides/volumes.md).
+//! Moves volumes and the services that use them to another node (docs/guides/volumes.md).
 //!
-//! A move is a [`VolumeMove`] resource, so it outlives its client, the leader and the daemons of both nodes.
-//! It advances in [`report`], when the target has done its part, and in each plan.
+//! A move is stored as a [`VolumeMove`] resource, so it survives client disconnects, leader changes and
+//! daemon restarts on either node. It advances in each plan, and in [`report`] when the target completes a
+//! step.
 //!
 //! ```text
 //! phase        records  tasks    source   target               ends when
 //! Copying      source   run      sends    copies to staging    the target reports Copied
-//! Stopping     source   stop     sends    waits                the tasks have ended
-//! Syncing      source   held     fenced   copies the rest      the target reports Synced: the commit
-//! Publishing   target   held     fenced   staging ► volume     the target's inventory has the new ids
-//! Starting     target   start    fenced                        the tasks run
-//! Cleaning     target   run      removes                       the source's inventory lacks the old ids
+//! Stopping     source   stop     sends    waits                the tasks have stopped
+//! Syncing      source   held     fenced   copies the rest      the target reports Synced (commit point)
+//! Publishing   target   held     fenced   staging ► volume     the target's inventory has the new IDs
+//! Starting     target   start    fenced                        the tasks are running
+//! Cleaning     target   run      removes                       the source's inventory lacks the old IDs
 //! Succeeded
 //! ```
 //!
-//! The [`Volume`] records alone say which copy is authoritative. They change in the same batch as the phase,
-//! and that batch fails if another has changed the move first. Every phase before `Cleaning` can end in
+//! Only the [`Volume`] records determine which copy is authoritative. They change in the same batch as the
+//! phase, and the batch fails if the move was modified concurrently. Every phase before `Cleaning` can end in
 //! `Failed`:
 //!
-//! - Before the commit, the records are unchanged. The tasks start again on the source.
-//! - In `Publishing`, no task has used the target's copy, so the records return to the source. That happens
-//!   only if the source is up and has its copy, because the target then deletes its staging directory.
-//! - In `Starting`, a task may have written to the target's copy. The records stay, and the source keeps its
-//!   copy.
+//! - Before the commit, the records are unchanged, and the tasks restart on the source.
+//! - In `Publishing`, no task has used the target's copy, so the records revert to the source. This requires
+//!   the source to be up and still have its copy, because the target then deletes its staging directory.
+//! - In `Starting`, a task may have written to the target's copy. The records keep pointing to the target,
+//!   and the source keeps its copy.
 //!
-//! A *fenced* volume cannot be mounted. A node lifts the fence, and deletes a staging directory, when a
-//! current assignment no longer has the move. Only `Cleaning` deletes a volume.
+//! A *fenced* volume cannot be mounted. A node lifts the fence and deletes any staging directory once an
+//! up-to-date assignment no longer includes the move. Only `Cleaning` deletes a volume.
 
 mod group;
 
@@ -62,15 +63,15 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// How long the source may take to remove its copies.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2 * 60);
-/// How long a service may be unhealthy on the target. Its container keeps running after that, but can be
-/// moved again.
+/// How long a service may be unhealthy on the target. After the timeout, its container keeps running but can
+/// be moved again.
 const UNHEALTHY_TIMEOUT: Duration = Duration::from_secs(2 * 60);
 /// Number of task restarts on the target after which the move fails. With backoff, this gives a service at
 /// least a minute to wait for its database.
 const MAX_RESTARTS: u32 = 7;
 /// Retention for finished moves.
 const RETENTION: Duration = Duration::from_secs(60 * 60);
-/// How many characters of a node's error are stored.
+/// Maximum stored length of a node's error message, in characters.
 const MAX_REASON_LEN: usize = 500;
 
 type Move<'s> = Typed<'s, VolumeMove>;
@@ -197,7 +198,8 @@ fn moved_volume(state: &State, source: &Node, name: &str, move_id: &str) -> Resu
     })
 }
 
-/// Checks that a node has nothing under the volumes' names, except empty volumes, which the move replaces.
+/// Checks that the volume names are unused on the target. Empty volumes are allowed because the move replaces
+/// them.
 fn check_vacant(state: &State, target: &Node, volumes: &[MovedVolume]) -> Result<()> {
     let host = &target.description.hostname;
     for MovedVolume { name, .. } in volumes {
@@ -221,7 +223,7 @@ fn check_vacant(state: &State, target: &Node, volumes: &[MovedVolume]) -> Result
     Ok(())
 }
 
-/// Returns the node with the fewest tasks that passes `check`.
+/// Returns the node with the fewest tasks among the nodes that pass `check`.
 fn choose_target(state: &State, source: &Node, check: impl Fn(&Node) -> Result<()>) -> Result<NodeId> {
     let mut nodes = state.nodes().sorted();
     nodes.retain(|node| node.id != source.id && is_open(node));
@@ -279,7 +281,7 @@ fn check_again(state: &State, item: Move<'_>) -> Result<()> {
     {
         return refuse(format!("service {} has started again", task.service_name));
     }
-    // The move itself must not count as a reason why a task cannot run.
+    // Exclude the move itself when checking whether the tasks can run.
     let mut without = state.clone();
     without.delete(state.index(), &ObjectRef::Resource(item.raw.key()));
     Group::collect(&without, source, &status.records).check_target(&without, &status.records, target)
@@ -287,7 +289,7 @@ fn check_again(state: &State, item: Move<'_>) -> Result<()> {
 
 /// Returns the non-terminal tasks on the source that use the volumes.
 fn users(state: &State, status: &VolumeMoveStatus) -> Vec<Arc<Task>> {
-    // A task whose service was removed has no records any more.
+    // Also match by volume name, because tasks of a removed service no longer have records.
     let has_claim =
         |task: &Task| task.volumes.iter().any(|own| status.volumes.iter().any(|it| it.name == own.name));
     let is_user = |task: &&Arc<Task>| {
@@ -339,7 +341,7 @@ fn next_phase(draft: &mut Draft<'_>, item: Move<'_>) -> Option<Next> {
     }
     let lost = [&status.target, &status.source].into_iter().find(|node| !answers(state, node));
     let reason = match lost {
-        _ if item.metadata.deleted_at.is_some() => "it was cancelled".to_owned(),
+        _ if item.metadata.deleted_at.is_some() => "it was canceled".to_owned(),
         Some(node) => format!("node {} is down", hostname(state, node)),
         None if is_late => {
             format!("it made no progress for {} in phase {}", duration::format(timeout), status.phase)
@@ -400,7 +402,7 @@ fn abort(state: &State, status: &VolumeMoveStatus, reason: &str) -> Option<Next>
 fn after_start(state: &State, item: Move<'_>, is_late: bool) -> Option<Next> {
     let status = item.status;
     let is_waiting = |task: &&Task| {
-        // Such a task did not run before the move either, or a user has stopped it since.
+        // Ignore tasks that were not running before the move or have since been stopped by a user.
         let is_over = task.status.state == TaskState::Shutdown
             && (!wanted(task) || task.is_stopped_by_user())
             || task.status.state.is_terminal() && task.ended_at < item.metadata.updated_at;
@@ -445,7 +447,7 @@ fn after_cleanup(state: &State, status: &VolumeMoveStatus, is_late: bool) -> Opt
     is_late.then_some((MovePhase::Succeeded, message))
 }
 
-/// Returns the resources that one batch must write for a move to enter a phase.
+/// Returns the resources to write atomically to transition a move to `phase`.
 fn transition(state: &State, item: Move<'_>, (phase, message): Next) -> Vec<RawResource> {
     let old = item.status;
     let status = VolumeMoveStatus { phase, message, copied_bytes: 0, total_bytes: 0, ..old.clone() };

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 pub enum Target<'s> {
     /// A new service with this ID.
     New(ServiceId),
-    /// An existing service, and the version that the writer has read.
+    /// An existing service and the version the caller last read.
     Existing(&'s Service, Version),
 }
 

@@ -21,7 +21,7 @@ pub struct Request {
     pub options: Options,
     /// Platform recorded in the image, or `None` to use that of the target stage.
     pub platform: Option<Platform>,
-    /// Named contexts that are images.
+    /// Named build contexts that refer to images.
     pub images: BTreeMap<String, NamedImage>,
     /// Stages that bypass the build cache.
     pub no_cache: NoCache,

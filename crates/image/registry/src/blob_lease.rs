@@ -31,7 +31,7 @@ struct State {
 
 impl BlobLeases {
     pub fn new() -> BlobLeases {
-        // The kernel takes file times from its coarse clock, so a new file may seem a tick old.
+        // File timestamps come from the kernel's coarse clock, so a new file can appear up to one tick old.
         BlobLeases { opened: SystemTime::now() - MAX_KERNEL_TICK, state: Mutex::default() }
     }
 

@@ -50,7 +50,7 @@ impl Cache {
         Ok(own)
     }
 
-    /// Finds a manifest, and fetches it if it is missing or its tag has moved.
+    /// Looks up a manifest, fetching it from upstream on a cache miss or if the tag has changed.
     pub async fn manifest(
         &self,
         registry: &Arc<Registry>,

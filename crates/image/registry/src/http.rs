@@ -432,7 +432,7 @@ fn created_blob(name: &Name, digest: &Digest) -> Response {
 
 fn progress(name: &Name, id: &str, offset: u64, status: StatusCode) -> Response {
     let location = format!("/v2/{}/blobs/uploads/{id}", name.as_str());
-    // An empty upload is 0-0 as well, because the specification has no other form for it.
+    // An empty upload is also reported as 0-0, because the specification cannot express an empty range.
     let range = format!("0-{}", offset.saturating_sub(1));
     let headers = [(LOCATION, value(&location)), (RANGE, value(&range)), (UPLOAD_ID, value(id))];
     (status, headers).into_response()

@@ -145,7 +145,7 @@ impl Problem {
             Problem::NameUnknown(_) => "NAME_UNKNOWN",
             Problem::Unauthorized(_) | Problem::Stranger(_) => "UNAUTHORIZED",
             Problem::TooMany(_) => "TOOMANYREQUESTS",
-            // This is the distribution project's code, because the specification has none.
+            // The OCI specification defines no error code for this case, so use the distribution project's.
             Problem::PageSize(_) => "PAGINATION_NUMBER_INVALID",
             Problem::Waiting(_) | Problem::Taken(_) => "UNAVAILABLE",
             Problem::Denied(_) => "DENIED",
@@ -184,7 +184,7 @@ impl From<gantry_s3::Error> for Problem {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         if let Problem::Storage(source) = &self {
-            // The client learns only that the operation failed. Paths and causes belong in the log.
+            // Log the paths and causes, but return only a generic error to the client.
             tracing::error!(cause = gantry_model::error::chain(source.as_ref()), "registry storage failed");
         } else if self.status().is_server_error() {
             tracing::warn!(cause = %self, "registry request failed");

@@ -144,7 +144,7 @@ impl Repositories {
         Ok(tagged)
     }
 
-    /// Records that a manifest has another one as its subject.
+    /// Records the manifest `digest` as a referrer of `subject`.
     pub fn put_referrer(&self, name: &Name, subject: &Digest, digest: &Digest) -> Result<()> {
         self.0.put_record(&referrer_path(name, subject, digest), "")
     }

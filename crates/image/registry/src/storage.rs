@@ -129,7 +129,7 @@ fn lacks_format(found: Option<&str>) -> Result<bool> {
         None | Some("") => Ok(true),
         Some(found) if found.parse::<u32>().is_ok_and(|found| found <= FORMAT) => Ok(false),
         Some(found) => Err(Problem::Storage(
-            format!("format {found} is newer than this version of Gantry supports (up to {FORMAT})").into(),
+            format!("format {found} is newer than this release supports (up to {FORMAT})").into(),
         )),
     }
 }

@@ -96,8 +96,8 @@ impl Registry {
             sessions.get_mut(id).filter(|session| session.name == *name).ok_or(Problem::UploadUnknown)?;
         session.used = Instant::now();
         let blob_writer = Arc::clone(&session.blob_writer).try_lock_owned();
-        let blob_writer =
-            blob_writer.map_err(|_| Problem::UploadInvalid("another request is writing to it".to_owned()))?;
+        let blob_writer = blob_writer
+            .map_err(|_| Problem::UploadInvalid("another request is writing to this upload".to_owned()))?;
         if blob_writer.is_none() {
             return Err(Problem::UploadUnknown);
         }

@@ -74,7 +74,7 @@ impl Bucket {
             return Ok(());
         }
         self.delete(request.key).await?;
-        let what = format!("the object had {} of {size} bytes", found.unwrap_or_default());
+        let what = format!("the stored object was {} bytes, expected {size}", found.unwrap_or_default());
         Err(self.failed(request, Cause::Lost(what)))
     }
 

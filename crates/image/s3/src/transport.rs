@@ -48,7 +48,7 @@ pub(crate) enum Payload {
     File { file: Arc<File>, length: u64, md5: [u8; 16] },
 }
 
-/// A request before it is signed.
+/// An unsigned request.
 #[derive(Debug)]
 pub(crate) struct Request<'a> {
     /// Verb phrase for error messages.

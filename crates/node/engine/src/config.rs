@@ -31,7 +31,7 @@ pub struct EngineConfig {
     /// Directory for state that does not survive a reboot: monitor directories, runtime roots and mount
     /// points.
     pub run_dir: PathBuf,
-    /// The `gantry-runtime` executable, which is the monitor for every runtime.
+    /// Path to the `gantry-runtime` executable, which serves as the monitor for all OCI runtimes.
     pub monitor: PathBuf,
     /// OCI runtimes by name. If `gantry-runtime` is missing, the engine adds it.
     pub runtimes: BTreeMap<String, RuntimeEntry>,

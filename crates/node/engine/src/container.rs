@@ -126,7 +126,7 @@ impl Container {
         }
     }
 
-    /// Cancels a pending restart. Returns whether there was one.
+    /// Cancels a pending restart. Returns `false` if no restart was pending.
     pub fn cancel_restart(&self) -> bool {
         let pending = self.restart.lock().pending.take();
         pending.map(|token| token.cancel()).is_some()

@@ -150,7 +150,7 @@ fn hierarchies() -> Result<&'static Hierarchies> {
 
 /// Fails if no cgroup hierarchy is accessible, since no container could start.
 pub(crate) fn find_cgroups() -> Result<()> {
-    // The mount table may contain the hierarchies even if another file system hides them.
+    // A hierarchy can be listed in the mount table even though another mount hides it.
     if hierarchies()?.iter().any(|hierarchy| hierarchy.mount.join("cgroup.procs").exists()) {
         return Ok(());
     }

@@ -47,7 +47,7 @@ impl std::fmt::Debug for Engine {
 }
 
 impl Engine {
-    /// Returns the names of the built-in drivers and the plugins of one kind.
+    /// Returns the names of all built-in and plugin drivers of the given kind.
     pub fn driver_names(&self, kind: gantry_plugin::Kind) -> Vec<String> {
         use gantry_plugin::Kind;
         let built_in: &[&str] = match kind {

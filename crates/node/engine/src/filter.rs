@@ -31,7 +31,7 @@ const CONTAINER_KEYS: [&str; 18] = [
 /// Label that identifies swarm task containers.
 const TASK_LABEL: &str = "com.docker.swarm.task.id";
 
-/// The size limit of one compiled pattern, in bytes. It also bounds the time of a match.
+/// Maximum size of a compiled pattern, in bytes. Also bounds matching time.
 const MAX_PATTERN_SIZE: usize = 256 << 10;
 /// Combined size limit of a filter's patterns, in bytes. The regex crate limits each automaton and cache
 /// separately, so actual memory use can be a small multiple of this.
@@ -39,8 +39,8 @@ const MAX_FILTER_SIZE: usize = 16 << 20;
 
 /// The values of a `name` filter, compiled once per request.
 ///
-/// As in Docker (`filters.Args.Match`), a name matches if it equals a value, or if a value is a regular
-/// expression that matches part of it. A value that is not a valid expression matches only by equality.
+/// As in Docker (`filters.Args.Match`), each value is tried both as an exact name and as an unanchored
+/// regular expression. Values that are not valid regular expressions match only exactly.
 #[derive(Debug)]
 pub struct NameFilter<'a> {
     values: Vec<&'a str>,
@@ -48,10 +48,12 @@ pub struct NameFilter<'a> {
 }
 
 impl<'a> NameFilter<'a> {
-    /// Compiles the values. A filter without values matches every name.
+    /// Compiles the filter values. An empty filter matches every name.
     ///
     /// # Errors
-    /// Fails with an invalid parameter if a compiled pattern exceeds 256 KiB, or its share of 16 MiB.
+    ///
+    /// Returns an invalid parameter error if a compiled pattern exceeds 256 KiB or its equal share of the 16
+    /// MiB total.
     pub fn new(values: impl IntoIterator<Item = &'a str>) -> Result<Self> {
         let values: Vec<&str> = values.into_iter().collect();
         let limit = MAX_PATTERN_SIZE.min(MAX_FILTER_SIZE / values.len().max(1));

@@ -20,7 +20,7 @@ pub(crate) struct ContainerIndex {
 #[derive(Default)]
 struct Entries {
     by_id: BTreeMap<String, Arc<Container>>,
-    /// Names in use, including those of containers that are being created.
+    /// Names in use, including names reserved for containers still being created.
     names: HashMap<String, ContainerId>,
 }
 

@@ -238,7 +238,7 @@ impl Table {
     }
 }
 
-/// The result of a transaction, which all changes in it share.
+/// A transaction's result, shared by all of its changes.
 type CommitResult = std::result::Result<(), Arc<redb::Error>>;
 
 struct Change {
@@ -275,7 +275,7 @@ pub(crate) struct LoadedRecords {
     pub containers: Vec<Record>,
     pub volumes: HashMap<String, VolumeRecord>,
     pub sandboxes: Vec<SandboxRecord>,
-    /// Keys of unreadable records. Objects that belong to them must not be removed.
+    /// Keys of unreadable records. The associated objects must not be removed.
     pub unreadable: BTreeSet<String>,
 }
 
@@ -410,7 +410,7 @@ fn load<T>(
             Err(FormatError::Newer(source)) => {
                 return Err(Error::NewerRecord { id: key, source });
             }
-            // One unreadable record must not stop the whole node. It stays in the file.
+            // An unreadable record must not take down the node. Skip the record but leave it in the database.
             Err(error) => {
                 let error = crate::error::whole(&error);
                 tracing::error!(key, error, "skipping unreadable record");
@@ -421,7 +421,7 @@ fn load<T>(
     Ok(documents)
 }
 
-/// Commits all pending changes in one transaction, and repeats this until the queue is closed.
+/// Commits pending changes in batches, one transaction per batch, until the queue is closed.
 fn write_all(database: &Database, changes: &mpsc::Receiver<Change>) {
     while let Ok(first) = changes.recv() {
         let batch = gather(first, changes, LINGER);

@@ -116,8 +116,8 @@ impl Sandboxes {
                 StandaloneSandbox { name: spec.name.clone(), users: BTreeSet::new() },
             );
         }
-        // The record is written first. A record without a sandbox counts as not ready, but a sandbox without
-        // a record would be removed.
+        // Write the record first: a record without a sandbox is merely not ready, whereas a sandbox without a
+        // record would be removed.
         let records = &self.inner.context.records;
         let made = match records.put(Table::Sandboxes, record.id.as_str(), &record).await {
             Ok(()) => self.begin(spec).await,

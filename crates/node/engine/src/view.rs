@@ -142,7 +142,8 @@ impl StateView {
     /// Describes the out-of-memory kill that ended the last run, if there was one. `limit` is the container's
     /// memory limit in bytes, or 0.
     pub fn oom_reason(&self, limit: i64) -> Option<String> {
-        // A container can outlive the kill of a child process, and exit much later for another reason.
+        // A container can survive the OOM kill of a child process and exit much later for an unrelated
+        // reason.
         (self.oom_killed && self.exit_code == SIGKILL_EXIT_CODE).then(|| describe_oom(limit))
     }
 

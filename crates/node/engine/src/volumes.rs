@@ -58,7 +58,7 @@ struct Inner {
     context: Arc<Context>,
     drivers: RwLock<BTreeMap<String, Arc<dyn VolumeDriver>>>,
     known: Mutex<HashMap<String, VolumeRecord>>,
-    /// Containers that refer to a volume, including those that are being created.
+    /// Containers that reference each volume, including containers still being created.
     users: Mutex<Users>,
     /// Active mounts as `(volume, user)` pairs.
     mounted: Mutex<BTreeSet<(String, String)>>,
@@ -450,7 +450,7 @@ impl Volumes {
         let is_known = |name: &str| self.known(name).is_some() || unreadable.contains(name);
         for DiscoveredVolume { name, created } in driver.found(&is_known)? {
             tracing::warn!(volume = name, "adopting a volume directory that has no record");
-            // The engine gives names of this form to anonymous volumes.
+            // Anonymous volume names have the same format as container IDs.
             let anonymous = ContainerId::parse(&name).is_ok();
             let record = VolumeRecord { anonymous, ..VolumeRecord::bare(name, LOCAL.to_owned(), created) };
             self.inner.context.records.put(Table::Volumes, &record.name, &record).await?;

@@ -14,7 +14,7 @@ use crate::pack::{PackError, pack, walk};
 use crate::store::Store;
 use crate::unpack::{Whiteouts, is_overlay_whiteout, opaque_mark};
 
-/// How a path differs from the image; the numbers are those of Docker's API.
+/// How a path differs from the image. The discriminants match Docker's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
     /// The path was modified (`C`).

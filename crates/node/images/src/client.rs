@@ -59,7 +59,7 @@ pub(crate) struct FetchedManifest {
     pub content: Vec<u8>,
 }
 
-/// The purpose of a client, which decides the scope of its token.
+/// The access a client needs, which determines its token scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
     Pull,
@@ -67,7 +67,7 @@ pub(crate) enum Access {
     Login,
 }
 
-/// A client of one repository.
+/// A registry client for a single repository.
 #[derive(Debug)]
 pub(crate) struct Client {
     transport: Transport,
@@ -245,7 +245,7 @@ impl Client {
         }
     }
 
-    /// Fetches the manifest or index of a tag or digest. With a digest, the document is verified.
+    /// Fetches a manifest or index by tag or digest. Content fetched by digest is verified.
     pub async fn manifest(&self, selector: &str) -> Result<FetchedManifest> {
         let mut headers = HeaderMap::new();
         let accept = format!("{OCI_INDEX}, {DOCKER_INDEX}, {OCI_MANIFEST}, {DOCKER_MANIFEST}");
@@ -548,7 +548,7 @@ fn header(text: &str) -> HeaderValue {
 /// Sleeps with exponential backoff (0.1 s to 5 s, plus jitter), or for `Retry-After` if that is longer.
 pub(crate) async fn backoff(error: &ClientError, attempt: u32) {
     let mut byte = [0u8; 1];
-    // Without entropy there is no jitter. That matters only when many clients fail at the same time.
+    // Failure only disables jitter, which is harmless unless many clients retry at once.
     let _ = getrandom::fill(&mut byte);
     let base = Duration::from_millis(100 << attempt.min(6)).min(Duration::from_secs(5));
     let wait = base.max(error.retry_after().unwrap_or_default());

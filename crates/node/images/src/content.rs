@@ -435,7 +435,7 @@ impl Ingest {
         self.file.sync_data().map_err(io_error("sync", &self.path))?;
         let target = self.store.path(&actual);
         fs::rename(&self.path, &target).map_err(io_error("rename to", &target))?;
-        // From here on there is nothing to clean up.
+        // The temporary file has been renamed, so there is nothing left to clean up.
         self.leftover = PartialPolicy::Keep;
         sync_dir(&self.store.dirs.blobs)?;
         Ok(stored)

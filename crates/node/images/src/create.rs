@@ -46,7 +46,7 @@ pub enum LayerSource {
 pub(crate) enum DigestPolicy {
     /// An image config references the diff ID, so it must not change.
     Named,
-    /// A layer that other engines can't read is repacked.
+    /// The diff ID may change, so the layer is repacked if other engines could not read it.
     Free,
 }
 
@@ -276,7 +276,7 @@ impl Store {
 
     /// Recomputes an unpacked layer's diff ID from the tar that packing its directory produces.
     fn describe_anew(&self, layer: UnpackedLayer, diff: &Path) -> Result<(UnpackedLayer, Descriptor)> {
-        // Holes of sparse files become zeros, so a small archive may grow to terabytes.
+        // Holes in sparse files expand to zeros, so a small archive can grow to terabytes.
         if self.limits.is_bomb(crate::changes::tree_size(diff)?, layer.tar_size) {
             let source = LayerError::Bomb(self.limits.ratio);
             return Err(Error::Layer { layer: "of the archive".to_owned(), source });
@@ -289,7 +289,8 @@ impl Store {
         Ok((layer, Descriptor::new(OCI_LAYER, diff_id, tar_size)))
     }
 
-    /// Stores configuration and manifest of an image whose layers exist, and records it.
+    /// Stores an image's config and manifest, and adds the image to the catalog. The layers must already
+    /// exist.
     pub(crate) fn record_image(
         &self,
         config: &ImageConfig,

@@ -137,7 +137,7 @@ pub enum Error {
     /// A layer of an image was removed before the image was recorded.
     #[error("layer {0} was removed by a concurrent operation")]
     NoLayer(Digest),
-    /// A container has no root file system here.
+    /// The store has no root file system for the container.
     #[error("container {0} has no root file system")]
     NoRootfs(String),
     /// A container has a root file system already.

@@ -98,7 +98,7 @@ pub fn take_layer(
     limits: &Limits,
 ) -> Result<(UnpackedLayer, Option<StoredBlob>), LayerError> {
     let (layer, mut tee) = run(source, ingest, target, limits, None)?;
-    // Bytes after the compressed stream count for the digest too.
+    // The digest also covers any trailing bytes after the compressed stream.
     io::copy(&mut tee, &mut io::sink()).map_err(LayerError::Read)?;
     if let Some(expected) = expected.diff_id.filter(|expected| *expected != layer.diff_id) {
         return Err(LayerError::WrongDiffId { expected, actual: layer.diff_id });
@@ -133,7 +133,7 @@ pub(crate) fn take_written<E>(
     };
     let (written, layer) = unpack_beside(root, limits, Some(tar_split), Compression::None, |out| {
         let written = write(out);
-        // If the other thread ended first, its error is the cause.
+        // If the unpacking thread exited first, report its error as the root cause.
         if out.is_cut || out.flush().is_err() { Ok(()) } else { written }
     });
     written.map(|()| layer.map_err(LayerError::Unpack))

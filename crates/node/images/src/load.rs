@@ -81,7 +81,7 @@ impl Store {
                 self.load_list(&files, &list, &manifests, platform)
             }
             None if manifests.is_empty() => self.load_old(&files)?.ok_or_else(|| {
-                Error::archive(OPERATION, "it has neither manifest.json nor index.json with images")
+                Error::archive(OPERATION, "it contains no manifest.json or index.json that lists images")
             }),
             None => self.load_layout(&manifests, platform),
         }?;
@@ -165,15 +165,14 @@ impl Store {
             match entry.kind {
                 Kind::File if entry.sparse.is_none() => {
                     left = left.checked_sub(entry.size).ok_or_else(|| {
-                        Error::archive(OPERATION, format!("it has more than {} bytes", self.limits.bytes))
+                        Error::archive(OPERATION, format!("it is larger than {} bytes", self.limits.bytes))
                     })?;
                     let stored = self.take_file(&mut reader, entry.size).map_err(&failed)?;
                     files.blobs.insert(path, stored);
                 }
                 Kind::HardLink => drop(files.links.insert(path, clean(&entry.link))),
                 Kind::Symlink => {
-                    // The oldest format has links between equal layers: `<id>/layer.tar ->
-                    // ../<other>/layer.tar`.
+                    // The oldest format symlinks identical layers: `<id>/layer.tar -> ../<other>/layer.tar`.
                     let dir = Path::new(&path).parent().unwrap_or(Path::new(""));
                     let target = dir.join(String::from_utf8_lossy(&entry.link).as_ref());
                     drop(files.links.insert(path, clean(target.as_os_str().as_encoded_bytes())));
@@ -448,7 +447,7 @@ fn missing(path: &str) -> Error {
 
 fn no_such_platform(wanted: &Platform, others: &BTreeSet<String>) -> Error {
     let list: Vec<&str> = others.iter().map(String::as_str).take(50).collect();
-    Error::archive(OPERATION, format!("none of its images is for {wanted}: it has {}", list.join(", ")))
+    Error::archive(OPERATION, format!("no image matches platform {wanted} (available: {})", list.join(", ")))
 }
 
 fn check_size(what: &str, named: &Descriptor, found: u64) -> Result<()> {

@@ -34,7 +34,7 @@ pub const DOCKER_CONFIG: &str = "application/vnd.docker.container.image.v1+json"
 /// Media type of a gzip-compressed Docker layer.
 pub const DOCKER_LAYER_GZIP: &str = "application/vnd.docker.image.rootfs.diff.tar.gzip";
 
-/// The largest accepted manifest or index (by the distribution specification, registries must accept 4 MiB).
+/// Maximum size of a manifest or index. The distribution specification requires registries to accept 4 MiB.
 pub const MAX_MANIFEST: u64 = 4 * 1024 * 1024;
 /// The largest accepted image configuration.
 pub const MAX_CONFIG: u64 = 8 * 1024 * 1024;
@@ -59,7 +59,7 @@ pub struct Descriptor {
     pub media_type: String,
     /// Digest of the content.
     pub digest: Digest,
-    /// Size of the content in bytes; 0 if it was left out.
+    /// Size of the content in bytes; 0 if omitted.
     #[serde(default)]
     pub size: u64,
     /// The manifest's platform; set only in index entries.
@@ -128,7 +128,7 @@ impl From<&Platform> for IndexPlatform {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Manifest {
-    /// Always 2; 0 where it was left out.
+    /// Always 2, or 0 if the field was omitted.
     #[serde(default)]
     pub schema_version: u32,
     /// Media type of this document.
@@ -142,7 +142,7 @@ pub struct Manifest {
     /// The layers, lowest first.
     #[serde(default)]
     pub layers: Vec<Descriptor>,
-    /// The manifest that this one refers to.
+    /// The manifest that this manifest is attached to as a referrer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<Descriptor>,
     /// Arbitrary metadata about the manifest.
@@ -150,10 +150,10 @@ pub struct Manifest {
     pub annotations: Option<BTreeMap<String, String>>,
 }
 
-/// Why no container can be created from a manifest.
+/// The reason a manifest does not describe a runnable image.
 #[derive(Debug, thiserror::Error)]
 pub enum NotAnImage {
-    /// The configuration has this media type, which is not that of an image.
+    /// The config has the given non-image media type.
     #[error("it describes an artifact, not an image: its configuration is {0:?}")]
     Artifact(String),
     /// A layer is encrypted.
@@ -183,7 +183,7 @@ impl Manifest {
     /// Fails if the config is not an image config, or a layer is encrypted or not a file system layer.
     pub fn check_is_image(&self) -> Result<(), NotAnImage> {
         let media_type = self.config.media_type.as_str();
-        // The last ones are the types that old registries and builders wrote for images.
+        // The trailing entries are legacy image media types written by old registries and builders.
         let image =
             [OCI_CONFIG, DOCKER_CONFIG, "", "application/octet-stream", "application/json", "text/html"];
         if !image.contains(&media_type) {
@@ -206,7 +206,7 @@ impl Manifest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Index {
-    /// Always 2; 0 where it was left out.
+    /// Always 2, or 0 if the field was omitted.
     #[serde(default)]
     pub schema_version: u32,
     /// Media type of this document.
@@ -218,7 +218,7 @@ pub struct Index {
     /// Descriptors of the child manifests.
     #[serde(default)]
     pub manifests: Vec<Descriptor>,
-    /// The manifest that this one refers to.
+    /// The manifest that this index is attached to as a referrer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<Descriptor>,
     /// Arbitrary metadata about the index.
@@ -358,7 +358,7 @@ pub struct RunConfig {
     /// The executable and its fixed arguments.
     #[serde(default, deserialize_with = "one_or_many", skip_serializing_if = "Option::is_none")]
     pub entrypoint: Option<Vec<String>>,
-    /// Command, or arguments of the entry point.
+    /// Command, or arguments to the entrypoint.
     #[serde(default, deserialize_with = "one_or_many", skip_serializing_if = "Option::is_none")]
     pub cmd: Option<Vec<String>>,
     /// Directories that get an anonymous volume.
@@ -423,7 +423,7 @@ pub enum Compression {
     Gzip,
     /// Zstandard.
     Zstd,
-    /// Xz, which distributions use for their root file systems. Layers are never compressed with it.
+    /// Xz. Used for distribution rootfs tarballs, never for layers.
     Xz,
     /// Bzip2, used by older root file system tarballs.
     Bzip2,

@@ -44,7 +44,7 @@ pub enum PackError {
 
 type Result<T> = std::result::Result<T, PackError>;
 
-/// How much of a file is read at once.
+/// Read buffer size in bytes.
 const CHUNK_SIZE: usize = 128 * 1024;
 /// Number of directories that a thread lists per batch.
 const DIR_BATCH_SIZE: usize = 16;
@@ -405,7 +405,7 @@ impl<'a, 'o> Packer<'a, 'o> {
             let want = buffer.len().min(usize::try_from(left).unwrap_or(usize::MAX));
             let read = file.read(&mut buffer[..want]);
             let count = read.map_err(|source| PackError::Read { path: found.path.clone(), source })?;
-            // The file shrank: zeros fill it up to the announced size.
+            // The file shrank, so pad it with zeros to the size in the header.
             let count = if count == 0 {
                 buffer[..want].fill(0);
                 want
@@ -589,7 +589,7 @@ impl Header {
     }
 }
 
-/// Appends `LENGTH KEY=VALUE\n`, where LENGTH counts itself too.
+/// Appends `LENGTH KEY=VALUE\n`, where LENGTH includes its own digits.
 fn record(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     let rest = key.len() + value.len() + 3;
     let mut length = rest + rest.to_string().len();

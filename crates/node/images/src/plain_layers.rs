@@ -96,7 +96,7 @@ impl Store {
         record.manifest = self.make_manifest(id.digest(), record.config_size, &record.layers)?;
         let packed = record.clone();
         self.catalog.change(|state| {
-            // Names and times may have changed meanwhile.
+            // Re-read the record, because names and timestamps may have changed concurrently.
             let Some(now) = state.images.get(&id.digest()) else { return Ok((Vec::new(), ())) };
             let record = ImageRecord { manifest: packed.manifest, layers: packed.layers, ..now.clone() };
             Ok::<_, Error>((vec![Change::PutImage(id.digest(), Box::new(record))], ()))

@@ -287,7 +287,7 @@ impl Store {
             return Err(Error::Document {
                 document: "configuration",
                 image: reference.familiar(),
-                what: format!("it has {} bytes instead of {}", raw.len(), descriptor.size),
+                what: format!("its size is {} bytes, expected {}", raw.len(), descriptor.size),
             });
         }
         let config = parse(&raw, "configuration", reference)?;
@@ -325,7 +325,7 @@ impl Store {
         tracing::debug!(image = %reference, layers = manifest.layers.len(), "pulling layers");
         let mut layers: Vec<Option<LayerRef>> = vec![None; manifest.layers.len()];
         while let Some(done) = tasks.join_next().await {
-            // The first failure ends the others, because dropping the set aborts them.
+            // Returning on the first failure drops the set, which aborts the remaining tasks.
             let (index, layer) = done.map_err(|_| Error::Interrupted("pulling a layer"))??;
             layers[index] = Some(layer);
         }
@@ -434,7 +434,7 @@ struct FinishedPull {
     runs_here: bool,
 }
 
-/// Asks the registry for the sizes of layers that the manifest leaves out.
+/// Queries the registry for layer sizes missing from the manifest.
 async fn with_sizes(client: &Client, mut manifest: Manifest) -> Result<Manifest> {
     let nothing = Digest::from_content(b"");
     for layer in manifest.layers.iter_mut().filter(|layer| layer.size == 0 && layer.digest != nothing) {
@@ -527,7 +527,7 @@ fn media_type_of(document: &FetchedManifest, reference: &Reference) -> Result<St
 fn best_fit<'a>(index: &'a Index, platform: &Platform) -> Option<&'a Descriptor> {
     let ranked = index.manifests.iter().enumerate().filter_map(|(position, entry)| {
         let rank = match &entry.platform {
-            // Some tools write an empty platform instead of none.
+            // Some tools write an empty platform instead of omitting it.
             Some(found) if !found.os.is_empty() || !found.architecture.is_empty() => {
                 platform.rank(&found.normal())?
             }

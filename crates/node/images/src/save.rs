@@ -27,7 +27,7 @@ struct SelectedImage {
     names: BTreeSet<Reference>,
 }
 
-/// Images for different platforms that have the same names.
+/// Platform variants of an image that share the same names.
 type Group = Vec<SelectedImage>;
 
 impl Store {

@@ -73,7 +73,7 @@ enum Rejection {
     TooMany(usize),
     #[error("{document} is not valid")]
     Json { document: &'static str, source: serde_json::Error },
-    #[error("a signature is for another image, {0}")]
+    #[error("a signature is for a different image ({0})")]
     OtherImage(String),
     #[error("a cosign signature has a missing or malformed field")]
     MissingPart,
@@ -89,7 +89,7 @@ enum Rejection {
     Cose,
     #[error("a signature has the unknown type {content_type} or scheme {scheme}")]
     UnknownType { content_type: String, scheme: String },
-    #[error("a signature has the critical header {0}, which is not supported")]
+    #[error("a signature has the unsupported critical header {0}")]
     CriticalHeader(String),
     #[error("a signature expired at {0}")]
     Expired(Timestamp),
@@ -137,7 +137,9 @@ impl Rule {
                          signer"
                     )
                 }
-                Err(reason) => format!("a signature ({format}) is not by {name}: {}", chain(&reason)),
+                Err(reason) => {
+                    format!("a signature ({format}) does not match signer {name}: {}", chain(&reason))
+                }
             };
             tally.reasons.push((Some(number), reason));
         }

@@ -170,7 +170,7 @@ impl<R: BufRead> TarReader<R> {
                 b'x' => side.read_pax(&self.extended_header(size)?, self.count)?,
                 b'L' => side.path = Some(trim_nul(self.extended_header(size)?)),
                 b'K' => side.link = Some(trim_nul(self.extended_header(size)?)),
-                // A global record changes nothing that we keep, and a volume label only names a tape.
+                // Global PAX headers affect no fields that we use, and volume labels only name a tape.
                 b'g' => drop(self.extended_header(size)?),
                 b'V' => {
                     self.old_kinds = true;
@@ -201,13 +201,13 @@ impl<R: BufRead> TarReader<R> {
             b'4' => Kind::BlockDevice,
             b'5' => Kind::Directory,
             b'6' => Kind::Fifo,
-            // Before ustar a directory was a file whose name ends in a slash.
+            // Pre-ustar archives store a directory as a file with a trailing slash.
             0 if path.ends_with(b"/") => Kind::Directory,
             0 | b'0' | b'7' | b'S' => Kind::File,
             _ => return Err(header.wrong(HeaderError::UnknownType)),
         };
         self.old_kinds |= flag == b'7';
-        // As in Go's archive/tar, only files have data, whatever the size field of other entries says.
+        // As in Go's archive/tar, only regular files have data. The size field of other entries is ignored.
         self.set_data(if kind == Kind::File { stored } else { 0 });
         let mut size = if kind == Kind::File { stored } else { 0 };
         let mut segments = None;
@@ -475,7 +475,7 @@ impl Header<'_> {
     fn path(&self) -> Vec<u8> {
         let name = until_nul(&self.block[0..100]);
         let prefix = until_nul(&self.block[345..500]);
-        // GNU's own format ("ustar  ") has other fields in the place of the POSIX prefix.
+        // The GNU format ("ustar  ") stores other fields in place of the POSIX prefix.
         if &self.block[257..263] != b"ustar\0" || prefix.is_empty() {
             return name.to_vec();
         }

@@ -40,7 +40,7 @@ impl Trash {
         let (wake, orders) = channel();
         for entry in fs::read_dir(&dir).map_err(io_error("list", &dir))? {
             let path = entry.map_err(io_error("list", &dir))?.path();
-            // The receiver is still here, so sending cannot fail.
+            // The receiver is still alive, so sending cannot fail.
             let _ = wake.send(TrashRequest::Delete(path));
         }
         let spawned =

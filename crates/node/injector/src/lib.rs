@@ -1,4 +1,5 @@
-//! The fault injector: a process that applies one fault to one container or node (docs/guides/fault-injection.md).
+//! The fault injector: a process that applies one fault to one container or node
+//! (docs/guides/fault-injection.md).
 //!
 //! The injector reads an [`InjectRequest`] from stdin and writes each [`Reply`] to stdout as a line of JSON.
 //! Subsequent requests renew its lease and update its peers. It reverts the fault when the duration or lease

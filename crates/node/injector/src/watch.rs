@@ -25,7 +25,7 @@ pub struct Watch {
 impl Watch {
     /// Waits for the first request.
     pub fn begin() -> Result<(Self, InjectRequest)> {
-        // SIGCHLD only wakes a tracer.
+        // SIGCHLD does not stop the injector; it only wakes the ptrace loop.
         let signals = [Signal::TERM, Signal::INT, Signal::HUP, Signal::CHILD].map(Signal::as_raw);
         let signals = SignalFd::new(&signals).map_err(failed("listen for signals"))?;
         let mut watch =

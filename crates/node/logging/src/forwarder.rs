@@ -268,7 +268,7 @@ fn number(text: &[u8]) -> u64 {
 /// Adds a notice about dropped lines to the batch and returns their number.
 fn report_dropped(header: Header, text: &[u8], format: &mut dyn Format, batch: &mut Batch) -> u64 {
     let note =
-        format!("gantry: {} lines were dropped, because the buffer for this receiver was full", number(text));
+        format!("gantry: {} line(s) dropped because the buffer for this receiver was full", number(text));
     format.encode(
         &Line { stream: Stream::Stderr, time: time(header), text: note.as_bytes(), piece: None },
         batch,

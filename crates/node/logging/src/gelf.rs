@@ -117,7 +117,8 @@ impl Gelf {
     fn chunks(&mut self, message: &[u8], batch: &mut Batch) {
         let chunks = message.chunks(MAX_DATAGRAM_BYTES - CHUNK_HEADER_LEN);
         let count = u8::try_from(chunks.len()).ok().filter(|count| *count <= MAX_CHUNKS);
-        // A message that needs too many chunks is too large for a datagram as well, and counts as dropped.
+        // A message that exceeds the chunk limit cannot fit in a single datagram either, so it is counted as
+        // dropped.
         let Some(count) = count.filter(|_| message.len() > MAX_DATAGRAM_BYTES) else {
             batch.put(&[message]);
             return batch.end();

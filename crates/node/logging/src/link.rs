@@ -191,7 +191,7 @@ pub(crate) enum Link {
 }
 
 impl Link {
-    /// Sends messages. Returns how many of them are too large for a datagram.
+    /// Sends a batch. Returns the number of messages that were too large for a datagram.
     pub async fn send(&mut self, batch: &Batch) -> io::Result<u64> {
         let socket = match self {
             Link::Stream(stream) => return stream.send(&batch.bytes).await.map(|()| 0),
@@ -250,7 +250,7 @@ impl Stream {
         let mut pause = Duration::from_millis(1);
         while gantry_linux::socket::unread_by_peer(self.0.socket())? > 0 {
             let watched = self.watch(pause).await;
-            // A receiver may well close the connection after it has read everything.
+            // EOF is not an error if the receiver has read everything.
             let is_closed = watched.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::UnexpectedEof);
             if !is_closed || gantry_linux::socket::unread_by_peer(self.0.socket())? > 0 {
                 watched?;

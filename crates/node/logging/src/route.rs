@@ -89,7 +89,7 @@ impl Route {
         within(CONNECT_TIMEOUT, connect).await.map_err(self.failed("connect to"))?
     }
 
-    /// Delivers a batch. Returns how many of its messages can never be delivered.
+    /// Sends a batch. Returns the number of permanently undeliverable messages.
     pub async fn send(&self, connection: &mut Connection, batch: &Batch) -> Result<u64> {
         let sent = match connection {
             Connection::Plain(link) => link.send(batch).await,

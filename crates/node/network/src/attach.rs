@@ -331,7 +331,7 @@ impl Networks {
             let gateways = bridge.into_iter().flat_map(|local| local.driven.layouts());
             let mut gateways: Vec<IpAddr> = gateways.filter_map(|layout| layout.gateway).collect();
             if gateways.is_empty() {
-                // There is no default bridge.
+                // Without a default bridge, fall back to the sandbox's own default gateways.
                 let own = |family| default_gateway(&record.endpoints, family)?.endpoint.gateway(family);
                 gateways.extend([IpFamily::V4, IpFamily::V6].into_iter().filter_map(own));
             }

@@ -60,7 +60,7 @@ pub struct NetworkConfig {
     pub state_dir: PathBuf,
     /// Directory for runtime state (namespaces, sandboxes and the resolver's socket), ideally on a tmpfs.
     pub run_dir: PathBuf,
-    /// The address at which other nodes reach this one. It determines the uplink.
+    /// This node's address as seen by other nodes. Determines the uplink.
     pub node_address: Option<IpAddr>,
     /// Settings for the default `bridge` network.
     pub default_bridge: DefaultBridge,

@@ -189,7 +189,8 @@ impl Dns {
         let read =
             |path| std::fs::read_to_string(path).map(|text| ResolvConf::parse(&text)).unwrap_or_default();
         let conf = read("/etc/resolv.conf");
-        // systemd-resolved's stub listens only on the node's loopback. Its own file lists the real servers.
+        // The systemd-resolved stub listens only on the host's loopback, so read the upstream servers from
+        // systemd-resolved's own resolv.conf.
         if conf.servers.iter().all(IpAddr::is_loopback) && !conf.servers.is_empty() && !self.enabled() {
             let real = read("/run/systemd/resolve/resolv.conf");
             if !real.servers.is_empty() {
@@ -209,7 +210,7 @@ impl Dns {
         self.lock().begun = true;
     }
 
-    /// Resends the names of the cluster, and unregisters the `served` sandboxes that are not in `records`.
+    /// Resends the cluster's DNS names and unregisters any `served` sandbox that is missing from `records`.
     pub(crate) fn resync(&self, served: &[SandboxId], records: &[SandboxRecord]) -> Result<()> {
         self.lock().served = served.iter().cloned().collect();
         self.forget_sent();

@@ -63,7 +63,7 @@ pub struct Scope {
     pub vxlan_port: u16,
     /// UDP port for control probes.
     pub probe_port: u16,
-    /// The address at which other nodes reach this one.
+    /// This node's address as seen by other nodes.
     pub node_address: Option<IpAddr>,
 }
 
@@ -437,7 +437,7 @@ fn probe_port(scope: &Scope) -> Finding {
     let address = scope.node_address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
     match UdpSocket::bind((address, port)) {
         Ok(_) => Finding::ok(&name, "is free for probes between nodes"),
-        // A running daemon has bound it.
+        // A running daemon already holds the port.
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
             Finding::ok(&name, "is in use (expected if the daemon is running in a cluster)")
         }

@@ -243,7 +243,7 @@ fn publish_target(inner: &Inner, record: &SandboxRecord) -> Option<PublishTarget
         let has_way_out = || e.endpoint.addresses.iter().any(|address| address.gateway.is_some());
         let default_ip = match inner.networks.get(&e.endpoint.network_id) {
             Some(local) => local.driven.host_ip(),
-            // This is an overlay network. Its containers are reached through its bridge on this node.
+            // Containers on an overlay network are reached through the network's local bridge.
             None => has_way_out().then(|| IpFamily::V4.unspecified()),
         };
         let Some(default_ip) = default_ip else { continue };

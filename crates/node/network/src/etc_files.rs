@@ -4,7 +4,7 @@ use crate::sandbox::{DnsSettings, SandboxSpec};
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// The address of the resolver in every sandbox that has one.
+/// The embedded DNS resolver's address inside a sandbox.
 pub const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
 /// The parts of a resolv.conf that we use.
@@ -83,7 +83,7 @@ pub fn own_resolv_conf(node: &ResolvConf, settings: &DnsSettings) -> String {
     let mut conf = node.clone().with(settings);
     conf.servers = vec![IpAddr::V4(RESOLVER)];
     if !conf.options.iter().any(|option| option.starts_with("ndots:")) {
-        // Container names have no dot. They must be looked up as they are, before search domains are tried.
+        // Container names contain no dots and must be looked up verbatim before search domains are tried.
         conf.options.push("ndots:0".to_owned());
     }
     conf.print()

@@ -93,7 +93,7 @@ pub struct NodeRules {
     pub mesh: Option<MeshRules>,
     /// Whether the kernel filters bridged IPv6 packets.
     pub bridge_filter: bool,
-    /// The UDP port of VXLAN, if the node is in a cluster with tunnels.
+    /// The VXLAN UDP port, if the node's cluster uses tunnels.
     pub tunnel_port: Option<u16>,
 }
 
@@ -139,9 +139,9 @@ pub struct PortRule {
 pub struct MeshRules {
     /// Name of the tunnel link.
     pub link: String,
-    /// This node's mesh address for each entry node, and the entry node's index.
+    /// One pair per entry node: the local mesh address used for that node, and that node's index.
     pub entries: Vec<(IpAddr, u16)>,
-    /// Address of each other node, and its mesh network of the same family.
+    /// Each peer node's address, paired with its mesh subnet of the same IP family.
     pub others: Vec<(IpAddr, Subnet)>,
     /// The ports published through the mesh.
     pub ports: Vec<MeshPortRules>,
@@ -413,7 +413,8 @@ fn raw(t: &mut Transaction, rules: &NodeRules) {
     t.rule("raw", &Rule::new().input_in(LINKS).daddr_in(LOOPBACK_NET, 8).drop());
     let Some(mesh) = &rules.mesh else { return };
     t.rule("raw", &Rule::new().input(&mesh.link).daddr_in(LOOPBACK_NET, 8).drop());
-    // Only nodes may send to mesh addresses. Replies to nodes pass through here.
+    // Only cluster nodes may connect to mesh addresses. Match the original direction only, because replies to
+    // nodes also traverse this chain.
     for pool in [MESH_POOL, MESH_POOL_6] {
         let stranger =
             Rule::new().not_input(&mesh.link).not_input("lo").daddr_in(pool.address(), pool.prefix());
@@ -576,9 +577,9 @@ fn postrouting(t: &mut Transaction, rules: &NodeRules) {
         for own in loopback() {
             t.rule("postrouting", &own.output(&mesh.link).masquerade());
         }
-        // Another node may send a request to a mesh port here although the task is on that same node. The
-        // request would return to it with its own address as the source, which is a martian, and the reply
-        // would never leave that node. So the source is replaced with this node's mesh address.
+        // Hairpin case: a peer connects to a mesh port on this node, but the task runs on that peer. The peer
+        // would receive a martian packet with its own source address, and the reply would never leave the
+        // peer. To avoid this, SNAT to this node's mesh address.
         for (address, network) in &mesh.others {
             let back = Rule::new().saddr(*address).daddr_in(network.address(), network.prefix());
             t.rule("postrouting", &back.output(&mesh.link).masquerade());

@@ -78,7 +78,7 @@ impl Forwarder {
         Ok(())
     }
 
-    /// Makes the process serve exactly the `wanted` ports. Both closures are called with the lock held.
+    /// Reconciles the forwarder's ports with `wanted`. Both closures are called with the lock held.
     pub fn sync(
         &self,
         wanted: impl FnOnce() -> Vec<Forward>,

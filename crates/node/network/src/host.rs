@@ -577,7 +577,8 @@ impl Host {
         };
         let kind = kind.on(parent_link.index);
         self.route(parent, |socket| {
-            // The name must be free only inside the sandbox. On the node it exists only during the request.
+            // The interface name only has to be unique in the sandbox, because the link exists on the host
+            // only during the request.
             socket.request(
                 NewLink { mac, netns: Some(sandbox.as_fd()), ..NewLink::new(interface, kind) }.message(),
             )
@@ -685,7 +686,7 @@ pub fn configure_interface(socket: &mut Socket, setup: &InterfaceSetup) -> Resul
     let link_local = setup.link_local.iter();
     batch.extend(link_local.map(|ip| address(&Subnet::new(*ip, if ip.is_ipv4() { 16 } else { 64 }))));
     batch.push(change(link.index, Change { up: Some(true), mtu: setup.mtu, ..Change::default() }));
-    // Routes without a next hop come first, because they may lead to the gateways of the others.
+    // Add on-link routes first, because the other routes may need them to reach their gateways.
     let (direct, indirect): (Vec<_>, Vec<_>) =
         setup.routes.iter().partition(|(_, gateway)| gateway.is_none());
     for (to, gateway) in direct.into_iter().chain(indirect) {
@@ -709,7 +710,7 @@ pub struct InterfaceSetup {
     pub routes: Vec<(Subnet, Option<IpAddr>)>,
     /// Gateways to install default routes for.
     pub default_gateways: Vec<IpAddr>,
-    /// MTU, if it differs from the one with which the link was created.
+    /// New MTU, or `None` to keep the link's initial MTU.
     pub mtu: Option<u32>,
 }
 

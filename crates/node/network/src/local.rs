@@ -357,7 +357,7 @@ impl Networks {
         self.add_subnets(id, spec)?;
         if wanted.ipv6 {
             spec.enable_ipv6 = Some(true);
-            // Containers need this network, with or without IPv6.
+            // Containers depend on the default network, so fall back to IPv4 only if IPv6 setup fails.
             if let Err(error) = self.host.forward_ipv6().and_then(|()| self.add_subnets(id, spec)) {
                 tracing::error!(cause = crate::chain(&error), "failed to enable IPv6 on the default network");
                 spec.enable_ipv6 = Some(false);

@@ -27,8 +27,8 @@ impl SandboxLocks {
         };
         drop(lock);
         let mut open = self.open.lock();
-        // Locks are cloned only under the map's lock. So if the map has the last reference, no thread uses
-        // the lock.
+        // Locks are only cloned while the map is locked, so a reference count of 1 means that the lock is
+        // unused.
         if open.get(sandbox).is_some_and(|lock| Arc::strong_count(lock) == 1) {
             open.remove(sandbox);
         }

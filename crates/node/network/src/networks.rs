@@ -219,7 +219,7 @@ impl Networks {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Every change of the records is a single insertion or removal, so a panic can't leave it half done.
+        // Every update is a single insertion or removal, so a panic cannot leave the records inconsistent.
         self.inner.lock()
     }
 
@@ -240,7 +240,7 @@ impl Networks {
         self.remove_stale_bridges(&locals)?;
         for local in &locals {
             if let Err(error) = self.ensure_links(local) {
-                // One broken network (whose bridge's name is taken, for example) must not stop the node.
+                // A broken network (for example, a bridge name conflict) must not take down the node.
                 let cause = crate::chain(&error);
                 tracing::error!(network = local.network.spec.name, cause, "failed to set up the network");
             }

@@ -102,7 +102,7 @@ impl Ports {
             }
             let held = all.into_iter().filter_map(|ip| match hold(ip, *port, *protocol) {
                 Ok((socket, _)) => socket,
-                // On a node without IPv6, no process can bind the port there.
+                // If the node lacks IPv6, there is no IPv6 port to reserve.
                 Err(Errno::AFNOSUPPORT) => None,
                 // The address belongs to another node.
                 Err(Errno::ADDRNOTAVAIL) => None,

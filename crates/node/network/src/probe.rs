@@ -229,7 +229,7 @@ impl Prober {
             ];
             fds.extend(sockets.echoes.iter().map(|echoes| PollFd::new(echoes, PollFlags::IN)));
             let timeout = Timespec { tv_sec: 0, tv_nsec: i64::from(left.subsec_nanos().max(1_000_000)) };
-            // An interrupted poll is only a shorter wait.
+            // An interrupted poll merely shortens the wait.
             let _ = poll(&mut fds, Some(&timeout));
             for (socket, inside) in [(&sockets.tunnel, true), (&sockets.control, false)] {
                 while let Ok((len, from)) = socket.recv_from(&mut buffer) {
@@ -260,7 +260,7 @@ fn receive(paths: &mut Paths, packet: Packet, from_address: IpAddr, inside: bool
 fn open(addresses: (IpAddr, IpAddr), port: u16) -> io::Result<Sockets> {
     let tunnel = UdpSocket::bind((addresses.0, port))?;
     let control = match UdpSocket::bind((addresses.1, port)) {
-        // The address belongs to a router in front of this node.
+        // The address belongs to an upstream router, so bind the wildcard address instead.
         Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
             UdpSocket::bind((IpFamily::from_address(addresses.1).unspecified(), port))?
         }

@@ -112,8 +112,7 @@ pub fn layout(config: &IpamConfig) -> Result<Layout> {
             Some(range)
         }
     };
-    // If there are only two addresses, both are for hosts, without a network or broadcast address (RFC 3021,
-    // RFC 6164).
+    // A two-address subnet is point-to-point and has no network or broadcast address (RFC 3021, RFC 6164).
     let is_line = subnet.size() == 2;
     let gateway = match config.gateway.as_str() {
         "" => subnet.nth(u128::from(!is_line)).unwrap_or(subnet.address()),

@@ -72,7 +72,7 @@ pub struct PortRecord {
 pub struct Store {
     state_dir: PathBuf,
     run_dir: PathBuf,
-    /// The last state from the cluster.
+    /// The most recent overlay state received from the cluster.
     pub(crate) overlay: SavedOverlay,
 }
 

@@ -307,7 +307,7 @@ impl Config {
         match self.privileges().into_iter().find(|asked| !is_granted(asked)) {
             None => Ok(()),
             Some(Privilege { name, value, .. }) => Err(Invalid(format!(
-                "incorrect privileges: the plugin asks for {name} [{}], which was not granted",
+                "incorrect privileges: the plugin requires {name} [{}], which was not granted",
                 value.join(" ")
             ))),
         }

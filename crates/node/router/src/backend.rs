@@ -114,7 +114,7 @@ impl Service {
         let known: HashMap<&TaskId, &Arc<Load>> =
             before.iter().flat_map(|before| &before.tasks).map(|task| (&task.id, &task.load)).collect();
         let task = |task: &gantry_model::http_ingress::HttpIngressTask| {
-            // Containers have an IPv4 address unless their network has none.
+            // Containers have an IPv4 address unless their network is IPv6-only.
             let ip = *task.addresses.first()?;
             let relay = match task.node == place.node {
                 true => None,

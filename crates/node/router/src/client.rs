@@ -1,4 +1,4 @@
-//! The client of a connection: its address, and the entry point that accepted it.
+//! Per-connection client information: the remote address and the entry point.
 
 use crate::protocol::EntryPoint;
 use std::net::SocketAddr;

@@ -37,8 +37,8 @@ impl From<Client> for Origin {
     }
 }
 
-/// Joins the `cookie` fields of a request. HTTP/2 clients may send one for each cookie, but HTTP/1.1 servers
-/// and applications expect a single field (RFC 9113, 8.2.3).
+/// Merges a request's `cookie` headers. HTTP/2 clients may send one header per cookie, but HTTP/1.1 servers
+/// and applications expect a single header (RFC 9113, 8.2.3).
 pub fn join_cookies(headers: &mut HeaderMap) {
     let fields = headers.get_all(COOKIE);
     if fields.iter().nth(1).is_none() {
@@ -46,7 +46,7 @@ pub fn join_cookies(headers: &mut HeaderMap) {
     }
     let values: Vec<&[u8]> = fields.iter().map(HeaderValue::as_bytes).collect();
     if let Ok(mut joined) = HeaderValue::from_bytes(&values.join(&b"; "[..])) {
-        // A field that the client kept out of the HPACK table must stay out of it (RFC 7541, 7.1.3).
+        // Preserve the client's HPACK never-indexed flag (RFC 7541, 7.1.3).
         joined.set_sensitive(fields.iter().any(HeaderValue::is_sensitive));
         headers.insert(COOKIE, joined);
     }

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tree::Tree;
 
-/// A route: which requests go to a service, and how.
+/// A route, which selects requests and defines how they are forwarded to a service.
 #[derive(Debug, Clone)]
 pub struct Route {
     /// The route name, used in messages.

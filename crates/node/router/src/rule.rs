@@ -55,7 +55,7 @@ pub enum RuleError {
     #[error("the rule is nested more than {MAX_DEPTH} levels deep")]
     TooDeep,
     /// A closing parenthesis is missing.
-    #[error("a parenthesis is not closed")]
+    #[error("unclosed parenthesis")]
     UnclosedParenthesis,
     /// This text does not start with a matcher.
     #[error("expected a matcher such as Host(`a.example`) at {0:?}")]
@@ -445,7 +445,7 @@ mod tests {
             ("Host(`a.example`", "expected , or )"),
             ("Host(`a.example", "missing closing quote"),
             ("Host(`a`) Host(`b`)", "unexpected"),
-            ("(Host(`a`)", "not closed"),
+            ("(Host(`a`)", "unclosed parenthesis"),
             ("Hots(`a`)", "unknown matcher Hots(…)"),
             ("PathRegexp(`(`)", "regular expression"),
             ("ClientIP(`300.1.1.1`)", "invalid IP address or subnet"),

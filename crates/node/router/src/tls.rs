@@ -36,7 +36,7 @@ pub enum CertificateError {
     /// The subject alternative names are malformed.
     #[error("failed to parse the subject alternative names")]
     Hosts(#[source] X509Error),
-    /// No subject alternative name is a DNS name.
+    /// The certificate has no DNS subject alternative name.
     #[error("the certificate has no DNS subject alternative names")]
     NoHost,
     /// The bundle contains no private key.

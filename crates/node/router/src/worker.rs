@@ -159,8 +159,8 @@ impl std::fmt::Debug for TlsAcceptorHolder {
 }
 
 impl Worker {
-    /// Creates the state of the calling thread. `worker_loads` has the loads of all workers and the index of
-    /// this one.
+    /// Creates the calling thread's worker state. `worker_loads` holds the loads of all workers and this
+    /// worker's index.
     pub fn new(shared: Arc<Shared>, tls: TlsAcceptor, worker_loads: (Arc<[WorkerLoad]>, usize)) -> Self {
         let mut seed = [0; 8];
         // Without a random seed, load balancing is merely less even.

@@ -104,7 +104,7 @@ fn push_rules(rules: &mut Vec<Rule>, rule: &SyscallRule, action: Action) -> Resu
 
 fn condition(arg: &SyscallArg) -> Result<Condition> {
     let argument = u8::try_from(arg.index).map_err(|_| {
-        unsupported("linux.seccomp.syscalls.args.index", &format!("{} is more than 5", arg.index))
+        unsupported("linux.seccomp.syscalls.args.index", &format!("{} exceeds the maximum of 5", arg.index))
     })?;
     let (comparison, value) = match arg.op {
         SyscallOperator::NotEqual => (Comparison::NotEqual, arg.value),

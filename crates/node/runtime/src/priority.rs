@@ -138,8 +138,7 @@ fn limit(limit: &Rlimit) -> Result<(RlimitResource, Rlimit)> {
     let kind = RlimitResource::from_name(&limit.kind)
         .ok_or_else(|| config("process.rlimits", format!("unknown resource {:?}", limit.kind)))?;
     if limit.soft > limit.hard {
-        let problem =
-            format!("{}: soft limit {} is more than hard limit {}", limit.kind, limit.soft, limit.hard);
+        let problem = format!("{}: soft limit {} exceeds hard limit {}", limit.kind, limit.soft, limit.hard);
         return Err(config("process.rlimits", problem));
     }
     Ok((kind, limit.clone()))
@@ -192,7 +191,10 @@ fn scheduler(scheduler: &Scheduler) -> Result<SchedulerAttributes> {
     }
     let real_time = ["SCHED_FIFO", "SCHED_RR"].contains(&scheduler.policy.as_str());
     if scheduler.priority != 0 && !real_time {
-        return Err(config("process.scheduler.priority", "is for SCHED_FIFO and SCHED_RR only".to_owned()));
+        return Err(config(
+            "process.scheduler.priority",
+            "is only valid for SCHED_FIFO and SCHED_RR".to_owned(),
+        ));
     }
     let deadline = scheduler.runtime != 0 || scheduler.deadline != 0 || scheduler.period != 0;
     if deadline && scheduler.policy != "SCHED_DEADLINE" {
@@ -302,7 +304,7 @@ mod tests {
         }
         let limit = Rlimit { kind: "RLIMIT_CORE".into(), soft: 2, hard: 1 };
         let process = Process { rlimits: vec![limit], ..Process::default() };
-        assert!(problem(process, Linux::default()).contains("more than hard limit"));
+        assert!(problem(process, Linux::default()).contains("exceeds hard limit"));
         for (mode, nodes) in [("MPOL_BIND", ""), ("MPOL_DEFAULT", "0"), ("MPOL_BIND", "x"), ("?", "0")] {
             let policy = MemoryPolicy { mode: mode.into(), nodes: nodes.into(), flags: Vec::new() };
             let linux = Linux { memory_policy: Some(policy), ..Linux::default() };

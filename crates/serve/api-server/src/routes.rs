@@ -128,7 +128,7 @@ fn table() -> Routes {
         .merge(unsupported::routes())
 }
 
-/// Returns the OpenAPI document of the endpoints below `/gantry`.
+/// Returns the OpenAPI document of the `/gantry` endpoints.
 pub fn openapi() -> Value {
     let kinds: Vec<_> = KINDS.iter().map(|kind| kind.schema).collect();
     gantry_endpoints::openapi::document(&table().operations, &kinds, gantry_auth::endpoints::is_public)

@@ -37,8 +37,8 @@ impl Routes {
         Self { router: self.router.route(path, methods.0), ..self }
     }
 
-    /// Adds one of Gantry's endpoints. The handler's last argument is the request, and it returns the value
-    /// of the response.
+    /// Adds a Gantry endpoint. The handler takes the request as its last argument and returns the response
+    /// value.
     pub fn endpoint<E: Endpoint, A>(self, handler: impl EndpointHandler<E, A>) -> Self {
         self.add(
             E::OPERATION,
@@ -46,7 +46,7 @@ impl Routes {
         )
     }
 
-    /// Adds an endpoint whose handler builds the response itself, because it streams or chooses the status.
+    /// Adds an endpoint whose handler builds its own response, to stream the body or set the status code.
     pub fn raw_endpoint<E: Endpoint, T>(self, handler: impl Handler<T, State>) -> Self {
         self.add(E::OPERATION, ErasedHandler::new(handler))
     }
@@ -58,7 +58,7 @@ impl Routes {
         Self { router: self.router.route(operation.path, methods), ..self }
     }
 
-    /// Adds all routes of another part.
+    /// Adds all routes from `other`.
     pub fn merge(mut self, other: Self) -> Self {
         self.docker_paths.extend(other.docker_paths);
         self.operations.extend(other.operations);
@@ -82,7 +82,7 @@ macro_rules! methods {
 
 methods!(get GET, head HEAD, post POST, put PUT, delete DELETE);
 
-/// Routes `GET` requests to the handler, and `HEAD` requests unless they get their own.
+/// Routes `GET` requests to the handler. It also serves `HEAD` requests unless a `HEAD` handler is set.
 pub fn get<T>(handler: impl Handler<T, State>) -> Methods {
     Methods(MethodRouter::new()).get(handler)
 }

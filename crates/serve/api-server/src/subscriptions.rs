@@ -16,7 +16,7 @@ impl Subscriptions {
     pub fn get(&self, scheduler: &str) -> Result<Arc<Lock<Session>>, ApiError> {
         let session = self.0.lock().get(scheduler).and_then(Weak::upgrade);
         session.ok_or_else(|| {
-            ApiError::conflict(format!("scheduler {scheduler} has no subscription at this manager"))
+            ApiError::conflict(format!("scheduler {scheduler} has no subscription on this manager"))
         })
     }
 

@@ -145,9 +145,7 @@ async fn read(body: Body) -> Result<Bytes, ApiError> {
         Ok(whole) => Ok(whole.to_bytes()),
         Err(error) if error.is::<LengthLimitError>() => Err(ApiError::new(
             StatusCode::PAYLOAD_TOO_LARGE,
-            format!(
-                "request body too large for authorization plugin: it has more than {MAX_BODY_SIZE} bytes"
-            ),
+            format!("request body too large for authorization plugin: the limit is {MAX_BODY_SIZE} bytes"),
         )),
         Err(error) => Err(ApiError::bad_request(format!("failed to read the request body: {error}"))),
     }

@@ -80,7 +80,7 @@ impl LoginThrottle {
         taken.map_err(|wait| {
             ApiError::new(
                 StatusCode::TOO_MANY_REQUESTS,
-                format!("too many wrong passwords: try again in {wait} seconds"),
+                format!("too many failed login attempts: try again in {wait}s"),
             )
         })
     }
@@ -153,7 +153,7 @@ pub async fn guess_code<T>(
     taken.map_err(|wait| {
         ApiError::new(
             StatusCode::TOO_MANY_REQUESTS,
-            format!("too many failed logins: try again in {wait} seconds"),
+            format!("too many failed login attempts: try again in {wait}s"),
         )
     })?;
     look.await.inspect(|_| guesses.counts().0.codes.refund(&place))
@@ -197,7 +197,7 @@ pub async fn password(user: &str, password: String) -> Result<Password, ApiError
     if !PASSWORD_LEN.contains(&password.len()) || password.starts_with(TOKEN_PREFIX) {
         let (least, most) = PASSWORD_LEN.into_inner();
         return Err(ApiError::bad_request(format!(
-            "invalid password: expected {least} to {most} bytes that do not begin with {TOKEN_PREFIX}"
+            "invalid password: must be {least} to {most} bytes long and must not start with {TOKEN_PREFIX}"
         )));
     }
     let salt = random::<16>()?;
@@ -241,8 +241,9 @@ pub async fn check_password(
         None => Argon2::default().hash_password_with_salt(given.as_bytes(), &[0; 16]).is_ok_and(|_| false),
     });
     let is_right = guess(authorizer, audit_event, user, is_right).await?;
-    let (entry, _) =
-        stored.filter(|_| is_right).ok_or_else(|| ApiError::unauthorized("wrong user or password"))?;
+    let (entry, _) = stored
+        .filter(|_| is_right)
+        .ok_or_else(|| ApiError::unauthorized("incorrect username or password"))?;
     policy
         .permissions(&Identity::User(user.to_owned()), authorizer.node.cluster.now())
         .map_err(ApiError::unauthorized)?;

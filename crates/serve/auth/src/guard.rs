@@ -107,8 +107,8 @@ async fn authenticate(
         }
         (Client::Local(process), None) => principal(Identity::User(account(process.uid)), "account"),
         (Client::Tls(chain, _), None) if chain.is_empty() => Err(ApiError::unauthorized(
-            "this API needs a client certificate or a token. Gantry's client: gantry login --cluster. \
-             Docker's: DOCKER_CUSTOM_HEADERS=\"Authorization=Bearer TOKEN\"",
+            "this API requires a client certificate or a token. With the Gantry CLI, run `gantry login \
+             --cluster`. With the Docker CLI, set DOCKER_CUSTOM_HEADERS=\"Authorization=Bearer TOKEN\"",
         )),
         (Client::Tls(..), None) if !crate::has_users(authorizer) => principal(Identity::Root, "certificate"),
         (Client::Tls(chain, _), None) => {

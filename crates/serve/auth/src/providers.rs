@@ -227,8 +227,9 @@ async fn redeem(
             [("client_id", id), ("client_secret", secret)].iter().filter(|(_, value)| !value.is_empty()),
         );
     }
-    let tokens: Tokens = web.ask("redeem the code", &metadata.token_endpoint, basic, form(&fields)).await?;
-    let keys = web.ask("fetch the keys", &metadata.jwks_uri, None, String::new()).await?;
+    let tokens: Tokens =
+        web.ask("redeem the authorization code", &metadata.token_endpoint, basic, form(&fields)).await?;
+    let keys = web.ask("fetch the signing keys", &metadata.jwks_uri, None, String::new()).await?;
     let expected = ExpectedClaims { issuer: &metadata.issuer, client: id, nonce: &ticket.nonce, now };
     let signed = id_token::verify(&tokens.id_token, &keys, &expected).map_err(|reason| {
         ApiError::unauthorized(format!("the ID token of the provider {} {reason}", provider.name))

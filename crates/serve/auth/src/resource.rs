@@ -107,7 +107,7 @@ pub fn kind_of_data(kind: Kind, spec: &DataSpec) -> Kind {
 /// Returns whether one of Gantry's own resources is visible to the principal.
 pub fn sees_resource(principal: &Principal, kind: &kinds::Kind, metadata: &Metadata) -> bool {
     match kind.rbac {
-        // Like alerts, silences name the services of all teams.
+        // Like alerts, silences can reference any team's services.
         _ if kind.name == <Silence as gantry_resources::Resource>::KIND => {
             principal.may(&Operation::on_all(Verb::Read, Kind::System))
         }
@@ -165,7 +165,7 @@ pub(crate) fn release_service(release: &Metadata, spec: &ServiceSpec) -> Resourc
     Resource::new(kind_of_service(spec), "", &spec.name, &labels)
 }
 
-/// Removes the services from a release that a principal may not read, and those that do not parse.
+/// Filters a release's services, dropping any that the principal may not read or that fail to parse.
 pub fn filter_release(principal: &Principal, release: &mut RawResource) {
     if principal.is_unlimited() {
         return;

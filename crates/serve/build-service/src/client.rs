@@ -41,7 +41,7 @@ pub struct Client {
     options: Options,
     node: BuildEnv,
     pass: Arc<AdmittedBuild>,
-    /// Other builds of the same client, whose images are contexts of this one.
+    /// The client's other builds whose images this build uses as contexts.
     others: BTreeMap<String, RunningBuild>,
     logins: Logins,
     /// The main context, if it is an upload or a URL.

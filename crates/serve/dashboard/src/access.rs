@@ -215,8 +215,8 @@ impl Access {
         {
             return Ok(());
         }
-        tracing::warn!(from = %audit_event.source, "dashboard login failed: wrong user or password");
-        Err(ApiError::forbidden("wrong user or password"))
+        tracing::warn!(from = %audit_event.source, "dashboard login failed: incorrect username or password");
+        Err(ApiError::forbidden("incorrect username or password"))
     }
 
     fn signed_session(&self, dashboard: &Dashboard, holder: &Holder) -> Result<String, ApiError> {
@@ -360,7 +360,7 @@ fn new_key(path: &Path) -> std::io::Result<Vec<u8>> {
 /// Rejects cross-site requests, including DNS rebinding attacks on a loopback listener.
 pub fn same_site(way: AccessMode, headers: &HeaderMap) -> Result<(), ApiError> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
-    let refused = || ApiError::forbidden("this request comes from another site");
+    let refused = || ApiError::forbidden("cross-site requests are not allowed");
     let host = text(header::HOST).unwrap_or_default();
     if way == AccessMode::Loopback && !is_loopback(host) {
         return Err(refused());

@@ -49,7 +49,7 @@ enum Action {
     Up,
     /// Show what a deployment would change.
     Preview,
-    /// Return to an earlier release.
+    /// Roll back to an earlier release.
     Rollback,
     /// Stop the containers.
     Stop,
@@ -69,7 +69,7 @@ pub struct DeployRequest {
     act: Action,
     /// The Compose file, for [`Action::Up`] and [`Action::Preview`].
     file: String,
-    /// The release to return to.
+    /// The release number to roll back to.
     release: u64,
     /// Whether [`Action::Down`] also removes the application's volumes.
     volumes: bool,

@@ -257,7 +257,7 @@ struct ServiceRow<'a> {
     application: &'a str,
     image: &'a str,
     mode: &'static str,
-    /// Whether it is a job with runs.
+    /// Whether the service is a job with runs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_runs: bool,
     /// The desired number of replicas or completions, or `None` in global mode.

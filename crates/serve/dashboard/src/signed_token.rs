@@ -24,7 +24,7 @@ impl Purpose {
 /// The identity that a signed token represents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Holder {
-    /// Root on a node.
+    /// The root user of a node.
     Root,
     /// A client that is root only while the cluster has no users. Holds the htpasswd user name, or is empty
     /// for a link.

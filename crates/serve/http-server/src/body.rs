@@ -1,4 +1,5 @@
-//! Request bodies: JSON with a size limit and Docker's error messages, and everything else as a stream.
+//! Request body handling. JSON bodies are size-limited and use Docker's error messages. Other bodies are
+//! streamed.
 
 use crate::ApiError;
 use crate::service::IgnoredFields;
@@ -46,7 +47,7 @@ impl<S: Sync, T: DeserializeOwned + Default> FromRequest<S> for SmallJson<T> {
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
         let request = request.map(|body| Body::new(Limited::new(body, 32 << 10)));
         let read = tokio::time::timeout(Duration::from_secs(15), Json::from_request(request, state)).await;
-        let Json(value) = read.map_err(|_| ApiError::bad_request("the request took too long"))??;
+        let Json(value) = read.map_err(|_| ApiError::bad_request("the request timed out"))??;
         Ok(Self(value))
     }
 }
@@ -65,7 +66,7 @@ impl<S: Sync, T: DeserializeOwned + Default + Serialize> FromRequest<S> for Json
     }
 }
 
-/// Reads a JSON body like [`Json`]. The response names its unknown fields in a `Warning` header.
+/// Reads a JSON body like [`Json`], and reports unknown fields in the response's `Warning` header.
 ///
 /// # Errors
 ///

@@ -20,7 +20,7 @@ pub struct ApiError {
     pub status: StatusCode,
     /// The complete message.
     pub message: String,
-    /// The kind of error, if clients act on it.
+    /// The machine-readable error kind, set only for errors that clients handle specifically.
     pub kind: Option<ErrorKind>,
     object: Option<Box<(ObjectKind, String)>>,
     /// The length of the outermost prefix of `message`. Callers may append to the message.

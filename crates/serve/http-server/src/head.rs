@@ -130,7 +130,7 @@ fn hijack(request: &httparse::Request<'_, '_>) -> Option<Head> {
         let name = HeaderName::from_bytes(field.name.as_bytes()).ok()?;
         headers.append(name, HeaderValue::from_bytes(field.value).ok()?);
     }
-    // hyper handles chunked bodies, because such a client does not expect the raw connection.
+    // Leave chunked bodies to hyper, because clients that send them do not expect a raw connection.
     if headers.contains_key(header::UPGRADE) || headers.contains_key(header::TRANSFER_ENCODING) {
         return None;
     }

@@ -308,7 +308,7 @@ impl Session {
         }
     }
 
-    /// Returns the output as chunks of a body, and reads the input from another body.
+    /// Streams the output as response body chunks and reads the input from `body`.
     fn by_bodies(self, body: Body) -> impl futures_util::Stream<Item = std::io::Result<Bytes>> + Send {
         let Attachment { tty, input, output } = self.attachment;
         let at_end = self.at_end;

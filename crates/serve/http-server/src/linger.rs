@@ -15,7 +15,7 @@ use tokio::time::{Instant, Sleep, sleep};
 
 /// The stream is closed after the client has been silent for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The stream is closed after this time, even if the client still sends.
+/// Maximum time before the stream is closed, even if the client is still sending.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size in bytes of the drain buffer. It lives on the stack, because every connection is drained and most
 /// have no data left.

@@ -138,7 +138,7 @@ fn adopt(fd: OwnedFd, tls: Option<&TlsFiles>, group: Option<&str>) -> Result<(Ho
         let address = listener.local_addr().map_err(failed())?;
         return Ok((Host::Tcp(address.to_string()), Listener::Tls(listener, acceptor)));
     };
-    let path = address.as_pathname().ok_or_else(|| refused("listen without a file on"))?;
+    let path = address.as_pathname().ok_or_else(|| refused("listen without a socket file on"))?;
     if let Some(name) = group {
         let id = group_id(name).ok_or_else(|| ListenError::NoGroup(name.to_owned()))?;
         std::os::unix::fs::chown(path, None, Some(id)).map_err(socket("set the group of", path.display()))?;

@@ -122,7 +122,7 @@ pub(crate) async fn wait_until_read(peer: &impl Peer) {
             }
         }
     };
-    // After this time, the data is sent anyway.
+    // On timeout, send the data anyway.
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, empty).await;
 }
 

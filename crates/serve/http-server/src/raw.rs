@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 /// The maximum request body size in bytes. A typical body is `{"Detach":false,"Tty":false}`.
 const MAX_BODY_SIZE: usize = 64 << 10;
 
-/// Serves one request, and the session that results from it.
+/// Serves a single request and the resulting session.
 pub async fn serve<C>(
     head: Box<Head>,
     mut stream: C,

@@ -32,8 +32,7 @@ const MAX_UNTRUSTED_CONNECTIONS: usize = 4096;
 pub struct Server {
     /// The router that handles API requests.
     pub router: Router,
-    /// Returns whether TLS clients may connect without a certificate, because they can authenticate
-    /// otherwise.
+    /// Returns whether TLS clients may omit a certificate and authenticate by other means.
     pub accepts_tokens: Arc<dyn Fn() -> bool + Send + Sync>,
     /// Tracks the connections, so that a shutdown can wait for them.
     pub tasks: TaskTracker,

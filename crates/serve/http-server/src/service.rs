@@ -17,8 +17,7 @@ const MAX_REPORTED_NAMES: usize = 32;
 /// The maximum length of each name, in characters.
 const MAX_NAME_LEN: usize = 128;
 
-/// A request extension for the paths of the body's unknown fields. The response names them in a `Warning`
-/// header.
+/// A request extension that collects the paths of unknown body fields for the response's `Warning` header.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct IgnoredFields(pub Arc<OnceLock<Vec<String>>>);
 

@@ -101,7 +101,7 @@ impl Alert {
         self
     }
 
-    /// Sets a start time from the cluster's state, which a restart or an election does not reset.
+    /// Sets the start time from cluster state, so it survives restarts and leader elections.
     fn since(mut self, since: Option<impl Into<Time>>) -> Alert {
         self.since = since.map_or(Timestamp::MAX, |since| since.into().timestamp());
         self
@@ -142,8 +142,8 @@ pub(crate) struct ServiceCounts {
     pub(crate) complete: usize,
 }
 
-/// The first evaluation since the daemon started, or since this node gained or lost a leader. Without a
-/// leader, most rules of the cluster are not evaluated.
+/// The first evaluation since the daemon started or this node gained or lost a leader. Most cluster rules are
+/// skipped while there is no leader.
 #[derive(Debug, Clone, Copy)]
 struct Baseline {
     at: Timestamp,

@@ -73,7 +73,7 @@ pub struct MonitorSettings {
     pub alert_webhooks: Vec<String>,
     /// The HTTP client settings for webhooks.
     pub http: Arc<gantry_http_client::Config>,
-    /// Certificate files whose expiry raises an alert, each with the name of the server that uses it.
+    /// Certificate files to monitor for expiry, each paired with its server's name.
     pub certificates: Vec<(&'static str, PathBuf)>,
 }
 

@@ -111,7 +111,7 @@ fn membership_problem(info: &LocalInfo) -> Option<String> {
     }
 }
 
-/// Attributes an alert to another node, and directs the commands in its advice there.
+/// Attributes an alert to `node` and rewrites its suggested commands to target that node.
 fn remote_alert(mut alert: Alert, node: &str) -> Alert {
     // The commands for faults and services need a manager.
     if !matches!(alert.rule.as_str(), "FaultInjected" | "HttpErrors") {

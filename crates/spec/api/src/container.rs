@@ -148,7 +148,7 @@ pub struct MountPoint {
     /// Volume driver.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub driver: String,
-    /// Options as the user gave them.
+    /// Mount options as specified by the user.
     pub mode: String,
     /// Whether the mount is writable.
     #[serde(rename = "RW")]

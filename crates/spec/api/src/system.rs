@@ -224,7 +224,7 @@ pub struct InfoResponse {
 pub enum WarningKind {
     /// A daemon setting has no effect.
     IgnoredSetting,
-    /// The disk of the data root is filling up.
+    /// The disk that holds the data root is low on space.
     DiskSpace,
     /// A rootless daemon has no cgroups.
     NoCgroups,

@@ -194,7 +194,7 @@ pub enum Cause {
     Disabled {
         /// Name of the disabled service.
         name: String,
-        /// The profiles that would enable it.
+        /// The profiles that would enable the service.
         profiles: Vec<String>,
     },
     /// `depends_on`, `extends` or `include` references form a cycle.

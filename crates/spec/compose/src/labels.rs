@@ -51,7 +51,8 @@ const fn label(
 pub const GROUPS: &[Group] = &[
     Group { title: "HTTP ingress", applies_to: "services", guide: "guides/http-ingress.md", labels: &[
         label("gantry.http.host", &["host"], "shop.example.org",
-            "Hostnames to route to the service, each with an optional path prefix or a leading `*.`. The longest match wins"),
+            "Hostnames to route to the service, each with an optional path prefix or a leading `*.`. The \
+             longest match wins"),
         label("gantry.http.port", &["port"], "8080",
             "Container port. Default: the first published port, or 80"),
         label("gantry.http.strip", &["strip"], "true",
@@ -61,11 +62,13 @@ pub const GROUPS: &[Group] = &[
         label("gantry.http.sticky", &["sticky"], "true",
             "Session affinity: `true`, or the name of the cookie. Default: `false`"),
         label("gantry.http.tls", &["tls"], "only",
-            "`auto` (default) redirects to HTTPS once a certificate exists, `only` always redirects, `both` never redirects, and `off` serves only HTTP"),
+            "`auto` (default) redirects to HTTPS once a certificate exists, `only` always redirects, \
+             `both` never redirects, and `off` serves only HTTP"),
         label("gantry.http.scheme", &["scheme"], "h2c",
             "Protocol of the container: `http` (default), or `h2c` or `grpc` for HTTP/2 without TLS"),
         label("gantry.http.users", &["users"], "ada:$2y$05$...",
-            "Users for HTTP basic authentication, from `htpasswd -nB NAME`. In a Compose file, write `$` as `$$`"),
+            "Users for HTTP basic authentication, from `htpasswd -nB NAME`. In a Compose file, write `$` \
+             as `$$`"),
         label("gantry.http.allow", &["allow"], "192.0.2.0/24",
             "Client networks to allow. Default: all"),
         label("gantry.http.limit", &["limit"], "100",
@@ -117,13 +120,15 @@ pub const GROUPS: &[Group] = &[
     ] },
     Group { title: "Jobs", applies_to: "services", guide: "guides/jobs.md", labels: &[
         label("gantry.job.schedule", &["schedule", "job.schedule"], "30 2 * * *",
-            "Cron expressions, systemd calendar events, intervals or dates, separated by `;`. If empty, the job runs on demand"),
+            "Cron expressions, systemd calendar events, intervals or dates, separated by `;`. If empty, \
+             the job runs on demand"),
         label("gantry.job.zone", &["job.zone"], "Europe/Berlin",
             "Time zone of the schedule. Default: UTC"),
         label("gantry.job.after", &["job.after"], "import",
             "Upstream jobs, as `JOB`, `JOB:failure` or `JOB:always`"),
         label("gantry.job.overlap", &["job.overlap"], "queue",
-            "Policy when a run is due while another is active: `allow`, `skip` (default), `queue` or `replace`"),
+            "Policy when a run is due while another is active: `allow`, `skip` (default), `queue` or \
+             `replace`"),
         label("gantry.job.missed", &["job.missed"], "all",
             "Runs to catch up on after an outage: `all`, `last` (default) or `drop`"),
         label("gantry.job.deadline", &["job.deadline"], "1h",
@@ -157,7 +162,8 @@ pub const GROUPS: &[Group] = &[
         label("gantry.sockets", &["sockets"], "80",
             "Listening sockets that stay open across updates (socket activation), as `[NAME=]PORT[/udp]`"),
         label("gantry.handover", &["handover", "handover.ask"], "SIGUSR1",
-            "How to ask the old process for its state: `SIGUSR1`, `SIGUSR2`, `SIGHUP`, `SIGWINCH` or `http:PORT/PATH`"),
+            "How to ask the old process for its state: `SIGUSR1`, `SIGUSR2`, `SIGHUP`, `SIGWINCH` or \
+             `http:PORT/PATH`"),
         label("gantry.handover.start", &["handover.start"], "2m",
             "Time allowed for the new process to become ready. Default: `1m`"),
         label("gantry.handover.timeout", &["handover.timeout"], "2s",
@@ -165,7 +171,8 @@ pub const GROUPS: &[Group] = &[
     ] },
     Group { title: "Lifecycle", applies_to: "services", guide: "concepts/applications.md", labels: &[
         label("gantry.lifecycle", &["lifecycle"], "swarm",
-            "Restart, health check and rollback behavior: `compose` (default for `gantry up`) or `swarm` (default otherwise)"),
+            "Restart, health check and rollback behavior: `compose` (default for `gantry up`) or `swarm` \
+             (default otherwise)"),
     ] },
     Group { title: "QoS classes", applies_to: "services", guide: "guides/qos-classes.md", labels: &[
         label("gantry.class", &["class"], "video",

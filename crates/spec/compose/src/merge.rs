@@ -21,7 +21,7 @@ pub fn files(base: Node, over: Node) -> Result<Node, Fault> {
     })
 }
 
-/// Merges a service into an earlier definition of it, or into the one that it extends.
+/// Merges the service `over` into `base`, which is either an earlier definition or the `extends` target.
 pub fn service(base: Node, over: Node) -> Result<Node, Fault> {
     maps(base, over, &|key, base, over| match key {
         "command" | "entrypoint" => Ok(over),

@@ -1,6 +1,7 @@
-//! The instructions of `docker commit --change` and `docker import --change`.
+//! Applies `docker commit --change` and `docker import --change` instructions.
 //!
-//! They are evaluated as one stage of a Dockerfile whose base image has the configuration to change.
+//! The instructions are evaluated as a single Dockerfile stage, with the existing configuration as the base
+//! image config.
 
 use crate::error::{Error, Problem, shown};
 use crate::instruction::Command;

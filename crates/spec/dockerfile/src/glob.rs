@@ -33,7 +33,7 @@ enum Part {
 /// Interpretation of `**`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DoubleStar {
-    /// The same as `*`.
+    /// `**` behaves like `*`.
     Star,
     /// Any number of directories, as in `.dockerignore`.
     Dirs,

@@ -42,7 +42,7 @@ pub(crate) struct PlannedStage {
     pub is_replaced: bool,
     pub platform: Platform,
     pub is_needed: bool,
-    /// Whether `PATH` gets a default value if the base has none.
+    /// Whether to set a default `PATH` if the base image does not define it.
     pub adds_default_path: bool,
     /// `ONBUILD` triggers inherited from the base.
     pub triggers: Vec<Instruction>,

@@ -44,7 +44,7 @@ impl Linter {
         Linter { checks, ..Linter::default() }
     }
 
-    /// Adds a warning about an instruction. A comment above it can turn the rule off.
+    /// Adds a warning for an instruction, unless a preceding comment disables the rule.
     pub fn warn(&mut self, rule: Rule, written: &SourceText, message: impl FnOnce() -> String) {
         self.warn_at(rule, written.lines, &written.comments, message);
     }

@@ -93,7 +93,7 @@ impl Plan {
         missing.map(|(index, stage)| (StageId(index), &stage.from)).collect()
     }
 
-    /// Leaves `PATH` unset in a stage whose base has none.
+    /// Prevents `stage` from getting a default `PATH` when its base image does not define it.
     pub(crate) fn omit_default_path(&mut self, stage: StageId) {
         self.stages[stage.0].adds_default_path = false;
     }

@@ -1,4 +1,5 @@
-//! Users, groups, roles, OpenID Connect providers, scoped sockets, tokens and the audit log (docs/guides/access-control.md).
+//! Users, groups, roles, OpenID Connect providers, scoped sockets, tokens and the audit log
+//! (docs/guides/access-control.md).
 
 use crate::content::{Empty, Json};
 use gantry_api::filters::Filters;
@@ -27,7 +28,7 @@ endpoints! {
     UpdateUser: PUT "/gantry/users/{name}" {
         /// The name of the user.
         name: String,
-        /// Fails unless the user still has this version.
+        /// Expected version of the user. The request fails on a mismatch.
         version: Option<u64>,
     } body(User) -> 204 Empty;
 
@@ -61,7 +62,7 @@ endpoints! {
     UpdateGroup: PUT "/gantry/groups/{name}" {
         /// The name of the group.
         name: String,
-        /// Fails unless the group still has this version.
+        /// Expected version of the group. The request fails on a mismatch.
         version: Option<u64>,
     } body(Group) -> 204 Empty;
 
@@ -87,7 +88,7 @@ endpoints! {
     UpdateRole: PUT "/gantry/roles/{name}" {
         /// The name of the role.
         name: String,
-        /// Fails unless the role still has this version.
+        /// Expected version of the role. The request fails on a mismatch.
         version: Option<u64>,
     } body(Role) -> 204 Empty;
 
@@ -113,7 +114,7 @@ endpoints! {
     UpdateProvider: PUT "/gantry/providers/{name}" {
         /// The name of the OpenID Connect provider.
         name: String,
-        /// Fails unless the OpenID Connect provider still has this version.
+        /// Expected version of the provider. The request fails on a mismatch.
         version: Option<u64>,
     } body(Provider) -> 204 Empty;
 
@@ -139,7 +140,7 @@ endpoints! {
     UpdateSocket: PUT "/gantry/sockets/{name}" {
         /// The name of the scoped socket.
         name: String,
-        /// Fails unless the scoped socket still has this version.
+        /// Expected version of the scoped socket. The request fails on a mismatch.
         version: Option<u64>,
     } body(Socket) -> 204 Empty;
 
@@ -155,7 +156,7 @@ endpoints! {
         user: Option<String>,
     } -> 200 Json<Vec<RecordView<Token>>>;
 
-    /// Creates a token. Only this response contains its secret.
+    /// Creates a token. The secret is returned only once, in this response.
     CreateToken: POST "/gantry/tokens" {} body(NewToken) -> 201 Json<IssuedToken>;
 
     /// Revokes a token or a session.
@@ -231,7 +232,7 @@ pub struct PendingLogin {
     pub ticket: String,
 }
 
-/// The ticket of a login, and the parameters of the provider's redirect.
+/// A login ticket and the parameters from the provider's redirect.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct LoginCallback {

@@ -23,7 +23,7 @@ endpoints! {
     /// `ListenAddr`, `AdvertiseAddr`, `DataPathAddr` and `DryRun`, followed by the backup.
     RestoreStore: POST "/gantry/store/restore" {} upload(Bytes) -> 200 Json<Recovery>;
 
-    /// Recovers a cluster that has lost its quorum or its store, from the state of this manager.
+    /// Recovers the cluster from this manager's state after quorum or the store has been lost.
     RepairStore: POST "/gantry/store/repair" {} body(RepairRequest) -> 200 Json<Recovery>;
 
     /// Raises the cluster's feature version. Nodes can then no longer be downgraded to the previous release.

@@ -47,7 +47,7 @@ impl Buffered for Empty {
     const IS_EMPTY: bool = true;
 }
 
-/// A stream with one JSON value on each line. As in Docker's API, the schema is that of a line.
+/// A newline-delimited JSON stream. As in Docker's API, the schema describes a single line.
 pub struct JsonLines<T>(PhantomData<T>);
 
 impl<T: JsonSchema> Content for JsonLines<T> {
@@ -72,7 +72,7 @@ macro_rules! streams {
 }
 
 streams! {
-    /// Bytes in a format that the endpoint describes.
+    /// Raw bytes in an endpoint-specific format.
     Bytes "application/octet-stream";
     /// Frames of stdout and stderr, as in `GET /containers/{id}/logs`.
     LogFrames "application/vnd.docker.multiplexed-stream";

@@ -33,7 +33,7 @@ endpoints! {
         failed: bool,
         /// The number of the run to retry with `failed`. Defaults to the latest run.
         run: Option<u64>,
-        /// Does not start the jobs that depend on this one.
+        /// Runs the job without triggering its dependent jobs.
         alone: bool,
     } -> 200 Json<Vec<Run>>;
 

@@ -29,8 +29,7 @@ endpoints! {
         volume: Option<String>,
     } -> 200 Json<Charts>;
 
-    /// Lists the TCP connections of the containers on this node, including those that ended within the last
-    /// minute.
+    /// Lists container TCP connections on this node, including connections closed within the last minute.
     ListConnections: GET "/gantry/connections" {} -> 200 Json<Vec<ContainerConnections>>;
 }
 
@@ -42,7 +41,7 @@ pub struct StatusReport {
     pub status: OverallStatus,
     /// Active alerts, ordered by severity and then oldest first. Silenced alerts come last.
     pub alerts: Vec<Alert>,
-    /// The reasons why alerts may be missing, such as a node that does not respond.
+    /// Reasons the alert list may be incomplete, such as an unresponsive node.
     pub unknown: Vec<String>,
     /// Cluster summary. Reported only by a manager, and only while the cluster has a leader.
     pub cluster: Option<ClusterSummary>,
@@ -151,7 +150,7 @@ impl Severity {
     }
 }
 
-/// Time series. Each has one value for each element of `Times`.
+/// Time series, each with one value per element of `Times`.
 #[derive(Debug, Default, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Charts {

@@ -15,7 +15,7 @@ endpoints! {
     /// Lists the kinds of resources.
     ListKinds: GET "/gantry/resources" {} -> 200 Json<Vec<KindInfo>>;
 
-    /// Lists the resources of a kind that the client may read.
+    /// Lists resources of the given kind. Only resources that the client may read are included.
     ListResources: GET "/gantry/resources/{kind}" {
         /// The resource kind.
         kind: String,

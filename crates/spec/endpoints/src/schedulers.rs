@@ -1,4 +1,4 @@
-//! Resource offers for external schedulers (docs/guides/quotas.md).
+//! Resource offers for external schedulers (docs/guides/custom-schedulers.md).
 
 use crate::content::{Empty, Json, JsonLines};
 use gantry_model::offer::{Event, Report};
@@ -31,8 +31,8 @@ endpoints! {
         name: String,
     } -> 200 Json<Vec<Report>>;
 
-    /// Launches tasks without an offer. A full cluster makes no offers, so this is how an owner claims its
-    /// share.
+    /// Launches tasks without an offer. This lets an owner claim its share when the cluster is at capacity
+    /// and sends no offers.
     QueueTasks: POST "/gantry/schedulers/{name}/tasks" {
         /// The name of the scheduler.
         name: String,

@@ -21,7 +21,7 @@ const MAX_DESCRIPTION_LEN: usize = 200;
 pub enum Step {
     /// Adds a record, which must not exist yet.
     Create(Record),
-    /// Replaces a record that still has this version.
+    /// Replaces a record if its current version matches.
     Replace(Record, u64),
     /// Adds or replaces a record. Setting a password revokes the user's sessions.
     Set(Record),
@@ -57,7 +57,7 @@ pub enum InvalidEdit {
     /// The name of a record is invalid.
     #[error(transparent)]
     Name(#[from] InvalidName),
-    /// A record is invalid, regardless of the other records.
+    /// A record is invalid on its own, independent of other records.
     #[error("{}: {reason}", display_key(key))]
     Record {
         /// The key of the record.
@@ -65,7 +65,7 @@ pub enum InvalidEdit {
         /// The reason the record was rejected.
         reason: InvalidRecord,
     },
-    /// This user has the maximum number of tokens and sockets.
+    /// The user has reached the limit on tokens and sockets.
     #[error("{0} has reached the limit of {MAX_CREDENTIALS_PER_USER} tokens and sockets; remove some first")]
     TooManyCredentials(String),
     /// A role would be removed while a record refers to it.
@@ -110,7 +110,7 @@ pub enum InvalidRecord {
     /// A role has the name of a built-in role.
     #[error("the name is reserved for a built-in role")]
     BuiltInRole,
-    /// A role has the name of a verb.
+    /// A role name conflicts with a verb.
     #[error("the name is reserved for a verb")]
     VerbAsRole,
     /// A role grants other roles.

@@ -1,4 +1,4 @@
-//! An operation: a verb applied to a resource, which permissions allow or deny.
+//! Operations to authorize. An operation is a verb applied to a resource.
 
 use crate::{Kind, Labels, Verb};
 use std::fmt;

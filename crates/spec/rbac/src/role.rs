@@ -41,8 +41,8 @@ pub(crate) fn compiled<'r>(own: impl IntoIterator<Item = &'r Role>) -> Roles {
     roles
 }
 
-/// Renders the Markdown tables in docs/guides/access-control.md: the verbs, and the least privileged built-in role for each
-/// kind and verb.
+/// Renders the Markdown tables in docs/guides/access-control.md: the verbs, and the least privileged built-in
+/// role for each kind and verb.
 pub fn table() -> String {
     let mut text = "| Verb | Allows |\n|---|---|\n".to_owned();
     for verb in Verb::ALL {

@@ -44,13 +44,15 @@ pub struct Application {
     pub services: BTreeMap<String, Component>,
     /// Published ports that move between services before anything else changes.
     pub port_moves: PortMoves,
-    /// Services to remove before the others are written.
+    /// Services to remove before any service is created or updated.
     pub remove_first: Vec<ServiceId>,
     /// Services to remove once the deployment has succeeded.
     pub remove_last: Vec<ServiceId>,
-    /// Secrets that the submitter may remove. The unused ones are removed once the deployment has succeeded.
+    /// Secrets that the submitter is allowed to remove. They are pruned after a successful deployment if
+    /// unused.
     pub removable_secrets: Vec<SecretId>,
-    /// Configs that the submitter may remove. The unused ones are removed once the deployment has succeeded.
+    /// Configs that the submitter is allowed to remove. They are pruned after a successful deployment if
+    /// unused.
     pub removable_configs: Vec<ConfigId>,
     /// Time at which the deployment fails if it has not finished.
     #[schemars(with = "Option<gantry_model::time::Time>")]
@@ -145,9 +147,9 @@ pub type Dependencies = BTreeMap<String, Dependency>;
 pub struct Dependency {
     /// The state to wait for.
     pub condition: Condition,
-    /// Whether the dependent service starts even if this one fails (`required: false`).
+    /// Whether the dependent service starts even if the dependency fails (`required: false`).
     pub optional: bool,
-    /// Whether the dependent service is restarted when this one changes.
+    /// Whether the dependent service is restarted when the dependency changes.
     pub restart: bool,
 }
 
@@ -184,7 +186,7 @@ pub enum Write {
     Update(ServiceId),
     /// Only scale or restart this service. The rest of the submitted spec was not admitted and is ignored.
     Scale(ServiceId),
-    /// Remove this service and create another one, because the mode of a service cannot change.
+    /// Remove and recreate the service, because a service's mode is immutable.
     Replace(ServiceId),
 }
 

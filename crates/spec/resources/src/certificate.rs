@@ -23,7 +23,7 @@ pub struct Certificate {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CertificateStatus {
-    /// The name of the secret with the chain and the key; empty until the first order succeeds.
+    /// Name of the secret that holds the certificate chain and key. Empty until the first order succeeds.
     pub secret: String,
     /// When the certificate expires.
     #[schemars(with = "Option<gantry_model::time::Time>")]
@@ -38,7 +38,7 @@ pub struct CertificateStatus {
 }
 
 impl CertificateStatus {
-    /// Records a failed order, and delays the next one.
+    /// Records a failed order and backs off before the next attempt.
     pub fn record_failure(&mut self, error: String, now: Timestamp) {
         let factor = 4_i32.saturating_pow(self.failures);
         self.retry_at = now.checked_add(INITIAL_BACKOFF.saturating_mul(factor).min(MAX_BACKOFF)).ok();

@@ -9,8 +9,8 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A resource whose spec and status are JSON. The store never interprets them, so a value that this release
-/// cannot parse is kept.
+/// A resource with its spec and status as raw JSON. The store treats both as opaque, so values are preserved
+/// even if this release cannot parse them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RawResource {
@@ -31,7 +31,7 @@ impl RawResource {
         Self { kind: kind.to_owned(), metadata, spec: to_value(spec), status: Value::Null }
     }
 
-    /// Returns a copy with another status.
+    /// Returns a copy with the given status.
     #[must_use]
     pub fn with_status(&self, status: &impl Serialize) -> Self {
         Self {
@@ -64,7 +64,8 @@ pub struct Metadata {
     /// Labels, which RBAC grants can select.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// The store index of the last write. An update that sets it fails if the resource has changed since.
+    /// Store index of the last write. If an update includes this field, the update fails when the stored
+    /// version differs.
     pub version: Version,
     /// Creation time.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -21,8 +21,8 @@ pub trait Resource: Sized + Send + Sync + 'static {
     const DESCRIPTION: &'static str;
     /// The RBAC kind whose permissions apply.
     const RBAC: gantry_rbac::Kind;
-    /// The spec as clients write it, for the OpenAPI document. This is `Self` unless [`Resource::parse`]
-    /// converts it.
+    /// The client-facing spec type, used for the OpenAPI document. This is `Self` unless [`Resource::parse`]
+    /// performs a conversion.
     type Spec: JsonSchema;
     /// The status that a controller reports.
     type Status: Default + JsonSchema + Serialize + DeserializeOwned + Send + Sync;

@@ -48,7 +48,7 @@ pub struct HostPath<'r> {
 /// Escape sequence for `@` in paths, because `@` is the slot separator in record names.
 const ESCAPED_AT: &str = "%40";
 
-/// Returns the host path of a bind mount that creates its source, or of a local volume with the option
+/// Returns the host path if `mount` is a bind mount with an auto-created source, or a local volume with
 /// `o=bind`.
 fn local_source(mount: &Mount) -> Option<&String> {
     if mount.r#type == "bind" {
@@ -84,7 +84,7 @@ impl Volume {
             .collect()
     }
 
-    /// Returns the host path that a record pins, or `None` for the record of a volume.
+    /// Returns the host path pinned by `record`, or `None` if the record describes a volume.
     pub fn host_path(record: &str) -> Option<HostPath<'_>> {
         let (owner, path) = Self::name_of(record).split_once(':')?;
         Some(HostPath { application: owner.split_once('/')?.0, path: path.replace(ESCAPED_AT, "@") })

@@ -74,7 +74,7 @@ pub struct Stalls {
     pub total: u64,
 }
 
-/// Files of cpuset(7) that contain one number.
+/// cpuset(7) files that contain a single number.
 const CPUSET_SETTINGS: [&str; 9] = [
     "cpu_exclusive",
     "mem_hardwall",

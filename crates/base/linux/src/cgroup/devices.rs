@@ -79,7 +79,7 @@ impl DeviceRule {
     pub(super) fn v1_texts(&self) -> Vec<String> {
         match self.kind {
             DeviceKind::All if self.decides_everything() => vec!["a".to_owned()],
-            // The kernel reads `a` as everything, and ignores the rest of the line.
+            // The kernel treats `a` as "all devices" and ignores the rest of the line.
             DeviceKind::All => vec![self.v1_text('c'), self.v1_text('b')],
             DeviceKind::Char => vec![self.v1_text('c')],
             DeviceKind::Block => vec![self.v1_text('b')],
@@ -160,7 +160,8 @@ fn assemble_rule(rule: &DeviceRule) -> Vec<Instruction> {
     }
     if rule.access != DeviceAccess::ALL {
         let bits = rule.access.bits();
-        // An allow rule must cover all requested operations. A deny rule applies to any of them.
+        // An allow rule matches only if it covers every requested operation. A deny rule matches if it covers
+        // at least one.
         let (mask, jump) = if rule.allow { (!bits & 7, JUMP_NOT_EQUAL) } else { (bits, JUMP_EQUAL) };
         tests.push(vec![
             instruction(MOV_REGISTER, 1, 3, 0, 0),

@@ -2,7 +2,7 @@
 
 use std::{io, path::PathBuf};
 
-/// A cgroup operation that failed.
+/// An error from a cgroup operation.
 #[derive(Debug, thiserror::Error)]
 pub enum CgroupError {
     /// The mount table cannot be read.
@@ -45,7 +45,7 @@ pub enum CgroupError {
         #[source]
         source: io::Error,
     },
-    /// A limit needs a controller that no hierarchy has.
+    /// A limit requires a controller that is not available in any hierarchy.
     #[error("the {controller} controller is required for {setting} but is not available on this host")]
     NoController {
         /// The requested setting.

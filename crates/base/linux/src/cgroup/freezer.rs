@@ -18,7 +18,7 @@ impl Cgroup {
         if let Some(dir) = self.v1("freezer") {
             let state = dir.path.join("freezer.state");
             return await_state(&dir.path, "frozen", || {
-                // Writing this again also catches processes that were forked meanwhile.
+                // Repeating the write also freezes processes forked since the last attempt.
                 write(&state, "FROZEN")?;
                 Ok(read(&state)?.trim() == "FROZEN")
             });

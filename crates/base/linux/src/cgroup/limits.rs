@@ -64,7 +64,7 @@ pub struct CpuLimits {
     pub quota: Option<i64>,
     /// Length of a period in microseconds.
     pub period: Option<u64>,
-    /// Unused microseconds that may be saved for later periods.
+    /// Unused quota that may carry over to later periods, in microseconds.
     pub burst: Option<u64>,
     /// Real-time CPU time allowed per period, in microseconds (v1 only).
     pub realtime_runtime: Option<i64>,
@@ -128,7 +128,7 @@ pub enum IfMissing {
     Error,
     /// The setting is skipped and reported to the caller.
     Report,
-    /// The setting is skipped silently, because the file only refines another one.
+    /// The setting is silently skipped, because it only fine-tunes another setting.
     Fine,
 }
 
@@ -160,7 +160,7 @@ impl SettingList {
         self.add(IfMissing::Report, controller, file, value);
     }
 
-    /// Adds a setting for the first of two files that the kernel has.
+    /// Adds a setting with two candidate files. The first file that exists is used.
     fn put_either(&mut self, controller: &str, choices: Option<[(&str, String); 2]>) {
         if let Some(choices) = choices {
             self.0.push(Setting {

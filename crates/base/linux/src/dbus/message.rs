@@ -126,7 +126,7 @@ impl Message {
         Value::Array("(yv)".into(), fields)
     }
 
-    /// Parses bytes of either byte order; `None` if they are not a valid message.
+    /// Decodes a message in either byte order. Returns `None` if it is malformed.
     pub(super) fn decode(bytes: &[u8]) -> Option<Message> {
         let big_endian = *bytes.first()? == b'B';
         let kind = match bytes.get(1)? {

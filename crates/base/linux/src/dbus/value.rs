@@ -164,7 +164,7 @@ impl<'a> Reader<'a> {
         String::from_utf8(text).ok()
     }
 
-    /// Reads all values of a signature.
+    /// Reads all values described by `signature`.
     pub(super) fn all(&mut self, signature: &str) -> Option<Vec<Value>> {
         let mut rest = signature;
         let mut values = Vec::new();

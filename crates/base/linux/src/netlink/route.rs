@@ -23,7 +23,7 @@ const RTN_LOCAL: u8 = 2;
 const SCOPE_LINK: u8 = 253;
 const SCOPE_HOST: u8 = 254;
 
-/// The metric that the kernel uses for an IPv6 route without one (`IP6_RT_PRIO_USER`).
+/// The kernel's default metric for IPv6 routes (`IP6_RT_PRIO_USER`).
 const DEFAULT_METRIC_V6: u32 = 1024;
 
 /// ID of the main routing table.
@@ -90,7 +90,7 @@ impl Route {
         }
     }
 
-    /// Encodes a request to add the route, or to replace one with the same destination.
+    /// Encodes a request to add the route, replacing any existing route to the same destination.
     pub fn add(&self) -> Message {
         let mut m = Message::new(RTM_NEWROUTE, CREATE | REPLACE, format!("add route {self}"));
         self.fill(&mut m);

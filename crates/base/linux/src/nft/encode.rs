@@ -128,7 +128,7 @@ impl Expr {
                 m.attr_be16(1, *number);
             }),
             Self::QueueOfIptables(number) => expression(m, "target", |m| {
-                // `struct xt_NFQ_info_v3`: the first queue, their count, flags.
+                // `struct xt_NFQ_info_v3`: first queue number, queue count, flags.
                 let info = [*number, 1, 0, 0].map(u16::to_ne_bytes);
                 m.attr_str(1, "NFQUEUE").attr_be32(2, 3).attr(3, info.as_flattened());
             }),

@@ -5,7 +5,8 @@ use super::{Element, Family, Set, Type};
 use crate::netlink::ip_bytes;
 use std::net::IpAddr;
 
-/// The first of the sixteen 32-bit registers (`NFT_REG32_00`). A link name or an IPv6 address takes four.
+/// The first of the sixteen 32-bit registers (`NFT_REG32_00`). An interface name or IPv6 address occupies
+/// four registers.
 pub const R0: u32 = 8;
 
 /// The verdict of a rule.
@@ -19,7 +20,7 @@ pub enum Verdict {
     Jump(String),
     /// Continue in the named chain without returning.
     Goto(String),
-    /// Return to the chain that jumped here.
+    /// Return to the calling chain.
     Return,
 }
 
@@ -37,7 +38,7 @@ pub enum Data {
 pub enum SetRef {
     /// A named set in the same table.
     Named(String),
-    /// A set that belongs to this rule.
+    /// An anonymous set owned by the rule.
     Anonymous(Set),
 }
 
@@ -46,9 +47,9 @@ pub enum SetRef {
 pub enum MetaKey {
     /// Packet mark.
     Mark = 3,
-    /// Name of the link on which the packet arrived.
+    /// Name of the input interface.
     InputName = 6,
-    /// Name of the link on which the packet leaves.
+    /// Name of the output interface.
     OutputName = 7,
     /// Family of the packet: 2 IPv4, 10 IPv6.
     Family = 15,

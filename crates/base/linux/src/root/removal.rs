@@ -85,7 +85,7 @@ fn empty_directory(
     Ok(())
 }
 
-/// Moves a directory that is too deep to the top, where a later pass finds it.
+/// Moves a deeply nested directory into `top`, to be removed by a later pass.
 fn move_up(dir: BorrowedFd<'_>, name: &OsStr, top: BorrowedFd<'_>, moved: &mut u64) -> io::Result<()> {
     loop {
         *moved += 1;

@@ -116,7 +116,8 @@ fn high(value: u64) -> u32 {
     (value >> 32) as u32
 }
 
-/// A piece of a program whose jumps stay inside it, or go to the first instruction after it.
+/// A self-contained BPF instruction sequence. Jumps target either the fragment itself or the instruction
+/// immediately after it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Fragment(Vec<Instruction>);
 
@@ -140,7 +141,7 @@ impl Fragment {
     /// Runs this fragment only if the accumulator is `value`; otherwise continues after it.
     pub(super) fn guarded_by_equal(self, value: u32) -> Fragment {
         let length = self.0.len() as u32;
-        // An unconditional jump reaches any distance, but a conditional one only 255 instructions.
+        // Conditional jumps are limited to 255 instructions; unconditional jumps are not.
         let mut all = vec![Instruction { code: op::JEQ, yes: 1, no: 0, k: value }, plain(op::JUMP, length)];
         all.extend(self.0);
         Fragment(all)

@@ -25,7 +25,7 @@ pub struct HealthCheck {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HealthTest {
-    /// No check, even if the image has one.
+    /// Disables the health check, even if the image defines one.
     Off,
     /// A command that is executed directly.
     Exec(Vec<String>),

@@ -27,7 +27,7 @@ pub struct Spec {
     pub tty: bool,
     /// Whether stdin stays open without an attached client.
     pub open_stdin: bool,
-    /// Whether stdin is closed when the first client that attached to it disconnects.
+    /// Whether to close stdin when the first attached client disconnects.
     pub stdin_once: bool,
     /// Initial size of the terminal: rows and columns.
     pub console_size: Option<(u16, u16)>,
@@ -121,7 +121,7 @@ pub struct ProcessConfig {
     pub cmd: Option<Vec<String>>,
     /// Working directory.
     pub working_dir: String,
-    /// Shell for commands in the shell form.
+    /// Shell used to run shell-form commands.
     pub shell: Option<Vec<String>>,
     /// Ports on which the container listens.
     pub exposed_ports: BTreeSet<Port>,

@@ -20,7 +20,7 @@ pub struct Victim {
     pub name: String,
 }
 
-/// One fault's effect on one victim, in one round.
+/// A fault's effect applied to a single target for one round.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Injection {

@@ -97,7 +97,7 @@ pub enum FaultEvent {
     Stopped,
     /// The fault has finished, and its request counts are final.
     Closed,
-    /// The number of a service's healthy containers has changed.
+    /// The number of healthy containers in a service changed.
     Health {
         /// Name of the service or standalone container.
         subject: String,

@@ -118,7 +118,7 @@ pub(super) enum InvalidValue {
     Port(String),
     #[error("expected nxdomain, servfail, timeout or an address, not {0:?}")]
     DnsAnswer(String),
-    #[error("{0:?} is neither a name nor *.DOMAIN")]
+    #[error("expected a domain name or *.DOMAIN, not {0:?}")]
     DnsName(String),
     #[error("invalid offset {0}: expected a whole number of seconds, from 1 second to 50 years")]
     ClockOffset(String),

@@ -120,7 +120,7 @@ pub struct JobSpec {
     pub priority: i32,
     /// Shards of each run. Empty if the job has one shard per node or the service is stopped.
     pub shards: Vec<Shard>,
-    /// Whether a run has a shard for each node.
+    /// Whether each run has one shard per node.
     pub each_node: bool,
     /// Maximum number of concurrent shards per run; 0 means unlimited.
     pub parallel: usize,
@@ -151,10 +151,10 @@ pub enum InvalidJob {
         /// The reason the label was rejected.
         reason: InvalidSetting,
     },
-    /// A global job has a list of shards.
+    /// A shard list was specified for a global job.
     #[error("label {PREFIX}shards: not allowed for a global job, which has one shard per node")]
     GlobalWithShards,
-    /// The number of replicas is not a valid number of shards.
+    /// The replica count is not a valid shard count.
     #[error("invalid replica count for a job: {0}")]
     Replicas(InvalidSetting),
 }

@@ -128,7 +128,7 @@ fn by_field<'v>(
     found
 }
 
-/// Merges a second value for a field into the first.
+/// Merges the value of a duplicate field into the earlier value.
 fn read_over<'v>(before: &mut Cow<'v, Value>, value: &'v Value) {
     match (&**before, value) {
         (Value::Object(first), Value::Object(second)) => {

@@ -13,11 +13,11 @@ string_enum! {
     /// Unhealthy and stopped containers are replaced, and a failed update is rolled back as configured.
     #[default]
     Swarm = "swarm",
-    /// Unhealthy containers keep running, and stopped ones stay stopped. An update is not rolled back once
-    /// the new version may have written data. A container that is lost with its node is replaced under any
+    /// Unhealthy containers keep running, and stopped containers stay stopped. An update is not rolled back
+    /// once the new version may have written data. Containers on a lost node are replaced regardless of the
     /// restart policy.
     Compose = "compose",
-    /// Like `compose`, but a container that is lost with its node is not replaced.
+    /// Like `compose`, but containers on a lost node are not replaced.
     Once = "once",
 }
 

@@ -100,7 +100,7 @@ pub struct UpdateConfig {
 }
 
 impl UpdateConfig {
-    /// Default time for which a new task is monitored.
+    /// Default monitoring period for a new task.
     const DEFAULT_MONITOR: Duration = Duration::from_secs(5);
 
     /// Returns the default settings (one task at a time) with their values made explicit.

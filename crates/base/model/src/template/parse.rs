@@ -19,7 +19,7 @@ enum Token {
     Variable(String, Vec<String>),
     Literal(Value),
     Open,
-    /// The fields after a closing parenthesis.
+    /// A closing parenthesis and any field accesses that follow it.
     Close(Vec<String>),
     Pipe,
     Comma,

@@ -344,7 +344,7 @@ fn index(value: &Value, key: &Value) -> Result<Value, Error> {
             let found = number.as_u64().and_then(|i| items.get(i as usize));
             found.cloned().ok_or_else(|| fail(format!("error calling index: index out of range: {number}")))
         }
-        // Go returns the zero value for a missing key of a map.
+        // Go returns the zero value for a missing map key.
         (Value::Object(map), Value::String(key)) => {
             Ok(map.get(key).cloned().unwrap_or(Value::String(String::new())))
         }

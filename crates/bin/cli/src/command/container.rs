@@ -38,7 +38,7 @@ pub enum Container {
     Attach(attach::Arguments),
     /// Create a new image from a container's changes
     Commit(commit::Arguments),
-    /// Copy files/folders between a container and the local filesystem
+    /// Copy files and directories between a container and the local filesystem
     Cp(cp::Arguments),
     /// Create a new container
     #[command(override_usage = "gantry container create [OPTIONS] IMAGE [COMMAND] [ARG...]")]

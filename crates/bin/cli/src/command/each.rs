@@ -28,7 +28,7 @@ pub async fn each(
     if failed == 0 { Ok(()) } else { Err(Error::Several(failed)) }
 }
 
-/// Sends a request for each name, and prints the names for which it succeeded.
+/// Sends one request per name and prints each name on success.
 pub async fn call_each<E: TypedEndpoint>(
     names: &[String],
     request: impl Fn(String) -> E,

@@ -208,7 +208,7 @@ pub fn render(found: &[Value], format: Option<&str>) -> Result<String> {
 pub fn indented(value: &impl Serialize) -> String {
     let mut text = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
-    // Values that came from JSON can always be written to memory.
+    // Serializing a JSON value to memory cannot fail.
     let _ = value.serialize(&mut serde_json::Serializer::with_formatter(&mut text, formatter));
     String::from_utf8_lossy(&text).into_owned()
 }

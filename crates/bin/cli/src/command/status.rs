@@ -7,7 +7,7 @@ use clap::Args;
 use gantry_endpoints::monitoring::{Alert, ClusterSummary, GetStatus, OverallStatus, Severity, StatusReport};
 use jiff::Timestamp;
 
-// The exit codes are those of Nagios plugins, which most monitoring systems understand.
+// Exit codes follow the Nagios plugin convention, which most monitoring systems support.
 const EXIT_WARNING: u8 = 1;
 const EXIT_CRITICAL: u8 = 2;
 /// The exit code when the status cannot be determined, for whatever reason.
@@ -43,7 +43,7 @@ fn exit_code(report: &StatusReport) -> u8 {
     }
 }
 
-/// Returns the first line, which is all that some monitoring systems show.
+/// Returns the summary line. Some monitoring systems display only this line.
 fn headline(report: &StatusReport, firing: &[&Alert]) -> String {
     let total = firing.len();
     let critical = firing.iter().filter(|alert| alert.severity == Severity::Critical).count();
@@ -82,7 +82,7 @@ fn render(report: &StatusReport, now: Timestamp) -> String {
         let since = units::ago(now, Some(alert.since)).to_lowercase();
         lines.extend([
             String::new(),
-            format!("{severity} {}: {}{node} (since {since})", alert.rule, alert.about),
+            format!("{severity} {}: {}{node} (started {since})", alert.rule, alert.about),
             format!("  {}", alert.summary),
             format!("  {}", alert.advice),
         ]);
@@ -154,7 +154,7 @@ mod tests {
             "Alerts: 1 critical, 0 warning. 3/3 nodes ready, 2/2 services complete.
 UNKNOWN: node node3 does not answer
 
-CRITICAL ContainerFails: web on node2 (since 5 minutes ago)
+CRITICAL ContainerFails: web on node2 (started 5 minutes ago)
   It fails: no disk.
   Run `gantry logs web`
 "

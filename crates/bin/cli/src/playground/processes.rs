@@ -115,7 +115,8 @@ fn enter(holder: &ProcessId) -> Result<(), Error> {
 /// Runs `work` on a temporary thread, which may safely change its namespaces.
 pub(super) fn on_thread<T: Send>(work: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
     std::thread::scope(|scope| {
-        let panicked = || Err(failed("work in a namespace")(io::Error::other("the thread panicked")));
+        let panicked =
+            || Err(failed("run an operation in a namespace")(io::Error::other("the thread panicked")));
         scope.spawn(work).join().unwrap_or_else(|_| panicked())
     })
 }

@@ -5,7 +5,8 @@
 use super::{Pair, SettingsError, dockerd, embedded_registry};
 use clap::{Arg, ArgAction, Command};
 
-/// Flags that select a mode of `gantry daemon` or its configuration file, and have no effect in daemon.json.
+/// Command-line-only flags, which select the daemon's mode or configuration file. They have no effect in
+/// daemon.json.
 pub const FLAG_ONLY: [&str; 4] = ["config-file", "validate", "halt", "handover"];
 
 /// Returns a repeatable flag that takes a value.
@@ -127,7 +128,7 @@ fn api() -> Vec<Arg> {
         option(
             "alert-rules",
             "FILE",
-            "Path to a file of alert rules and thresholds, reloaded on change (docs/guides/dashboard.md)",
+            "Path to a file of alert rules and thresholds, reloaded on change (docs/guides/alerts.md)",
         ),
         option(
             "job-trace",
@@ -336,13 +337,15 @@ fn cluster() -> Vec<Arg> {
         option(
             "node-generic-resource",
             "KIND=NUMBER|NAME",
-            "Advertise a user-defined node resource that tasks can reserve, repeatable (docs/guides/devices.md)",
+            "Advertise a user-defined node resource that tasks can reserve, repeatable \
+             (docs/guides/devices.md)",
         )
         .id("node-generic-resources"),
         option(
             "network-rate",
             "[LINK=]RATE",
-            "Bandwidth of the node's network link, from which QoS classes reserve (docs/guides/qos-classes.md)",
+            "Bandwidth of the node's network link, from which QoS classes reserve \
+             (docs/guides/qos-classes.md)",
         ),
         option(
             "cluster-heartbeat-ms",

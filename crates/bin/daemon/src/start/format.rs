@@ -56,7 +56,10 @@ mod tests {
         std::fs::write(&path, r#"{"format":2,"more":true}"#).unwrap();
         assert_eq!(
             chain(&claim(dir.path()).unwrap_err()),
-            format!("read {}: format 2 is newer than this release supports (up to 1)", path.display())
+            format!(
+                "failed to read {}: format 2 is newer than this release supports (up to 1)",
+                path.display()
+            )
         );
     }
 }

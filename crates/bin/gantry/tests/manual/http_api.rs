@@ -70,7 +70,9 @@ impl Renderer {
     }
 
     fn operation(&mut self, operation: &Value) -> String {
-        let mut section = paragraph(&prose(operation.get("description").unwrap_or(&operation["summary"])));
+        let mut section = paragraph(
+            format!("{}. {}", prose(&operation["summary"]), prose(&operation["description"])).trim_end(),
+        );
         let parameters = items(&operation["parameters"]).map(|it| {
             let place =
                 format!("{}{}", text(&it["in"]), if it["required"] == true { ", required" } else { "" });

@@ -16,7 +16,7 @@ pub struct Reports {
     inner: Mutex<Inner>,
     unsent: Notify,
     changes: watch::Sender<u64>,
-    /// The tasks whose volumes the leader has stored.
+    /// Tasks whose volumes have been recorded by the leader.
     recorded: watch::Sender<BTreeSet<TaskId>>,
 }
 
@@ -88,7 +88,7 @@ impl Reports {
         self.lock().known.clone()
     }
 
-    /// Marks everything as unsent, because a new leader may not have received it.
+    /// Marks all statuses as unsent, because a new leader may not have received them.
     pub fn resend(&self) {
         {
             let mut inner = self.lock();
@@ -97,7 +97,7 @@ impl Reports {
         self.unsent.notify_one();
     }
 
-    /// Waits for unsent reports, and takes them.
+    /// Waits until there are unsent reports, then drains and returns them.
     pub async fn take(&self) -> Vec<(TaskId, TaskStatus)> {
         loop {
             self.until_unsent(TaskState::New).await;

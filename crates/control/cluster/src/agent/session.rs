@@ -32,7 +32,7 @@ const SILENT_NODES_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const DESCRIBE_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for opening a session.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
-/// After this long without a session, the agent logs a warning.
+/// How long the agent may be disconnected before it logs a warning.
 const DISCONNECTED_WARNING_DELAY: Duration = Duration::from_secs(5);
 
 /// Keeps a session open until the agent stops.
@@ -125,7 +125,7 @@ async fn session(agent: &Agent) -> Result<()> {
     take(agent, &channel, first, &period);
     agent.shared.link.send_replace(ConnectionState::Up);
     agent.shared.reports.resend();
-    // The session ends as soon as one of these does.
+    // The session ends as soon as any of these futures completes.
     tokio::select! {
         ended = listen(agent, &channel, &mut stream, &period) => ended,
         ended = beat(agent, channel.clone(), session.clone(), opened_at, periods) => ended,

@@ -17,7 +17,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval for checking whether the volume inventory has changed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keeps the managers' copy of the inventory current during one session.
+/// Reports volume inventory changes to the managers for the duration of a session.
 pub(super) async fn report_changes(agent: &Agent) -> Result<()> {
     // The managers may have lost the last report, for example in a restore.
     *agent.shared.reported_volumes.lock().await = None;
@@ -49,13 +49,13 @@ fn users(reply: &Payload) -> Result<Descriptions> {
 impl Agent {
     /// Sends the inventory if it has changed.
     pub(crate) async fn report_volumes(&self) -> Result<()> {
-        // The lock keeps an older inventory from overtaking a newer one.
+        // Hold the lock so that inventories are delivered in order.
         let mut reported = self.shared.reported_volumes.lock().await;
         let volumes = self.shared.config.executor.volumes().await;
         if reported.as_ref() == Some(&volumes) {
             return Ok(());
         }
-        // If the call fails, the managers may have either inventory.
+        // If the call fails, it is unknown whether the managers have the old or the new inventory.
         *reported = None;
         let request = payload(&volumes)?;
         in_time(self.calls().call(|channel| {

@@ -148,7 +148,8 @@ impl Worker {
         }
         self.moves = followed.is_ok().then(|| moves.clone());
         if !moves.is_empty() {
-            // Services may be waiting for the inventory. If this report fails, the periodic one follows.
+            // Services may be waiting for the inventory. On failure, the next periodic report serves as a
+            // retry.
             let agent = self.agent.clone();
             let report =
                 async move { drop(agent.shared.stop.run_until_cancelled(agent.report_volumes()).await) };

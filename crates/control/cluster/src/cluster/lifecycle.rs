@@ -405,8 +405,7 @@ impl Cluster {
             managers: admission.managers,
         };
         let keystore = self.begin(&settings, &admission.identity).await?;
-        // The settings are written before the first task can arrive, so that the node still finds its tasks
-        // after a crash.
+        // Persist the settings before any task can arrive, so the node can recover its tasks after a crash.
         let (layout, saved) = (self.shared.layout.clone(), settings.clone());
         blocking(move || layout.save(&saved)).await?;
         let (config, events) = (self.shared.config.clone(), self.shared.events.clone());

@@ -143,8 +143,8 @@ impl Cluster {
                     if state.feature_version() == 0 && node.description.engine.feature_version == 0 =>
                 {
                     Error::precondition(format!(
-                        "the leader, node {}, runs an older release that does not support this request: \
-                     upgrade it first",
+                        "the leader (node {}) runs an older release that does not support this request: \
+                         upgrade it first",
                         node.description.hostname
                     ))
                 }

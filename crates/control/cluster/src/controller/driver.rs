@@ -88,7 +88,7 @@ impl Controllers {
                 for start in &starts.borrow_and_update()[running.len()..] {
                     running.spawn(start(term.clone(), Arc::clone(&self.failures)));
                 }
-                // `self` has the sender, so this cannot fail.
+                // `self` owns the sender, so the channel cannot close.
                 let _ = starts.changed().await;
             }
         };
@@ -101,7 +101,7 @@ impl Controllers {
     }
 }
 
-/// Runs one controller. Returns only if its plan panicked on a blocking thread.
+/// Runs a controller. Returns only if planning panics on a blocking thread.
 async fn drive<C: Controller>(mut controller: C, term: &Term, failures: &Failures) {
     let mut store = StoreWatch(term.manager.store.watch());
     // A panic of the previous instance counts as a failure.

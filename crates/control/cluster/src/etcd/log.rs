@@ -45,7 +45,7 @@ struct Log {
     proposals: mpsc::UnboundedReceiver<Proposal>,
     /// Bytes of records seen since the last snapshot.
     unsaved: usize,
-    /// The snapshot that is being written.
+    /// The in-progress snapshot write.
     saving: JoinSet<()>,
 }
 

@@ -65,7 +65,7 @@ impl NodeIdentity {
         let (key, certificate) = pair.split_at(split);
         let unreadable = |reason: &str| IdentityError::Unreadable(format!("{}: {reason}", node.display()));
         let key = match key.trim().strip_prefix(KEY_BEGIN).and_then(|text| text.strip_suffix(KEY_END)) {
-            // This file was written before keys were sealed.
+            // The file predates key encryption.
             None => key.to_owned(),
             Some(text) => {
                 let sealed =
@@ -126,7 +126,7 @@ pub fn make_dir(dir: &Path) -> Result<(), IdentityError> {
 ///
 /// Fails if the temporary file cannot be written or renamed, or the directory cannot be synced.
 pub fn replace(path: &Path, content: &[u8]) -> Result<(), IdentityError> {
-    // Two writers of one file must not share the temporary file.
+    // Concurrent writers must not share a temporary file.
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let temporary = path.with_extension(format!("new{}", NEXT.fetch_add(1, Ordering::Relaxed)));
     let mut file = std::fs::OpenOptions::new()

@@ -92,7 +92,7 @@ pub enum KeystoreError {
         /// Details of the unsupported format version.
         newer: NewerFormatError,
     },
-    /// The sealed data was changed, or belongs to another node.
+    /// The sealed data was modified or belongs to another node.
     #[error("failed to decrypt {what}: the data is corrupt or was encrypted by another node")]
     Damaged {
         /// Label under which the data was sealed.
@@ -121,7 +121,7 @@ struct KeyFile {
 }
 
 struct Keys {
-    /// Data keys by number. The last one seals new data.
+    /// Data keys by number. The highest-numbered key encrypts new data.
     data: BTreeMap<u32, [u8; KEY_LEN]>,
     unlock: Option<UnlockKey>,
 }
@@ -232,7 +232,7 @@ impl Keystore {
     /// Fails if a nonce cannot be generated or `plain` exceeds the AES-GCM size limit.
     pub fn seal(&self, what: &'static str, plain: &[u8]) -> Result<Vec<u8>, KeystoreError> {
         let keys = self.shared.keys.read();
-        // There is always a key: `open` and `create` ensure it.
+        // `open` and `create` guarantee at least one key.
         let (number, key) = keys.data.last_key_value().ok_or(KeystoreError::Missing { number: 0, what })?;
         let mut sealed = Vec::with_capacity(HEADER_LEN + NONCE_LEN + plain.len() + AES_256_GCM.tag_len());
         sealed.push(SEALED_TAG);

@@ -103,7 +103,7 @@ impl Tls {
             .with_client_auth_cert(chain, key)
             .map_err(failed("failed to load the node certificate"))?;
         client.alpn_protocols = vec![b"h2".to_vec()];
-        // A resumed session would keep the role of the certificate that it started with.
+        // A resumed TLS session would retain the role from its original certificate.
         client.resumption = rustls::client::Resumption::disabled();
         server.send_tls13_tickets = 0;
         let (mut stream_server, mut stream_client) = (server.clone(), client.clone());

@@ -6,9 +6,9 @@ use gantry_model::node::NodeRole;
 use gantry_model::swarm::JoinTokens;
 use sha2::{Digest, Sha256};
 
-/// Length of 256 bits in base 36.
+/// Number of base-36 digits needed for 256 bits.
 const DIGEST_LENGTH: usize = 50;
-/// Length of 128 bits in base 36.
+/// Number of base-36 digits needed for 128 bits.
 const SECRET_LENGTH: usize = 25;
 
 /// A parsed join token.

@@ -109,7 +109,7 @@ impl Controller for NodeHealth {
                 Action::MarkDead(id) => give_up(term, &id).await,
                 Action::MarkLate(ids) => {
                     let limit = manager.heartbeat() * MAX_MISSED_HEARTBEATS;
-                    // The store commits all of these together.
+                    // The store batches these writes into one commit.
                     join_all(ids.iter().map(|id| miss(term, id, limit, |node| self.is_late(term, &node.id))))
                         .await;
                 }

@@ -1,4 +1,4 @@
-//! Creates, places, updates and removes tasks, as [`Planner`] decides.
+//! Applies the [`Planner`]'s decisions to create, place, update and remove tasks.
 
 use crate::controller::{Controller, Step, Term};
 use crate::error::Result;

@@ -1,4 +1,4 @@
-//! Removes expired silences, and resources whose owner is gone or whose finalizers are done.
+//! Garbage-collects expired silences, orphaned resources, and resources whose finalizers have completed.
 
 use crate::controller::{Controller, Step, Term};
 use crate::error::Result;
@@ -9,7 +9,7 @@ use std::convert::Infallible;
 
 #[derive(Default)]
 pub struct ResourceCollector {
-    /// The resources and the feature version at the last plan without changes.
+    /// The resources and feature version as of the last no-op plan.
     clean: Option<(Resources, u32)>,
 }
 

@@ -29,7 +29,7 @@ pub struct JobWebhooks(Tasks<ServiceId>);
 
 impl Controller for JobWebhooks {
     const NAME: &'static str = "job-webhooks";
-    /// The jobs whose webhook is being called.
+    /// Jobs with a webhook call in flight.
     type Observation = BTreeSet<ServiceId>;
     type Effect = Arc<Run>;
 
@@ -65,7 +65,7 @@ impl Controller for JobWebhooks {
 
 async fn notify(term: &Term, run: &Run) {
     let store = &term.manager.store;
-    // Chat systems show the field `text`.
+    // Chat systems display the `text` field.
     let text =
         format!("Run {} of job {} finished with state {}: {}", run.number, run.job, run.state, run.reason);
     let message =

@@ -117,8 +117,8 @@ impl Manager {
         if supported < needed {
             return Err(status::refusal(
                 Error::precondition(format!(
-                    "node {} supports feature version {supported}, but the cluster has {needed}: upgrade \
-                     Gantry on that node",
+                    "node {} supports feature version {supported}, but the cluster requires {needed}: \
+                     upgrade Gantry on that node",
                     description.hostname
                 )),
                 None,
@@ -374,7 +374,7 @@ impl Dispatcher for DispatcherService {
         let session = TaskId::from_random(session).to_string();
         let (sender, stream) = mpsc::channel(BACKLOG);
         let end = self.manager.stopped().child_token();
-        // The first message must not be older than what was just confirmed.
+        // The first message must be at least as recent as the state just confirmed.
         self.manager.announce(false);
         let notify = self.manager.sessions.open(subject.node_id.clone(), session.clone(), end.clone());
         tracing::debug!(node = %subject.node_id, "an agent opened a session");
@@ -516,7 +516,7 @@ impl Dispatcher for DispatcherService {
     async fn report_volume_move(&self, request: Request<Payload>) -> Result<Response<Empty>, Status> {
         let node = self.admit(&request)?.node_id;
         let report: MoveReport = status::parse(&request.get_ref().data, "the volume move report")?;
-        // A new leader may not have applied the phase that the report belongs to, and would ignore it.
+        // A new leader would ignore a report for a phase it has not applied yet.
         self.manager.store.confirm().await.map_err(status)?;
         let written =
             commit(&self.manager, |state| Ok((volume_move::report(state, &node, &report), ()))).await;

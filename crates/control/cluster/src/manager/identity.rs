@@ -125,8 +125,8 @@ impl Identity for IdentityService {
         let node = state.node(&subject.node_id).ok_or_else(|| {
             status(Error::denied(format!("Permission denied: node {} is not in this swarm", subject.node_id)))
         })?;
-        // A demoted manager keeps its role in the certificate until it has left Raft, so that the leader can
-        // still talk to it as a manager.
+        // A demoted manager's certificate keeps the manager role until the node has left Raft, so the leader
+        // can still reach it as a peer.
         let member = self.manager.store.members().iter().any(|member| member.node_id == subject.node_id);
         let role = if member { NodeRole::Manager } else { node.spec.role };
         self.sign(&record, &request.get_ref().csr_pem, &subject.node_id, role).map(Response::new)

@@ -31,7 +31,7 @@ impl Images for ImagesService {
     type FetchStream = Pin<Box<dyn Stream<Item = Result<Payload, Status>> + Send>>;
 
     async fn fetch(&self, request: Request<ImageRequest>) -> Result<Response<Self::FetchStream>, Status> {
-        // Only nodes of the cluster have a certificate.
+        // Only cluster members have a certificate.
         status::subject(&request)?;
         let ImageRequest { id, name, layers } = request.into_inner();
         let archive = self.executor.export_image(&id, &name, layers).await;

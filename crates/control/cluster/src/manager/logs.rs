@@ -1,4 +1,4 @@
-//! Logs of services and tasks: the leader requests them, the nodes send them, and any manager can read them.
+//! Service and task logs. The leader requests logs from the nodes, and any manager can read them.
 
 use super::Manager;
 use crate::error::{Error, Result};

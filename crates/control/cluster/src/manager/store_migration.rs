@@ -91,7 +91,7 @@ impl Manager {
                     return Ok(());
                 }
                 Err(ProposeError::Refused(_)) => Error::precondition("leadership changed during the move"),
-                // The batch may still be committed, so the new store must stay.
+                // The batch may still commit, so keep the new store.
                 Err(_) => return Err(not_known()),
             },
             Err(error) => {

@@ -99,8 +99,8 @@ fn parse(text: &str) -> Option<SocketAddr> {
 
 /// Returns the source address that the kernel selects for `peer`. Connecting a UDP socket sends no packets.
 fn outgoing(peer: Option<&str>) -> Option<IpAddr> {
-    // Both are reserved for documentation (RFC 5737, RFC 3849). Any address behind the default route would
-    // do.
+    // Both addresses are reserved for documentation (RFC 5737, RFC 3849). Any address reached through the
+    // default route would work.
     let targets = peer.map_or_else(|| vec!["192.0.2.1:9", "[2001:db8::1]:9"], |peer| vec![peer]);
     let own = |target: &str| {
         let any: IpAddr = match target.starts_with('[') {

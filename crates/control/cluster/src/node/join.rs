@@ -38,7 +38,7 @@ fn refused(error: IdentityError) -> Error {
     }
 }
 
-/// Gets a certificate from the first manager that issues one.
+/// Requests a certificate from the managers until one is issued.
 pub async fn admission(request: &JoinRequest) -> Result<Admission> {
     let token = JoinToken::parse(&request.token).map_err(refused)?;
     if request.remote_addrs.iter().all(String::is_empty) {

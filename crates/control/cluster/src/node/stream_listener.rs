@@ -1,5 +1,5 @@
-//! A worker's listener for streams from other nodes. A manager accepts them with its server, at the same
-//! address.
+//! A worker's listener for streams from other nodes. On managers, the RPC server accepts these streams at the
+//! same address.
 
 use super::Node;
 use crate::executor::stream_handler;

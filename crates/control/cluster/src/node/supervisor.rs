@@ -111,8 +111,8 @@ async fn step(node: &Node, wanted: Option<NodeRole>, renewal: &mut SystemTime) -
         (NodeRole::Worker, None) => node.shared.stream_listener.open(node).await,
         (NodeRole::Manager, Some(_)) => {}
     }
-    // The leader sends the list of members together with the assignment. A manager that is not in the list
-    // was admitted, but has yet to be added.
+    // The leader sends the member list with the assignment. A manager missing from the list has been admitted
+    // but not yet added.
     let settings = node.settings();
     let listed = node.shared.calls.managers().iter().any(|manager| manager.node_id == settings.node_id);
     // A manager without a log may still be listed from a previous membership.
@@ -131,7 +131,7 @@ async fn lock(node: &Node) -> Result<()> {
     let manager = node.manager();
     let wanted = match &manager {
         None => None,
-        // During the replay of the log, the state may contain an outdated key.
+        // The state may contain a stale key during log replay.
         Some(manager) if !manager.store.is_settled() => return Ok(()),
         Some(manager) => match manager.store.read().cluster() {
             None => return Ok(()),

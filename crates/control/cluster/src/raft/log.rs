@@ -87,7 +87,7 @@ impl Shared {
     }
 }
 
-/// Work for the writing thread.
+/// An operation queued for the writer thread.
 enum Write {
     Append(Vec<(u64, Vec<u8>)>, IOFlushed<Types>),
     Mark(&'static str, Option<Vec<u8>>, oneshot::Sender<io::Result<()>>),
@@ -188,7 +188,7 @@ impl Log {
     }
 }
 
-/// The entries of a log, committed or not, for recovery.
+/// All log entries, including uncommitted ones. Used for recovery.
 pub struct Entries(Arc<Mutex<Shared>>);
 
 impl Entries {

@@ -22,9 +22,11 @@ pub fn only_member(dir: &Path, keystore: &Keystore, id: &NodeId, addr: &str) -> 
     let (covered, mut state) = saved.map(|(meta, state)| (meta.last_log_id, state)).unwrap_or_default();
     let log = Log::open(&dir.join("log.redb"), keystore.clone())?;
     log.entries().apply_to(&mut state);
-    let last = log.entries().last().max(covered).ok_or_else(|| {
-        Error::precondition("this manager has no log from which a cluster could be recovered")
-    })?;
+    let last = log
+        .entries()
+        .last()
+        .max(covered)
+        .ok_or_else(|| Error::precondition("cannot recover the cluster: this manager has no Raft log"))?;
     begin(dir, keystore, log, last, Seed { state, members: Members::from([(id.clone(), addr.to_owned())]) })
 }
 
@@ -53,5 +55,5 @@ fn begin(dir: &Path, keystore: &Keystore, log: Log, last: LogIdOf<Types>, seed: 
     Disk::new(dir, keystore.clone()).write(meta, seed.state)?;
     // The node is now a member, so the rejoin guard no longer applies.
     RejoinGuard::forget(dir)?;
-    log.reset(last).map_err(|e| Error::from_cause("empty the Raft log", &e))
+    log.reset(last).map_err(|e| Error::from_cause("clear the Raft log", &e))
 }

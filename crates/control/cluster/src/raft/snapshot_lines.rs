@@ -27,7 +27,8 @@ const MAX_THREADS: usize = 8;
 /// Heap preallocation in bytes, enough for the objects in a typical line.
 const LINE_CAPACITY: usize = 4 << 20;
 
-/// Writes a document whose last field is an object that ends with lists.
+/// Writes `document` as JSON split into lines. Its last field must be an object whose trailing fields are
+/// arrays.
 pub fn write(to: impl Write, document: &impl Serialize) -> io::Result<()> {
     Ok(document.serialize(&mut serde_json::Serializer::with_formatter(to, LineFormatter::default()))?)
 }

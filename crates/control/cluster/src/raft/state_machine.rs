@@ -1,4 +1,5 @@
-//! The state machine: the planner's [`State`] in memory, readable at any time, and snapshots in one file.
+//! The Raft state machine. Keeps the planner's [`State`] in memory, where it is always readable, and
+//! snapshots it to a single file.
 
 use super::{ApplyResult, Types, snapshot_lines};
 use crate::error::{Error, Result};
@@ -91,7 +92,7 @@ impl Disk {
         Ok(file.map(|file| (file.meta, file.state)))
     }
 
-    /// Writes the snapshot, for recovery.
+    /// Writes a snapshot during recovery.
     pub fn write(&self, meta: SnapshotMeta, state: State) -> Result<()> {
         encode(meta, state)
             .and_then(|bytes| self.save(&bytes))
@@ -167,7 +168,7 @@ impl StateMachine {
         applied
     }
 
-    /// Replaces the state with that of a snapshot, in memory only.
+    /// Replaces the in-memory state with a snapshot, without writing to disk.
     fn take(&self, meta: &SnapshotMeta, state: State) {
         *self.position() = Position { last: meta.last_log_id, membership: meta.last_membership.clone() };
         self.publish(state);

@@ -195,7 +195,7 @@ impl Backend for Embedded {
         let successor =
             self.voters().into_iter().find(|voter| *voter != self.id && reachable.contains(voter));
         let successor =
-            successor.ok_or_else(|| Error::precondition("no other manager can take over the leadership"))?;
+            successor.ok_or_else(|| Error::precondition("no other manager can take over as leader"))?;
         self.raft
             .trigger()
             .transfer_leader(successor)

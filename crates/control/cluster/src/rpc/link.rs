@@ -16,7 +16,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Status;
 use tonic::transport::Channel;
 
-/// Interval between attempts to connect.
+/// Interval between connection attempts.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(300);
 /// Maximum number of concurrent connection attempts.
 const CONNECT_CONCURRENCY: usize = 4;
@@ -27,10 +27,10 @@ const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Why a link has no connection.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LinkError {
-    /// No attempt to connect to this address has finished yet.
+    /// The first connection attempt to this address is still in progress.
     #[error("not yet connected to {0}")]
     Connecting(String),
-    /// The last attempt to connect has failed.
+    /// The last connection attempt failed.
     #[error("{0}")]
     Connect(Arc<io::Error>),
     /// RPCs have been timing out.
@@ -43,7 +43,7 @@ pub enum LinkError {
 
 /// A connection that reconnects automatically until it is dropped.
 pub struct Link {
-    /// The connection, or the reason why there is none.
+    /// The current connection, or the reason it is unavailable.
     connection: watch::Sender<Result<Channel, LinkError>>,
     /// Time of the last response.
     alive: Mutex<Instant>,

@@ -61,7 +61,7 @@ impl NodeStream {
         &self.service
     }
 
-    /// Reads the name of the service from a connection that `peer` has opened.
+    /// Reads the service name from an incoming connection from `peer`.
     pub(crate) async fn accept(
         mut tls: tokio_rustls::server::TlsStream<Stream>,
         peer: NodeId,
@@ -97,7 +97,7 @@ pub struct StreamDialer {
 }
 
 impl StreamDialer {
-    /// Creates a dialer that relays through the managers that `calls` knows.
+    /// Creates a dialer that relays through the managers known to `calls`.
     pub fn new(credentials: Credentials, calls: LeaderClient) -> Self {
         Self { credentials, calls, blocked: Arc::default() }
     }

@@ -9,7 +9,7 @@ use tokio::runtime::{Builder, Runtime};
 /// Two threads, so that one can serve RPCs while the other applies a large batch.
 const WORKER_THREADS: usize = 2;
 
-/// A runtime whose tasks end when it is dropped.
+/// A runtime that cancels its tasks on drop.
 pub struct Threads(Option<Runtime>);
 
 impl Threads {

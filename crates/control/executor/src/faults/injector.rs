@@ -274,7 +274,7 @@ struct Injector {
 
 impl Injector {
     async fn start(order: &InjectRequest) -> io::Result<Self> {
-        // This path works after an upgrade has replaced the file, too.
+        // This path remains valid after an upgrade replaces the executable.
         let mut command = Command::new("/proc/self/exe");
         command.arg0("gantry").arg("injector").env_clear().stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn()?;

@@ -84,7 +84,7 @@ impl Records {
         for file in
             fs::read_dir(&self.0).into_iter().flatten().flatten().filter(|file| age(file) > Some(RETENTION))
         {
-            // The next start tries again.
+            // On failure, the removal is retried at the next startup.
             let _ = fs::remove_file(file.path());
         }
     }

@@ -128,8 +128,8 @@ impl std::fmt::Display for Failure {
             Self::Exit(Exit { code: SIGKILL_EXIT_CODE, .. }) => {
                 write!(
                     f,
-                    "failed with exit code {SIGKILL_EXIT_CODE}: it was killed, perhaps because its memory \
-                     limit is too small"
+                    "failed with exit code {SIGKILL_EXIT_CODE}: it was killed, possibly because it \
+                     exceeded its memory limit"
                 )
             }
             Self::Exit(Exit { code, .. }) => write!(f, "failed with exit code {code}"),

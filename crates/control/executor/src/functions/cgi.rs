@@ -89,13 +89,13 @@ pub struct Head {
 /// The reason that output is not a valid CGI response. Each message completes the phrase "the function …".
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub enum HeadError {
-    /// The headers do not parse.
+    /// The headers are malformed.
     #[error("returned malformed response headers")]
     Malformed,
     /// The headers exceed the size limit.
     #[error("returned oversized response headers")]
     TooLong,
-    /// The output ended before the headers did.
+    /// The output ended in the middle of the headers.
     #[error("returned no complete response")]
     Incomplete,
 }

@@ -28,8 +28,8 @@ const UNSCHEDULABLE_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
 const STABLE_PERIOD: SignedDuration = SignedDuration::from_millis(150);
 /// Stability period used after a container has failed and restarted.
 const RESTARTED_STABLE_PERIOD: SignedDuration = SignedDuration::from_secs(5);
-/// How long a service with Compose's lifecycle may be unhealthy or keep restarting, unless the deployment has
-/// a deadline.
+/// How long a service with the Compose lifecycle may stay unhealthy or keep restarting. Applies only to
+/// deployments without a deadline.
 const RECOVERY_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
 /// Maximum wait for ports moving between services to be released. After that, the write fails with an error
 /// that names the current holder.
@@ -57,7 +57,7 @@ struct Timers {
 }
 
 impl Deployer {
-    /// Returns the next step of one deployment, or when to plan again.
+    /// Returns the next deployment step, or the time at which to plan again.
     pub fn plan(&mut self, state: &State, now: Timestamp, ids: &mut Ids) -> Plan {
         let running =
             state.resources().all::<Application>().filter_map(|it| Some((it, it.status.running()?)));
@@ -89,10 +89,10 @@ impl Deployer {
     }
 }
 
-/// One step of one deployment. The writes and the new status are one batch, so no write is lost or repeated
-/// when the leader changes.
+/// A single deployment step. Its writes and the new status are committed atomically, so a leader change
+/// cannot lose or repeat a write.
 struct Step<'a> {
-    /// The state with the changes so far, so that each write is checked against those before it.
+    /// The state with pending changes applied, so each write is validated against earlier writes.
     state: State,
     status: DeploymentStatus,
     application: Typed<'a, Application>,
@@ -126,7 +126,7 @@ impl Step<'_> {
             self.remove(&spec.remove_first);
             self.status.stage = Stage::Services;
         }
-        // Unchanged services need no write, so their dependents follow in the same step.
+        // Unchanged services need no write, so their dependents can proceed in the same step.
         while self.plan.changes.is_empty() && self.status.state == DeploymentState::Running {
             let applied = self.status.applied.len();
             self.advance_services(timers)?;
@@ -236,7 +236,7 @@ impl Step<'_> {
                 }
                 if !force && is_up_to_date(&self.state, &old.spec, &spec) {
                     self.status.applied.insert(key.to_owned());
-                    // An earlier deployment has begun the update to this spec, and it can still fail.
+                    // An earlier deployment's update to this spec is still in progress and may fail.
                     if old.update_status.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
                     {
                         self.status.changed.insert(key.to_owned());
@@ -289,7 +289,7 @@ impl Step<'_> {
             let refused = |error: ValidationError| refusal(service_key(&old.spec), &error);
             let target = Target::Existing(&old, old.version);
             let mut moved = self.written(target, ports::with_ports(&old.spec, wanted)).map_err(refused)?;
-            // A rollback may return to this spec, and by then another service has the old ports.
+            // Update the rollback spec too, because the old ports will belong to another service.
             if let Some(previous) = &mut moved.previous_spec {
                 **previous = ports::with_ports(previous, wanted);
             }
@@ -346,7 +346,7 @@ impl Step<'_> {
         }
         // Finish the release in the same batch, so that clients see both complete together.
         self.extend(releases::finish(&self.state));
-        // This comes last, so that the secrets of a release that has just expired are removed with it.
+        // Do this last, so the secrets of a newly expired release are removed along with the release.
         if self.status.state == DeploymentState::Succeeded && !self.status.changed.is_empty() {
             let Typed { metadata, spec, .. } = self.application;
             self.extend(releases::remove_unused_data(&self.state, &metadata.name, spec));
@@ -354,8 +354,7 @@ impl Step<'_> {
     }
 }
 
-/// Returns the stored spec with the wanted number of replicas, and with [`STOPPED_CONSTRAINT`] if `wanted`
-/// has it.
+/// Returns `stored` with the replica count and any [`STOPPED_CONSTRAINT`] taken from `wanted`.
 fn scaled(stored: &ServiceSpec, wanted: &ServiceSpec) -> ServiceSpec {
     let mut spec = ServiceSpec { mode: wanted.mode, ..stored.clone() };
     let constraints = &mut spec.task_template.placement.constraints;

@@ -3,11 +3,11 @@
 use gantry_resources::application::Component;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns the keys of the services, each after its dependencies.
+/// Returns the service keys in dependency order.
 ///
 /// # Errors
 ///
-/// Returns the keys that are part of a cycle, or depend on one.
+/// Returns the keys that form or depend on a cycle.
 pub fn sorted(services: &BTreeMap<String, Component>) -> Result<Vec<&String>, Vec<&str>> {
     let (mut order, mut placed) = (Vec::new(), BTreeSet::<&String>::new());
     while order.len() < services.len() {

@@ -78,7 +78,7 @@ fn is_host_port(port: &PortConfig) -> bool {
     port.publish_mode == PublishMode::Host
 }
 
-/// Returns the new ports, with the targets on which the old containers listen.
+/// Returns the new ports, remapped to the target ports the old containers listen on.
 fn for_old_program(old: &[PortConfig], new: &[PortConfig]) -> Vec<PortConfig> {
     let adapt = |(index, port): (usize, &PortConfig)| {
         let is_known =

@@ -102,7 +102,7 @@ struct Found<'s> {
     created_at: Option<Time>,
 }
 
-/// Returns the kind and name of each reference, and its object.
+/// Returns the kind, name and resolved object of each reference in `spec`.
 fn resolve<'s>(state: &'s State, spec: &'s ServiceSpec) -> Vec<(&'static str, &'s str, Option<Found<'s>>)> {
     let mut all = Vec::new();
     for target in cluster_networks(spec) {

@@ -50,7 +50,7 @@ pub(super) fn record(
     if let Some(last) = all.last().filter(|last| has_succeeded(last) && has_same_services(last.spec, new)) {
         return last.spec.number;
     }
-    // Successful releases expire in `finish`, because this one may fail.
+    // The new release may still fail, so successful releases are not pruned until `finish`.
     changes
         .extend(all.iter().rev().filter(|release| !has_succeeded(release)).skip(MAX_RELEASES).map(removal));
 
@@ -108,8 +108,8 @@ pub(super) fn finish(state: &State) -> Vec<Change> {
     unfinished.flat_map(finish).collect()
 }
 
-/// Returns the changes that remove the removable secrets and configs that no service, rollback or release
-/// needs.
+/// Returns changes that delete removable secrets and configs no longer used by any service, rollback spec or
+/// release.
 pub(super) fn remove_unused_data(state: &State, name: &str, application: &Application) -> Vec<Change> {
     let secrets = application.removable_secrets.iter().filter_map(|id| state.secret(id));
     // Keep certificates: any route may use one, and the planner cannot read their hostnames.

@@ -1,4 +1,5 @@
-//! A snapshot of a running deployment: which services are due, which have failed, and whether it is over.
+//! A snapshot of a running deployment: which services are ready to apply, which have failed, and whether the
+//! deployment has finished.
 
 use super::service_state::ServiceState;
 use crate::resource::Typed;
@@ -142,7 +143,7 @@ impl<'s> Rollout<'s> {
         self.status.applied.iter().filter_map(failure).collect()
     }
 
-    /// Returns the services that have failed, and those that require one of them.
+    /// Returns the failed services and the services that require them.
     fn lost(&self) -> BTreeSet<&'s str> {
         let failed =
             self.failures().into_iter().filter_map(|failure| self.status.applied.get(&failure.service));
@@ -160,7 +161,7 @@ impl<'s> Rollout<'s> {
         }
     }
 
-    /// Fills in the progress of the services, and the nodes that are down.
+    /// Adds per-service progress and the list of down nodes to `status`.
     pub fn report(&self, state: &State, status: &mut DeploymentStatus, now: Timestamp) {
         let is_slow = now.duration_since(status.started_at) > SLOW_THRESHOLD;
         let progress = |key: &String| {

@@ -30,7 +30,7 @@ pub struct ServiceState {
     preparing: usize,
     /// Running tasks that have been asked to stop.
     stopping: usize,
-    /// Tasks that have failed so far.
+    /// Number of tasks that have failed so far.
     failures: usize,
     /// Failures that waiting will not resolve. Under the Compose lifecycle, process exits are excluded
     /// because a dependency may not be ready yet.
@@ -55,7 +55,7 @@ pub struct ServiceState {
     update: Option<UpdateState>,
     /// The reason that the deployment gave up on the service, if it did.
     pub verdict: Option<&'static str>,
-    /// The latest error of a task.
+    /// The most recent task error.
     error: String,
     /// The task that reported `error`.
     pub task: TaskId,
@@ -111,7 +111,7 @@ impl ServiceState {
         };
         let update = service.update_status.as_ref().map(|status| status.state);
         let verdict = update.filter(|_| is_changed).and_then(|update| verdict(service, update));
-        // The tasks of a version that was rolled back are no longer current.
+        // Search all tasks, because tasks of a rolled-back version are no longer current.
         let erring: Vec<&Task> = if verdict.is_some() || update == Some(UpdateState::RollbackStarted) {
             tasks.clone()
         } else {
@@ -201,8 +201,8 @@ impl ServiceState {
     /// Returns whether a deployment should restart the service despite an unchanged spec, since the cause of
     /// the failure may be fixed.
     pub fn needs_restart(&self) -> bool {
-        // With Compose's lifecycle, an update that keeps failing may never end by itself. A container that
-        // has started is left alone, because it may be migrating its data.
+        // With the Compose lifecycle, a repeatedly failing update may never finish on its own. Started
+        // containers are left alone because they may be migrating data.
         let is_failing = match self.is_compose {
             true => self.failures + self.restarting > 0 && self.started + self.completed < self.wanted,
             false => self.failures > 0 && !self.is_settled() && !self.is_updating(),
@@ -281,11 +281,11 @@ impl ServiceState {
     }
 }
 
-/// Returns the tasks of each slot that have the service's spec, oldest first.
+/// Returns each slot's tasks that match the current service spec, oldest first.
 ///
-/// After a rollback, tasks of the earlier release have the same template again. One that has ended does not
-/// count if a task with another template followed it. Otherwise a migration would count as completed before
-/// it ran again.
+/// After a rollback, tasks from the earlier release match again. A finished task is therefore excluded if it
+/// was followed by a task with a different template. Otherwise, a migration would count as complete before
+/// being rerun.
 fn current_tasks<'t>(service: &Service, tasks: &[&'t Task], by_node: bool) -> Vec<Vec<&'t Task>> {
     let mut slots: BTreeMap<(u64, Option<&NodeId>), Vec<&Task>> = BTreeMap::new();
     for task in tasks {

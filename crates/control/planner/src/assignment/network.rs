@@ -131,7 +131,7 @@ pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> 
     })
 }
 
-/// The services and tasks that differ between two states whose nodes and networks are the same.
+/// The service and task differences between two states with identical nodes and networks.
 pub struct Changes<'s> {
     state: &'s State,
     /// Old and new version of each changed task.
@@ -237,8 +237,8 @@ fn find<T>(list: &[Shared<T>], order: impl Fn(&T) -> std::cmp::Ordering) -> Resu
     list.binary_search_by(|item| order(item))
 }
 
-/// Replaces the items with these keys in a list that is sorted by key. `None` removes an item. Returns
-/// whether the list has changed.
+/// Replaces items by key in a sorted list. A value of `None` removes the item. Returns whether the list
+/// changed.
 fn replace<K: Ord, T: PartialEq>(
     list: &mut Vec<Shared<T>>,
     items: BTreeMap<K, Option<T>>,

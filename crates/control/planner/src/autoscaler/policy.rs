@@ -71,13 +71,13 @@ pub enum InvalidPolicy {
     /// The service is not replicated.
     #[error("{PREFIX}* labels require a replicated service")]
     NotReplicated,
-    /// No setting has this name.
+    /// The setting name is unknown.
     #[error(
         "unknown label {PREFIX}{0}: expected one of min, max, at-once, rate, cpu, memory, metric, \
          metric-each, schedule, zone, up, down, calm, idle"
     )]
     UnknownSetting(String),
-    /// A value does not parse.
+    /// A setting has an invalid value.
     #[error("label {PREFIX}{name}: invalid value {value:?}: expected {expected}")]
     Value {
         /// The name of the setting.
@@ -87,7 +87,7 @@ pub enum InvalidPolicy {
         /// Description of the accepted values.
         expected: &'static str,
     },
-    /// A value is a percentage of a limit that the service does not have.
+    /// A percentage refers to a resource limit that is not set on the service.
     #[error("label {PREFIX}{name}: percentage {value:?} requires --limit-{name}")]
     NoLimit {
         /// `cpu` or `memory`.
@@ -101,7 +101,7 @@ pub enum InvalidPolicy {
     /// A window of the schedule is invalid.
     #[error("label {PREFIX}schedule: {0}")]
     Window(InvalidWindow),
-    /// This window asks for more tasks than the maximum.
+    /// A schedule window requests more tasks than the maximum.
     #[error("label {PREFIX}schedule: {0:?} exceeds {PREFIX}max")]
     WindowAboveMax(String),
     /// The maximum is missing or zero.
@@ -122,7 +122,7 @@ pub enum InvalidPolicy {
          {PREFIX}at-once or {PREFIX}rate"
     )]
     FunctionWithResourceTarget,
-    /// The number of tasks would never change.
+    /// The policy has no scaling target, so the replica count would never change.
     #[error("{PREFIX}* labels define no scaling trigger; set one such as at-once, cpu, schedule or min=0")]
     NoTarget,
 }
@@ -326,7 +326,9 @@ mod tests {
         assert!(reason(&[("max", "3"), ("cpu", "70%")]).contains("--limit-cpu"));
         assert!(reason(&[("max", "3"), ("memory", "lots")]).contains("percentage"));
         assert!(reason(&[("max", "3"), ("metric", "http://a/")]).contains("metric-each"));
-        assert!(reason(&[("max", "3"), ("schedule", "0 8 * * * for 1h: 4")]).contains("exceeds"));
+        assert!(
+            reason(&[("max", "3"), ("schedule", "0 8 * * * for 1h: 4")]).contains("exceeds gantry.scale.max")
+        );
         assert!(reason(&[("max", "3"), ("schedule", "at eight")]).contains("such as"));
         assert!(reason(&[("max", "3"), ("zone", "Mars/Olympus")]).contains("time zone"));
         assert_eq!(Policy::from_spec(&service(&[], 1, None).spec).expect("no labels"), None);

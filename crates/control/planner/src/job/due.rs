@@ -35,10 +35,10 @@ pub fn timetable(spec: &JobSpec, origin: Timestamp) -> Result<Timetable, Timetab
     Timetable::parse(&spec.schedule, &zone, origin).map_err(TimetableError::Schedule)
 }
 
-/// Returns the jobs whose next time could not be computed because their schedule or time zone does not parse.
+/// Returns the jobs whose next run time cannot be computed because of an invalid schedule or time zone.
 ///
-/// Schedules are not parsed with the other labels: the stored next time lets a manager start without parsing
-/// any.
+/// Schedules are parsed separately from other labels. The next run time is stored, so a manager can start
+/// without parsing any schedules.
 pub fn invalid_schedules(state: &State) -> impl Iterator<Item = (&Arc<Service>, String)> {
     state.jobs().iter().filter(|record| record.planned.is_none()).filter_map(|record| {
         let error = timetable(state.labels(&record.id).valid_job()?, record.until).err()?;

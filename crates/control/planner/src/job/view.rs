@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// Number of consecutive failures after which a job is reported as failing.
 const FAILING_THRESHOLD: u64 = 3;
-/// A run is late if it has not started after this time.
+/// How long a run may wait to start before it is considered late.
 const LATE_AFTER: SignedDuration = SignedDuration::from_secs(30);
 /// A run is stuck once it exceeds this multiple of the longest successful run, plus `LATE_AFTER`.
 const STUCK_FACTOR: i32 = 5;
@@ -131,8 +131,8 @@ pub fn problems(state: &State, now: Timestamp) -> Vec<(String, JobProblem)> {
     jobs.filter_map(named).collect()
 }
 
-/// Returns the last failed run of each active job that has not succeeded since, unless the job counts as
-/// failing.
+/// Returns the latest failed run of each active job whose consecutive failure count is nonzero but below
+/// `FAILING_THRESHOLD`.
 pub fn failed_runs(state: &State) -> Vec<Arc<Run>> {
     let records = state
         .jobs()
@@ -192,7 +192,7 @@ fn stuck(state: &State, runs: &[Arc<Run>], now: Timestamp) -> Option<String> {
     let run = runs.iter().find(|run| !run.state.has_ended() && took(run) > Some(limit) && works(run))?;
     let usual =
         usual.map(|usual| format!("; earlier runs took at most {}", format_span(usual))).unwrap_or_default();
-    Some(format!("run {} has taken {} so far{usual}", run.number, format_span(took(run)?)))
+    Some(format!("run {} has been running for {}{usual}", run.number, format_span(took(run)?)))
 }
 
 fn format_span(span: SignedDuration) -> String {

@@ -26,7 +26,7 @@ pub struct Window {
     pub settings: Settings,
     starts: Timetable,
     duration: Duration,
-    /// How long before the start the nodes are drained.
+    /// How long before the window starts to drain the nodes.
     drain: Duration,
     /// How long before the drain the nodes stop accepting new tasks.
     pause: Duration,
@@ -38,7 +38,7 @@ pub struct Window {
 impl Resource for Window {
     const KIND: &'static str = "maintenance-window";
     const NOUN: &'static str = "maintenance window";
-    const DESCRIPTION: &'static str = "Times at which nodes are drained";
+    const DESCRIPTION: &'static str = "Time windows during which nodes are drained";
     const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::Setting;
     type Spec = Settings;
     type Status = ();

@@ -176,7 +176,7 @@ impl Session {
                 Some(free) if offer.expires <= now.timestamp() => {
                     // Move this node to the back of the queue.
                     self.refusals.insert(node.clone(), DeclineFilter { until: now, free });
-                    "it has expired"
+                    "the offer expired"
                 }
                 Some(_) => {
                     allowed = allowed - offered;

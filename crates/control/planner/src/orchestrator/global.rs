@@ -33,7 +33,7 @@ pub fn global(draft: &mut Draft<'_>, service: &Service, constraints: &Constraint
     let before = draft.edits();
     let slots = slots_of(draft, &service.id, by_node);
     let mut places = eligibilities(draft, service, constraints);
-    // A drain lets a one-off writer finish. Otherwise it would run again when the node is active.
+    // Let run-once tasks finish on a draining node. Otherwise they would rerun when the node is reactivated.
     for task in
         slots.values().filter_map(Slot::current).filter(|task| is_live(task) && runs_at_most_once(task))
     {

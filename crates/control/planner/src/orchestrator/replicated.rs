@@ -21,7 +21,7 @@ pub fn replicated(draft: &mut Draft<'_>, service: &Service, replicas: u64, const
         slots.values().flat_map(Slot::tasks).for_each(|task| draft.desire(task, TaskState::Shutdown));
         return update::advance(draft, service, &BTreeMap::new());
     }
-    // A service may start again with fewer replicas than it had.
+    // A service may be restarted with fewer replicas than before.
     for (_, slot) in slots.range(SlotKey::Replica(replicas.saturating_add(1))..) {
         if slot.tasks().iter().all(|task| task.spec_version < service.start_version) {
             slot.tasks().iter().for_each(|task| draft.desire(task, TaskState::Remove));
@@ -37,8 +37,7 @@ pub fn replicated(draft: &mut Draft<'_>, service: &Service, replicas: u64, const
     }
     let vacant: BTreeMap<_, _> = vacant.into_iter().collect();
     add_slots(draft, service, &slots, &vacant, wanted.saturating_sub(occupied.len()));
-    // Tasks that were created just now have the new template. So if nothing needed an update before, nothing
-    // needs one now.
+    // Newly created tasks already use the new template, so they cannot make an update necessary.
     if draft.edits() == before || !update::concerns(draft, service, &slots) {
         update::advance(draft, service, &slots);
     } else {

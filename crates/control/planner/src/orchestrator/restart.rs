@@ -119,7 +119,7 @@ fn attempts_used_up(policy: &TaskRestartPolicy, slot: &Slot, ended: &Task) -> bo
         |task: &&Arc<Task>| task.spec_version == ended.spec_version && !stopped_by_managers(task);
     let tries: Vec<&Arc<Task>> = slot.tasks().iter().filter(of_template).collect();
     let failed = tries.iter().rev().take_while(|task| !succeeded(task, window)).count();
-    // The first task of a slot is not a restart. Every later one is, including the first one after a success.
+    // Every task after a slot's first counts as a restart, even if its predecessor succeeded.
     let restarts = if failed == tries.len() { failed.saturating_sub(1) } else { failed };
     u64::try_from(restarts).unwrap_or(u64::MAX) >= max
 }

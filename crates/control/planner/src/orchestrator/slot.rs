@@ -152,8 +152,8 @@ pub fn goal(service: &Service) -> TaskState {
 /// Creates a task in a slot.
 pub fn fill(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: Option<&Slot>, start: Start) {
     let newest = slot.and_then(|slot| slot.tasks().iter().filter_map(|task| task.created_at).max());
-    // Tasks of a slot are ordered by their creation times, so these must increase even if the leader's clock
-    // was set back.
+    // A slot's tasks are ordered by creation time, which must be monotonic even if the leader's clock moves
+    // backward.
     let created = match newest.filter(|newest| *newest >= draft.now) {
         Some(newest) => newest.after(Duration::from_nanos(1)),
         None => draft.now,
@@ -189,7 +189,7 @@ pub fn fill(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: Optio
 pub enum Start {
     /// Immediately, alongside other tasks in the slot.
     Now,
-    /// As soon as no other task of the slot runs.
+    /// As soon as no other task in the slot is running.
     AfterOthers,
     /// Like `AfterOthers`, but no sooner than this delay.
     After(Duration),
@@ -205,7 +205,7 @@ pub fn reconcile(
     slot: &Slot,
 ) {
     if let Some(place) = slot.returned(service) {
-        // The old task just continues, so there is nothing to start.
+        // The old task keeps running, so there is nothing to start.
         for successor in slot.tasks[place + 1..].iter().filter(|task| wanted(task)) {
             draft.desire(successor, TaskState::Shutdown);
         }
@@ -240,8 +240,8 @@ pub fn reconcile(
             if current.status.state != TaskState::Running || volume::is_displaced(&draft.state, current) {
                 draft.desire(current, TaskState::Shutdown);
             }
-            // If a lost node comes back and gets the new task, too, the old container stops first: both may
-            // write to one volume.
+            // If a lost node returns and is also assigned the new task, the old container must stop first
+            // because both may write to the same volume.
             let waits = unfit == Fitness::Lost || has_fixed_address(current) || volume::is_exclusive(service);
             let start = if waits { Start::AfterOthers } else { Start::Now };
             fill(draft, service, key, Some(slot), start);
@@ -291,7 +291,7 @@ fn is_superfluous(draft: &mut Draft<'_>, service: &Service, outgoing: &Task, cur
     if outgoing.status.state != TaskState::Running || volume::is_displaced(&draft.state, outgoing) {
         return true;
     }
-    // The new version is a one-off, and has done its work.
+    // The new version is a one-off task that has already completed.
     if current.status.state == TaskState::Complete && restart::has_finished(current) {
         return true;
     }

@@ -33,11 +33,11 @@ use std::time::Duration;
 /// Time to wait for a new task to be scheduled before stopping the old one to free capacity.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long an update that cannot be rolled back waits for its restarts to succeed. It is the default of
+/// How long to wait for restarts to succeed when an update cannot be rolled back. Matches the default of
 /// Kubernetes' `progressDeadlineSeconds`.
 const PROGRESS_DEADLINE: Duration = Duration::from_secs(600);
 
-/// How long the tasks of a paused update must run before it counts as completed.
+/// How long tasks must run before a paused update is considered complete.
 const STABLE_RUN: Duration = Duration::from_secs(10);
 
 /// Returns whether an update is in progress or a slot is outdated.
@@ -237,7 +237,7 @@ fn rollback_hazard(
     let is_old = |task: &&Arc<Task>| *task.spec == *template;
     slots.values().find_map(|slot| {
         let old = slot.tasks().iter().rfind(is_old);
-        // The history is limited, so the absence of a newer writer proves nothing.
+        // Task history is truncated, so a newer writer may have existed even if none is found.
         let last_writer = slot.tasks().iter().rfind(|task| task.may_have_run());
         match old {
             Some(old) if wanted(old) && old.status.state == TaskState::Running => None,
@@ -328,7 +328,7 @@ fn all_proven(
     for slot in slots.values() {
         let Some(current) = slot.current() else { continue };
         if current.spec_version != service.spec_version {
-            // This task comes from an older version of the same template, so it was not replaced.
+            // The task has an older spec version but an identical template, so it was not replaced.
             continue;
         }
         if updated(service, slot).any(|task| failed_early(service, task, monitor)) {

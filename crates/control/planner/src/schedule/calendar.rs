@@ -14,7 +14,7 @@ pub(super) struct Calendar {
     /// `None` matches every year.
     years: Option<Values>,
     months: Values,
-    /// Days from the month's end are negative: -1 is the last.
+    /// Days of the month. Negative values count from the end, so -1 is the last day.
     days: Values,
     hours: Values,
     minutes: Values,

@@ -99,7 +99,7 @@ fn take_zone(words: &mut Vec<&str>) -> Result<Option<TimeZone>, SyntaxError> {
         Ok(_) if front.is_some() => Err(SyntaxError::TwoZones),
         Ok(zone) => Ok(words.pop().and(Some(zone))),
         Err(reason) if last.contains('/') || before.contains(':') => Err(reason.into()),
-        // More likely a wrong field than a wrong zone.
+        // The last word is more likely an invalid field than an invalid time zone.
         Err(_) => Ok(front),
     }
 }

@@ -118,7 +118,7 @@ pub enum SyntaxError {
 /// The reason that an entry has no future occurrence.
 #[derive(Debug, thiserror::Error)]
 pub enum NeverDue {
-    /// The next time is beyond the range of timestamps.
+    /// The next run time is out of range for a timestamp.
     #[error("the interval is too long")]
     IntervalTooLong,
     /// The only occurrence is in the past.

@@ -261,8 +261,7 @@ impl Filter {
         Self::HostPorts,
         Self::MaxReplicas,
     ];
-    /// The filters whose result does not change when a task is placed on the node, for nodes that accept
-    /// tasks.
+    /// Filters whose result on a schedulable node is unaffected by placing tasks on it.
     pub const STATIC: [Self; 5] =
         [Self::Plugins, Self::Devices, Self::Constraints, Self::Platform, Self::Colocation];
 

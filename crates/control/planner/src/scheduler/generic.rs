@@ -73,7 +73,7 @@ pub fn explain<'s>(state: &'s State, wanted: &[GenericResource], nodes: &[NodeWi
             let is_wanted = |one: &&GenericResource| wanted.iter().any(|wish| wish.kind() == one.kind());
             let (name, host) = (task.container_name(), &seen.node.description.hostname);
             let held = task.assigned_generic_resources.iter().filter(is_wanted);
-            said.extend(held.map(|one| format!("{name} has {} {} on {host}", one.kind(), one.value())));
+            said.extend(held.map(|one| format!("{name} holds {} {} on {host}", one.kind(), one.value())));
         }
     }
     said.sort();

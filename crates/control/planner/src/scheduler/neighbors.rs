@@ -1,7 +1,8 @@
-//! Chooses the node for a task whose own volumes do not exist yet.
+//! Chooses the node for a task whose volumes do not exist yet.
 //!
-//! The choice is final, and affects other services. If a backup service mounts the volumes of two databases,
-//! it can run only if both databases were placed on one node that meets its constraints.
+//! The choice is permanent and affects other services. For example, a backup service that mounts the volumes
+//! of two databases can run only if both are on the same node and that node meets the backup service's
+//! constraints.
 
 use crate::application;
 use crate::constraint::Constraints;
@@ -14,8 +15,8 @@ use gantry_model::task::Task;
 use gantry_resources::application::{Application, LABEL_STACK};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The services of a task's application that must run on its node, because they share a volume or a namespace
-/// with it, directly or through others.
+/// Services in the same application that must be colocated with a task because they share a volume or
+/// namespace, directly or transitively.
 #[derive(Debug)]
 pub struct Neighbors {
     /// The node that already holds one of the services' volumes or host paths, if any.
@@ -36,8 +37,7 @@ impl Neighbors {
     /// Finds a task's neighbors. Returns `None` if none restrict its placement.
     pub fn for_task(state: &State, task: &Task) -> Option<Self> {
         let stack = task.service_labels.get(LABEL_STACK).filter(|_| task.slot == 1 && task.work.is_none())?;
-        // A deployment creates services in the order of their dependencies, so some exist only in the
-        // application.
+        // Services are created in dependency order, so some exist only in the application spec so far.
         let planned =
             state.resources().get::<Application>(stack).into_iter().flat_map(|it| it.spec.services.values());
         let all = application::services(state, stack)

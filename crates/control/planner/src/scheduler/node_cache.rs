@@ -22,7 +22,7 @@ pub struct NodeCache {
     pub nodes: Vec<Arc<Node>>,
     /// The free resources of each node.
     pub spare: Vec<FreeResources>,
-    /// The nodes that take tasks only when the others are full.
+    /// Reserve nodes, which receive tasks only when all other nodes are full.
     pub reserve: NodeSet,
     /// The nodes dedicated to an owner.
     pub owned: NodeSet,
@@ -140,8 +140,8 @@ impl NodeCache {
         }
     }
 
-    /// Moves a node to its new position in the order. `total_before` is the number of tasks by which it was
-    /// last sorted.
+    /// Moves a node to its new sort position. `total_before` is the node's task count when it was last
+    /// sorted.
     pub fn reorder(&mut self, place: usize, total_before: u32) {
         self.order.take(total_before, place);
         self.order.put(self.spare[place].active, place);

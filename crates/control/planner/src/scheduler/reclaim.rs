@@ -108,7 +108,7 @@ struct Search {
     in_vain: HashSet<Requirements>,
 }
 
-/// A node, and the attempts that must stop there.
+/// A node and the attempts to preempt on it.
 type Candidate = (Arc<Node>, Vec<Arc<Task>>);
 
 impl Search {

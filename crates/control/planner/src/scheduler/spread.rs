@@ -20,7 +20,7 @@ use gantry_model::time::Time;
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-/// If a service's tasks fail this often on a node within [`FAILURE_WINDOW`], other nodes are preferred, as in
+/// Number of a service's task failures within [`FAILURE_WINDOW`] after which a node is deprioritized, as in
 /// Docker.
 const FAILURE_THRESHOLD: u32 = 5;
 const FAILURE_WINDOW: Duration = Duration::from_mins(5);
@@ -130,7 +130,7 @@ impl<'r> Picker<'r> {
         places.into_iter().find(|place| self.allows(draft, field, *place))
     }
 
-    /// Records that a task was placed on a node that [`Picker::next`] did not choose.
+    /// Records a placement made without [`Picker::next`].
     pub fn placed_apart(&mut self, draft: &Draft<'_>, field: &mut NodeCache, place: usize) {
         self.placed(field, place);
         if let Stage::Tree(_) = self.stage {

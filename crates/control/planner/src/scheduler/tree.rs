@@ -75,7 +75,7 @@ pub struct Tree {
     tasks: Vec<u32>,
     /// Children of each branch, ordered by task count.
     below: Vec<BinaryHeap<Reverse<(u32, usize)>>>,
-    /// The nodes of each leaf, the best first.
+    /// The nodes in each leaf, best-ranked first.
     nodes: Vec<BinaryHeap<Reverse<Rank>>>,
 }
 
@@ -113,7 +113,7 @@ impl Tree {
         }
     }
 
-    /// Completes the tree. Call this after all tasks were counted.
+    /// Finalizes the tree. Call this after all tasks have been counted.
     pub fn grown(mut self) -> Self {
         for (branch, above) in self.shape.above.iter().enumerate() {
             if let Some(above) = above {

@@ -72,7 +72,8 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Shared<T> {
     }
 }
 
-/// A service with its parsed labels. Parsing them here spreads the work over the threads that read the parts.
+/// A service and its parsed labels. Parsing during deserialization spreads the work across the snapshot
+/// reader threads.
 struct ParsedService(Arc<Service>, Option<Arc<ParsedLabels>>);
 
 impl<'de> Deserialize<'de> for ParsedService {
@@ -121,7 +122,7 @@ pub struct Reader {
     services: TableBuilder<Service>,
     jobs: TableBuilder<JobRecord>,
     indexes: IndexesBuilder,
-    /// The parts so far, without their services and jobs.
+    /// The parts read so far, with their services and jobs removed.
     rest: Vec<Part>,
 }
 

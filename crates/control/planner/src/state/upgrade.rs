@@ -26,7 +26,8 @@ use gantry_resources::{Metadata, RawResource, ResourceKey, Settings};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Kinds whose settings are labels: the config `PREFIX.NAME` has `PREFIX=NAME` and `PREFIX.KEY=VALUE`.
+/// Kinds whose settings are stored as labels. The config `PREFIX.NAME` has the labels `PREFIX=NAME` and
+/// `PREFIX.KEY=VALUE`.
 const SETTINGS_PREFIXES: [(&str, &str); 3] =
     [("quota", "gantry.quota"), ("qos-class", "gantry.class"), ("maintenance-window", "gantry.maintenance")];
 const FAULT_LABEL: &str = "gantry.fault";
@@ -78,7 +79,7 @@ impl State {
     /// Inserts `object` and its resource if it is a carrier. Otherwise returns it unchanged.
     pub(super) fn insert_if_carrier(&mut self, index: u64, object: Object) -> Option<Object> {
         let Some((id, _)) = parts(&object) else { return Some(object) };
-        // An update of the labels can turn a carrier into a plain config, and back.
+        // A label update can turn a carrier into a plain config or vice versa.
         self.remove_carrier(index, id);
         let Some(resource) = decode(&object) else { return Some(object) };
         self.configs.remove(id);
@@ -174,8 +175,8 @@ pub(crate) fn check_container(state: &State, container: &ContainerSpec) -> Resul
     Ok(())
 }
 
-/// Returns the secret key that version 0 keeps in a config, or an empty string. The first deployment copies
-/// it into the application.
+/// Returns the secret key stored in a config by feature version 0, or an empty string. The first deployment
+/// copies the key into the application.
 pub fn secret_key(state: &State, application: &str) -> String {
     let config =
         state.configs().iter().map(|config| &config.spec).find(|spec| spec.name == key_config(application));
@@ -227,14 +228,14 @@ pub fn raise(state: &State) -> Result<Vec<Change>, ValidationError> {
     Ok(vec![Change::replace(Object::Cluster(Box::new(record))), barrier])
 }
 
-/// Returns changes that replace some carriers by their resources, once the feature version allows it.
+/// Returns changes that convert a batch of carriers to native resources, once the feature version allows it.
 pub fn convert(state: &State) -> Vec<Change> {
     let carriers = state.carriers.iter().filter(|_| state.feature_version() > 0).take(CONVERSIONS_PER_BATCH);
     let resources = carriers.filter_map(|carrier| state.resources.raw(&carrier.key));
     resources.map(|resource| Change::replace(resource.clone().into())).collect()
 }
 
-/// Rewrites a batch so that every release that the feature version allows can apply it.
+/// Rewrites a batch to be compatible with every release allowed by the current feature version.
 pub fn encode(state: &State, mut changes: Vec<Change>) -> Vec<Change> {
     if state.feature_version() > 0 {
         return changes;
@@ -283,7 +284,7 @@ fn encoded(value: &Value) -> String {
     DataSpec::encoded(value.to_string().as_bytes())
 }
 
-/// Returns the config in which version 0 expects a resource, if it knows the kind.
+/// Encodes a resource as a version 0 config. Returns `None` if version 0 does not support the kind.
 fn encode_config(resource: &RawResource) -> Option<DataSpec> {
     let name = &resource.metadata.name;
     if resource.kind == "release" {
@@ -327,8 +328,8 @@ fn encode_release(release: &RawResource) -> DataSpec {
     DataSpec { name, labels, data: encoded(&data.into()), ..DataSpec::default() }
 }
 
-/// Users of version 0 can write any data into a release that has succeeded. So only an owner that is its own
-/// application is taken from there.
+/// Decodes a version 0 release. Users can write arbitrary data into a successful release in that version, so
+/// the stored owner is trusted only if it is the release's own application.
 fn decode_release(config: &DataSpec) -> Option<RawResource> {
     let mut labels = config.labels.clone();
     let has_succeeded = labels.remove(RELEASE_LABEL).is_some();

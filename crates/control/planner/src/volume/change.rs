@@ -104,7 +104,7 @@ pub(crate) fn sharing_warning(state: &State, spec: &ServiceSpec) -> Option<Strin
     let mounts = spec.task_template.mounts().iter().filter(|mount| is_spread && mount.is_writable_data());
     let name = mounts.map(|mount| &mount.source).find(|name| has_data(state, name) && !has_second(name))?;
     Some(format!(
-        "only the first replica has the data of volume {name}. The others run on other nodes, each with \
-         its own volume"
+        "only the first replica can access the data in volume {name}. The others run on other nodes, each \
+         with its own volume"
     ))
 }

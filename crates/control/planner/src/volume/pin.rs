@@ -1,8 +1,8 @@
-//! Pins the bind mounts of applications to nodes.
+//! Pins application bind mounts to nodes.
 //!
-//! Nodes report their volumes, but not their directories. So the node of a host path is decided once, when
-//! the first deployment that mounts it is submitted. Each service has its own record, because constraints may
-//! put two services with the same path on different nodes.
+//! Nodes report their volumes but not their directories, so a host path is pinned once, when the first
+//! deployment to mount it is submitted. Each service has its own record, because constraints may place two
+//! services with the same path on different nodes.
 
 use super::{Location, Need, Unavailable, locate_service, only, put, record, reported, stored, writer};
 use crate::change::Change;
@@ -64,12 +64,12 @@ pub(crate) fn records_of(spec: &ServiceSpec) -> Vec<String> {
     Volume::host_path_records(&spec.labels, &spec.task_template)
 }
 
-/// Pins the new host paths of a deployment, and moves those for which a constraint names another node.
+/// Pins a deployment's new host paths, and repins existing paths if a constraint selects a different node.
 ///
 /// # Errors
 ///
-/// Fails if it is not clear which node has a new path, if a service could not run on the node of its paths,
-/// or if a path that is to move is still in use.
+/// Fails if the node for a new path is ambiguous, a service cannot run on the node its paths are pinned to,
+/// or a path to be repinned is still in use.
 pub fn plan(
     state: &State,
     application: &str,
@@ -107,7 +107,8 @@ pub fn plan(
     Ok(Pins { changes: pinner.draft.finish().changes, warnings: pinner.warnings })
 }
 
-/// Returns the constraints that a service has when it runs. Validation reports invalid ones.
+/// Returns a service's constraints without `STOPPED_CONSTRAINT`. Parse errors are left for validation to
+/// report.
 fn constraints(spec: &ServiceSpec) -> Constraints {
     let mut texts = spec.task_template.placement.constraints.clone();
     texts.retain(|text| text != STOPPED_CONSTRAINT);
@@ -130,7 +131,7 @@ fn pin_to(draft: &mut Draft<'_>, name: &str, node: &NodeId) {
     put(draft, name, &Volume { node_id: node.clone(), ..Volume::default() });
 }
 
-/// Returns all pins of the application that the record `name` belongs to.
+/// Returns all pins in the same application as the record `name`.
 fn of_application<'s>(state: &'s State, name: &str) -> Vec<Typed<'s, Volume>> {
     let Some(own) = Volume::host_path(name) else { return Vec::new() };
     let is_own = |other: &Typed<'s, Volume>| {
@@ -155,7 +156,7 @@ fn nodes_of_path<'s>(state: &'s State, name: &str) -> BTreeSet<&'s NodeId> {
 struct Pinner<'p> {
     draft: Draft<'p>,
     origin: &'p Origin,
-    /// The records that services will mount after the deployment, and whether a constraint names their node.
+    /// Records mounted after the deployment. The value is `true` if a constraint selects the record's node.
     mounted: BTreeMap<String, bool>,
     warnings: Vec<String>,
 }
@@ -225,8 +226,8 @@ impl Pinner<'_> {
         }
     }
 
-    /// Pins a record to the node that a constraint names. Services that have shared the path follow, unless
-    /// their own constraints name a node.
+    /// Pins a record to the node selected by a constraint. Other services sharing the path are repinned too,
+    /// unless their own constraints select a node.
     fn follow_constraint(&mut self, name: &str, suited: &[Arc<Node>]) -> Result<(), ValidationError> {
         let state = &self.draft.state;
         let from = record(state, name).map(|pin| &pin.node_id);
@@ -240,7 +241,7 @@ impl Pinner<'_> {
             if spec.node_id == to.id || !(shared == name || follows) {
                 continue;
             }
-            // A copy that was made before the writer stopped would lack its last writes.
+            // A copy taken while the writer is still running would miss its final writes.
             if let Some((task, node)) = writer(state, &metadata.name, &spec.node_id) {
                 return refuse(format!(
                     "cannot move {} to node {}: service {} still uses it on node {}; stop it with `gantry \
@@ -345,12 +346,11 @@ pub fn locate_one_off(
     locate_service(&draft.state, spec)
 }
 
-/// Returns the pin of a service in the task's application that mounts one of the task's volumes. If the task
-/// created the volume on another node, that service could never run.
+/// Returns the pin of a service that shares an application and a volume with `task`. Creating the volume on
+/// any other node would make that service unschedulable.
 pub(super) fn of_sharer(state: &State, task: &Task, needs: &[Need]) -> Option<Location> {
     let application = task.service_labels.get(LABEL_STACK).filter(|_| !needs.is_empty())?;
-    // A deployment creates services in the order of their dependencies, so some exist only in the
-    // application.
+    // Services are created in dependency order, so some exist only in the application spec so far.
     let planned = state.resources().get::<Application>(application).into_iter();
     let planned = planned.flat_map(|it| it.spec.services.values()).map(|service| &service.spec);
     let mut specs = state.services_of_stack(application).map(|service| &service.spec).chain(planned);

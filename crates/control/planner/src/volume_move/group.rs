@@ -92,7 +92,7 @@ impl Group {
             }
         }
         let mut group = Self { records: Vec::new(), services: Vec::new(), tasks: Vec::new() };
-        // Records with the same volume name on one node are one directory.
+        // Records with the same volume name and node refer to the same directory.
         let mut names: BTreeSet<String> =
             seed.iter().map(|record| Volume::name_of(record).to_owned()).collect();
         loop {
@@ -118,7 +118,7 @@ impl Group {
         }
     }
 
-    /// Checks that the live tasks can be stopped, and stay stopped until they start on the target.
+    /// Checks that the live tasks can be stopped and will remain stopped until they start on the target.
     fn check_interruptible(&self, state: &State) -> Result<()> {
         for task in self.tasks.iter().filter(|task| !task.id.is_empty()) {
             let name = &task.service_name;
@@ -145,7 +145,7 @@ impl Group {
         Ok(())
     }
 
-    /// Checks that the scheduler would place all tasks on a node if these records were bound to it.
+    /// Checks that all tasks would be schedulable on `target` if `records` were bound to it.
     pub fn check_target(&self, state: &State, records: &[String], target: &Node) -> Result<()> {
         let (host, index) = (&target.description.hostname, state.index());
         if !is_open(target) {
@@ -159,7 +159,7 @@ impl Group {
         for record in records.iter().filter_map(|name| rebound(state, name, &target.id, "")) {
             after.insert(index, record.into());
         }
-        // If a task's volumes are on several nodes, it takes more than one move to bring them together.
+        // Skip tasks whose volumes are on several nodes, because consolidating them takes more than one move.
         for task in self.tasks.iter().filter(|task| locate(state, task).is_ok()) {
             match locate(&after, task) {
                 Err(reason) => return cannot_run(task, reason.to_string()),

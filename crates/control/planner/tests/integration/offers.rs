@@ -88,7 +88,7 @@ fn offers_follow_the_room_and_are_rescinded_declined_or_expire() {
     world.steps(2);
     assert_eq!(told(&mut session, &world), ["o-5: 4 on host1"], "more is free than was declined");
     world.now += SignedDuration::from_secs(30);
-    assert_eq!(told(&mut session, &world), ["o-5: it has expired", "o-6: 4 on host1"]);
+    assert_eq!(told(&mut session, &world), ["o-5: the offer expired", "o-6: 4 on host1"]);
     session.rest(Duration::from_secs(60), world.now);
     assert_eq!(told(&mut session, &world), [""; 0]);
     world.now += SignedDuration::from_secs(60);

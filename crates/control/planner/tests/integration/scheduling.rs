@@ -233,7 +233,7 @@ fn a_generic_resource_has_one_holder_and_those_who_wait_are_told_who() {
     world.steps(3);
     let reason = reasons(&world, &second).remove(0);
     assert!(reason.starts_with("no suitable node (insufficient resources on 2 nodes): first.1."), "{reason}");
-    assert!(reason.contains(" has gpu a on ") && !reason.contains("seat"), "{reason}");
+    assert!(reason.contains(" holds gpu a on ") && !reason.contains("seat"), "{reason}");
     assert!(reasons(&world, &third)[0].ends_with(": no node offers tpu"));
     world.remove(&first);
     world.until("the second runs", |world| world.running(&second).len() == 1);

@@ -356,7 +356,7 @@ fn switching_between_a_shared_volume_and_one_per_replica_warns_without_any_task(
     let warnings = |world: &World, spec| validate::service_warnings(&world.state, spec).concat();
     assert_eq!(warnings(&world, &spread), "");
     bind(&mut world, "data", &Volume { node_id: node(1), ..Volume::default() });
-    assert!(warnings(&world, &spread).contains("only the first replica has the data"));
+    assert!(warnings(&world, &spread).contains("only the first replica can access the data"));
     bind(&mut world, "data@2", &Volume { node_id: node(2), ..Volume::default() });
     assert_eq!(warnings(&world, &spread), "");
     assert!(warnings(&world, &shared).contains("no longer use their own instances of volume"));

@@ -24,7 +24,9 @@ pub(super) fn requests(
         let name = meant.map_or(device.name.as_str(), |(name, _)| name);
         let found = matching(name, there);
         if found.is_empty() && device.required {
-            return Err(Cause::Unsupported(format!("required device {name} is not on this node")).into());
+            return Err(
+                Cause::Unsupported(format!("required device {name} is not available on this node")).into()
+            );
         }
         for whole in found {
             let covers = |name: &str| name.is_empty() || matching(name, there).contains(&whole);

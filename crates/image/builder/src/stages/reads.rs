@@ -1,4 +1,4 @@
-//! The stages that a step reads from, and the key under which a cache records what it read.
+//! Determines a step's input stages and the cache key for those inputs.
 
 use crate::build_state::BuildState;
 use crate::definition::Definition;

@@ -71,7 +71,7 @@ impl Session {
         if self.offers(method) {
             return Ok(());
         }
-        let message = format!("{method} is not offered in this session");
+        let message = format!("{method} is not available in this session");
         Err(SessionError::Client { operation: operation.to_owned(), message })
     }
 }

@@ -25,7 +25,7 @@ pub(super) struct BatchedConnection<C> {
     connection: C,
     /// Bytes read since the socket was last empty.
     burst: usize,
-    /// Small bursts since the last large one, or the last write.
+    /// Number of small bursts since the last large burst or write.
     small: u32,
     pause: Option<Pin<Box<Sleep>>>,
 }

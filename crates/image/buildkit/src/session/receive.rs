@@ -29,7 +29,7 @@ const MAX_ENTRIES: u32 = 8_000_000;
 /// The directory and files to transfer. Patterns use `.dockerignore` syntax.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selection {
-    /// The directory's name in the session: `context`, `dockerfile` or that of a `--build-context`.
+    /// The directory's name in the session: `context`, `dockerfile` or a `--build-context` name.
     pub directory: String,
     /// Patterns to include. Empty includes everything.
     pub include: Vec<String>,

@@ -105,7 +105,7 @@ impl Users {
     }
 }
 
-/// Returns the users, and the numbers of the invalid lines.
+/// Returns the parsed users and the line numbers of invalid entries.
 fn read(path: &Path) -> io::Result<(htpasswd::Users, Vec<usize>)> {
     let text = std::fs::read_to_string(path)?;
     let (mut entries, mut invalid_lines) = (Vec::new(), Vec::new());

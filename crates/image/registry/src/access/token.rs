@@ -113,7 +113,7 @@ impl Tokens {
         text
     }
 
-    /// Checks that a token is valid and grants the access.
+    /// Checks that `token` is valid and grants the `wanted` access.
     pub(super) fn verify(&self, token: &str, wanted: &RequiredAccess) -> Result<(), TokenRefusal> {
         self.verify_at(token, wanted, SystemTime::now())
     }

@@ -263,7 +263,10 @@ async fn proxies_see_names_and_their_own_password_but_no_credentials_of_registri
     assert!(!seen.contains("\r\nauthorization"), "{seen}");
 
     let error = refusal("forbidden.test:5000", Registries::clone(&registries)).await;
-    assert!(error.contains("refused a tunnel to forbidden.test:5000: HTTP/1.1 403 Not to there"), "{error}");
+    assert!(
+        error.contains("refused to open a tunnel to forbidden.test:5000: HTTP/1.1 403 Not to there"),
+        "{error}"
+    );
     assert!(!error.contains("pass"), "{error}");
     let gone = Proxies::new("", "http://127.0.0.1:1", "").expect("proxies");
     let error = refusal("registry.test:5000", trusted.registries_with(|http| http.proxies = gone)).await;

@@ -215,7 +215,7 @@ async fn lies_about_layers_are_refused() {
     let mut longer = made(|_, _| {});
     longer.liar.files.get_mut(&longer.layer).expect("layer").1.extend_from_slice(b"more");
     let text = refused(longer).await;
-    assert!(text.contains("the manifest says"), "{text}");
+    assert!(text.contains("the manifest specifies"), "{text}");
 
     let shorter = made(|_, manifest| {
         let size = manifest["layers"][0]["size"].as_u64().expect("size");
@@ -225,7 +225,7 @@ async fn lies_about_layers_are_refused() {
     let (_dir, store) = store();
     let name = reference(address);
     let text = gantry_model::error::chain(&pull(&store, &name).await.expect_err("refused"));
-    assert!(text.contains("the manifest says"), "{text}");
+    assert!(text.contains("the manifest specifies"), "{text}");
     assert!(store.list().is_empty());
 
     let diff_id = made(|config, _| config["rootfs"]["diff_ids"] = json!([Digest::from_content(b"other")]));

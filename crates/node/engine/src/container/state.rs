@@ -46,7 +46,7 @@ pub(crate) enum Step {
 pub(crate) fn next(status: Status, step: Step) -> Option<Status> {
     Some(match (status, step) {
         (Status::Created | Status::Exited | Status::Restarting, Step::Started) => Status::Running,
-        // A container that never ran stays "created", and one that ran returns to "exited".
+        // A container that has never run stays "created". Any other container returns to "exited".
         (Status::Created, Step::StartFailed) => Status::Created,
         (Status::Exited | Status::Restarting, Step::StartFailed) => Status::Exited,
         (Status::Running | Status::Paused, Step::Exited) => Status::Exited,

@@ -201,7 +201,7 @@ fn stat_of(place: &RootedPath, asked: &str, container: &str) -> Result<PathStat>
     Ok(PathStat { name, size: stat.st_size, mode: go_mode(stat.st_mode), modified, link_target })
 }
 
-/// Converts Unix mode bits to those of Go's `os.FileMode`.
+/// Converts Unix mode bits to Go's `os.FileMode` representation.
 fn go_mode(mode: u32) -> u32 {
     let kind = match FileType::from_raw_mode(mode) {
         FileType::Directory => 1 << 31,
@@ -269,7 +269,7 @@ struct Packer<'a> {
 }
 
 impl Packer<'_> {
-    /// Packs one entry. Skips it if it no longer exists.
+    /// Adds an entry to the archive, unless the file no longer exists.
     fn add(&mut self, root: &Root, path: &Path, name: &[u8], stat: &Stat) -> std::io::Result<()> {
         let kind = FileType::from_raw_mode(stat.st_mode);
         let mut header = tar::Header::new_gnu();

@@ -115,7 +115,7 @@ impl Containers {
         if container.life.borrow().removed { Ok(()) } else { self.index.save(container).await }
     }
 
-    /// Cancels a pending restart. Returns whether the container was waiting for one.
+    /// Cancels a pending restart. Returns `false` if the container was not waiting to restart.
     async fn stop_restarting(&self, container: &Arc<Container>) -> Result<bool> {
         let _operation = container.operation.lock().await;
         if container.status() != ContainerStatus::Restarting {

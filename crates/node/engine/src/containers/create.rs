@@ -257,7 +257,7 @@ impl Containers {
         if !spec.security.privileged || crate::devices::unified_cgroups() {
             spec.cgroup_namespace = spec.cgroup_namespace.or(config.default_cgroup_namespace);
         }
-        // "No limit" is shown as null, but an update may have set it to 0.
+        // Normalize "unlimited" to null. Only a later update can set the limit to 0.
         spec.resources.pids_limit = spec.resources.pids_limit.filter(|limit| *limit > 0);
         spec.shm_size.get_or_insert(config.default_shm_size);
         if spec.runtime.is_empty() {

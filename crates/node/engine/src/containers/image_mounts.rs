@@ -56,7 +56,7 @@ impl Containers {
             |whole: String| io("mount image", Path::new(&id.to_string()))(std::io::Error::other(whole));
         let dirs = &self.context.images.held_image(container.as_str(), id).map_err(image_error)?;
         let mount = match dirs.as_slice() {
-            // An overlay without an upper layer needs at least two lower ones.
+            // Without an upper layer, overlayfs requires at least two lower layers.
             [only] => DetachedMount::bind(only, Depth::This),
             more => DetachedMount::overlay(more, None, false, false),
         };

@@ -214,7 +214,8 @@ impl Containers {
             let joining = self.processes.joining(container, true);
             client.join(&dir, joining).await.map_err(io("attach to monitor in", &dir))?;
         }
-        // A short process can exit before the report arrives, so a later time could be after `finished_at`.
+        // Take the timestamp first. A short-lived process can exit before the report arrives, which would put
+        // `started_at` after `finished_at`.
         let started_at = Timestamp::now();
         spawned.send_start().await?;
         match spawned.report().await? {

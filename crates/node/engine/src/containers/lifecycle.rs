@@ -94,7 +94,7 @@ impl Containers {
         }
     }
 
-    /// Handles a failed start: stores the reason in the record, or removes a container with auto-remove.
+    /// Handles a failed start by recording the error, or by removing the container if auto-remove is set.
     async fn start_failed(&self, container: &Arc<Container>, error: &Error) {
         let exit_code = error.exit_code().unwrap_or(128);
         let remove = {
@@ -105,7 +105,7 @@ impl Containers {
             record.state.finished_at = record.has_run.then(Timestamp::now);
             record.spec.auto_remove
         };
-        // This step is allowed in every state in which a start is possible.
+        // This transition is valid from every startable state.
         let _ = container.step(Step::StartFailed, "start");
         container.drop_pending();
         let exit = Exit { code: exit_code, error: Some(error.full_message()) };
@@ -245,7 +245,7 @@ impl Containers {
         Some(lost("the container's monitor died, so the container was killed"))
     }
 
-    /// Kills the remaining processes of a container without a monitor, and removes its cgroup.
+    /// Cleans up a container that has no monitor: kills any remaining processes and removes the cgroup.
     pub(crate) async fn destroy(&self, container: &Container, run: Option<&Run>) {
         if let Some(run) = run {
             let _ = run.signal(signal::KILL);

@@ -201,7 +201,7 @@ impl Containers {
             let _operation = container.operation.lock().await;
             let record = container.record().clone();
             if record.has_run {
-                return Err(refused("move into", &container, "it has run before"));
+                return Err(refused("move into", &container, "it has already been started"));
             }
             let (unpacker, images) = (this.clone(), this.images_of(&record));
             let unpacked = blocking("extracting a checkpoint", move || {

@@ -93,7 +93,7 @@ fn key(variable: &str) -> &str {
 /// An unset entry (`KEY` without `=`) stays in the list for inspect but is not passed to the process.
 fn merge_env(user: &[String], image: &[String]) -> Vec<String> {
     let mut merged = user.to_vec();
-    // A name without `=` in an image's environment has no meaning.
+    // Ignore image environment entries without `=`, which have no meaning.
     let given = image.iter().filter(|v| v.find('=').is_some_and(|at| at > 0));
     let kept = given.filter(|v| !user.iter().any(|mine| key(mine) == key(v)));
     merged.extend(kept.cloned());

@@ -231,7 +231,7 @@ impl Containers {
     pub(crate) async fn repair_networks(&self, container: &Container) {
         self.recover_shared_sandbox(container);
         if let NetworkMode::Sandbox(id) = &container.record().spec.network {
-            // If the sandbox no longer exists, there is nothing to leave.
+            // Failure is harmless: if the sandbox no longer exists, there is no membership to release later.
             let _ = self.sandboxes.join(id, &container.id);
             return;
         }
@@ -320,7 +320,7 @@ impl Containers {
         }
         let membership = Membership { network_id, wanted, endpoint: None };
         check(&name, &membership)?;
-        // The response has no field for a warning, so this is an error.
+        // The response has no warnings field, so report warnings as errors.
         let asked = [(name.clone(), Box::new(membership.clone()))].into();
         if let Some(warning) = warnings(&asked, self.sandboxes.networks()).into_iter().next() {
             return Err(parameter(warning));

@@ -138,7 +138,7 @@ impl Containers {
     pub async fn commit(&self, reference: &str, request: CommitRequest) -> Result<ImageId> {
         let container = self.index.find(reference)?;
         let own = container.record().spec.program.clone();
-        // Settings that the request leaves out come from the container.
+        // Settings omitted from the request are inherited from the container.
         let given = request.program.clone().map(|given| merge::merge(given, &own));
         let (program, changes) = (given.transpose()?.unwrap_or(own), request.changes.clone());
         let mut program =

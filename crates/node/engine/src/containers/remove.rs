@@ -188,7 +188,7 @@ impl Containers {
         for name in volumes {
             match self.volumes.remove_anonymous(&name).await {
                 Ok(()) | Err(Error::NoSuchVolume(_)) => {}
-                // Another container uses it through volumes-from.
+                // Another container still uses the volume through `--volumes-from`.
                 Err(Error::VolumeInUse { .. }) => self.volumes.disown(&name, Timestamp::now()),
                 Err(error) => {
                     tracing::warn!(

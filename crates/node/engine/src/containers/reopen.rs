@@ -39,7 +39,7 @@ impl Containers {
         known.extend(records.iter().map(|r| r.id.to_string()));
         self.sweep(&known).await?;
         self.processes.forwarders.resume(|id| known.contains(id));
-        // A container may run although its record can't be read.
+        // A container may still be running even if its record is unreadable.
         for id in known.iter().filter_map(|key| ContainerId::parse(key).ok()) {
             self.context.claims.resume(&id, &self.context.run_dir(&id));
         }
@@ -158,7 +158,7 @@ impl Containers {
             record.state.pid = launched.run.pid;
             record.has_run = true;
             if !matches!(was, ContainerStatus::Running | ContainerStatus::Paused) {
-                // The daemon died between the start and the update of the record.
+                // The daemon died after starting the container but before updating its record.
                 record.state.started_at = Some(Timestamp::now());
                 record.state.error.clear();
                 record.state.lease_expired = false;

@@ -13,7 +13,7 @@ pub enum Conflict {
     /// The container is waiting to be restarted.
     #[error("Container {0} is restarting, wait until the container is running")]
     Restarting(ContainerId),
-    /// The container is paused.
+    /// The container is already paused.
     #[error("Container {0} is already paused")]
     AlreadyPaused(ContainerId),
     /// The container is not paused.

@@ -86,7 +86,7 @@ impl Log {
         Ok(None)
     }
 
-    /// Opens the log where the last `tail` records begin, or at the oldest record.
+    /// Opens the log, positioned at the last `tail` records or else at the oldest record.
     pub async fn open(&self, options: &LogOptions) -> Result<Reader> {
         // Subscribe to the feed first. Any file that it does not deliver already exists and can be opened by
         // name.
@@ -312,7 +312,7 @@ pub(crate) enum EndReason {
     Closing,
 }
 
-/// Streams a log in batches. With `follow`, continues until `ended` resolves and everything was read.
+/// Streams a log in batches. With `follow`, continues until `ended` resolves and the log is drained.
 pub(crate) fn stream(
     options: LogOptions,
     ended: impl Future<Output = EndReason> + Send + 'static,
@@ -335,7 +335,7 @@ async fn pump(
     ended: impl Future<Output = EndReason> + Send,
     sender: &mpsc::Sender<Vec<Result<LogLine>>>,
 ) -> Result<()> {
-    // The watch is set up before the first read, so that it misses no later write.
+    // Start watching before the first read so that no write is missed.
     let watch = options.follow.then(|| Watch::new(&reader.log.path));
     tokio::pin!(ended);
     let mut over = false;

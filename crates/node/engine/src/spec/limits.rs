@@ -63,7 +63,7 @@ pub(crate) fn drop_unsupported(r: &mut Resources, unified: bool) -> Vec<String> 
     warnings
 }
 
-/// Returns a warning for each field in an update that can only be set for a new container.
+/// Returns a warning for each updated field that can only be set at container creation.
 pub(crate) fn fixed(new: &Resources) -> Vec<String> {
     let given = [
         ("CgroupParent", !new.cgroup_parent.is_empty()),

@@ -60,7 +60,7 @@ pub(crate) fn capabilities(security: &Security) -> Result<Vec<String>> {
     let dropped = security.cap_drop.iter().map(|name| normal(name, &all)).collect::<Result<Vec<_>>>()?;
     let has = |list: &[String], name: &str| list.iter().any(|n| n == name);
     let base = match (has(&added, ALL), has(&dropped, ALL)) {
-        // A capability that is dropped by name stays dropped even if all are added.
+        // An explicitly dropped capability stays dropped even with `--cap-add ALL`.
         (true, _) => grantable().into_iter().filter(|n| !has(&dropped, n)).collect(),
         (false, true) => Vec::new(),
         (false, false) => defaults::capabilities().into_iter().filter(|n| !has(&dropped, n)).collect(),

@@ -6,8 +6,8 @@ use gantry_linux::mount::DetachedMount;
 use gantry_linux::root::{Links, Root};
 use std::path::{Path, PathBuf};
 
-/// Copies an image's files at a path into an empty volume, with owners, modes, times and attributes. If the
-/// image has no such path, the volume stays empty.
+/// Populates an empty volume from `path` in the image, preserving ownership, modes, timestamps and
+/// attributes. Does nothing if the image lacks `path`.
 pub(super) fn copy_up(lower: &[PathBuf], path: &str, target: Root, volume: &Path) -> Result<()> {
     let Some(source) = source(lower, path)? else { return Ok(()) };
     copy_attributes(&source, &target)?;
@@ -58,7 +58,7 @@ fn copy_tree(source: Root, target: Root, name: &Path) -> Result<()> {
 /// Opens a read-only view of the image layers.
 fn mount_layers(lower: &[PathBuf]) -> Result<Root> {
     match lower {
-        // An overlay without an upper layer needs at least two lower ones.
+        // Without an upper layer, overlayfs requires at least two lower layers.
         [only] => Ok(Root::open(only)?),
         more => root_of(&DetachedMount::overlay(more, None, false, false).map_err(mount_error)?),
     }

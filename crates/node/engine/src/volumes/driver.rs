@@ -69,11 +69,11 @@ pub trait VolumeDriver: Send + Sync + 'static {
     /// Fails if the data cannot be moved back to its original location.
     fn put_back(&self, name: &str) -> Result<()>;
 
-    /// Completes a removal.
+    /// Completes a volume's removal by deleting the data that was set aside.
     ///
     /// # Errors
     ///
-    /// Fails if the data that was set aside cannot be deleted.
+    /// Fails if the data cannot be deleted.
     fn discard(&self, name: &str) -> Result<()>;
 
     /// Returns the path of the marker file that exists while the volume is being populated from an image.

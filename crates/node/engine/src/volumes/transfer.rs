@@ -84,7 +84,7 @@ fn failed<E: Into<io::Error>>(operation: &'static str, path: &[u8]) -> impl FnOn
     move |source| TransferError::File { operation, path: shown(path), source: source.into() }
 }
 
-/// The progress of the current pass, which another thread can read.
+/// Progress of the current copy pass, readable from other threads.
 #[derive(Debug, Default)]
 pub struct TransferProgress {
     copied: AtomicU64,

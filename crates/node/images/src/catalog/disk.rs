@@ -77,7 +77,7 @@ impl Disk {
         self.unsynced.mark_synced(newest).map_err(CatalogError::Journal)
     }
 
-    /// Makes everything durable: the files first, then their records.
+    /// Syncs files to disk, followed by their records.
     pub fn flush(&self) -> Result<()> {
         let _settling = self.flushing.lock();
         if self.unsynced.is_empty() {

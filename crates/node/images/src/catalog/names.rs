@@ -1,4 +1,4 @@
-//! Image names in the catalog: looks up the images of a name, and builds the changes that assign a name.
+//! Resolves image names in the catalog and builds the catalog changes that assign names.
 
 use std::collections::BTreeSet;
 

@@ -39,8 +39,8 @@ impl RegistryAuth {
         RegistryAuth { username: username.into(), password: password.into(), ..RegistryAuth::default() }
     }
 
-    /// Decodes the `X-Registry-Auth` header: base64url (or plain base64) of the JSON document. An empty
-    /// header or document means no credentials. `None` means that it cannot be decoded.
+    /// Decodes the `X-Registry-Auth` header, which is JSON encoded as base64url or standard base64. An empty
+    /// header or document means no credentials. Returns `None` if the header is malformed.
     pub fn decode(header: &str) -> Option<RegistryAuth> {
         if header.is_empty() {
             return Some(RegistryAuth::default());

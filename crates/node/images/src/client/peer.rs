@@ -22,7 +22,7 @@ use crate::oci::{self, DOCKER_INDEX, DOCKER_MANIFEST, Index, OCI_INDEX, OCI_MANI
 /// to each other.
 pub const REPLICATED_HEADER: HeaderName = HeaderName::from_static("gantry-replicated");
 
-/// A repository at another registry. Cloning is cheap.
+/// A repository in a remote registry. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Peer(Arc<Client>);
 

@@ -1,5 +1,5 @@
-//! Searching a registry (`docker search`). The interface `/v1/search` is older than the distribution
-//! specification, but Docker Hub and some registries still offer it.
+//! Registry search (`docker search`). The `/v1/search` endpoint predates the distribution specification, but
+//! Docker Hub and some other registries still support it.
 
 use std::sync::Arc;
 

@@ -16,7 +16,7 @@ use super::auth::secret;
 use super::challenge::Challenge;
 use super::{Access, ClientError, RegistryAuth, Result, error_message, read_limited, retry_after, shown};
 
-/// How long a token is valid if its server does not say (the distribution project's token specification).
+/// Token lifetime if the server specifies none, per the distribution project's token specification.
 const DEFAULT_TOKEN_TTL: Duration = Duration::from_secs(60);
 /// How long before expiry a token is renewed, to allow for latency and clock skew.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(5);
@@ -205,7 +205,7 @@ impl Authorizer {
         let _turn = self.asking.lock().await;
         {
             let state = self.state.lock();
-            // Meanwhile another request has obtained a new token.
+            // A concurrent request has already obtained a new token.
             if state.header.is_some() && state.header.as_ref() != refused && state.source.is_some() {
                 return Ok(());
             }

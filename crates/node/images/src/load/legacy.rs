@@ -100,7 +100,7 @@ impl Store {
         config.rootfs =
             RootFs { diff_ids: layers.iter().map(|layer| layer.diff_id).collect(), ..RootFs::default() };
         config.history = Some(history);
-        // Old archives may omit the platform, because there was only one.
+        // Old archives may omit the platform, because only linux/amd64 existed at the time.
         let host = Platform::new("linux", "amd64", None);
         for (known, default) in [(&mut config.os, host.os), (&mut config.architecture, host.architecture)] {
             if known.is_empty() {

@@ -31,7 +31,7 @@ pub(super) fn in_order<I: Sync, T: Send, E>(
         };
         let results: Vec<_> = (0..threads).map(start).collect();
         for (item, results) in items.iter().zip(results.iter().cycle()) {
-            // The thread has panicked, and so will the scope.
+            // The thread panicked. The scope will propagate the panic.
             let Ok(result) = results.recv() else { break };
             take(item, result)?;
         }

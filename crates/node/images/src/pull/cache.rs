@@ -31,7 +31,7 @@ pub struct RemoteCache {
 enum CacheLocation {
     Registry(Arc<Client>),
     Dir(Arc<dyn BlobDir>),
-    /// An image of this node, whose layers are unpacked.
+    /// A local image with unpacked layers.
     Image,
 }
 

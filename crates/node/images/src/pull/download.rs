@@ -174,7 +174,7 @@ impl Source<'_> {
         {
             let promised = self.descriptor.size;
             let what = format!(
-                "blob {digest} has {} bytes, the manifest says {promised}",
+                "blob {digest} is {} bytes, but the manifest specifies {promised}",
                 start.saturating_add(length)
             );
             return Err(ClientError::Protocol { url: "registry".to_owned(), what });
@@ -200,7 +200,7 @@ impl Source<'_> {
             data.advance(usize::try_from(skipped).unwrap_or(0));
             skip -= skipped;
             if data.len() as u64 > self.descriptor.size - *offset {
-                let what = format!("blob {digest} is longer than the manifest says");
+                let what = format!("blob {digest} is larger than the manifest specifies");
                 return Err(ClientError::Protocol { url: "registry".to_owned(), what });
             }
             *offset += data.len() as u64;
@@ -214,7 +214,7 @@ impl Source<'_> {
         // Extra data means that the manifest's size is wrong.
         match tokio::time::timeout(STALL_TIMEOUT, body.frame()).await {
             Ok(Some(Ok(frame))) if frame.data_ref().is_some_and(|data| !data.is_empty()) => {
-                let what = format!("blob {digest} is longer than the manifest says");
+                let what = format!("blob {digest} is larger than the manifest specifies");
                 Err(ClientError::Protocol { url: "registry".to_owned(), what })
             }
             _ => Ok(FeedOutcome::All),
@@ -262,7 +262,7 @@ impl Sink {
         if std::fs::metadata(&path).is_ok_and(|meta| meta.len() > self.descriptor.size) {
             content.discard_partial(name)?;
         }
-        // The bytes of an earlier attempt are hashed when it is resumed, and read once more for unpacking.
+        // On resume, previously downloaded bytes are read twice: once for hashing and once for unpacking.
         let ingest = content.resume(name, |_| Ok(()))?;
         let earlier = std::fs::File::open(&path).map_err(Error::io("open", &path))?.take(ingest.length());
         let _ = offset.send(ingest.length());

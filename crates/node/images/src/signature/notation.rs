@@ -21,7 +21,7 @@ const EXPIRY: &str = "io.cncf.notary.expiry";
 #[derive(Deserialize)]
 struct Protected {
     cty: String,
-    /// Headers that a reader must understand.
+    /// Critical headers, which a verifier must understand.
     crit: Vec<String>,
     #[serde(rename = "io.cncf.notary.signingScheme")]
     scheme: String,

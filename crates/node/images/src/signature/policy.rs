@@ -129,7 +129,7 @@ impl Rule {
     /// Describes the unmet requirement as a phrase that follows "the rule".
     pub(super) fn wanted(&self, missing: &[&str]) -> String {
         match missing {
-            [] => "accepts no image".to_owned(),
+            [] => "rejects all images".to_owned(),
             _ => format!(
                 "needs a signature by {}",
                 missing.join(if self.needs == Threshold::All { " and " } else { " or " })

@@ -1,4 +1,4 @@
-//! The ways in which the header of a tar entry can be malformed.
+//! Errors for malformed tar headers.
 
 /// A defect in a header, its PAX records or its sparse map.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -67,7 +67,7 @@ pub enum HeaderError {
     #[error("sparse map is out of range")]
     MapOutOfRange,
     /// A segment ends after the end of the file.
-    #[error("sparse map reaches beyond the file")]
+    #[error("sparse map extends beyond the end of the file")]
     MapBeyondFile,
     /// The segments do not add up to the size of the entry.
     #[error("sparse map does not match the stored data")]

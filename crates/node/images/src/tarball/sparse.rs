@@ -1,4 +1,4 @@
-//! The map of a sparse entry: the parts of the file for which the archive has data.
+//! Sparse maps, which list the file regions stored in the archive.
 
 use super::HeaderError;
 use super::pax::number;
@@ -6,7 +6,7 @@ use super::pax::number;
 /// Maximum number of segments per file.
 pub(super) const MAX_SEGMENTS: usize = 65_536;
 
-/// A part of a sparse file that has data.
+/// A data region of a sparse file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Segment {
     /// Byte offset in the expanded file.
@@ -43,7 +43,7 @@ pub(super) struct MapText {
 }
 
 impl MapText {
-    /// Takes whole lines out of `text`; returns the map when it is complete.
+    /// Consumes complete lines from `text`. Returns the map once it is fully parsed.
     pub fn feed(&mut self, text: &mut Vec<u8>) -> Result<Option<Vec<Segment>>, HeaderError> {
         while self.count.is_none_or(|count| self.numbers.len() < count * 2) {
             let Some(end) = text.iter().position(|b| *b == b'\n') else {

@@ -302,7 +302,7 @@ fn bad_archives_are_refused_and_leave_nothing() {
     let error = store.load(Cursor::new(lying), None).expect_err("diff id");
     assert!(gantry_model::error::chain(&error).contains("diff id"));
     let cases = [
-        (Archive::new().file("x", b"y").done(), "neither manifest.json nor index.json"),
+        (Archive::new().file("x", b"y").done(), "no manifest.json or index.json"),
         (Archive::new().file("manifest.json", b"{").done(), "manifest.json is not valid"),
         (legacy(&tar, &Digest::from_content(&tar))[..2000].to_vec(), "truncated"),
         (

@@ -39,7 +39,7 @@ impl Udp {
         socket.connect(target).map(|()| Udp(socket))
     }
 
-    /// Sends messages. Returns how many of them are too large for a datagram.
+    /// Sends a batch. Returns the number of messages that were too large for a datagram.
     pub async fn send(&self, batch: &Batch) -> io::Result<u64> {
         let (trains, mut too_large) = (gso_batches(batch), 0);
         let mut rest = trains.as_slice();

@@ -121,7 +121,7 @@ impl Sublinks {
             kind,
             parent: match spec.options.get("parent") {
                 Some(parent) if !own_parent => settings::link_name(parent)?,
-                // The same name as Docker's.
+                // Use the same interface name as Docker.
                 _ => default_link.replacen("br-", "dm-", 1),
             },
             own_parent,
@@ -155,7 +155,7 @@ impl LocalNetwork for Sublinks {
 
     fn ensure_links(&self, host: &Host, common: &LinkDefaults<'_>) -> Result<()> {
         if self.own_parent {
-            // A bridge without an uplink connects only the links on it.
+            // A bridge without an uplink only carries traffic between its own ports.
             return host.bridge(&self.parent, common.mtu_or(self.mtu)?, None, common.alias).map(drop);
         }
         match host.link(&self.parent)? {

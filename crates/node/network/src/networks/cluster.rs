@@ -124,7 +124,7 @@ impl Networks {
         self.apply_known(followed.take().as_deref(), None)
     }
 
-    /// Updates the node from one state to another.
+    /// Applies the transition from `old` to `state` on this node.
     pub(crate) fn apply_known(&self, old: Option<&OverlayState>, state: Option<&OverlayState>) -> Result<()> {
         self.overlay.sync(&self.host, || self.used_networks())?;
         self.follow_table()?;
@@ -195,7 +195,7 @@ impl Networks {
         Ok(())
     }
 
-    /// Compares the overlay links in the kernel with the state, and corrects them.
+    /// Reconciles the kernel's overlay links with the desired state.
     pub(crate) fn check_overlay(&self) -> Result<()> {
         self.overlay.check(&self.host, || self.used_networks())
     }

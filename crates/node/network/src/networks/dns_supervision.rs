@@ -1,4 +1,4 @@
-//! Keeps the resolver running, and sends it all names after each start ([`crate::dns`]).
+//! Supervises the resolver and resends all DNS names whenever it starts ([`crate::dns`]).
 
 use super::Networks;
 use crate::error::{NetworkError, Result};
@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 impl Networks {
-    /// Ensures that a resolver of this version runs and has all names.
+    /// Ensures that the resolver is running, matches the daemon's version and has all DNS names.
     pub(super) fn start_dns(&self) {
         if !self.dns.enabled() {
             return;
@@ -35,7 +35,7 @@ impl Networks {
         let records: Vec<SandboxRecord> = self.lock().sandboxes.values().cloned().collect();
         self.dns.resync(&served, &records)?;
         for id in records.iter().map(|record| &record.spec.id) {
-            // If the sandbox was removed meanwhile, it needs no names.
+            // A concurrently removed sandbox no longer needs DNS names.
             if let Err(error) = self.send_names_with(id, &mut inherited)
                 && self.lock().sandboxes.contains_key(id)
             {

@@ -1,4 +1,4 @@
-//! The thread that probes the paths to other nodes ([`crate::probe`]), and access to its results.
+//! Runs the thread that probes connectivity to other nodes ([`crate::probe`]) and exposes the results.
 
 use super::Networks;
 use crate::probe::{PROBE_INTERVAL, PathReport, PathState, Prober};

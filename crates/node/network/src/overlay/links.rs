@@ -94,12 +94,12 @@ impl Overlay {
         Ok(())
     }
 
-    /// Checks all links and corrects them.
+    /// Reconciles all links with `desired`.
     fn sync_links(&self, host: &Host, desired: &DesiredLinks) -> Result<()> {
         let observed = observe(host)?;
         let mut failure = None;
         for step in plan::plan(desired, &observed) {
-            // If one step fails, the others must still run. The next call repeats the failed one.
+            // Continue after a failed step. The next call retries it.
             if let Err(error) = self.apply_step(host, &step) {
                 tracing::warn!(
                     ?step,
@@ -167,7 +167,7 @@ fn observe(host: &Host) -> Result<ObservedLinks> {
     Ok(plan::observed(&links))
 }
 
-/// Writes the tunnel entries that differ from the kernel's.
+/// Writes the tunnel entries that are missing or outdated in the kernel.
 fn apply_entries(host: &Host, desired: &DesiredLinks) -> Result<()> {
     for tunnel in &desired.tunnels {
         host.route(&tunnel.name, |socket| {

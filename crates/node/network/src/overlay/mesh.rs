@@ -54,7 +54,7 @@ pub fn rules(state: &OverlayState, closed: &BTreeSet<IpAddr>) -> Option<MeshRule
     let entries = |pool: Subnet| others().map(move |entry| (own.entered_at(entry, pool), entry.index));
     Some(MeshRules {
         link: MESH_LINK.to_owned(),
-        // Each node has one address, from which it sends requests to ports of that family.
+        // Each node has a single source address, so keep only the mesh subnet of the same IP family.
         others: pools
             .iter()
             .flat_map(|pool| of_node(*pool))
@@ -282,7 +282,7 @@ pub fn forget_stale(host: &Host, old: Option<&OverlayState>, state: &OverlayStat
                 !port.local.contains(&answers) && (protocol == UDP || !port.entry.contains(&answers))
             }
             Some(port) => !port.entry.contains(&answers),
-            // The port is no longer published. This finds the connections to its former tasks.
+            // The port is no longer published, so match connections to its former tasks.
             None => old
                 .as_ref()
                 .and_then(find)

@@ -32,8 +32,7 @@ pub fn change(old: &OverlayNetwork, new: &OverlayNetwork) -> ZoneChange {
     if names.is_empty() && addresses.is_empty() {
         return ZoneChange::default();
     }
-    // A service can be looked up by its name and by `tasks.` with its name. A change that affects one of them
-    // affects both.
+    // A service resolves as both `NAME` and `tasks.NAME`, so a change to either name affects both.
     let affected: BTreeSet<&str> = names.iter().map(|name| without_tasks(name)).collect();
     // This runs for every name in the network, and checking the last byte cheaply rules out most of them.
     let ending = |name: &str| usize::from(name.as_bytes().last().map_or(0, u8::to_ascii_lowercase));

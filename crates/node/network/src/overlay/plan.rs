@@ -67,7 +67,7 @@ pub struct Peer {
 /// The mesh as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mesh {
-    /// The pools of mesh addresses: one for each family of the published services.
+    /// Mesh address pools, one per IP family used by published services.
     pub pools: Vec<Subnet>,
     /// This node.
     pub own: MeshNode,
@@ -165,7 +165,7 @@ pub fn mesh_pools(ingress: &IngressState) -> Vec<Subnet> {
 /// Returns whether `old` and `new` are equal apart from their tunnel peers.
 pub fn differ_in_peers_only(old: &DesiredLinks, new: &DesiredLinks) -> bool {
     let same = |(a, b): (&TunnelLink, &TunnelLink)| {
-        // All fields are listed here, so that a new one cannot be forgotten.
+        // Destructure exhaustively so that adding a field causes a compile error here.
         let TunnelLink { name, vni, local, bridge, mac, mtu, peers: _ } = a;
         (name, vni, local, bridge, mac, mtu) == (&b.name, &b.vni, &b.local, &b.bridge, &b.mac, &b.mtu)
     };

@@ -91,7 +91,7 @@ impl Overlay {
     ) -> Result<()> {
         let update = old.map(|old| updates.between(&self.table, old, wanted));
         for (number, family) in FAMILIES.into_iter().enumerate() {
-            // The table may come from an earlier daemon.
+            // The table may be left over from a previous daemon.
             let is_there = match old {
                 Some(old) => old.has(family),
                 None => nft::table_exists(socket, family, &self.table).map_err(kernel("sandbox"))?,

@@ -153,7 +153,7 @@ impl VipRules {
             Some(now) if vip == backend && protocol != UDP && now.0.wakes => false,
             Some(now) if protocol == UDP => !now.serves(backend),
             Some(now) => !now.has(backend),
-            // A translated connection to an address that does not (or no longer) belong to a service.
+            // A NATed connection whose destination is not, or is no longer, a service VIP.
             None => vip != backend && !vip.is_loopback(),
         }
     }

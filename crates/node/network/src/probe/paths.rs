@@ -32,9 +32,9 @@ pub fn probe_sizes(full: u32) -> impl Iterator<Item = u32> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Direction {
-    /// From this node to the other.
+    /// From this node to the peer.
     Outgoing,
-    /// From the other node to this one.
+    /// From the peer to this node.
     Incoming,
 }
 
@@ -162,7 +162,7 @@ impl Paths {
         {
             let then = |ago: u64| now.checked_sub(Duration::from_millis(ago)).unwrap_or(now);
             let heard = heard.iter().take(64).map(|(size, ago)| (*size, then(*ago))).collect();
-            // Times beyond the grace period make no difference.
+            // Clamp to the grace period, because longer durations are equivalent.
             let listening = then(listening.min(millis(GRACE_PERIOD)));
             peer.control = Some(Control { at: now, full, listening, heard });
         }

@@ -19,7 +19,7 @@ pub struct Names {
 /// The result of a lookup.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Lookup {
-    /// The addresses of the name. The list may be empty (a service without tasks).
+    /// The addresses that the name resolves to. Empty for a service without tasks.
     Addresses(Vec<IpAddr>),
     /// The name does not belong to a container or service visible to the sandbox.
     Unknown,
@@ -74,12 +74,12 @@ impl Names {
         }
     }
 
-    /// Replaces the names of cluster networks.
+    /// Replaces the DNS zones of the cluster networks.
     pub fn set_cluster(&mut self, zones: BTreeMap<NetworkId, Zone>) {
         self.cluster = zones;
     }
 
-    /// Applies changes to the names of cluster networks.
+    /// Applies changes to the DNS zones of the cluster networks.
     pub fn change_cluster(&mut self, changes: BTreeMap<NetworkId, Option<ZoneChange>>) {
         for (network, change) in changes {
             match change {

@@ -92,7 +92,7 @@ enum Rewrite {
     Nothing,
 }
 
-/// Rewrites the next argument where Go reads it differently from getopt(3).
+/// Rewrites the next argument if Go's flag parser would interpret it differently from getopt(3).
 pub fn translate(parser: &mut lexopt::Parser) -> Result<()> {
     loop {
         // `try_raw_args` returns `None` in the middle of combined flags such as `-dt`.

@@ -467,7 +467,8 @@ fn propagate_host_mounts(root: Option<(Propagation, Depth)>) -> Result<()> {
     let host = rustix::fs::open("/", flags, Mode::empty()).context(|| "open /".to_owned())?;
     let propagation = match root {
         Some((Propagation::Private, _)) => Propagation::Private,
-        // This applies to a shared root too: only mounts below the container's own root are shared.
+        // Use slave propagation even for a shared root, because only mounts below the container's own root
+        // are shared.
         _ => Propagation::Slave,
     };
     mount::set_attributes(host.as_fd(), Depth::Recursive, Attributes::propagation(propagation))

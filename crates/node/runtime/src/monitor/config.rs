@@ -21,7 +21,7 @@ pub struct MonitorConfig {
     /// Keep standard input open for clients. Otherwise it is /dev/null (or an idle terminal).
     #[serde(default)]
     pub open_stdin: bool,
-    /// Close standard input when the first client that sent data disconnects.
+    /// Close stdin when the first client to send input disconnects.
     #[serde(default)]
     pub stdin_once: bool,
     /// Rows and columns of the terminal.

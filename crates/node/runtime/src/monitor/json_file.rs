@@ -168,8 +168,8 @@ static IS_PLAIN: [bool; 256] = {
     table
 };
 
-/// Escapes like Docker's encoder: control characters, quotes, `<>&`, and the two line separators of
-/// JavaScript. Invalid UTF-8 becomes the replacement character.
+/// Escapes the same characters as Docker's encoder: control characters, quotes, `<>&`, U+2028 and U+2029.
+/// Invalid UTF-8 becomes the replacement character.
 fn escape(text: &[u8], out: &mut Vec<u8>) {
     // Fast path: in most lines, only the newline needs escaping.
     let (mut length, end) = (0, text.len());

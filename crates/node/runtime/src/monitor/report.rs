@@ -98,7 +98,8 @@ pub fn mentions_lost_lease(error: &str) -> bool {
 impl ExitStatus {
     /// Returns whether the container was killed or failed to start because the lease expired.
     pub fn has_lost_lease(&self) -> bool {
-        // Monitors of the previous release outlive an upgrade.
+        // Also check the error text, because monitors from the previous release keep running after an
+        // upgrade.
         self.lease_expired || self.error.as_deref().is_some_and(mentions_lost_lease)
     }
 

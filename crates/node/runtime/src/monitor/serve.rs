@@ -390,7 +390,7 @@ impl Monitor {
         let output = &self.streams.outputs[index];
         let (read, kind) = (output.read(&mut buffer), output.kind);
         if let Read::Data(length) = read {
-            // The log comes first, because it must not be lost.
+            // Write to the log first, because log output must not be lost.
             if let Some(log) = &mut self.log {
                 log.write(kind, &buffer[..length]);
             }

@@ -18,7 +18,7 @@ pub struct Process {
     pub console_size: Option<ConsoleSize>,
     /// The user that the process runs as.
     pub user: User,
-    /// Command line; the first element names the program.
+    /// Command line. The first element is the executable.
     pub args: Vec<String>,
     /// Environment variables as `NAME=value`.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -218,7 +218,7 @@ fn plan_one(
 
 /// Returns `path` relative to the rootfs, if it lies inside it.
 fn path_inside(bundle: &Path, spec: &Spec, path: &Path) -> Option<PathBuf> {
-    // A container with the host's root also shares the host's mounts.
+    // A container that uses the host's root directory also shares the host's mounts.
     let root = rootfs_path(bundle, spec).ok().filter(|root| root != Path::new("/"))?;
     let inside = path.strip_prefix(root).ok()?;
     let plain = !inside.components().any(|part| part == Component::ParentDir);

@@ -1,5 +1,6 @@
 //! Reproduces known attacks on other runtimes from a malicious image, neighboring container or container
-//! process, and checks that the host is unchanged. See docs/internals/runtime-security.md for the list. Needs root.
+//! process, and checks that the host is unchanged. See docs/internals/runtime-security.md for the list. Needs
+//! root.
 
 mod descriptors;
 mod exec;

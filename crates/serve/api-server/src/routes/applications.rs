@@ -1,4 +1,4 @@
-//! The endpoints below `/gantry/applications`.
+//! The `/gantry/applications` endpoints.
 
 use super::services::deploy;
 use super::settings::{missing, state};

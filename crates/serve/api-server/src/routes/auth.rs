@@ -1,4 +1,5 @@
-//! The endpoints for users, groups, roles, providers, tokens and scoped sockets (docs/guides/access-control.md).
+//! The endpoints for users, groups, roles, providers, tokens and scoped sockets
+//! (docs/guides/access-control.md).
 
 mod access_review;
 mod audit;

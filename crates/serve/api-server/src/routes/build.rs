@@ -201,7 +201,7 @@ async fn follow(daemon: Arc<Daemon>, principal: Principal, order: (BuildBody, So
     // No progress event at all means that the request itself was invalid.
     let Some(first) = news.next().await else {
         return match work.await {
-            // Clients take a 404 without a kind to mean that this endpoint does not exist.
+            // Clients interpret a 404 without an error kind as an unknown endpoint.
             Ok(Err(error)) if error.status == StatusCode::NOT_FOUND && error.kind.is_none() => {
                 Err(error.of_kind(Some(ErrorKind::NotFound)))
             }
@@ -220,7 +220,7 @@ async fn follow(daemon: Arc<Daemon>, principal: Principal, order: (BuildBody, So
 async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let operation = Operation::on_all(Verb::Delete, Kind::System);
     principal.audit_event.is_about(operation.verb.as_str(), operation.kind.as_str(), "");
-    // The cache belongs to all teams. A team's `docker system prune` removes none of it, and succeeds.
+    // The cache is shared by all teams, so a team's `docker system prune` succeeds without pruning it.
     if !principal.may(&operation) && principal.permissions.reach(Verb::Delete, Kind::Container) {
         return stream::json(&json!({ "CachesDeleted": null, "SpaceReclaimed": 0 }));
     }

@@ -1,4 +1,4 @@
-//! The endpoints below `/configs`.
+//! The `/configs` endpoints.
 
 use super::swarm::version;
 use crate::daemon::Shared;

@@ -86,8 +86,7 @@ async fn start(
     match started {
         Some(mut attachment) => {
             let at_end = if attachment.tty { InputEnd::Detach } else { InputEnd::Close };
-            // The client that starts the process chooses the framing of the output, whether or not the
-            // process has a terminal.
+            // The start request determines the output framing, regardless of whether the process has a TTY.
             attachment.tty = body.tty;
             hijack.respond(attachment, at_end, call.since(42), Body::empty())
         }

@@ -51,7 +51,7 @@ fn check<T: DeserializeOwned + Serialize>(request: &str, keys: Vec<String>) {
     let listed: Vec<Vec<String>> = rows.iter().flat_map(list::Row::keys).collect();
     let same = |model: &str, listed: &[String]| {
         let model: Vec<&str> = model.split('.').collect();
-        // A `*` stands for a value that the type accepts in any form, so the listed key may be longer.
+        // `*` marks a free-form value, so the listed key may have more segments.
         model.len() <= listed.len() && model.iter().zip(listed).all(|(a, b)| *a == "*" || a == b)
     };
     let silent: Vec<&String> =

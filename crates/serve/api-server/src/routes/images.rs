@@ -50,7 +50,7 @@ pub(super) fn routes() -> Routes {
         .endpoint(artifact::push)
 }
 
-/// Dispatches requests for one image by method and the last part of the path.
+/// Dispatches per-image requests by method and final path segment.
 async fn by_name(
     daemon: Shared,
     principal: Principal,

@@ -1,5 +1,5 @@
-//! Live migration endpoints (docs/guides/live-updates.md). A client sends `POST /gantry/tasks/{id}/move` to a manager,
-//! which then calls `/gantry/moves` on the source and target nodes.
+//! Live migration endpoints (docs/guides/live-updates.md). A client sends `POST /gantry/tasks/{id}/move` to a
+//! manager, which then calls `/gantry/moves` on the source and target nodes.
 
 use crate::daemon::Shared;
 use crate::routing::{Params, Routes};

@@ -1,4 +1,4 @@
-//! The endpoints below `/gantry/maintenance`.
+//! The `/gantry/maintenance` endpoints.
 
 use super::settings::{self, state};
 use crate::daemon::Shared;

@@ -1,4 +1,4 @@
-//! The endpoints below `/gantry/migration`; [`gantry_api::migration`] lists them.
+//! The `/gantry/migration` endpoints; [`gantry_api::migration`] lists them.
 
 use crate::daemon::Shared;
 use crate::routing::{Params, Routes};

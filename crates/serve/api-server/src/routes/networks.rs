@@ -1,4 +1,4 @@
-//! The endpoints below `/networks`: local networks of this node and, on managers, those of the cluster.
+//! The `/networks` endpoints. They serve node-local networks and, on managers, cluster networks.
 
 use super::volumes::{shown_user, unknown_users};
 use crate::daemon::{Daemon, Shared};
@@ -228,7 +228,7 @@ async fn remove(daemon: Shared, principal: Principal, PinnedId(id): PinnedId) ->
         let names = BTreeSet::from([service_target(&network)]);
         if let Some(user) = daemon.cluster.users_of(&names).await.unwrap_or_default().into_values().next() {
             return Err(ApiError::forbidden(format!(
-                "error while removing network: network {} is in use by {}. Remove that first",
+                "error while removing network: network {} is in use by {}, which must be removed first",
                 network.spec.name,
                 shown_user(&principal, user)
             )));

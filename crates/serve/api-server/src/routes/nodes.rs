@@ -1,4 +1,4 @@
-//! The endpoints below `/nodes`.
+//! The `/nodes` endpoints.
 
 use super::swarm::version;
 use crate::daemon::Shared;
@@ -49,7 +49,7 @@ fn matches(filters: &Filters, node: &Node) -> bool {
     filters.prefix("id", node.id.as_str())
         && (filters.prefix("name", &node.description.hostname) || (!node.spec.name.is_empty() && filters.prefix("name", &node.spec.name)))
         && filters.exact("role", node.spec.role.as_str())
-        // Nodes are accepted into the cluster at once, so there are no pending ones.
+        // Nodes are accepted immediately, so membership is never pending.
         && filters.exact("membership", "accepted")
         && labels("label", &node.description.engine.labels)
         && labels("node.label", &node.spec.labels)

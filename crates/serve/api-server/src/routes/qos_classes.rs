@@ -1,4 +1,4 @@
-//! The endpoints below `/gantry/classes`.
+//! The `/gantry/classes` endpoints.
 
 use super::settings;
 use crate::daemon::{Daemon, Shared};
@@ -24,7 +24,7 @@ async fn find(daemon: &Daemon, name: &str) -> Result<QosClassSpec, ApiError> {
         .await?
         .into_iter()
         .find(|spec| spec.name == name)
-        .ok_or_else(|| ApiError::not_found(format!("no such class: {name}")))
+        .ok_or_else(|| ApiError::not_found(format!("no such QoS class: {name}")))
 }
 
 async fn list(daemon: Shared, _: ListQosClasses) -> Result<Vec<QosClassSpec>, ApiError> {
@@ -40,7 +40,7 @@ async fn inspect(
 
 async fn create(daemon: Shared, CreateQosClass { body: wanted }: CreateQosClass) -> Result<(), ApiError> {
     if QosClassSpec::built_in().any(|class| class.name == wanted.name) {
-        return Err(ApiError::conflict(format!("class {} already exists", wanted.name)));
+        return Err(ApiError::conflict(format!("QoS class {} already exists", wanted.name)));
     }
     settings::create::<Class>(&daemon, wanted).await
 }
@@ -62,7 +62,9 @@ async fn update(
 
 async fn remove(daemon: Shared, RemoveQosClass { name }: RemoveQosClass) -> Result<(), ApiError> {
     if find(&daemon, &name).await?.is_built_in {
-        return Err(ApiError::forbidden(format!("class {name} is built in, and can only be updated")));
+        return Err(ApiError::forbidden(format!(
+            "QoS class {name} is built in: it can be updated but not removed"
+        )));
     }
     settings::remove::<Class>(&daemon, &name).await
 }

@@ -1,4 +1,4 @@
-//! The endpoints below `/gantry/quotas`.
+//! The `/gantry/quotas` endpoints.
 
 use super::settings::{self, state};
 use crate::daemon::Shared;

@@ -1,4 +1,4 @@
-//! The endpoints below `/gantry/resources`, which serve every registered kind.
+//! The `/gantry/resources` endpoints, which serve every registered kind.
 
 use super::jobs::refused;
 use super::settings::state;
@@ -134,7 +134,7 @@ async fn put(
     {
         if !given.is_empty() && given != wanted {
             return Err(ApiError::bad_request(format!(
-                "invalid {} {name}: {field}: {given:?} differs from the path",
+                "invalid {} {name}: {field}: {given:?} does not match the request path",
                 kind.noun
             )));
         }

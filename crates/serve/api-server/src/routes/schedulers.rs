@@ -1,4 +1,5 @@
-//! The `/gantry/schedulers` endpoints, which offer resources to external schedulers (docs/guides/quotas.md).
+//! The `/gantry/schedulers` endpoints, which offer resources to external schedulers
+//! (docs/guides/custom-schedulers.md).
 
 mod subscription;
 

@@ -1,4 +1,4 @@
-//! The endpoints below `/secrets`.
+//! The `/secrets` endpoints.
 
 use super::swarm::version;
 use super::volumes::shown_user;

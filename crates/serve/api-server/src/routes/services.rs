@@ -1,4 +1,4 @@
-//! The endpoints below `/services`.
+//! The `/services` endpoints.
 
 mod conflicts;
 pub(super) mod deploy;

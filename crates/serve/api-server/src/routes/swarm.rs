@@ -1,4 +1,4 @@
-//! The endpoints below `/swarm`: create, join, leave, inspect and change the cluster.
+//! The `/swarm` endpoints, which create, join, leave, inspect and update the cluster.
 
 use crate::daemon::{Daemon, Shared};
 use crate::routing::{Routes, get, post};

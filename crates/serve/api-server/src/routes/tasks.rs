@@ -1,4 +1,4 @@
-//! The endpoints below `/tasks`, and the logs of tasks and services.
+//! The `/tasks` endpoints, plus task and service logs.
 
 use super::containers::logs::{frame_or_raw, tail, timestamp};
 use crate::daemon::Shared;
@@ -183,7 +183,7 @@ impl LineFormat {
             text.extend_from_slice(b" ");
         }
         if self.details {
-            // Clients parse these attributes, and print the task before the line.
+            // Clients parse these attributes to prefix each line with its task.
             let (node, service, task) = (&message.node_id, &message.service_id, &message.task_id);
             let details = format!(
                 "com.docker.swarm.node.id={node},com.docker.swarm.service.id={service},com.docker.swarm.task.id={task} "

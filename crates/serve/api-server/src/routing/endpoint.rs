@@ -54,7 +54,7 @@ async fn read_body<B: DeserializeOwned + Serialize + Default>(
     path: &str,
     request: Request,
 ) -> Result<B, ApiError> {
-    // Unauthenticated clients get tighter limits for size and time.
+    // Unauthenticated clients get a lower size limit and a shorter timeout.
     if gantry_auth::endpoints::is_public(path) {
         return Ok(SmallJson::from_request(request, &()).await?.0);
     }
@@ -99,7 +99,7 @@ handler!(a: A);
 handler!(a: A, b: B);
 handler!(a: A, b: B, c: C);
 
-/// Returns the response of `E` with this value.
+/// Serializes `value` as the response of endpoint `E`.
 fn respond<E: Endpoint<Response: Buffered<Value: Serialize>>>(value: &Output<E>) -> Reply {
     let status = StatusCode::from_u16(E::OPERATION.status).expect("endpoints have standard statuses");
     if E::Response::IS_EMPTY { stream::empty(status) } else { stream::with_status(status, value) }

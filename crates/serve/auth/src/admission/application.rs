@@ -31,8 +31,8 @@ pub fn require(principal: &Principal, state: &State, name: &str, verb: Verb) -> 
     })
 }
 
-/// Requires that the creator of an application can read it while it has no services, as at the start of its
-/// first deployment. `service` is one of the admitted services.
+/// Checks that the creator can read a new application before any of its services exist, as at the start of
+/// the first deployment. `service` is one of the admitted services.
 ///
 /// # Errors
 ///
@@ -43,8 +43,8 @@ pub fn require_new(principal: &Principal, name: &str, service: &Service) -> Resu
     principal.require(&application_resource(principal, Verb::Read, &metadata).operation(Verb::Read))
 }
 
-/// Requires the permission to create an application without services, and adds the labels that the grant
-/// selects.
+/// Checks that the principal may create an empty application, and adds the labels required by the grant's
+/// selector.
 ///
 /// # Errors
 ///

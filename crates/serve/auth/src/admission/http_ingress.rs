@@ -82,7 +82,7 @@ pub fn admit_rollback(
             return Ok(());
         }
         Err(ApiError::conflict(format!(
-            "cannot roll back: the service {} of another owner {reason}. Run `gantry up` instead",
+            "cannot roll back: service {}, which belongs to another owner, {reason}. Run `gantry up` instead",
             other.spec.name
         )))
     };

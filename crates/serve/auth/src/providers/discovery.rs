@@ -81,7 +81,7 @@ pub async fn settle(authorizer: &Authorizer, provider: &mut Provider) -> Result<
     }
     let web = HttpClient::new(&authorizer.node.registries.http, provider.clone());
     let metadata = Metadata::fetch(&web).await?;
-    let keys: Keys = web.ask("fetch the keys", &metadata.jwks_uri, None, String::new()).await?;
+    let keys: Keys = web.ask("fetch the signing keys", &metadata.jwks_uri, None, String::new()).await?;
     if keys.keys.is_empty() {
         return Err(invalid("it publishes no public keys, so its ID tokens cannot be verified"));
     }

@@ -32,7 +32,7 @@ pub enum IdTokenError {
     Subject,
 }
 
-/// Verifies the token as a JWT, then the claims that OpenID Connect adds, and returns all claims.
+/// Verifies the JWT and its OpenID Connect claims, and returns all claims.
 pub fn verify(token: &str, keys: &Keys, expected: &ExpectedClaims<'_>) -> Result<Claims, IdTokenError> {
     let now = expected.now as f64;
     let registered = Expected { issuer: expected.issuer, audience: expected.client, now };

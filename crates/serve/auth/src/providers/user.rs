@@ -31,8 +31,8 @@ pub enum LoginError {
     #[error(transparent)]
     Invalid(#[from] InvalidEdit),
     #[error(
-        "the name {0} belongs to another user of the cluster. An administrator can remove that one, or \
-         choose another --name-claim"
+        "the name {0} belongs to another user of the cluster. An administrator can remove that user or \
+         choose a different --name-claim"
     )]
     NameTaken(String),
     #[error(

@@ -1,4 +1,4 @@
-//! Sockets through which the steps of a build reach their client's SSH agents.
+//! Sockets that forward the client's SSH agents to build steps.
 
 use gantry_builder::{Relay, Result};
 use gantry_buildkit::session::Session;

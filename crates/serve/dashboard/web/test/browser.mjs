@@ -457,7 +457,7 @@ const CASES = {
     await page.getByLabel("Username").fill("admin");
     await page.getByLabel("Password").fill("wrong");
     await press(page, "Log in");
-    await see(page, "wrong user or password");
+    await see(page, "incorrect username or password");
     await inspect(page, "login");
     await page.getByLabel("Password").fill("correct horse");
     await press(page, "Log in");

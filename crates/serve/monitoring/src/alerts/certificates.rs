@@ -17,7 +17,7 @@ use std::time::SystemTime;
 /// How long an ACME renewal may take before it raises an alert.
 const RENEWAL_SECS: u64 = 60;
 
-/// Parsed certificates. They are parsed again only after a change.
+/// A cache of parsed certificates. Entries are reparsed only when they change.
 #[derive(Debug, Default)]
 pub struct CertificateCache {
     secrets: Vec<(SecretId, Version)>,

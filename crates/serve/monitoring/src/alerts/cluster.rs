@@ -91,7 +91,7 @@ fn refused_certificates(state: &State) -> impl Iterator<Item = Alert> {
 fn invalid_resources(state: &State) -> impl Iterator<Item = Alert> {
     gantry_planner::kinds::invalid(state).map(|(key, error)| {
         let summary = format!("The stored {key} is invalid and has no effect: {error}.");
-        let advice = format!("Update or remove it. To see it: `gantry resource inspect {key}`");
+        let advice = format!("Update or remove it. For details, run `gantry resource inspect {key}`");
         Alert::new("InvalidResource", Severity::Critical, key.to_string()).summary(summary).advice(advice)
     })
 }
@@ -101,7 +101,8 @@ fn invalid_services(state: &State) -> impl Iterator<Item = Alert> {
     labels.chain(invalid_schedules(state)).take(MAX_JOB_ALERTS).map(|(service, error)| {
         let name = &service.spec.name;
         let summary = format!("The stored labels of service {name} are invalid: {error}.");
-        let advice = format!("Update or remove the service. To see it: `gantry service inspect {name}`");
+        let advice =
+            format!("Update or remove the service. For details, run `gantry service inspect {name}`");
         Alert::new("InvalidResource", Severity::Critical, format!("service {name}"))
             .summary(summary)
             .advice(advice)
@@ -251,7 +252,7 @@ fn jobs(state: &State, now: Timestamp) -> Vec<Alert> {
     found.into_iter().map(alert).chain(failed).take(MAX_JOB_ALERTS).collect()
 }
 
-/// Returns the end of a job's oldest known failure since its last success.
+/// Returns the end time of a job's earliest known failed run since its last success.
 fn failing_since(state: &State, name: &str) -> Option<Timestamp> {
     let runs = state.runs_of(&state.service_named(name)?.id);
     let recent = runs.iter().rev().take_while(|run| run.state != RunState::Succeeded);
@@ -261,15 +262,14 @@ fn failing_since(state: &State, name: &str) -> Option<Timestamp> {
 fn failed_run(run: &Run) -> Alert {
     let Run { job, number, state, reason, .. } = run;
     Alert::new("JobRunFailed", Severity::Warning, job)
-        .summary(format!("Run {number} of job {job} has ended as {}: {reason}.", state.as_str()))
+        .summary(format!("Run {number} of job {job} ended with status {}: {reason}.", state.as_str()))
         .advice(format!(
             "The next successful run resolves this. Check the log: `gantry job logs {job} {number}`"
         ))
         .since(run.ended_at)
 }
 
-/// Returns the alert for a service in one of Swarm's job modes with a task that has failed and is not
-/// restarted.
+/// Returns an alert if a service in a Swarm job mode has a failed task that will not be restarted.
 fn failed_job_service(state: &State, service: &Service) -> Option<Alert> {
     if !service.spec.mode.is_job() {
         return None;
@@ -326,7 +326,7 @@ fn update(state: &State, service: &Service, reason: &str, now: Timestamp) -> Opt
         UpdateState::Paused | UpdateState::RollbackPaused => {
             let summary = format!("The update of {name} is paused: {}.{reason}", update.message);
             let advice = if service.lifecycle().is_compose() {
-                "Fix the cause and run `gantry up`. If the old version can still use the data, `gantry rollback` returns to it".to_owned()
+                "Fix the cause and run `gantry up`. If the previous version can still use the data, you can restore that version with `gantry rollback`".to_owned()
             } else {
                 format!(
                     "Update it again, or roll back to the previous version: `gantry service rollback {name}`"
@@ -369,7 +369,7 @@ fn was_deployed_since(state: &State, service: &Service, time: Option<Time>) -> b
     })
 }
 
-/// Returns the alert for a global service that no node is eligible for, so that it has no desired tasks.
+/// Returns an alert if a global service has no eligible nodes and therefore no desired tasks.
 fn runs_nowhere(state: &State, service: &Service, status: &ServiceStatus, timeout: u64) -> Option<Alert> {
     let name = &service.spec.name;
     let has_finished =
@@ -378,7 +378,9 @@ fn runs_nowhere(state: &State, service: &Service, status: &ServiceStatus, timeou
         service.spec.mode == ServiceMode::Global && status.desired_tasks == 0 && !service.spec.is_stopped();
     (is_nowhere && !has_finished()).then(|| {
         Alert::new("TasksMissing", Severity::Warning, name)
-            .summary(format!("Global service {name} runs nowhere: no active node meets its constraints."))
+            .summary(format!(
+                "Global service {name} is not running on any node: no active node meets its constraints."
+            ))
             .advice(format!(
                 "Compare `gantry node ls` with its placement: `gantry service inspect --pretty {name}`"
             ))

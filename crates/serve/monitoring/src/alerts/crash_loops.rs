@@ -22,13 +22,13 @@ pub struct CrashLoops(HashMap<ServiceId, Failures>);
 
 #[derive(Debug, Default)]
 struct Failures {
-    /// When each task started, if it did, and when it failed.
+    /// Each task's start time, if any, and failure time.
     tasks: HashMap<TaskId, (Option<Timestamp>, Timestamp)>,
-    /// The error of the task that failed last.
+    /// The error of the most recently failed task.
     last_error: String,
-    /// When the streak of failures in that task's slot began.
+    /// Start of the failure streak in the most recently failed task's slot.
     since: Option<Timestamp>,
-    /// The first task of that streak, if it has a log.
+    /// The first task in the failure streak, if it has a log.
     first_task: Option<TaskId>,
     /// Whether the service has been stable since its last failure.
     has_recovered: bool,
@@ -70,8 +70,8 @@ impl Failures {
 }
 
 impl CrashLoops {
-    /// Records the failed tasks in the store. A service is forgotten when it has no recent failure with its
-    /// current spec, so deploying a fix resolves the alert. `now` is the cluster's time.
+    /// Records the failed tasks found in `state`. Services with no recent failures under their current spec
+    /// are dropped, so deploying a fix resolves the alert. `now` is the cluster time.
     pub fn observe(&mut self, state: &State, now: Timestamp) {
         let is_recent = |time: Timestamp| now.duration_since(time) < WINDOW;
         let mut known = std::mem::take(&mut self.0);

@@ -1,4 +1,4 @@
-//! Alerts for services whose requests through this node's reverse proxy fail with a 5xx status.
+//! Alerts on per-service 5xx error rates at this node's reverse proxy.
 
 use super::{Alert, Severity};
 use crate::Monitor;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// The number of evaluations in the sliding window, which spans one minute.
 const WINDOW_SAMPLES: usize = 12;
-/// After this many evaluations without an error, and with enough requests, the service has recovered.
+/// Number of error-free evaluations with enough requests after which a service is considered recovered.
 const RECOVERY_SAMPLES: usize = 3;
 /// The minimum number of requests for a meaningful error rate.
 const MIN_REQUESTS: u64 = 10;
@@ -35,8 +35,8 @@ struct Samples {
 }
 
 impl HttpErrors {
-    /// Reads the router's counters, and returns the alerts for services with at least `limit` percent of
-    /// errors.
+    /// Reads the reverse proxy's counters and returns alerts for services with an error rate of at least
+    /// `limit` percent.
     pub async fn evaluate(&mut self, monitor: &Monitor, limit: u64) -> Vec<Alert> {
         let ingress = Arc::clone(&monitor.http_ingress);
         self.observe(gantry_task::spawn_blocking(move || ingress.metrics()).await.unwrap_or_default());
@@ -53,7 +53,7 @@ impl HttpErrors {
             // The reverse proxy outlives the daemon, so the first sample only serves as a baseline.
             let Samples { total: before, mut recent } =
                 known.remove(&service).unwrap_or(Samples { total, recent: VecDeque::new() });
-            // A restarted router counts from zero.
+            // The counters reset when the reverse proxy restarts.
             let before = if total.requests < before.requests { Counts::default() } else { before };
             recent.push_front(Counts {
                 requests: total.requests - before.requests,

@@ -13,7 +13,7 @@ use std::path::Path;
 
 /// The free disk space percentage below which the alert becomes critical.
 const CRITICAL_FREE_PERCENT: u64 = 3;
-/// How long an out-of-memory kill is reported.
+/// How long the alert stays active after an OOM kill.
 const OOM_WINDOW: SignedDuration = SignedDuration::from_mins(10);
 
 /// Evaluates the built-in rules for this node.
@@ -111,7 +111,7 @@ fn controllers(monitor: &Monitor) -> impl Iterator<Item = Alert> {
     })
 }
 
-/// Returns the alert for a container that keeps running after the kernel has killed some of its processes.
+/// Returns an alert if a container is still running after some of its processes were OOM-killed.
 fn out_of_memory(view: &ContainerView) -> Option<Alert> {
     let kills = view.state.oom_kills.filter(|_| view.state.alive())?;
     let name = &view.name;
@@ -123,7 +123,9 @@ fn out_of_memory(view: &ContainerView) -> Option<Alert> {
                 "The kernel has killed {} of the processes in container {name}: {reason}.",
                 kills.count
             ))
-            .advice(format!("Give it more memory, or find what uses it: `gantry logs --tail 50 {name}`"))
+            .advice(format!(
+                "Give it more memory, or check its logs for the cause: `gantry logs --tail 50 {name}`"
+            ))
             .since(Some(kills.last_at))
     })
 }

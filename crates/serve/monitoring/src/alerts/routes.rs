@@ -1,4 +1,4 @@
-//! Alerts for services whose route labels are invalid, so that the reverse proxy does not serve them.
+//! Alerts for services that the reverse proxy cannot serve because of invalid route labels.
 
 use super::{Alert, Severity};
 use gantry_model::http_ingress::{self, HttpIngressService};
@@ -8,8 +8,8 @@ use gantry_router::labels::{self, NamedMiddlewares};
 /// The delay before firing, because a route may use a middleware that the same deployment creates later.
 const PENDING_SECS: u64 = 30;
 
-/// The alerts for the labels that were last seen. Parsing compiles regular expressions, so it is repeated
-/// only after a change.
+/// Cached alerts for the most recently seen labels. Labels are reparsed only on change, because parsing
+/// compiles regular expressions.
 #[derive(Debug, Default)]
 pub struct InvalidRoutes {
     services: Vec<HttpIngressService>,
@@ -34,7 +34,7 @@ impl InvalidRoutes {
         self.alerts.clone()
     }
 
-    /// Returns the names of the services at the last evaluation, each with the hosts that it serves over TLS.
+    /// Returns each service's name and TLS hostnames as of the last evaluation.
     pub fn secure_hosts(&self) -> &[(String, Vec<String>)] {
         &self.secure_hosts
     }
@@ -49,7 +49,7 @@ fn alert(service: &HttpIngressService, named: &NamedMiddlewares) -> Option<Alert
     };
     let name = &service.name;
     let summary = format!("The reverse proxy does not serve a route of service {name}: {reason}.");
-    let advice = format!("Correct the labels of the service. To see them: `gantry service inspect {name}`");
+    let advice = format!("Fix the service's labels. To view them, run `gantry service inspect {name}`");
     Some(
         Alert::new("InvalidRoute", Severity::Critical, name)
             .summary(summary)

@@ -52,7 +52,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     (INVALID_RULES_ALERT, "The `alert-rules` file is invalid, so the last valid rules still apply"),
 ];
 
-/// Former rule names with their current ones. Existing rules files must stay valid after an upgrade.
+/// Maps former rule names to current names, so existing rules files remain valid after an upgrade.
 const RENAMED: &[(&str, &str)] = &[
     ("FrontDoorClosed", "HttpIngressDown"),
     ("UpdateTakenBack", "UpdateRolledBack"),
@@ -303,7 +303,7 @@ fn built_in<'a, D: Deserializer<'a>>(json: D) -> Result<Vec<String>, D::Error> {
     let names: Vec<String> = Vec::deserialize(json)?.into_iter().map(current).collect();
     match names.iter().find(|name| !is_built_in(name)) {
         Some(name) => Err(serde::de::Error::custom(format!(
-            "there is no rule {name:?} to turn off: expected one of {}",
+            "cannot disable unknown rule {name:?}: expected one of {}",
             BUILT_IN.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
         ))),
         None => Ok(names),

@@ -1,5 +1,4 @@
-//! Alerts for services that wait for their data, for volumes that exist on several nodes, and for moves that
-//! have failed.
+//! Alerts for services waiting for their data, volumes duplicated across nodes, and failed volume moves.
 
 use super::{Alert, Severity};
 use gantry_model::node::Node;
@@ -19,7 +18,7 @@ const PENDING_SECS: u64 = 5;
 /// The delay before firing during a volume move, which stops services intentionally.
 const MOVE_PENDING_SECS: u64 = 60;
 
-const UNAVAILABLE_ADVICE: &str = "It starts as soon as it can reach its data. An intact volume on a node that is up can also be moved. To see the nodes of all volumes: `gantry volume ls --cluster`";
+const UNAVAILABLE_ADVICE: &str = "The service starts as soon as its data is available. You can also move the volume if it is intact and its node is up. To see where each volume is stored, run `gantry volume ls --cluster`";
 
 pub fn evaluate(state: &State) -> Vec<Alert> {
     let waiting = state.unplaced().filter(|task| task.status.pending_cause == Some(PendingCause::Volume));
@@ -62,7 +61,8 @@ fn failed_moves(state: &State) -> impl Iterator<Item = Alert> {
             Alert::new("VolumeMoveFailed", Severity::Warning, name)
                 .summary(format!("The move of volume {name} has failed: {}.", item.status.message))
                 .advice(format!(
-                    "Fix the cause and move it again, or dismiss this: `gantry volume move --cancel {name}`"
+                    "Fix the cause and retry the move, or dismiss this alert: `gantry volume move --cancel \
+                     {name}`"
                 ))
         },
     )
@@ -86,7 +86,7 @@ fn duplicates(state: &State) -> Vec<Alert> {
     let alert = |(name, hostnames): (&str, Vec<&str>)| {
         Alert::new("VolumeDuplicated", Severity::Warning, name)
             .summary(format!("Volume {name} also exists on {}, where no service uses it.", hostnames.join(", ")))
-            .advice(format!("Check that it has no data that you need. Then remove the stopped containers that `gantry --node {0} ps -a --filter volume={name}` lists, and the copy: `gantry --node {0} volume rm --force {name}`", hostnames[0]))
+            .advice(format!("Check that the copy contains no data that you need. Then remove the stopped containers listed by `gantry --node {0} ps -a --filter volume={name}`, and remove the copy: `gantry --node {0} volume rm --force {name}`", hostnames[0]))
             .after(PENDING_SECS)
     };
     copies.into_iter().map(alert).collect()

@@ -20,7 +20,8 @@ pub fn notify(monitor: &Monitor, begun: Vec<Alert>, ended: Vec<Alert>, now: Time
     if hooks.is_empty() {
         return;
     }
-    // Every manager sees the cluster's alerts. The leader sends them, and without one each manager does.
+    // Every manager sees the cluster alerts, but only the leader sends them. If there is no leader, all
+    // managers do.
     let speaks = monitor.cluster.is_leader() || !monitor.cluster.has_leader();
     for (mut alerts, status) in [(begun, "firing"), (ended, "resolved")] {
         alerts.retain(|alert| speaks || !alert.is_of_cluster);

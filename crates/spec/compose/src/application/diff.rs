@@ -79,9 +79,10 @@ const DURATIONS: [&str; 8] = [
 
 type Settings = BTreeMap<String, String>;
 
-/// Returns the settings that differ, sorted by key. `network_name` translates the target of an attachment.
+/// Returns the settings that differ, sorted by key. `network_name` resolves a network attachment's target to
+/// a name.
 ///
-/// Secrets and configs are shown by name. Values whose key or form suggests a credential are hidden.
+/// Secrets and configs are shown by name. Values are redacted if their key or format suggests a credential.
 pub fn diff(old: &ServiceSpec, new: &ServiceSpec, network_name: impl Fn(&str) -> String) -> Vec<FieldChange> {
     let (old, new) = (settings(old, &network_name), settings(new, &network_name));
     let keys: BTreeSet<&String> =

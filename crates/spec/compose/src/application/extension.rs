@@ -65,7 +65,8 @@ pub fn check(subject: &ServiceContext<'_>, spec: &ServiceSpec, notes: &mut Diagn
     }
 }
 
-/// Suggests the key that was meant: the same key in a section, or one with a similar spelling.
+/// Suggests a correction for an unknown key: either the same key nested in a section, or a similarly spelled
+/// key.
 fn suggest(key: &str) -> Hint {
     let known = || extension_keys().map(|(known, _)| known);
     let nested: Vec<_> = known().filter(|known| known.ends_with(&format!(".{key}"))).collect();

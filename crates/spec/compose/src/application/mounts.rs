@@ -31,8 +31,8 @@ pub fn mounts(subject: &ServiceContext<'_>, wished: &[String], notes: &mut Diagn
     mounts
 }
 
-/// Returns the mount points that a service gets through `volumes_from`. As in Docker, they take precedence
-/// over the volumes of its image.
+/// Returns the mount points that a service inherits through `volumes_from`. As in Docker, these take
+/// precedence over image volumes.
 fn inherited_targets<'a>(subject: &ServiceContext<'a>, image_volumes: &'a [String]) -> Vec<&'a str> {
     let (project, mut targets, mut seen) = (subject.project, Vec::new(), BTreeSet::new());
     let mut pending = Vec::from_iter(&subject.service.volumes_from);
@@ -42,7 +42,7 @@ fn inherited_targets<'a>(subject: &ServiceContext<'a>, image_volumes: &'a [Strin
         targets.extend(owner.volumes.iter().filter(|it| it.kind != MountKind::Tmpfs).map(|it| &it.target));
         match subject.facts.images.get(&from.source) {
             Some(image) => targets.extend(&image.volumes),
-            // With `--no-deps`, the owner's image was not inspected.
+            // With `--no-deps`, the source service's image has not been inspected.
             None if !owner.image.is_empty() && owner.image == subject.service.image => {
                 targets.extend(image_volumes)
             }

@@ -44,7 +44,8 @@ pub fn apply(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut D
             ..update(subject, deploy.rollback_config.as_ref(), usual)
         });
     }
-    // Compose has neither autoscaling nor singletons, and both are meant to keep a service available.
+    // Autoscaled and singleton services restart on failure by default: both features exist for availability
+    // and have no Compose behavior to match.
     let heals = !lifecycle(subject, &deploy, spec, notes).is_compose()
         || is_scaled(spec)
         || is_singleton(spec) == Ok(true);

@@ -1,5 +1,5 @@
-//! On a single machine, `docker compose` starts every container whatever its scheduling rules say. This
-//! module relaxes the rules that would leave a task pending there, each with a warning.
+//! Relaxes scheduling rules that would leave a task pending on a single node, with a warning for each. This
+//! matches `docker compose`, which starts every container regardless of scheduling rules.
 
 use super::{Diagnostics, ServiceContext};
 use gantry_model::http_ingress::is_scaled;
@@ -45,7 +45,7 @@ fn relax_placement(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: 
     }
 }
 
-/// Turns the memory reservation into a soft limit of the container, which the scheduler does not count.
+/// Converts the memory reservation to a container soft limit, which the scheduler ignores.
 fn relax_memory_reservation(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut Diagnostics) {
     let template = &mut spec.task_template;
     let reservations = &mut template.resources.reservations;

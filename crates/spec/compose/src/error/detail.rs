@@ -1,4 +1,4 @@
-//! The detailed reasons that some variants of [`Cause`](super::Cause) contain.
+//! Detailed error reasons carried by some [`Cause`](super::Cause) variants.
 
 use super::Limit;
 

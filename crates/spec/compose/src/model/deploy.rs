@@ -239,7 +239,7 @@ record! {
 record! {
     /// A best-effort placement preference.
     Preference {
-        /// The label over whose values tasks are spread.
+        /// The label used to spread tasks evenly.
         spread: String = "spread",
     }
 }

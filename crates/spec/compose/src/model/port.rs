@@ -46,7 +46,7 @@ record! {
     }
 }
 
-/// A port, or a range from which one is chosen.
+/// A single port, or a range to allocate a port from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ports {
     /// First port of the range.

@@ -16,7 +16,8 @@ impl Field for Command {
     fn read(node: &Node) -> Result<Self, Fault> {
         let arguments = match &node.value {
             Value::Text(text) => {
-                let unclosed = || node.fault(Cause::form("a command with closed quotes and brackets", text));
+                let unclosed =
+                    || node.fault(Cause::form("a command with balanced quotes and brackets", text));
                 shell::split(text).ok_or_else(unclosed)?
             }
             _ => Vec::read(node)?,

@@ -95,7 +95,7 @@ impl Text for NetworkMode {
 /// An entry in `links` or `external_links`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Link {
-    /// The service, or the container of an external link.
+    /// The linked service, or the container name for an external link.
     pub target: String,
     /// Alternative hostname for the target.
     pub alias: Option<String>,

@@ -83,7 +83,7 @@ pub enum InvalidPlan {
     /// `--from` specifies a stage index that is out of range.
     #[error("invalid stage index {0}")]
     StageIndex(usize),
-    /// A stage copies from one that comes later, or from itself.
+    /// A stage copies from itself or from a later stage.
     #[error("cannot copy from stage {from:?}, it needs to be defined before current stage {stage:?}")]
     LaterStage {
         /// Name of the source stage.

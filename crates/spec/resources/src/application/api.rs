@@ -23,7 +23,8 @@ pub struct DeployRequest {
     pub remove_last: Vec<String>,
     /// Whether to remove unused secrets and configs if the deployment changes a service.
     pub prune: bool,
-    /// Records `services` as a release with this source, such as a directory or a commit.
+    /// If set, records `services` as a release. The value describes the source, such as a directory or a
+    /// commit.
     pub release_source: Option<String>,
     /// The release being rolled back to. Each network, secret and config that the services refer to must be
     /// the one that the release used, or have the same owner.

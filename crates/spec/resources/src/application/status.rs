@@ -72,7 +72,7 @@ pub enum Stage {
     ReleasePorts,
     /// The released ports are assigned to their new services, and obsolete services are removed.
     AcquirePorts,
-    /// Services are written in dependency order.
+    /// Services are created or updated in dependency order.
     Services,
 }
 

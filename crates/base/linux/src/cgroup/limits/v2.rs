@@ -74,7 +74,7 @@ impl Limits {
         let quota = set(&cpu.quota).map(max_or);
         let bandwidth = match (quota, set(&cpu.period)) {
             (None, None) => None,
-            // The kernel keeps the period.
+            // The kernel keeps the current period.
             (Some(quota), None) => Some(quota),
             (quota, Some(period)) => {
                 let quota = quota.or(in_force.cpu_max.clone()).unwrap_or("max".to_owned());
@@ -116,9 +116,9 @@ fn max_or(value: i64) -> String {
     if value < 0 { "max".to_owned() } else { value.to_string() }
 }
 
-/// Converts shares (2..=262144) to a weight (1..=10000), so that the defaults, 1024 and 100, match too. The
-/// weight is a power of ten whose exponent is quadratic in the binary logarithm of the shares, as in runc
-/// (since 1.3.2) and crun.
+/// Converts CPU shares (2..=262144) to a weight (1..=10000), mapping the default of 1024 to the default
+/// of 100. Uses the same formula as runc (since 1.3.2) and crun: log10(weight) is a quadratic function of
+/// log2(shares).
 pub fn weight_of_shares(shares: u64) -> u64 {
     match shares {
         0..=2 => 1,

@@ -43,8 +43,9 @@ impl Agents {
     }
 
     fn socket(&mut self, text: &str, paths: &[String]) -> Result<PathBuf> {
-        let find =
-            |path: &String| Path::new(path).canonicalize().map_err(Error::io(format!("--ssh: find {path}")));
+        let find = |path: &String| {
+            Path::new(path).canonicalize().map_err(Error::io(format!("find the --ssh path {path}")))
+        };
         let paths = paths.iter().map(find).collect::<Result<Vec<_>>>()?;
         let is_socket = |path: &PathBuf| path.metadata().is_ok_and(|found| found.file_type().is_socket());
         match paths.as_slice() {
@@ -114,6 +115,9 @@ mod tests {
         let refused = |text: &str| Agents::parse(&[text.to_owned()], &|_| None).err().unwrap().sentence();
         assert!(refused("default").contains("SSH_AUTH_SOCK"));
         assert!(refused(&format!("a={socket},/etc/passwd")).contains("single agent socket or key files"));
-        assert_eq!(refused("a=/no/such"), "--ssh: find /no/such: No such file or directory");
+        assert_eq!(
+            refused("a=/no/such"),
+            "failed to find the --ssh path /no/such: No such file or directory"
+        );
     }
 }

@@ -39,7 +39,7 @@ pub async fn build(order: &BuildBody, source: Source, mode: Mode, context: &Cont
         (asks("rewrite-timestamp"), "rewrite-timestamp has"),
     ] {
         if is_used {
-            eprintln!("WARNING: {flag} no effect on a build by this daemon");
+            eprintln!("WARNING: {flag} no effect when building with this daemon");
         }
     }
     let logins = serde_json::to_string(&order.logins).unwrap_or_default();
@@ -146,7 +146,7 @@ fn select(dir: Option<&Path>, recipe: &LocalDockerfile) -> Result<(String, Selec
         let needed = vec![name.clone(), format!("{name}.dockerignore"), ".dockerignore".to_owned()];
         return Ok((name, Selection { ignored, needed, ..Selection::default() }));
     }
-    // The daemon reads both files, and these patterns keep them out of the image.
+    // The daemon needs both files, so these patterns only exclude them from the image.
     let patterns = format!("{}\n.dockerignore\n{DOCKERFILE}\n", recipe.ignored);
     let added = [(DOCKERFILE.to_owned(), recipe.text.clone()), (".dockerignore".to_owned(), patterns)];
     Ok((DOCKERFILE.to_owned(), Selection { ignored, needed: Vec::new(), added: added.into() }))

@@ -90,6 +90,9 @@ mod tests {
         let refused = |text: &str| secret(text, &environment).unwrap_err().sentence();
         assert!(refused("src=x").contains("id= is required"));
         assert!(refused("id=x,colour=red").contains("colour=red"));
-        assert_eq!(refused("id=x,src=/no/such"), "read secret x from /no/such: No such file or directory");
+        assert_eq!(
+            refused("id=x,src=/no/such"),
+            "failed to read secret x from /no/such: No such file or directory"
+        );
     }
 }

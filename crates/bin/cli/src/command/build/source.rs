@@ -241,7 +241,7 @@ mod tests {
         assert_eq!(found, Source::Remote { address, dockerfile: None });
         assert_eq!(
             refused("/no/such", None, b""),
-            "open the build context /no/such: No such file or directory"
+            "failed to open the build context /no/such: No such file or directory"
         );
         assert!(
             refused("/etc/passwd", None, b"").starts_with("failed to open the build context /etc/passwd: ")

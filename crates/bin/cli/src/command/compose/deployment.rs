@@ -63,7 +63,7 @@ impl<'a> Deployments<'a> {
         Self { locations: project.locations.clone(), networks, ..self }
     }
 
-    /// Returns the secret key, which is empty if there is none yet.
+    /// Returns the application's secret key, or an empty key if none exists yet.
     pub async fn secret_key(&self) -> Result<SecretKey> {
         self.context.client.call(GetSecretKey { name: self.name.into() }).await
     }
@@ -100,7 +100,7 @@ impl<'a> Deployments<'a> {
         Ok(self.status().await?.running().is_some())
     }
 
-    /// Fails if a deployment was submitted after this generation.
+    /// Fails if a deployment was submitted after `generation`.
     pub async fn require_generation(&self, generation: u64) -> Result<()> {
         match self.status().await?.deployments.pop().filter(|last| last.generation > generation) {
             Some(last) => Err(Error::Stream(format!(

@@ -1,4 +1,4 @@
-//! `gantry compose exec`: runs a command in a container of a service, on any node.
+//! `gantry compose exec`: runs a command in a service container on any node.
 
 use super::{Files, containers, project};
 use crate::command::service::exec;

@@ -298,7 +298,7 @@ pub async fn build(
     build::run(parse([words, flags, std::slice::from_ref(source)].concat())?, context).await
 }
 
-/// Pulls an image, with its progress on standard error.
+/// Pulls an image and prints progress to stderr.
 pub async fn pull(name: &str, platform: &str, quiet: bool, context: &Context) -> Result<()> {
     let platform = Some(platform).filter(|text| !text.is_empty());
     let call: Call = pull::call(context, name, platform)?;

@@ -126,11 +126,11 @@ async fn writers(name: &str, arguments: &Arguments, context: &Context) -> Result
         let has_written = !task.text("Status.ContainerStatus.ContainerID").is_empty()
             && match task.text("Status.State") {
                 "ready" | "preparing" | "accepted" => false,
-                // Following a container that has not started yet would end at once.
+                // The log stream of a container that has not started yet would end immediately.
                 "starting" => !arguments.follow || !task.text("Status.GantryCondition").is_empty(),
                 _ => true,
             };
-        // Compose keeps a container, and so its log, when it is restarted or stopped.
+        // Compose preserves a container and its log across stops and restarts.
         let is_same = task.at("Spec.ContainerSpec") == service.at("Spec.TaskTemplate.ContainerSpec");
         let is_meant = arguments.index.is_none_or(|index| index == task.int("Slot"));
         let key = project::key(service);

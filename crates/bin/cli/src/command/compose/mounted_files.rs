@@ -36,7 +36,7 @@ pub async fn refresh(
     project.secrets.values_mut().for_each(|secret| secret.external |= secret.file.is_empty());
     project.configs.values_mut().for_each(|config| config.external |= config.file.is_empty());
     let mut facts = project::facts(&project, context).await?;
-    // The same rule as in `up`, so that unchanged contents get the same names.
+    // Salt the same way as `up`, so unchanged contents keep their names.
     if is_salted {
         facts.key = deployments.secret_key().await?.0;
     }
@@ -54,7 +54,8 @@ pub async fn refresh(
     Ok(())
 }
 
-/// Returns `old` with the secrets and configs that `new` has at the same paths, and adds those to `changed`.
+/// Returns `old` with its secrets and configs replaced by the versions `new` mounts at the same paths. Adds
+/// the replacements to `changed`.
 fn with_contents(
     mut old: ContainerSpec,
     new: &ContainerSpec,

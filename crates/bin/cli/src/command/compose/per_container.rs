@@ -213,7 +213,7 @@ pub async fn kill(arguments: Kill, files: Files, context: &Context) -> Result<()
     Ok(())
 }
 
-/// Prints where a port of a service is published.
+/// Prints the published address of a service port.
 pub async fn port(arguments: Port, files: Files, context: &Context) -> Result<()> {
     let name = project::name(files, context).await?;
     let services = project::chosen(&name, std::slice::from_ref(&arguments.service), context).await?;

@@ -169,7 +169,7 @@ pub async fn push(arguments: Push, files: Files, context: &Context) -> Result<()
     all(images.into_iter(), push, arguments.ignore_push_failures).await
 }
 
-/// Builds the images of all services that have a `build`.
+/// Builds the image of every service with a `build` section.
 pub async fn build(arguments: Build, files: Files, context: &Context) -> Result<()> {
     let builder =
         "not supported: builds run on the daemon; use `gantry --host` or `--node` to select another daemon";

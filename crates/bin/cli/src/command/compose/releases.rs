@@ -255,7 +255,7 @@ pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> R
         return Ok(());
     }
     let number = submitted.release.unwrap_or(chosen);
-    let again = if number == chosen { String::new() } else { format!(", the same as {chosen}") };
+    let again = if number == chosen { String::new() } else { format!(" (same as release {chosen})") };
     eprintln!("{name} deployed as release {number}{again}: {}", summary(&changed, &services, &removed));
     ports::report_addresses(&name, context).await
 }

@@ -198,7 +198,7 @@ pub async fn remove_orphans(project: &Project, context: &Context) -> Result<()> 
     remove_services(&lost(project, &project::services(&project.name, context).await?, true), context).await
 }
 
-/// Removes the services with these names.
+/// Removes the named services.
 pub async fn remove_services(names: &[String], context: &Context) -> Result<()> {
     for name in names {
         context.client.execute(Call::delete(format!("/services/{}", segment(name)))).await?;

@@ -151,7 +151,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let names_host = !arguments.volume.is_empty() || !arguments.publish.is_empty() || arguments.service_ports;
     if elsewhere.is_some() && names_host {
         eprintln!(
-            "WARNING: the container runs on the node that has the data of {service}, so --volume and \
+            "WARNING: the container runs on the node that stores the data for {service}, so --volume and \
              published ports refer to that node"
         );
     }

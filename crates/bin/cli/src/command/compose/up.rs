@@ -371,7 +371,7 @@ pub async fn prepare(
         if secret_key.0.is_empty() {
             break;
         }
-        // An empty deployment stores the new key.
+        // Submit an empty deployment to persist the new key.
         let generation = deployments.idle(IfRunning::Wait).await?;
         deployments.submit(DeployRequest { generation, secret_key, ..DeployRequest::default() }).await?;
     }

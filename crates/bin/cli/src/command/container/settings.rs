@@ -1,4 +1,4 @@
-//! The flags that `run` and `create` share, and the request that they produce.
+//! Flags shared by `run` and `create`, and their conversion to an API request.
 
 use crate::error::{Error, Result};
 use crate::syntax::{self, device, environment, mount, network, port};

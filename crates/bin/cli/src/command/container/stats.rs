@@ -89,7 +89,7 @@ pub async fn show(
         let samples = latest.lock().clone();
         let text = list(samples.values(), view.no_trunc)
             .render(&ListOptions { format: format.as_deref(), quiet: false })?;
-        // Moves to the top, erases the rest of each old line, and then the rest of the screen.
+        // Redraw from the top, clearing to the end of each line and then to the end of the screen.
         let frame = text.replace('\n', "\x1b[K\n");
         let clear = crate::terminal::stdout_is_terminal();
         table::out(&if clear { format!("\x1b[H{frame}\x1b[J") } else { text });

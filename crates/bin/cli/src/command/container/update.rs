@@ -60,7 +60,7 @@ pub struct Arguments {
     containers: Vec<String>,
 }
 
-/// Changes limits and the restart policy of each container.
+/// Updates each container's resource limits and restart policy.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let body = body(&arguments)?;
     each(&arguments.containers, async |name| {

@@ -31,7 +31,7 @@ pub struct Arguments {
     /// Format the report: 'json' or a Go template
     #[arg(short, long)]
     format: Option<String>,
-    /// A YAML file with `faults`, a map of names to the settings of `gantry fault create`
+    /// YAML file whose `faults` key maps names to `gantry fault create` options
     file: PathBuf,
 }
 

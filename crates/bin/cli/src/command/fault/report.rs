@@ -124,10 +124,10 @@ pub fn line(entry: &Entry) -> Option<Vec<String>> {
         }
         FaultEvent::Ended { victim, detail } => format!("fault cleared on {victim}: {detail}"),
         FaultEvent::Failed { victim, detail } => format!("fault injection failed on {victim}: {detail}"),
-        FaultEvent::HeldBack { round, detail } => format!("round {round} is held back: {detail}"),
+        FaultEvent::HeldBack { round, detail } => format!("round {round} held back: {detail}"),
         FaultEvent::Watching => format!("leader {} is now monitoring health and requests", entry.node),
         FaultEvent::ProbeFailed { subject, detail } => format!("request to {subject} failed: {detail}"),
-        FaultEvent::Stopped => "the fault is stopped".to_owned(),
+        FaultEvent::Stopped => "fault stopped".to_owned(),
         FaultEvent::Health { subject, healthy, desired } => {
             format!("{subject}: {healthy} of {desired} healthy")
         }

@@ -41,7 +41,7 @@ fn settings(job: &Job) -> Lines {
     lines.add(" Next run", local(job.next, &spec.zone));
     lines.add("Overlap", spec.overlap.as_str());
     lines.add("Missed", format!("{}, within {}", spec.missed, duration::format(spec.deadline)));
-    lines.add("Retries", format!("{}, the first after {}", spec.retries, duration::format(spec.backoff)));
+    lines.add("Retries", format!("{}, initial backoff {}", spec.retries, duration::format(spec.backoff)));
     lines.add(
         "Timeout",
         if spec.timeout.is_zero() { "none".to_owned() } else { duration::format(spec.timeout) },

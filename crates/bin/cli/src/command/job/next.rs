@@ -42,7 +42,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             if let state @ ("paused" | "stopped") =
                 object(Kind::Job, job, false, context).await?.text("State")
             {
-                eprintln!("job {job} is {state}, so it does not run at these times");
+                eprintln!("job {job} is {state}, so it will not run at these times");
             }
             context.client.call(NextJobTimes { id: job.clone(), count, from }).await?
         }

@@ -69,7 +69,7 @@ pub struct JobSettings {
 }
 
 impl JobSettings {
-    /// Writes the flags into the labels of a service.
+    /// Stores the flags as service labels.
     pub async fn apply(self, spec: &mut ServiceSpec, context: &Context) -> Result<()> {
         let joined = |all: &[String], separator| (!all.is_empty()).then(|| all.join(separator));
         let given = [

@@ -26,7 +26,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
     let grants = match (own.name == ROOT, own.has_users) {
         (true, true) => "all".to_owned(),
-        (true, false) => "all; the cluster has no users".to_owned(),
+        (true, false) => "all (the cluster has no users)".to_owned(),
         _ if own.grants.is_empty() && own.only.is_empty() => "none".to_owned(),
         _ => joined(&own.grants),
     };

@@ -53,7 +53,7 @@ pub async fn attach(manager: &Manager, request: AttachRequest) -> Result<Reply> 
             give_up(manager, task).await;
             let name = &network.network.spec.name;
             Err(match reason {
-                // Repeating the request, here or at another manager, would not help.
+                // Retrying would not help, even on another manager.
                 Some(reason) => Error::precondition(format!("failed to attach to network {name}: {reason}")),
                 None if waited => Error::unavailable(format!(
                     "failed to attach to network {name}: the attachment was removed"
@@ -66,7 +66,7 @@ pub async fn attach(manager: &Manager, request: AttachRequest) -> Result<Reply> 
     }
 }
 
-/// Waits until the task has its address or cannot get one. Returns whether that happened in time.
+/// Waits until address allocation for the task succeeds or fails. Returns `false` on timeout.
 async fn wait_for_address(manager: &Manager, task: &TaskId) -> bool {
     let placed = |state: &State| {
         state.task(task).is_none_or(|task| !task.networks_attachments.is_empty() || ended(task))

@@ -89,7 +89,7 @@ async fn collect(
         // The previous file is complete now.
         let length = present.metadata().map_or(0, |data| data.len());
         if behind.fetch_add(length, Ordering::Relaxed) + length > MAX_PENDING_BYTES {
-            let error = Error::Incomplete("this client reads more slowly than the container writes");
+            let error = Error::Incomplete("the client cannot keep up with the container's output");
             let _ = sender.send(Err(error)).await;
             return;
         }

@@ -125,7 +125,7 @@ fn backwards(file: &File, length: u64, wanted: usize) -> io::Result<(u64, usize)
         let part = &mut buffer[..usize::try_from(end - start).unwrap_or(CHUNK_SIZE)];
         file.read_exact_at(part, start)?;
         for at in memchr::memrchr_iter(b'\n', part) {
-            // This newline ends the line before the wanted ones.
+            // The requested lines start right after this newline.
             if found == wanted {
                 return Ok((start + at as u64 + 1, found));
             }

@@ -140,7 +140,7 @@ impl Mirror {
         Ok(())
     }
 
-    /// Opens the parent of a path, and returns it with the last component.
+    /// Opens the parent directory of `path` and returns it along with the final path component.
     fn parent<'p>(&self, path: &'p [u8]) -> io::Result<(File, &'p [u8])> {
         let (parent, name) = tree::split(path);
         Ok((tree::open(&self.data, parent, OFlags::PATH | OFlags::DIRECTORY)?, name))
@@ -203,7 +203,7 @@ impl Mirror {
         let found = tree::scan(&self.data, i64::MIN)?;
         let (mut copies, mut originals) = (HashMap::new(), HashMap::new());
         let difference = tree::first_difference(&self.tree, &found, |original, copy| {
-            // Two names must be hard links in both trees or in neither.
+            // Both trees must have the same hard link structure.
             let has_same_links = original.kind == Kind::Directory
                 || *copies.entry(original.id).or_insert(copy.id) == copy.id
                     && *originals.entry(copy.id).or_insert(original.id) == original.id;

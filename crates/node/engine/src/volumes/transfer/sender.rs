@@ -133,7 +133,7 @@ fn open(root: &Root, path: &[u8], inode: &Inode) -> Result<Option<File>> {
     Ok(((meta.dev(), meta.ino()) == inode.id).then_some(file))
 }
 
-/// Returns the next range with data between `from` and `size`, extended to whole sectors.
+/// Returns the next data extent between `from` and `size`, rounded out to sector boundaries.
 fn next_extent(file: &File, from: u64, size: u64) -> io::Result<Option<(u64, u64)>> {
     if from >= size {
         return Ok(None);
@@ -143,7 +143,7 @@ fn next_extent(file: &File, from: u64, size: u64) -> io::Result<Option<(u64, u64
     match extent {
         Ok((start, _)) if start >= size => Ok(None),
         Ok((start, end)) => {
-            // The range is not empty even if a hole was punched between the two calls.
+            // Keep the range non-empty even if a hole was punched between the two calls.
             let end = end.max(start + 1).next_multiple_of(SECTOR_SIZE).min(size);
             Ok(Some((start - start % SECTOR_SIZE, end)))
         }
@@ -160,7 +160,7 @@ struct Reader {
 }
 
 impl Reader {
-    /// Sends the first `size` bytes of a file, except its holes and the segments that the receiver has.
+    /// Sends the first `size` bytes of a file, skipping holes and segments that the receiver already has.
     fn send_file<S: Read + Write>(
         &mut self,
         file: &File,

@@ -55,7 +55,7 @@ pub(super) struct Inode {
     pub allocated: u64,
     /// The ctime, which unlike the mtime cannot be set by applications.
     pub changed: FileTime,
-    /// Whether the ctime is old enough that any further write changes it.
+    /// Whether the ctime is old enough that a subsequent write is guaranteed to change it.
     pub is_settled: bool,
 }
 

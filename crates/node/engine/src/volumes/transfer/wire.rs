@@ -18,7 +18,7 @@ pub(super) const END: u64 = 5;
 /// Followed by a message. The sender may send it in place of any other tag.
 pub(super) const ERROR: u64 = 6;
 
-/// Files are compared in blocks of this size. The receiver keeps 32 bytes for each.
+/// Block size for comparing files. The receiver stores 32 bytes per block.
 pub(super) const BLOCK_SIZE: u64 = 128 << 10;
 /// Segment alignment, which bounds the number of segments per file.
 pub(super) const SECTOR_SIZE: u64 = 512;
@@ -72,7 +72,7 @@ impl Segment {
     }
 }
 
-/// Returns the segment at an offset, from a list that is sorted by offsets.
+/// Returns the segment at `offset`. `segments` must be sorted by offset.
 pub(super) fn segment_at(segments: &[Segment], offset: u64) -> Option<Segment> {
     segments.binary_search_by_key(&offset, |segment| segment.offset).ok().map(|index| segments[index])
 }
@@ -194,13 +194,13 @@ impl<S: Read + Write> Wire<S> {
         }
     }
 
-    /// Reads the tag of a list's next element, and returns false at the list's end.
+    /// Reads the tag of the next list element. Returns `false` at the end of the list.
     pub fn has_entry(&mut self) -> Result<bool> {
         let tag = self.tag()?;
         require(tag == ENTRY || tag == END, "an unknown record").map(|()| tag == ENTRY)
     }
 
-    /// Reads a segment of a file with this size.
+    /// Reads a segment belonging to a file of `size` bytes.
     pub fn segment(&mut self, size: u64) -> Result<Segment> {
         let mut segment =
             Segment { offset: self.number()?, len: self.number()?, checksum: Checksum::default() };

@@ -160,8 +160,7 @@ pub(super) async fn wait(daemon: Shared, PinnedId(id): PinnedId, call: RequestCo
             daemon.state.relays.flushed(&id, end).await;
         }
         let response = match ended {
-            // The start request already reports why a start failed. Here the client would print it a second
-            // time.
+            // Omit the error: the start request already reports it, and the client would print it twice.
             Ok(exit) => WaitResponse { status_code: i64::from(exit.code), error: None },
             Err(error) => {
                 WaitResponse { status_code: -1, error: Some(WaitError { message: error.full_message() }) }

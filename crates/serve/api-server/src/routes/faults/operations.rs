@@ -160,8 +160,10 @@ pub async fn report(daemon: &Daemon, name: &str) -> Result<Report, ApiError> {
     let target = format!("/gantry/injections/records/{}", fault.id);
     let question = NodeRequest { method: Method::GET, target: &target, timeout: NODE_TIMEOUT };
     let (parts, silent) = question.ask_all::<(Vec<Entry>, bool)>(&daemon.cluster, &state).await;
-    let mut warnings: Vec<String> =
-        silent.into_iter().map(|reason| format!("{reason}: its part of the record is missing")).collect();
+    let mut warnings: Vec<String> = silent
+        .into_iter()
+        .map(|reason| format!("{reason}: that node's events are missing from the report"))
+        .collect();
     if parts.values().any(|(_, is_cut_off)| *is_cut_off) {
         warnings.push("the record reached its maximum size and was truncated".to_owned());
     }

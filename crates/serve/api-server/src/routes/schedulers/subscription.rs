@@ -42,7 +42,7 @@ pub(super) async fn open(daemon: Arc<Daemon>, wish: SubscribeRequest) -> Reply {
 /// The reason that a subscription was closed.
 #[derive(Debug, thiserror::Error)]
 enum SubscriptionError {
-    #[error("scheduler {0} has subscribed again at this manager")]
+    #[error("scheduler {0} opened a newer subscription on this manager")]
     Replaced(String),
     #[error(transparent)]
     Cluster(#[from] gantry_cluster::Error),

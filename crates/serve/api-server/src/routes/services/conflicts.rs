@@ -69,7 +69,7 @@ pub(super) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Conflict> {
             }
         }
     }
-    // Containers of other applications may be on other nodes.
+    // Only check within the application, because other applications' containers may run on other nodes.
     let name = container_name(spec);
     let has_it = |other: &&ServiceSpec| {
         container_name(other) == name && other.labels.get(LABEL_STACK) == spec.labels.get(LABEL_STACK)

@@ -122,7 +122,7 @@ fn out_of_sequence(state: &State, name: &str, requested: u64) -> ApiError {
         )
     } else {
         format!(
-            "the application {name} is at generation {current}, but the request has Generation {requested}"
+            "application {name} is at generation {current}, but the request specifies generation {requested}"
         )
     };
     ApiError::conflict(message).of_kind(Some(gantry_api::error::ErrorKind::DeploymentConflict))
@@ -197,7 +197,7 @@ fn check_request(name: &str, request: &DeployRequest) -> Result<(), ApiError> {
             return invalid("ReleaseSource".to_owned(), &format!("expected at most {MAX_SOURCE_LEN} bytes"));
         }
         if services.is_empty() && remove_first.is_empty() && remove_last.is_empty() {
-            return invalid("Services".to_owned(), "a release must have or remove at least one service");
+            return invalid("Services".to_owned(), "a release must deploy or remove at least one service");
         }
     }
     let mut names: BTreeSet<&String> = remove_first.iter().chain(remove_last).collect();
@@ -208,7 +208,7 @@ fn check_request(name: &str, request: &DeployRequest) -> Result<(), ApiError> {
         if !names.insert(&spec.name) {
             return invalid(
                 format!("Services.{key}.Spec.Name"),
-                "the deployment also writes or removes this service elsewhere",
+                "this service is updated or removed more than once in the deployment",
             );
         }
     }
@@ -263,7 +263,7 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// Returns a service of this application. A deployment never touches others.
+    /// Looks up a service within this application. A deployment never modifies other applications' services.
     fn existing(&self, service: &str) -> Option<&'a Service> {
         let found = self.before.service_named(service).map(AsRef::as_ref);
         found.filter(|found| is_part_of(&found.spec.labels, self.name))
@@ -362,7 +362,7 @@ impl<'a> Admission<'a> {
         admission::http_ingress::admit_rollback(host, &self.copy.state, spec, old)
     }
 
-    /// Returns a label of a service that a grant selects, and that `spec` lacks.
+    /// Returns a label that a grant selects on and that `spec` would remove from the service.
     fn lost_label(&self, service: &Service, spec: &ServiceSpec) -> Option<(String, String)> {
         let mut lost = service.spec.labels.clone();
         lost.retain(|key, _| !spec.labels.contains_key(key));
@@ -383,7 +383,7 @@ impl<'a> Admission<'a> {
         )))
     }
 
-    /// Refuses a rollback that would return a service, and so its data, to an earlier owner.
+    /// Rejects a rollback that would transfer a service and its data back to a previous owner.
     fn check_owner_is_kept(
         &self,
         service: &Service,
@@ -514,8 +514,7 @@ impl<'a> Admission<'a> {
         Ok(())
     }
 
-    /// Checks a spec that differs from the stored one. `existing` is either `old`, or a service that is
-    /// replaced.
+    /// Validates a new or changed spec. `existing` is either `old` or the service being replaced.
     fn write(
         &mut self,
         spec: &ServiceSpec,
@@ -616,8 +615,8 @@ impl<'a> Admission<'a> {
     }
 }
 
-/// Returns the release of the requested services, with the labels that admission has added. Without those, a
-/// team would lose its services when an administrator rolls back.
+/// Builds the release for the requested services, including labels added during admission. Without these
+/// labels, a team would lose access to its services when an administrator rolls back.
 fn release(requested: BTreeMap<String, Component>, admitted: &Application) -> Release {
     let mut release = Release::default();
     for (key, Component { mut spec, depends_on, .. }) in requested {
@@ -635,7 +634,7 @@ fn release(requested: BTreeMap<String, Component>, admitted: &Application) -> Re
     release
 }
 
-/// Returns the labels that all services have, except those that only configure a service.
+/// Returns the labels common to all services, excluding service configuration labels.
 fn common_labels(services: &[&Labels]) -> Labels {
     let is_setting = |key: &str| {
         key != OWNER_LABEL

@@ -26,14 +26,13 @@ fn random() -> Result<[u8; 17], ApiError> {
     Ok(random)
 }
 
-/// Adds a remedy if a quota is exceeded, because the application may fit once all writes are done.
+/// Converts a rejected write to an API error. Quota errors get a hint, because the application may fit once
+/// all writes are applied.
 fn refused_write(error: ValidationError) -> ApiError {
     let is_quota = matches!(error, ValidationError::QuotaExceeded(_));
     let mut refusal = refused(error);
     if is_quota {
-        refusal.message += ". Services are written one at a time, and each write must fit. If the end result fits, first run \
-             `gantry compose stop SERVICE` for those that shrink and `gantry compose rm --stop SERVICE` for those that go away. \
-             A rollback then needs the release number";
+        refusal.message += ". Services are updated one at a time, and each update must fit within the quota. If the final state fits, first run `gantry compose stop SERVICE` for services that shrink and `gantry compose rm --stop SERVICE` for services being removed. To roll back afterward, specify the release number";
     }
     refusal
 }
@@ -54,7 +53,7 @@ impl<'a> DryRun<'a> {
         Self { daemon, principal, state: state.clone(), of_tasks }
     }
 
-    /// Requires the permission to remove a service.
+    /// Checks that the caller may remove the service.
     pub fn admit_removal(&self, service: &Service) -> Result<(), ApiError> {
         admission::resource(
             &self.daemon.authorizer,
@@ -73,7 +72,7 @@ impl<'a> DryRun<'a> {
     /// `Operate` if the spec only scales or restarts the service, in which case its contents were not
     /// checked.
     pub fn admit(&self, spec: &mut ServiceSpec, old: Option<&Service>) -> Result<Verb, ApiError> {
-        // Clients never see registry credentials, so those must not count as a change.
+        // Clients never see registry credentials, so ignore them when comparing specs.
         let mut old = old.cloned();
         old.iter_mut().for_each(|old| clean(&mut old.spec));
         let is_operated =

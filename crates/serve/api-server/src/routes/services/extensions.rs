@@ -40,7 +40,7 @@ pub fn complete(spec: &mut ServiceSpec, service: &Service) -> Result<Vec<String>
             let has_lost =
                 (old.host.is_some() && new.host.is_none()) || (old.hooks.is_some() && new.hooks.is_none());
             let name = &now.name;
-            warnings.extend(has_lost.then(|| format!("service {name} loses the settings that only `gantry up` supports, such as privileged, devices and hooks")));
+            warnings.extend(has_lost.then(|| format!("service {name} will lose the settings that only `gantry up` supports, such as privileged, devices and hooks")));
         } else {
             complete_container(new, old);
         }
@@ -176,7 +176,7 @@ mod tests {
         let now =
             deployed(ContainerSpec { host, container_name: "app-web-1".into(), ..ContainerSpec::default() });
         let mut sent = service(ContainerSpec::default(), PortConfig::default());
-        assert!(complete(&mut sent, &now).unwrap()[0].contains("loses the settings"));
+        assert!(complete(&mut sent, &now).unwrap()[0].contains("will lose the settings"));
         assert_eq!(sent.task_template.container_spec, Some(ContainerSpec::default()));
     }
 

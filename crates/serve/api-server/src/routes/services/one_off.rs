@@ -126,7 +126,8 @@ async fn forward(
     resolved: &Resolved,
 ) -> Result<OneOffCreated, ApiError> {
     if let Some(container) = &resolved.body.service.task_template.container_spec {
-        // The node would tag the image with its name, which the client may not be allowed to do.
+        // Omit the name if the ID is known. Otherwise the node would tag the image, which the client may lack
+        // permission to do.
         let image = if container.image_id.is_empty() { container.image.clone() } else { String::new() };
         let connection = daemon.cluster.connect(node.id.as_str()).await?;
         post::<()>(

@@ -24,7 +24,7 @@ pub struct Rule {
     pub target: String,
     /// Command to run after syncing, for `sync+exec`.
     pub exec: Hook,
-    /// Whether all files are copied at the start.
+    /// Whether to copy all files when the watch starts.
     pub initial_sync: bool,
     ignored: Patterns,
     included: Patterns,
