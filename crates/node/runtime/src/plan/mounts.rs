@@ -207,10 +207,12 @@ fn plan_one(
     // Only the runtime can apply ID mappings, so these mounts cannot be deferred to init.
     let inside = if maps_ids { None } else { path_inside(bundle, spec, &path) };
     let mut planned = PlannedMount { destination, kind, source, path, inside, options, tree: None };
-    match planned.open() {
-        _ if planned.inside.is_some() => {}
-        Err(Error::Mount { source, .. }) if is_for_later(&source, namespaces) => {}
-        other => other?,
+    // The image controls the symlinks in a source inside the rootfs, so init resolves it within the root.
+    if planned.inside.is_none() {
+        match planned.open() {
+            Err(Error::Mount { source, .. }) if is_for_later(&source, namespaces) => {}
+            other => other?,
+        }
     }
     map_ids(&planned, mount, namespaces, maps)?;
     Ok(planned)

@@ -414,3 +414,17 @@ fn a_device_filter_is_accepted_by_the_kernel_on_cgroup_v2() {
     applied.unwrap();
     assert_eq!(text(&output.stdout), "null\nrefused\n", "{}", text(&output.stderr));
 }
+
+#[test]
+fn a_bind_source_in_the_rootfs_is_resolved_inside_the_root() {
+    let outside = tempfile::tempdir().unwrap();
+    let mut sandbox = Sandbox::script("cat /mounted/file");
+    let inside = sandbox.rootfs().join(outside.path().strip_prefix("/").unwrap());
+    fs::create_dir_all(&inside).unwrap();
+    fs::write(inside.join("file"), "image").unwrap();
+    fs::write(outside.path().join("file"), "host").unwrap();
+    let source = sandbox.rootfs().join("source");
+    symlink(outside.path(), &source).unwrap();
+    sandbox.spec.mounts.push(bind(source.to_str().unwrap(), "/mounted", &["ro"]));
+    assert_eq!(sandbox.stdout().trim(), "image");
+}
