@@ -353,4 +353,18 @@ mod tests {
         assert_eq!(route.names, ["db.example", "data.example"]);
         assert_eq!((route.ends_tls, route.target.port), (false, Some(5432)));
     }
+
+    #[test]
+    fn a_tcp_route_with_an_unsupported_option_is_disabled() {
+        for option in ["middlewares", "tls.options"] {
+            let options = service_routes(&[
+                ("traefik.tcp.routers.db.rule", "HostSNI(`db.example`)"),
+                ("traefik.tcp.routers.db.tls", "true"),
+                (&format!("traefik.tcp.routers.db.{option}"), "office-only"),
+                ("traefik.tcp.services.db.loadbalancer.server.port", "5432"),
+            ]);
+            assert!(options.tcp.is_empty(), "{options:?}");
+            assert_eq!(options.warnings, [format!("TCP route db: {option} is not supported")]);
+        }
+    }
 }

@@ -249,6 +249,10 @@ fn port(service: &Tree) -> Result<Option<u16>, LabelError> {
 }
 
 fn tcp_route(name: &str, router: &Tree, labels: &Tree) -> Result<TcpRoute, LabelError> {
+    // These can restrict access (an IP allowlist, client certificates), so they must not be ignored.
+    if let Some(option) = ["middlewares", "tls.options"].into_iter().find(|key| !router.at(key).is_empty()) {
+        return Err(LabelError::Unsupported(option.to_owned()));
+    }
     let text = router.text("rule").ok_or(LabelError::NoTcpRule)?;
     let mut names = Vec::new();
     for part in text.split("||") {
