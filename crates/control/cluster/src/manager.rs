@@ -319,6 +319,14 @@ impl Manager {
         let _late = tokio::time::timeout(RECONNECT_TIMEOUT, all).await;
     }
 
+    /// Rejects a node that was removed from the cluster. Its certificate stays valid until it expires.
+    fn check_not_revoked(&self, node: &NodeId) -> Result<()> {
+        if self.is_revoked(node) {
+            return Err(Error::denied(format!("Permission denied: node {node} was removed from this swarm")));
+        }
+        Ok(())
+    }
+
     /// Returns whether a node's certificate was revoked by removing the node from the cluster.
     pub fn is_revoked(&self, node: &NodeId) -> bool {
         let state = self.store.read();

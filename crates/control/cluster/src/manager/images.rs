@@ -31,8 +31,7 @@ impl Images for ImagesService {
     type FetchStream = Pin<Box<dyn Stream<Item = Result<Payload, Status>> + Send>>;
 
     async fn fetch(&self, request: Request<ImageRequest>) -> Result<Response<Self::FetchStream>, Status> {
-        // Only cluster members have a certificate.
-        status::subject(&request)?;
+        self.manager.check_not_revoked(&status::subject(&request)?.node_id).map_err(status)?;
         let ImageRequest { id, name, layers } = request.into_inner();
         let archive = self.executor.export_image(&id, &name, layers).await;
         let archive = archive.map_err(|error| status(Error::not_found(error.to_string())))?;
@@ -45,6 +44,7 @@ impl Images for ImagesService {
 
     async fn needed(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         let node = status::subject(&request)?.node_id;
+        self.manager.check_not_revoked(&node).map_err(status)?;
         let failed = |error: serde_json::Error| status(Error::from_cause("handle the usage query", &error));
         let names = crate::json::from_slice(&request.get_ref().data).map_err(failed)?;
         let state = self.manager.current_state().await.map_err(status)?;

@@ -34,10 +34,7 @@ impl RaftService {
     /// that would update it.
     fn admit<T>(&self, request: &Request<T>) -> Result<&Embedded, Status> {
         let subject = status::manager(request)?;
-        if self.manager.is_revoked(&subject.node_id) {
-            let text = format!("Permission denied: node {} was removed from this swarm", subject.node_id);
-            return Err(status::status(Error::denied(text)));
-        }
+        self.manager.check_not_revoked(&subject.node_id).map_err(status::status)?;
         // Logs from different generations are unrelated, regardless of their terms.
         let generation =
             request.metadata().get(GENERATION_HEADER).and_then(|text| text.to_str().ok()?.parse().ok());

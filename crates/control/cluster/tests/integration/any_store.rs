@@ -41,6 +41,7 @@ on_both_stores!(
     a_node_between_two_sessions_is_waited_for,
     a_lost_leader_costs_less_than_five_seconds,
     a_manager_that_was_removed_meanwhile_is_told,
+    a_removed_node_cannot_fetch_images,
     unreadable_settings_are_named_and_the_node_can_leave,
     a_node_that_is_back_within_its_grace_keeps_its_tasks,
     a_worker_goes_on_without_managers_even_through_a_restart,
@@ -447,4 +448,15 @@ async fn a_read_at_any_manager_sees_what_was_acknowledged_at_another(store: Stor
     one.cluster.create_config(config("while-it-was-away")).await.expect("create");
     three.start().await;
     three.cluster.config("while-it-was-away").await.expect("a manager that is back gives no old answers");
+}
+
+async fn a_removed_node_cannot_fetch_images(store: Store) {
+    let manager = Machine::init("manager", store).await;
+    let worker = Machine::worker("worker", &manager).await;
+    let source = worker.cluster.image_source().expect("image source");
+    let fetch = async || source.fetch("missing", "", Vec::new()).await.err().expect("an error").message;
+    assert!(fetch().await.contains("no such image"));
+    manager.cluster.remove_node(worker.id().as_str(), true).await.expect("remove");
+    let error = fetch().await;
+    assert!(error.contains("was removed from this swarm"), "{error}");
 }
