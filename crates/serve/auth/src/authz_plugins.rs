@@ -135,8 +135,8 @@ fn takes_archive(method: &Method, path: &str) -> bool {
                 | ["gantry", "build", "archive"]
                 | ["images", "create" | "load"]
                 | ["plugins", "create"]
-                | ["gantry", "store", "restore"]
-        ) | (&Method::PUT, ["containers", _, "archive"])
+                | ["gantry", "store" | "volumes", "restore"]
+        ) | (&Method::PUT, ["containers", _, "archive"] | ["gantry", "moves", _])
     )
 }
 
@@ -230,4 +230,16 @@ fn shown(headers: &HeaderMap) -> BTreeMap<String, String> {
         (words.join("-"), String::from_utf8_lossy(headers[name].as_bytes()).into_owned())
     };
     names.map(one).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn volume_backups_and_checkpoints_are_streamed() {
+        assert!(takes_archive(&Method::POST, "/gantry/volumes/restore"));
+        assert!(takes_archive(&Method::PUT, "/gantry/moves/abc"));
+        assert!(!takes_archive(&Method::POST, "/volumes/create"));
+    }
 }
