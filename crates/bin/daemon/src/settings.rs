@@ -383,8 +383,10 @@ fn read_with(args: &[String], usual: Option<PathBuf>) -> Result<Invocation, Sett
         Some(path) => file::read(&path, &mut settings.warnings)?,
         None => Vec::new(),
     };
-    let is_on = |switch: &str| flags.iter().any(|(name, value)| name == switch && value != "false");
-    let (validate, halt, hand_over) = (is_on("validate"), is_on("halt"), is_on("handover"));
+    let is_on = |switch: &str| {
+        flags.iter().rfind(|(name, _)| name == switch).map_or(Ok(false), |(name, value)| flag(name, value))
+    };
+    let (validate, halt, hand_over) = (is_on("validate")?, is_on("halt")?, is_on("handover")?);
     let mut tls = Tls::default();
     for (name, value) in from_file.into_iter().chain(flags) {
         apply(&mut settings, &mut tls, &name, &value)?;

@@ -197,3 +197,9 @@ fn sizes_have_units() {
     assert_eq!(bytes("x", "12").unwrap(), 12);
     assert!(bytes("x", "lots").is_err());
 }
+
+#[test]
+fn mode_flags_are_parsed_as_booleans() {
+    run(&["--halt=0", "--validate=0", "--handover=0"]).unwrap();
+    assert!(run(&["--halt=never"]).unwrap_err().to_string().contains("halt"));
+}
