@@ -3,7 +3,7 @@
 use crate::client::{Call, Query};
 use crate::command::prompt;
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::table;
 use crate::units;
@@ -161,6 +161,12 @@ fn warning(what: PruneTarget, request: &Request) -> String {
 /// Prompts for confirmation, prunes, and prints a report.
 pub async fn run(request: impl Into<Request>, what: PruneTarget, context: &Context) -> Result<()> {
     let request = request.into();
+    let is_by_age = request.common.filter.iter().any(|filter| filter.starts_with("until="));
+    if is_by_age && (what == PruneTarget::Volumes || request.volumes) {
+        return Err(Error::invalid(
+            "the \"until\" filter is not supported for volumes: filter them by label",
+        ));
+    }
     if !request.common.force && !prompt::confirmed(&warning(what, &request))? {
         println!("Total reclaimed space: 0B");
         return Ok(());
@@ -239,13 +245,7 @@ fn query(step: Step, request: &Request) -> Result<Query> {
     let mut query = Query::new();
     match step.what {
         PruneTarget::Images => filters.push(format!("dangling={}", !request.all)),
-        PruneTarget::Volumes => {
-            // Docker rejects the `until` filter for volumes.
-            filters.retain(|filter| !filter.starts_with("until="));
-            if request.all {
-                filters.push("all=true".to_owned());
-            }
-        }
+        PruneTarget::Volumes if request.all => filters.push("all=true".to_owned()),
         PruneTarget::BuildCache => {
             let CacheLimits { reserved_space, max_used_space, min_free_space } = &request.room;
             query = query.flag("all", request.all);

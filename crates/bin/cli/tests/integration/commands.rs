@@ -229,3 +229,12 @@ fn status_needs_one_request_and_exits_with_3_after_any_error() {
         assert_eq!(daemon.run(&["status"]), ExitCode::from(3));
     }
 }
+
+#[test]
+fn pruning_volumes_by_age_is_rejected_before_anything_is_removed() {
+    let daemon = ScriptedDaemon::start(&[]);
+    for command in [["volume", "prune", "--all"], ["system", "prune", "--volumes"]] {
+        let status = daemon.run(&[command, ["--force", "--filter", "until=24h"]].concat());
+        assert_eq!((status, daemon.asked()), (ExitCode::FAILURE, Vec::new()));
+    }
+}
