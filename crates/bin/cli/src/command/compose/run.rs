@@ -205,8 +205,11 @@ impl Arguments {
                 .iter()
                 .filter(|port| port.publish_mode == PublishMode::Ingress || port.published_port > 0);
             words.extend(ports.map(|port| {
-                let (outside, inside) = (port.published_port, port.target_port);
-                format!("--publish={outside}:{inside}/{}", port.protocol)
+                let host = match port.host_ip {
+                    Some(ip) => std::net::SocketAddr::new(ip, port.published_port).to_string(),
+                    None => port.published_port.to_string(),
+                };
+                format!("--publish={host}:{}/{}", port.target_port, port.protocol)
             }));
         }
         words.push("--label=com.docker.compose.oneoff=True".to_owned());
@@ -215,5 +218,22 @@ impl Arguments {
         );
         words.extend_from_slice(command);
         words
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn service_ports_keep_their_host_address() {
+        let ports = ["127.0.0.1", "::1", ""]
+            .map(|ip| serde_json::json!({"TargetPort": 80, "PublishedPort": 8080, "GantryHostIP": ip}));
+        let spec = serde_json::from_value(serde_json::json!({"EndpointSpec": {"Ports": ports}})).unwrap();
+        let arguments: Arguments =
+            crate::command::parse(vec!["--service-ports".into(), "web".into()]).unwrap();
+        let words = arguments.words(&spec, &[], false);
+        let published: Vec<_> = words.iter().filter_map(|word| word.strip_prefix("--publish=")).collect();
+        assert_eq!(published, ["127.0.0.1:8080:80/tcp", "[::1]:8080:80/tcp", "8080:80/tcp"]);
     }
 }
