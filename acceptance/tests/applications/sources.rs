@@ -138,9 +138,11 @@ fn repository(bench: &Fixture) {
     let next = commit("of next");
     git(bench, &["checkout", "-q", "main"]);
     bench.write("site/page", "not committed");
-    let url = format!("file://{}", bench.nodes.path("app").display());
+    let url = format!("file://localhost{}", bench.nodes.path("app").display());
     let gantry = bench.gantry().with("XDG_DATA_HOME", bench.nodes.path("data").display().to_string());
     for (part, page) in [("#next:site", "of next"), ("#:site", "of main")] {
+        // Git ignores the authority of a file URL. The password must not reach the release history.
+        let url = url.replace("localhost", "ada:secret@localhost");
         gantry.ok(&format!("deploy --quiet --publish 8080 {url}{part}"));
         assert_eq!(bench.nodes.from_outside("http://NODE1:8080/"), page);
     }

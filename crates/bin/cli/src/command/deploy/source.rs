@@ -44,7 +44,7 @@ impl Source {
             let dir = clone(url, branch, &name)?;
             let commit =
                 said_by(Command::new("git").arg("-C").arg(&dir).args(["rev-parse", "--short", "HEAD"]))?;
-            let origin = format!("{url}@{commit}");
+            let origin = format!("{}@{commit}", gantry_model::url::without_secrets(url));
             return Ok(Source { dir: inside(&dir, below)?, name, origin });
         }
         let dir = std::fs::canonicalize(text).map_err(Error::io(format!("open the source {text}")))?;
