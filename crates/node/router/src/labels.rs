@@ -367,4 +367,13 @@ mod tests {
             assert_eq!(options.warnings, [format!("TCP route db: {option} is not supported")]);
         }
     }
+
+    #[test]
+    fn maintenance_false_serves_the_route() {
+        for (value, middlewares) in [("false", 0), ("Back soon", 1)] {
+            let options =
+                service_routes(&[("gantry.http.host", "a.example"), ("gantry.http.maintenance", value)]);
+            assert_eq!(options.routes[0].middlewares.len(), middlewares);
+        }
+    }
 }

@@ -76,7 +76,7 @@ pub const GROUPS: &[Group] = &[
         label("gantry.http.max-body", &["max-body"], "10m",
             "Maximum size of a request body"),
         label("gantry.http.maintenance", &["maintenance"], "Back soon",
-            "Respond to every request with this text and status 503"),
+            "Respond to every request with this text and status 503. Default: `false`"),
     ] },
     Group { title: "Autoscaling", applies_to: "services", guide: "guides/autoscaling.md", labels: &[
         label("gantry.scale.max", &["autoscale.max"], "10",

@@ -159,6 +159,7 @@ impl RouteOptions {
                 }
             }
             "strip" => self.strips = value == "true",
+            "maintenance" if value == "false" => {}
             "maintenance" => self.middlewares.insert(0, Arc::new(Middleware::Maintenance(value.to_owned()))),
             "users" => self.middlewares.push(Arc::new(Middleware::Login(Users::parse(list(), service)?))),
             "allow" => {
