@@ -212,8 +212,11 @@ fn moved(nodes: &Nodes) {
     let (target, bind) = (other(home), format!("volume bind -f data {}", nodes.hostname(other(home))));
     assert!(nodes.cli(1).fails(&bind).err.contains("service db still uses it"));
     nodes.cli(1).ok("service scale db=0");
-    nodes.cli(home).ok(&format!("volume backup data {backup}"));
-    nodes.cli(target).ok(&format!("volume restore data {backup}"));
+    let hint = format!("gantry --node {} volume", nodes.hostname(home));
+    for (node, command, code) in [(target, "backup", 1), (home, "backup", 0), (target, "restore", 0)] {
+        let result = nodes.cli(node).try_run(["volume", command, "data", &backup]);
+        assert_eq!((result.code, result.err.contains(&hint)), (code, node != home), "{result:?}");
+    }
     nodes.cli(1).ok(&bind);
     nodes.cli(1).ok(&format!("swarm restore --force {store}"));
     let (node, second) = next_container(nodes, &first);

@@ -11,7 +11,10 @@ pub mod rm;
 use crate::command::{inspect, prune};
 use crate::context::Context;
 use crate::error::Result;
+use crate::json::JsonPath;
 use clap::Subcommand;
+use gantry_endpoints::resources::ListBoundVolumes;
+use serde_json::Value;
 
 /// Subcommands of `gantry volume`.
 #[derive(Debug, Subcommand)]
@@ -53,4 +56,18 @@ impl Volume {
             Volume::Rm(arguments) => rm::run(arguments, context).await,
         }
     }
+}
+
+/// Returns the hostname of the node that a volume is bound to, unless that is the connected node. Also
+/// returns `None` if the daemon cannot tell, for example because it is a worker.
+async fn bound_elsewhere(name: &str, context: &Context) -> Option<String> {
+    let volumes = context.client.call(ListBoundVolumes {}).await.ok()?;
+    let node_id = volumes.into_iter().find(|volume| volume.name == name)?.node_id;
+    let info: Value = context.client.get("/info").await.ok()?;
+    // A standalone node reports an empty ID.
+    if ["", node_id.as_str()].contains(&info.text("Swarm.NodeID")) {
+        return None;
+    }
+    let node: Result<Value> = context.client.get(format!("/nodes/{node_id}")).await;
+    Some(node.map_or_else(|_| node_id.to_string(), |node| node.text("Description.Hostname").to_owned()))
 }

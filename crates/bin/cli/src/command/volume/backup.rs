@@ -21,6 +21,12 @@ pub struct Arguments {
 /// Backs up a volume. A failed backup leaves no partial file or object.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let (name, place) = (&arguments.volume, BackupLocation::parse(&arguments.destination)?);
+    if let Some(node) = super::bound_elsewhere(name, context).await {
+        eprintln!(
+            "WARNING: services use the volume {name} on {node}. To back it up, run `gantry --node {node} \
+             volume backup`."
+        );
+    }
     let filters = Query::new().filters(&[format!("volume={name}"), "status=running".to_owned()])?;
     let running: Vec<serde_json::Value> =
         context.client.json(Call::get("/containers/json").query(filters)).await?;

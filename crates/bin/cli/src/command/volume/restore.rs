@@ -31,6 +31,12 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     // A preflight check lets the daemon reject the request before the upload starts.
     context.client.execute(call(true)).await?;
     let restored: VolumeInfo = context.client.json(call(false).stream(backup, "application/zstd")).await?;
+    if let Some(node) = super::bound_elsewhere(&restored.name, context).await {
+        eprintln!(
+            "WARNING: services still use the volume on {node}, not the restored copy. Switch with `gantry \
+             volume bind`, or restore with `gantry --node {node} volume restore`."
+        );
+    }
     table::line(&restored.name);
     Ok(())
 }
