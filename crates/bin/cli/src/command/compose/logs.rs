@@ -163,6 +163,11 @@ async fn print(writer: &Writer, width: usize, arguments: &Arguments, nodes: &Nod
     let answer = match nodes.at(&writer.node).client.send(call).await {
         // The container has been removed since it was listed.
         Err(error) if error.is_not_found() => return Ok(()),
+        // An unreachable node must not hide the logs of the other containers.
+        Err(error @ Error::Daemon { status: 503, .. }) => {
+            eprintln!("WARNING: the logs of {} are incomplete: {}", writer.name, error.sentence());
+            return Ok(());
+        }
         answer => answer?,
     };
     let reader = frames::reader(answer);
