@@ -65,11 +65,14 @@ fn installed_it_runs_a_container_at_once(machine: &Machine) {
     );
     let example = "gantry daemon --validate --config-file /usr/share/doc/gantry/examples/daemon.json 2>&1";
     assert_eq!(machine.ok(example), "configuration OK");
-    for (page, wanted) in [("gantry-container-run", "--publish"), ("gantry-daemon", "--data-root")] {
+    for (page, wanted) in
+        [("gantry-container-run", "--publish"), ("gantry-daemon", "--data-root"), ("gantry-up", "EXAMPLES")]
+    {
         assert!(machine.ok(&format!("man {page}")).contains(wanted), "{page}");
     }
+    assert_eq!(machine.ok("gantry help daemon"), machine.ok("gantry daemon --help"));
     machine.ok("cd /usr/share; test -s bash-completion/completions/gantry -a -s zsh/vendor-completions/_gantry -a -s fish/vendor_completions.d/gantry.fish");
-    machine.ok("cd /usr/share/doc/gantry; grep -q quorum html/searchindex*.js; test -s html/index.html -a -s docs/index.md");
+    machine.ok("cd /usr/share/doc/gantry; grep -q quorum html/searchindex*.js; test -s html/index.html -a -s docs/index.md -a -s docs/plugins/plugin.py");
     let refused = machine
         .try_run("echo nonsense >/etc/gantry/daemon.json; systemctl stop gantry; timeout 60 gantry ps");
     assert_eq!(refused.code, 1, "a client does not wait for a daemon that can't start: {refused:?}");

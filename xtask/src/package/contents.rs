@@ -34,6 +34,13 @@ pub fn shared(source: &Source<'_>, work: &Tree) -> Result<Tree, String> {
     for (name, text) in crate::read_files(&["docs"], "md")? {
         tree.write(&format!("share/doc/gantry/{name}"), text)?;
     }
+    for (link, target) in [
+        ("images", "../html/images"),
+        ("plugins", "../html/plugins"),
+        ("reference/x-gantry.schema.json", "../../html/reference/x-gantry.schema.json"),
+    ] {
+        tree.link(&format!("share/doc/gantry/docs/{link}"), target)?;
+    }
     for (target, source) in [
         ("share/gantry/x-gantry.schema.json", "docs/reference/x-gantry.schema.json"),
         ("share/doc/gantry/examples/scheduler.py", "examples/scheduler.py"),

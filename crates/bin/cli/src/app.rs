@@ -29,7 +29,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
     infer_subcommands = false,
     max_term_width = 100,
     after_help = "Run 'gantry COMMAND --help' for more information on a command.\n\
-                  The manual is in /usr/share/doc/gantry: html/index.html, or docs/ for Markdown."
+                  The manual is in /usr/share/doc/gantry (below /usr/local if installed from the archive)."
 )]
 pub struct App {
     #[command(flatten)]

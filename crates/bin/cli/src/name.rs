@@ -55,6 +55,7 @@ impl Name {
             .replace("Usage: gantry ", &format!("Usage: {word} "))
             .replace("\n  gantry ", &format!("\n  {word} "))
             .replace("'gantry COMMAND", &format!("'{word} COMMAND"))
+            .replace("$(gantry ", &format!("$({word} "))
             .replace("`gantry ", &format!("`{word} "));
         text.replace(&format!("`{word} daemon"), "`gantry daemon")
     }

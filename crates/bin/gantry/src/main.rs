@@ -4,7 +4,12 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let args: Vec<OsString> = std::env::args_os().collect();
+    let mut args: Vec<OsString> = std::env::args_os().collect();
+    if matches!(&args[..], [_, help, server, ..] if help == "help" && (server == "daemon" || server == "registry"))
+    {
+        args.remove(1);
+        args.push("--help".into());
+    }
     match args.get(1).and_then(|word| word.to_str()) {
         Some("daemon") => match texts("daemon", &args[2..]) {
             Ok(args) => gantry_daemon::main(&args),

@@ -2,6 +2,7 @@
 
 use crate::error::{Error, Result};
 use clap::Args;
+use clap_mangen::roff::{Roff, roman};
 use std::path::PathBuf;
 
 /// Arguments of `gantry manual`.
@@ -21,10 +22,20 @@ pub fn run(arguments: &Arguments, mut command: clap::Command) -> Result<()> {
 }
 
 fn write(command: &clap::Command, arguments: &Arguments) -> std::io::Result<()> {
-    let page = clap_mangen::Man::new(command.clone()).date(&arguments.date);
-    page.source(concat!("Gantry ", env!("CARGO_PKG_VERSION")))
-        .manual("Gantry Manual")
-        .generate_to(&arguments.dir)?;
+    let page = clap_mangen::Man::new(command.clone().after_help(None)).date(&arguments.date);
+    let page = page.source(concat!("Gantry ", env!("CARGO_PKG_VERSION"))).manual("Gantry Manual");
+    let mut file = std::fs::File::create(arguments.dir.join(page.get_filename()))?;
+    page.render(&mut file)?;
+    // clap_mangen would reflow and hyphenate this text, which breaks the commands in it.
+    let after_help = command.get_after_help().unwrap_or_default().to_string();
+    let (notes, examples) = after_help.split_once("Examples:\n").unwrap_or((&after_help, ""));
+    for (title, text) in [("NOTES", notes), ("EXAMPLES", examples)] {
+        if !text.is_empty() {
+            let mut section = Roff::new();
+            section.control("SH", [title]).control("nf", []).text([roman(text.trim_end())]).control("fi", []);
+            section.to_writer(&mut file)?;
+        }
+    }
     command
         .get_subcommands()
         .filter(|below| !below.is_hide_set())
