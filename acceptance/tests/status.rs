@@ -319,7 +319,7 @@ fn faults(nodes: &Nodes) {
     }
 }
 
-/// Waits for exit code 0 with all services complete, so that no alert is merely pending.
+/// Waits for exit code 0 with all services ready, so that no alert is merely pending.
 fn await_clean(nodes: &Nodes) {
     wait::until("the status is clean", RECOVERY_TIMEOUT, || {
         send_request(nodes);

@@ -79,7 +79,7 @@ fn refusals(bench: &Fixture) {
     bench.up("name: other\nservices: {web: {image: sample:1, ports: ['8110:80']}}");
     if !bench.is_cluster() {
         let taken = bench.try_up("services: {a: {image: sample:1, container_name: other-web-1}}", &[]);
-        assert!(taken.err.contains("services.a.container_name: container name"), "{}", taken.err);
+        assert!(taken.err.contains("services.a.container_name: the container name"), "{}", taken.err);
     }
     // Distribute the image to every node.
     bench.up("name: each\nservices: {web: {image: sample:1, deploy: {mode: global}}}");

@@ -27,7 +27,7 @@ fn await_healthy(nodes: &Nodes, summary: &str) {
 
 fn out_of_memory(nodes: &Nodes) {
     let _once = nodes.service("once").flags("--restart-condition none").runs("true").submit();
-    await_healthy(nodes, "3/3 nodes ready, 1/1 services complete");
+    await_healthy(nodes, "3/3 nodes ready, 1/1 services ready");
     let greedy = nodes
         .service("greedy")
         .flags("--limit-memory 16m --restart-delay 1s")
@@ -44,7 +44,7 @@ fn out_of_memory(nodes: &Nodes) {
         wait::that(status.code == 2 && expected.iter().all(|part| status.out.contains(part)), status.out)
     });
     drop(greedy);
-    await_healthy(nodes, "1/1 services complete");
+    await_healthy(nodes, "1/1 services ready");
 }
 
 fn other_nodes(nodes: &Nodes) {

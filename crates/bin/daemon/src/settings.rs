@@ -555,7 +555,13 @@ fn finish(settings: &mut Settings, tls: Tls) -> Result<(), SettingsError> {
 }
 
 fn bad(name: &str, value: &str, expected: &'static str) -> SettingsError {
-    SettingsError::BadValue { name: format!("--{name}"), value: value.to_owned(), expected }
+    // The keys of repeatable settings differ from their flags, such as `labels` and `--label`.
+    let name = match command().get_arguments().find(|arg| arg.get_id() == name).and_then(clap::Arg::get_long)
+    {
+        Some(flag) if flag != name => format!("--{flag} ({name:?} in daemon.json)"),
+        _ => format!("--{name}"),
+    };
+    SettingsError::BadValue { name, value: value.to_owned(), expected }
 }
 
 fn host(value: &str) -> Result<Host, SettingsError> {

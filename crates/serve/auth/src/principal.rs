@@ -277,7 +277,7 @@ impl Principal {
         let remedy = match (&self.identity, &self.permissions.user) {
             (Identity::Token(_), Some(user)) if is_scope => {
                 format!(
-                    "The token's scope does not include it. {user} can create another token with --only \
+                    "The token's scope does not include it. Create another token for {user} with --only \
                      {right}"
                 )
             }

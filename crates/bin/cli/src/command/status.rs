@@ -61,7 +61,7 @@ fn headline(report: &StatusReport, firing: &[&Alert]) -> String {
             let stopped =
                 if stopped_services > 0 { format!(", {stopped_services} stopped") } else { String::new() };
             format!(
-                "{alerts} {ready_nodes}/{nodes} nodes ready, {complete_services}/{services} services complete{stopped}."
+                "{alerts} {ready_nodes}/{nodes} nodes ready, {complete_services}/{services} services ready{stopped}."
             )
         }
         None if report.is_worker => {
@@ -148,10 +148,10 @@ mod tests {
     #[test]
     fn the_status_shows_what_since_when_why_and_the_next_command() {
         let now = Timestamp::from_second(300).unwrap();
-        assert_eq!(render(&report(&[], &[]), now), "No alerts. 3/3 nodes ready, 2/2 services complete.\n");
+        assert_eq!(render(&report(&[], &[]), now), "No alerts. 3/3 nodes ready, 2/2 services ready.\n");
         assert_eq!(
             render(&report(&[Severity::Critical], &["node node3 does not answer"]), now),
-            "Alerts: 1 critical, 0 warning. 3/3 nodes ready, 2/2 services complete.
+            "Alerts: 1 critical, 0 warning. 3/3 nodes ready, 2/2 services ready.
 UNKNOWN: node node3 does not answer
 
 CRITICAL ContainerFails: web on node2 (started 5 minutes ago)
@@ -168,7 +168,7 @@ CRITICAL ContainerFails: web on node2 (started 5 minutes ago)
     fn stopped_services_are_counted_apart() {
         let mut report = report(&[], &[]);
         report.cluster.as_mut().unwrap().stopped_services = 1;
-        assert!(render(&report, Timestamp::UNIX_EPOCH).ends_with("2/2 services complete, 1 stopped.\n"));
+        assert!(render(&report, Timestamp::UNIX_EPOCH).ends_with("2/2 services ready, 1 stopped.\n"));
     }
 
     #[test]
@@ -178,7 +178,7 @@ CRITICAL ContainerFails: web on node2 (started 5 minutes ago)
         assert_eq!(OverallStatus::new(&report.alerts, &[]), OverallStatus::Ok);
         assert_eq!(
             render(&report, Timestamp::UNIX_EPOCH),
-            "No alerts. 1 silenced. 3/3 nodes ready, 2/2 services complete.\n"
+            "No alerts. 1 silenced. 3/3 nodes ready, 2/2 services ready.\n"
         );
     }
 }

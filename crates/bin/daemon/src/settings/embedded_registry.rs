@@ -212,7 +212,7 @@ pub(crate) fn flags(prefix: &str) -> Vec<Arg> {
 }
 
 fn remote(name: &str, value: &str) -> Result<Remote, SettingsError> {
-    let expected = "HOST[:PORT][/PATH], where the host has a dot or a port; use --insecure-registry for HTTP and --remote-auth for credentials";
+    let expected = "HOST[:PORT][/PATH], where the host has a dot or a port; use --insecure-registry for HTTP and --remote-auth (daemon: --registry-remote-auth) for credentials";
     // Strip any credentials so that they do not appear in the error.
     Remote::parse(value).ok_or_else(|| bad(name, value.rsplit('@').next().unwrap_or_default(), expected))
 }

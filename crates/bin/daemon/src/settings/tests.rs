@@ -52,6 +52,7 @@ fn refusals_name_what_is_wrong() {
     assert!(refused(&["--mtu", "big"]).contains("\"big\" for --mtu"));
     assert!(refused(&["start"]).contains("'start'"));
     assert!(refused(&["-H", "tcp://0.0.0.0:2375"]).contains("without TLS"));
+    assert!(refused(&["--label", "x"]).contains(r#"for --label ("labels" in daemon.json)"#));
     assert!(refused(&["--tlsverify"]).contains("--tlscacert"));
     assert!(refused(&["--default-runtime", "kata"]).contains("--add-runtime kata="));
     assert!(refused(&["-H=tcp://0.0.0.0:2375"]).contains("without TLS"));

@@ -256,7 +256,7 @@ impl ServiceState {
         let Self { wanted, running, completed, .. } = *self;
         let error = if self.error.is_empty() { String::new() } else { format!(" ({})", self.error) };
         let state = match self.idle {
-            Some(Idle::ScheduledJob) => "up to date (a job: see gantry job ls)".to_owned(),
+            Some(Idle::ScheduledJob) => "job ready (see `gantry job ls`)".to_owned(),
             _ if self.update == Some(UpdateState::RollbackStarted) => {
                 format!("the new version failed, rolling back{error}")
             }

@@ -97,7 +97,7 @@ async fn remove(
     if let Some(other) = job::followers(&state, name).first().filter(|_| !force) {
         let other = &other.spec.name;
         return Err(ApiError::conflict(format!(
-            "job {other} depends on job {name}: remove or update the dependent job first, or use force"
+            "job {other} depends on job {name}: remove or update the dependent job first, or use --force"
         )));
     }
     daemon.cluster.remove_service(service.id.as_str()).await?;

@@ -18,7 +18,7 @@ const PENDING_SECS: u64 = 5;
 /// The delay before firing during a volume move, which stops services intentionally.
 const MOVE_PENDING_SECS: u64 = 60;
 
-const UNAVAILABLE_ADVICE: &str = "The service starts as soon as its data is available. You can also move the volume if it is intact and its node is up. To see where each volume is stored, run `gantry volume ls --cluster`";
+const UNAVAILABLE_ADVICE: &str = "The service starts as soon as its data is available. If the node is up, you can move the volume. If the data is lost, restore a backup on another node and run `gantry volume bind`. To see where each volume is stored, run `gantry volume ls --cluster`";
 
 pub fn evaluate(state: &State) -> Vec<Alert> {
     let waiting = state.unplaced().filter(|task| task.status.pending_cause == Some(PendingCause::Volume));

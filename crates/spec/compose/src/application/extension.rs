@@ -28,12 +28,11 @@ pub fn labels(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTreeMap
                 }
             }
             ("job" | "faults", _) => {}
-            ("autoscale", _) => {
-                notes.refuse(subject.path(&format!("{KEY}.{key}")), "expected a map, such as {max: 10}")
-            }
+            ("autoscale", _) => notes
+                .refuse(subject.path(&format!("{KEY}.{key}")), "expected a map, such as {max: 10, cpu: 0.5}"),
             _ if key.contains('.') => notes.refuse(
                 subject.path(&format!("{KEY}.{key}")),
-                "write a dotted key as a nested map, such as autoscale: {max: 10}",
+                "write a dotted key as a nested map, such as autoscale: {max: 10, cpu: 0.5}",
             ),
             _ => add(&mut labels, node, subject, key, notes),
         }
@@ -65,11 +64,13 @@ pub fn check(subject: &ServiceContext<'_>, spec: &ServiceSpec, notes: &mut Diagn
     }
 }
 
-/// Suggests a correction for an unknown key: either the same key nested in a section, or a similarly spelled
-/// key.
+/// Suggests a correction for an unknown key: the same key nested in a section, a prefix of it, or a similarly
+/// spelled key.
 fn suggest(key: &str) -> Hint {
     let known = || extension_keys().map(|(known, _)| known);
-    let nested: Vec<_> = known().filter(|known| known.ends_with(&format!(".{key}"))).collect();
+    let nested: Vec<_> = known()
+        .filter(|known| known.ends_with(&format!(".{key}")) || !key.contains('.') && key.starts_with(known))
+        .collect();
     if nested.is_empty() {
         nearest(key, known().chain(known().filter_map(|known| known.split('.').next())))
     } else {

@@ -176,6 +176,7 @@ fn a_service_says_its_host_names_in_a_key_of_its_own() {
     for (keys, expected) in [
         ("host: a.example, alow: 10.0.0.0/8", "unknown key (did you mean allow?)"),
         ("autoscal: {max: 3}", "unknown key (did you mean autoscale?)"),
+        ("hostname: a.example", "unknown key (did you mean host?)"),
         ("retries: 3", "unknown key (did you mean job.retries?)"),
         ("autoscale.max: 3", "as a nested map"),
         ("port: 80", "requires x-gantry.host"),

@@ -154,9 +154,9 @@ pub fn chosen(service: &str, mut running: Vec<Container>, index: Option<usize>) 
             let numbers: Vec<String> = running.iter().map(|container| container.number.to_string()).collect();
             let there = match numbers.join(", ") {
                 _ if is_counted => format!("{} running", running.len()),
-                numbers => format!("running replicas are {numbers}"),
+                numbers => format!("running: {numbers}"),
             };
-            Err(Error::Stream(format!("service {service} has no running container {index}: {there}")))
+            Err(Error::Stream(format!("service {service} has no running replica {index} ({there})")))
         }
     }
 }

@@ -132,7 +132,7 @@ impl ManagerProbe {
     }
 
     fn notes(&self, manager: &Manager, state: &State, may_lose: bool) -> Vec<String> {
-        let mut notes = vec![format!("The repaired swarm has {}.", summary(state))];
+        let mut notes = vec![format!("State to continue from: {}.", summary(state))];
         notes.push(match may_lose {
             false => "No acknowledged changes are lost.".to_owned(),
             true => "Later changes may be lost because the reachable managers may not have received them. Tasks created by those changes are stopped, and jobs may run again."
