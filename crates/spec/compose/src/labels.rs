@@ -80,7 +80,7 @@ pub const GROUPS: &[Group] = &[
     ] },
     Group { title: "Autoscaling", applies_to: "services", guide: "guides/autoscaling.md", labels: &[
         label("gantry.scale.max", &["autoscale.max"], "10",
-            "Maximum number of replicas. Required for autoscaling"),
+            "Maximum number of replicas. Required, along with a target, a schedule or a minimum of 0"),
         label("gantry.scale.min", &["autoscale.min"], "0",
             "Minimum number of replicas; 0 enables scale to zero. Default: 1"),
         label("gantry.scale.at-once", &["autoscale.at-once"], "20",
@@ -92,7 +92,7 @@ pub const GROUPS: &[Group] = &[
         label("gantry.scale.memory", &["autoscale.memory"], "200m",
             "Target memory usage per replica, as a size or a percentage of the memory limit"),
         label("gantry.scale.metric", &["autoscale.metric"], "http://127.0.0.1:8080/queue",
-            "URL of a custom metric that returns a number or a Prometheus query result"),
+            "URL of a custom metric that returns a number or a Prometheus query result. Requires `metric-each`"),
         label("gantry.scale.metric-each", &["autoscale.metric-each"], "100",
             "Target value of the custom metric per replica"),
         label("gantry.scale.schedule", &["autoscale.schedule"], "0 8 * * mon-fri for 10h: 5",
@@ -120,8 +120,8 @@ pub const GROUPS: &[Group] = &[
     ] },
     Group { title: "Jobs", applies_to: "services", guide: "guides/jobs.md", labels: &[
         label("gantry.job.schedule", &["schedule", "job.schedule"], "30 2 * * *",
-            "Cron expressions, systemd calendar events, intervals or dates, separated by `;`. If empty, \
-             the job runs on demand"),
+            "Cron expressions, systemd calendar events, intervals or dates, separated by `;`. An empty \
+             string runs the job only on demand"),
         label("gantry.job.zone", &["job.zone"], "Europe/Berlin",
             "Time zone of the schedule. Default: UTC"),
         label("gantry.job.after", &["job.after"], "import",

@@ -94,7 +94,8 @@ const DAEMON_INTRO: &str = r#"# daemon.json reference
 
 The daemon reads `/etc/gantry/daemon.json`, or `~/.config/gantry/daemon.json` when it runs rootless. The file is
 optional. Each key is also a flag of `gantry daemon`. A repeatable flag becomes an array, or an object if its values
-are `KEY=VALUE` pairs. Keys that Docker also has take the same values as in Docker's daemon.json.
+are `KEY=VALUE` pairs. Keys that Docker also has use Docker's format, so `runtimes`, `default-ulimits`,
+`default-address-pools` and `default-network-opts` take nested objects. Docker's `proxies` and `exec-root` also work.
 
 ```json
 {

@@ -15,7 +15,8 @@ comma-separated unless stated otherwise. In a Compose file, you can use [`x-gant
 gantry service create --name shop --label gantry.http.host=shop.example.org nginx
 ```
 
-Gantry sets other `gantry.*` labels for its own use. Do not change them or depend on them.
+Gantry sets other `gantry.*` labels itself, such as `gantry.scheduler` on the jobs of a custom scheduler. Do not
+change them.
 ".to_owned();
     for group in GROUPS {
         page += &format!(
@@ -44,9 +45,11 @@ services:
 ```
 
 The first line loads the [JSON Schema](x-gantry.schema.json) for completion and key validation in editors that use the
-YAML language server. The schema covers only `x-gantry`.
+YAML language server. The schema covers only `x-gantry`. The archive installs it in `/usr/local/share/gantry`.
 
-In the tables, `autoscale.max` means the key `max` in the mapping `autoscale`. The HTTP ingress keys require `host`.
+In the tables, `autoscale.max` means the key `max` in the mapping `autoscale`. The HTTP ingress keys require `host`;
+an invalid value for one of them produces a warning and disables the route. Setting `schedule` or any key under `job`
+turns the service into a job.
 ";
 
 pub fn extension_page() -> String {
@@ -63,7 +66,7 @@ pub fn extension_page() -> String {
     }
     page += "\n## Fault injection
 
-`faults` maps fault names to these settings. The default target is the service itself. See
+`faults` maps fault names to these settings. Each fault needs one effect and `for`. The default target is the service itself. See
 [the guide](../guides/fault-injection.md).
 ";
     let rows = fault::KEYS.iter().map(|key| [format!("`faults.NAME.{}`", key.name), markdown(key.help)]);

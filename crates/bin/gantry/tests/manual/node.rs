@@ -12,6 +12,9 @@ Each daemon serves these metrics at `/metrics` in the OpenMetrics format. To scr
 
 Per-container metrics also have the labels `id`, `name` and `image`, and `container_label_*` labels for the application
 and service, as in cAdvisor. Only managers report the cluster and job metrics.
+
+A metric is absent while it has no samples: for example, `gantry_registry_*` needs the built-in registry, and
+`container_fs_*` needs the cgroup I/O controller.
 ".to_owned();
     for (title, metrics) in catalog::GROUPS {
         let rows = metrics.iter().map(|metric| {

@@ -24,7 +24,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("DrainIncomplete", "A one-off task that writes to a volume is still running on a drained node"),
     ("PathBroken", "Two nodes cannot reach each other over the overlay network"),
     ("TasksMissing", "A service has had fewer running replicas than desired for longer than the limit, in seconds"),
-    ("TaskFails", "A service is in a crash loop: its task failures in the last 10 minutes have reached the limit"),
+    ("TaskFails", "A service is in a crash loop: its task failures in the last 10 minutes have reached the limit. Ends once all replicas have run for 30 seconds, and twice as long as any failed task did"),
     ("UpdateFailed", "A service update has failed"),
     ("UpdateRolledBack", "An update was rolled back automatically. Ends after one hour, or with the next update or successful `gantry up`"),
     ("JobFails", "A job's runs fail repeatedly"),

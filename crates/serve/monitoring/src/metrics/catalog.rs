@@ -75,7 +75,7 @@ catalog! {
         CONTAINER_FS_WRITES: Counter "container_fs_writes" ["device"]
             "Total write operations on the block device";
         CONTAINERS_OMITTED: Gauge "gantry_containers_omitted" []
-            "Number of containers omitted because of the limit of 1000";
+            "Number of containers omitted from the metrics (at most 1000 are reported)";
     }
     "Node" {
         INFO: Gauge "gantry_info" ["version"]
@@ -127,11 +127,11 @@ catalog! {
         SWARM_NETWORK_USED_ADDRESSES: Gauge "gantry_swarm_network_used_addresses" ["network"]
             "Number of the cluster network's IPv4 addresses allocated to tasks and services";
         NETWORKS_OMITTED: Gauge "gantry_networks_omitted" []
-            "Number of networks omitted because of the limit of 1000";
+            "Number of networks omitted from the metrics (at most 1000 are reported)";
         NETWORK_INTERFACES_OMITTED: Gauge "gantry_network_interfaces_omitted" []
-            "Number of network interfaces omitted because of the limit of 1000";
+            "Number of network interfaces omitted from the metrics (at most 1000 are reported)";
         SWARM_NETWORKS_OMITTED: Gauge "gantry_swarm_networks_omitted" []
-            "Number of swarm networks omitted because of the limit of 1000";
+            "Number of swarm networks omitted from the metrics (at most 1000 are reported)";
     }
     "HTTP ingress" {
         HTTP_INGRESS_REQUESTS: Counter "gantry_http_ingress_requests" ["service", "code"]
@@ -163,7 +163,7 @@ catalog! {
         SERVICE_TASKS_RUNNING: Gauge "gantry_service_tasks_running" ["service"]
             "Number of running tasks for the service";
         SERVICES_OMITTED: Gauge "gantry_services_omitted" []
-            "Number of services omitted because of the limit of 1000";
+            "Number of services omitted from the metrics (at most 1000 are reported)";
     }
     "Jobs" {
         JOB_TROUBLE: Gauge "gantry_job_trouble" ["name", "trouble"]
