@@ -81,7 +81,7 @@ impl Demo {
             line.and_then(|line| line.strip_suffix('\n')).map(str::to_owned).ok_or(said.clone())
         })?;
         println!(
-            "The link is valid for one browser and expires in ten minutes.\nThe dashboard is at {address}"
+            "The link can be used in only one browser and expires in ten minutes.\nThe dashboard is at {address}"
         );
         Ok(())
     }

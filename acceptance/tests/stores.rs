@@ -50,7 +50,7 @@ fn to_etcd_and_back_and_no_container_notices(nodes: &Nodes) {
         refused.err
     );
     let line = format!("swarm store move {} {}", etcd.url(), etcd.access());
-    assert!(nodes.cli(2).ok(&format!("{line} --dry-run")).contains("Nothing was moved"));
+    assert!(nodes.cli(2).ok(&format!("{line} --dry-run")).contains("state was not moved"));
     assert_eq!(store(nodes, 1), "embedded");
     let told = nodes.cli(2).ok(&line);
     assert!(told.contains("Keys:       /gantry/") && told.contains("gantry swarm store key"), "{told}");
@@ -91,7 +91,7 @@ fn a_backup_brings_a_removed_service_back(nodes: &Nodes) {
         "Services that are recreated: web.",
         "Resources of kind quota",
         "admin",
-        "this turns access control off",
+        "restoring the backup turns access control off",
         "join tokens",
     ];
     assert!(parts.iter().all(|part| plan.contains(part)), "{plan}");

@@ -67,7 +67,7 @@ fn quotas(nodes: &Nodes) {
             create("db", &format!("{own} --mount source=data,target=/data,volume-opt=size=2g")),
             "storage limit is 1GiB",
         ),
-        ("service update -d --label-rm gantry.owner web".to_owned(), "counts toward the quota of shop"),
+        ("service update -d --label-rm gantry.owner web".to_owned(), "the current owner, shop, has a quota"),
     ] {
         has(&docker.fails(&line).err, &[reason]);
     }
@@ -78,7 +78,7 @@ fn quotas(nodes: &Nodes) {
         "service ps --no-trunc once",
         &["quota of shop exceeded: cpu limit is 1, with 0.5 requested and 1 in use"],
     );
-    has(&docker.fails(&create("third", own)).err, &["services limit is 2, with 2 in use"]);
+    has(&docker.fails(&create("third", own)).err, &["services limit is 2, and the owner already has 2"]);
 
     has(
         &nodes.gantry(1, &["quota", "update", "shop", "--cpu", "0.5"]).err,

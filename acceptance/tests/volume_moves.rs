@@ -143,7 +143,7 @@ fn there_and_back(nodes: &Nodes) {
     }
     let backup = nodes.docker(1).try_run(["run", "--rm", "-v", "data:/data", "sample:1", "true"]);
     assert!(
-        backup.err.contains(&format!("services use volume data on node {}", nodes.hostname(2))),
+        backup.err.contains(&format!("services use the volume data on node {}", nodes.hostname(2))),
         "{backup:?}"
     );
 }

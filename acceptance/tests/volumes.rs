@@ -210,7 +210,7 @@ fn moved(nodes: &Nodes) {
     let [store, backup] = ["store", "backup"].map(|name| nodes.path(name).display().to_string());
     nodes.cli(1).ok(&format!("swarm backup {store}"));
     let (target, bind) = (other(home), format!("volume bind -f data {}", nodes.hostname(other(home))));
-    assert!(nodes.cli(1).fails(&bind).err.contains("service db still uses it"));
+    assert!(nodes.cli(1).fails(&bind).err.contains("service db still uses the volume"));
     nodes.cli(1).ok("service scale db=0");
     let hint = format!("gantry --node {} volume", nodes.hostname(home));
     for (node, command, code) in [(target, "backup", 1), (home, "backup", 0), (target, "restore", 0)] {
@@ -315,7 +315,7 @@ fn postgres(nodes: &Nodes) {
     nodes.docker(home).ok(&format!("stop {id}"));
     check_and_write("docker stop");
     let refusal = nodes.docker(home).fails(&format!("start {id}")).err;
-    assert!(refusal.contains("its task in service db has terminated"), "{refusal}");
+    assert!(refusal.contains("service db, and that task has terminated"), "{refusal}");
     manager.ok("service rm db");
     start();
     check_and_write("removing and creating the service");
@@ -551,7 +551,7 @@ fn left_behind(fixture: &Fixture) {
     assert_eq!(fixture.exec("db", &["ls", "/data"]), "row");
 
     let said = fixture.up(&file("db"));
-    assert!(said.contains(&format!("the data remains in {volume}")), "{said}");
+    assert!(said.contains(&format!("The data remains in {volume}")), "{said}");
     let renamed = fixture.try_up(&file("pg"), &["--remove-orphans"]);
     assert!(renamed.err.contains("the data that app_db had at /data"), "{renamed:?}");
     assert!(docker.fails(&stack_deploy("pg")).err.contains("/data would become empty"));
@@ -569,7 +569,7 @@ fn unreachable(fixture: &Fixture) {
         let answer = fixture.compose(words);
         assert!(answer.code == code && answer.err.contains(&format!("node {host} is down")), "{answer:?}");
     }
-    assert!(fixture.compose(&["start"]).err.contains("it has no services"));
+    assert!(fixture.compose(&["start"]).err.contains("application has no services"));
     fixture.nodes.start_daemon(3);
     wait::until("the container is removed", WAIT_TIMEOUT, || {
         let left = fixture.nodes.docker(3).ok("ps -aq");

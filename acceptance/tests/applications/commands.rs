@@ -215,7 +215,7 @@ fn shared_renewal(bench: &Fixture) {
 ");
     bench.exec("a", &["touch", "/data/old"]);
     let refused = bench.compose(&["up", "-V", "a"]);
-    assert!(refused.code == 1 && refused.err.contains("service b mounts them"), "{refused:?}");
+    assert!(refused.code == 1 && refused.err.contains("service b also mounts those volumes"), "{refused:?}");
     assert_eq!(bench.exec("a", &["ls", "/data"]), "old");
     bench.done(&["up", "-V"]);
     bench.exec("a", &["touch", "/data/new"]);

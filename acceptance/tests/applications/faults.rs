@@ -589,7 +589,8 @@ fn external(bench: &Fixture) {
 networks: {n: {ipam: {config: [{subnet: 10.99.0.0/16}]}}}";
     let answer = bench.try_up(overlaps, &[]);
     assert!(
-        answer.code != 0 && answer.err.contains("overlaps with 10.99.7.0/24 of network lan"),
+        answer.code != 0
+            && answer.err.contains("overlaps with 10.99.7.0/24, which is a subnet of network lan"),
         "{}",
         answer.err
     );

@@ -143,7 +143,7 @@ fn rollback_hazard(bench: &Fixture) {
     assert_eq!(written(bench, "log"), "1\n1\n");
 
     let failed = bench.try_up(&with_failing_version(&file), &[]);
-    let reason = "run `gantry rollback` to restore the previous one: task: non-zero exit (3)";
+    let reason = "run `gantry rollback` to restore the previous version: task: non-zero exit (3)";
     assert!(failed.code == 1 && failed.err.contains(reason), "{failed:?}");
     assert_eq!(bench.done(&["ps", "-q"]), "");
     assert_eq!(written(bench, "log"), "1\n1\n2\n");
@@ -155,8 +155,10 @@ fn timeout(bench: &Fixture) {
     let file = with_failing_version(&deploy_version_one(bench, "restart: always"))
         + "  sick: {image: sample:1, healthcheck: {test: 'false', interval: 200ms, retries: 1}}\n";
     let failed = bench.try_up(&file, &["--wait-timeout", "10"]);
-    let expected =
-        ["service sick: it did not become healthy in time and was left running", "non-zero exit (3)"];
+    let expected = [
+        "service sick: the service did not become healthy in time and was left running",
+        "non-zero exit (3)",
+    ];
     assert!(failed.code == 1 && expected.iter().all(|part| failed.err.contains(part)), "{failed:?}");
     assert_eq!(bench.done(&["ps", "-a", "--format", "{{.State}} {{.Health}}", "sick"]), "running unhealthy");
     let service = bench.nodes.docker(1).get("services/app_db").expect("the service");

@@ -200,7 +200,7 @@ secrets: {token: {file: '${TOKEN:-./conf/token}'}}
     assert!(renamed.code != 0 && renamed.err.contains("cannot rename application app"), "{}", renamed.err);
     let word = r#"C:\new\$HOME $$ "a" 'b' # \"#;
     let waits = install(&format!("WORD={word}"));
-    let told = format!("run `gantry up` in {bare}:\n  {bare}/conf/token (secret token)");
+    let told = format!(":\n  {bare}/conf/token (secret token)\nThen run `gantry up` in {bare}.");
     assert!(waits.code != 0 && waits.err.contains(&told), "{}", waits.err);
     bench.write("bare/conf/token", "a secret");
     let gantry = |words: &str| bench.gantry().ok(&format!("compose -f {bare}/compose.yaml {words}"));

@@ -94,7 +94,7 @@ fn what_has_no_effect_is_told(bench: &Fixture) {
     }
     let dir = bench.nodes.path("mistyped");
     let mode = told(&bench.gantry(), &format!("--cache-to type=local,mode=maxx,dest={}", dir.display()));
-    assert!(mode.contains("WARNING: unknown cache mode=maxx has no effect. Use min or max."), "{mode}");
+    assert!(mode.contains("WARNING: mode=maxx has no effect: unknown cache mode. Use min or max."), "{mode}");
     let attribute = told(&bench.docker(), "-o type=image,name=told,store=false");
     assert!(attribute.contains("store=false has no effect"), "{attribute}");
 }

@@ -171,7 +171,7 @@ fn a_request_without_a_session_gets_buildkits_messages(bench: &Fixture) {
     let large = [sent, vec![0; 8 << 20]].concat();
     let unknown = ask("outputs=%5B%7B%22Type%22:%22paper%22%7D%5D", &large);
     assert!(unknown.contains(r#"unknown output type \"paper\""#), "{unknown}");
-    assert!(ask("networkmode=inner", &[]).contains("version 2 supports default, host and none"));
+    assert!(ask("networkmode=inner", &[]).contains("version 2 supports only default, host and none"));
     assert!(ask("buildid=upload-request:none", &[]).contains("is waiting for a context upload"));
 }
 

@@ -25,7 +25,7 @@ pub fn obstacles((): &()) {
     let refused = gantry.fails(&machine.line("--yes --skip nothing")).out;
     for expected in [
         "container twin: a container with this name already exists in Gantry",
-        "container passing: it runs with --rm",
+        "container passing runs with --rm",
         "volume data: a volume with this name already exists in Gantry",
         "container user: it needs volume data, which is not being migrated",
         "--skip nothing: Docker has no object with this name",
@@ -37,13 +37,17 @@ pub fn obstacles((): &()) {
     let own = gantry.fails(&format!("migrate docker --from {}", gantry.socket().display()));
     assert!(own.err.contains("served by Gantry itself"), "{}", own.err);
     let running = gantry.fails(&format!("migrate docker --data-root {}", machine.root().display()));
-    assert!(running.err.contains("is not responding; specify its socket with --from"), "{}", running.err);
+    assert!(
+        running.err.contains("is not responding. Specify that daemon's socket with --from"),
+        "{}",
+        running.err
+    );
     assert!(gantry.fails("migrate --finish --yes").err.contains("nothing has been migrated"));
     assert_eq!(machine.fingerprint(), before);
 
     machine.migrate(&format!("--yes {skip}"));
     machine.answers("http://NODE1:8080/");
-    assert!(gantry.fails(&machine.line("--yes")).err.contains("a migration is pending"));
+    assert!(gantry.fails(&machine.line("--yes")).err.contains("an earlier migration has not been finalized"));
     assert!(gantry.ok("migrate --finish --yes").contains("some objects were not migrated"));
     gantry.ok("restart sideways");
     assert_eq!(gantry.ok("exec sideways ls /far"), "file", "the volume's old path still leads to it");

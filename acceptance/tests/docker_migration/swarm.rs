@@ -38,7 +38,7 @@ pub fn services((): &()) {
     docker.ok(&format!("exec {} touch /kept/file", task()));
 
     let refused = gantry.fails(&machine.line("--yes"));
-    assert!(refused.out.contains("service once: it is a job"), "{}", refused.out);
+    assert!(refused.out.contains("service once: the service is a job"), "{}", refused.out);
     let refused = gantry.fails(&machine.line("--yes --skip once"));
     assert!(refused.err.contains("secret key cannot be read from Docker"), "{}", refused.err);
     let (code, screen) = gantry.typed(&machine.line("--yes --skip once"), "Secret key", b"hush\n");
@@ -82,5 +82,11 @@ pub fn services((): &()) {
 
     machine.stop_docker();
     let refused = gantry.fails(&format!("migrate docker --yes --data-root {}", machine.root().display()));
-    assert!(refused.out.contains("services are encrypted while Docker is stopped"), "{}", refused.out);
+    assert!(
+        refused
+            .out
+            .contains("encrypts service definitions on disk, so they cannot be read while Docker is stopped"),
+        "{}",
+        refused.out
+    );
 }

@@ -20,7 +20,10 @@ fn budget(nodes: &Nodes) {
     let first = inject(nodes, "slow", 1, "--target service=web --latency 50ms --min-healthy 2");
     assert_eq!(inject(nodes, "lossy", 1, "--target service=web --loss 1%"), first);
     fault(nodes, "create more --target service=web --pause --max all --min-healthy 3 --for 1m");
-    has(&noted(nodes, "more", 1, why_not)[0], &["web would have", "of 3 healthy", "below min-healthy 3"]);
+    has(
+        &noted(nodes, "more", 1, why_not)[0],
+        &["web would have", "of 3 members healthy", "below min-healthy=3"],
+    );
     assert_eq!(fault(nodes, "ps -q"), format!("{0}\n{0}", first[0]));
     has(&fault(nodes, "ls"), &["slow", "latency 50ms", "service=web", "running"]);
 
@@ -29,7 +32,7 @@ fn budget(nodes: &Nodes) {
     let (node, other) = all.find(|(node, id)| !name_of(*node, id).contains(&first[0])).expect("another task");
     nodes.docker(node).ok(&format!("kill {other}"));
     noted(nodes, "slow", 1, why_ended);
-    has(&noted(nodes, "slow", 1, why_not)[0], &["fault lifted from", "below min-healthy 2"]);
+    has(&noted(nodes, "slow", 1, why_not)[0], &["fault lifted from", "below min-healthy=2"]);
     assert_eq!(fault(nodes, "stop --all").lines().count(), 3);
     assert_eq!(
         (fault(nodes, "ps -q"), fault(nodes, "ls -q -f state=stopped").lines().count()),

@@ -202,7 +202,7 @@ fn as_docker_it_passes_stacks_to_the_stock_client(nodes: &Nodes) {
     let home = Home::new(nodes);
     home.write("stack.yaml", "services: {web: {image: web, command: serve}}\n");
     let alone = home.try_run("PATH=$HOME docker stack ls");
-    assert!(alone.code != 0 && alone.err.contains("install the package docker-cli"), "{alone:?}");
+    assert!(alone.code != 0 && alone.err.contains("Install the package docker-cli"), "{alone:?}");
     home.ok("ln -s stock docker.distrib");
     assert_eq!(home.ok("docker stack config -c stack.yaml"), home.ok("stock stack config -c stack.yaml"));
     // Both clients query the same daemon.

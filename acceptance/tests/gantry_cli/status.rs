@@ -37,7 +37,7 @@ fn out_of_memory(nodes: &Nodes) {
         "CRITICAL TaskFails: greedy",
         "restarts in the last 10 minutes: ",
         "non-zero exit (137): out of memory (limit 16 MiB)",
-        "its first failure: `gantry service logs --tail 50 ",
+        "the service's first failure, run `gantry service logs --tail 50 ",
     ];
     wait::until("the status names the service", WAIT_TIMEOUT, || {
         let status = nodes.gantry(1, &["status"]);

@@ -57,7 +57,7 @@ fn wanted_things(server: &Server) -> Vec<String> {
     let path = docker.inspect(&bound)["Mountpoint"].as_str().expect("a path").to_owned();
     let reasons = [
         (make("run -d", &format!("-v {path}:/data")), "it is running"),
-        (bound, "its path is mounted by a container or volume"),
+        (bound, "the volume's directory is mounted by a container or by another volume"),
         (make("run -d", ""), "it is running"),
         (paused, "it is paused"),
         // `sleep sleep` fails, so the container alternates between restarting and running.
@@ -69,8 +69,8 @@ fn wanted_things(server: &Server) -> Vec<String> {
         (giver, "another container refers to it"),
         ("renamed".to_owned(), "it has a name"),
         (image.clone(), "in use by a container"),
-        ("127.0.0.1:5999/retagged:1".to_owned(), "its tag is not known to exist in a registry"),
-        ("committed:1".to_owned(), "its tag is not known to exist in a registry"),
+        ("127.0.0.1:5999/retagged:1".to_owned(), "the image's tag is not known to exist in a registry"),
+        ("committed:1".to_owned(), "the image's tag is not known to exist in a registry"),
         ("named".to_owned(), "it has a name"),
         (linked, "its data is stored externally"),
     ];

@@ -181,7 +181,7 @@ fn refusals(nodes: &Nodes) {
     for (flags, reason) in [
         ("--mount type=volume,target=/data", "the files mounted at /data would stay"),
         ("--network host", "shares a namespace"),
-        ("--label gantry.sockets=81", "tied to its node"),
+        ("--label gantry.sockets=81", "cannot leave the task's current node"),
         (&format!("--constraint node.hostname=={}", nodes.hostname(1)), "constraints not satisfied"),
     ] {
         let web = nodes.service("web").flags(flags).create();
@@ -197,7 +197,7 @@ fn refusals(nodes: &Nodes) {
     wait::until("the fault has begun", WAIT_TIMEOUT, || {
         wait::that(!nodes.cli(1).ok("fault ps -q").is_empty(), "no")
     });
-    assert!(refusal().contains("it is being traced"));
+    assert!(refusal().contains("the container is being traced"));
     nodes.cli(1).ok("fault rm late");
     nodes.docker(from).ok(&format!("exec {old} busybox truncate -s 8000G /tmp/holes"));
     assert!(refusal().contains("including sparse regions"));

@@ -63,7 +63,7 @@ fn new_one_fails(nodes: &Nodes) {
         ("CRASH_BEFORE=ready", "the new process exited with code 3"),
         ("CRASH_BEFORE=taken", "handover failed: "),
         ("WAIT_BEFORE=ready", "the new process was not ready within 2s"),
-        ("WAIT_BEFORE=taken", "the new process did not accept the state within 1s"),
+        ("WAIT_BEFORE=taken", "the new process did not accept the state from the old process within 1s"),
     ] {
         let failures = tasks(nodes).matches(reason).count();
         begin_update(nodes, 2, &format!("--env-add {trouble}"));

@@ -92,7 +92,7 @@ fn limits((): &()) {
     stranger.write("subuid", "");
     let answer = finish(&mut stranger.daemon());
     assert!(
-        answer.code != 0 && answer.err.contains("/etc/subuid needs an entry such as tenant:"),
+        answer.code != 0 && answer.err.contains("Add an entry such as tenant:100000:65536 to /etc/subuid"),
         "{}",
         answer.err
     );

@@ -55,7 +55,7 @@ fn remapped((): &()) {
     machine.write("app/Dockerfile", "FROM sample:1\nRUN true\n");
     let built = machine
         .try_sh(&format!("bin/gantry -H unix://{} build --network host app", docker.socket().display()));
-    assert!(built.code != 0 && built.err.contains("build without it"), "{built:?}");
+    assert!(built.code != 0 && built.err.contains("For a build, remove the conflicting option"), "{built:?}");
     machine.stop("KILL");
     machine.start();
     assert_eq!(machine.exec("web", "awk '{print $2}' /proc/self/uid_map"), "200000");
@@ -168,7 +168,7 @@ fn private((): &()) {
 fn lacking((): &()) {
     let answer = finish(&mut Machine::new(Owner::Root, "--userns-remap stranger").daemon());
     assert!(
-        answer.code != 0 && answer.err.contains("/etc/subuid needs an entry such as stranger:"),
+        answer.code != 0 && answer.err.contains("Add an entry such as stranger:100000:65536 to /etc/subuid"),
         "{}",
         answer.err
     );

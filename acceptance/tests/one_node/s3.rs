@@ -145,7 +145,11 @@ fn a_backup_keeps_owners_modes_and_attributes(nodes: &Nodes) {
     }
 
     within(nodes, "copy", "echo later > later");
-    assert!(cli.fails(&format!("volume restore copy {file}")).err.contains("use --force to replace"));
+    assert!(
+        cli.fails(&format!("volume restore copy {file}"))
+            .err
+            .contains("contents with the backup, use --force")
+    );
     docker.ok(&format!("run -d --name user -v copy:/v {IMAGE}"));
     assert!(cli.fails(&format!("volume restore -f copy {file}")).err.contains("it is in use"));
     assert!(

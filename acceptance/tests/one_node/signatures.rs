@@ -45,13 +45,14 @@ fn signatures_of_cosign(_: &Nodes) {
     fixture.needs(json!([{"authority": "chain.crt", "identity": "anna@example.test"}]));
     fixture.verify(&bundled);
     fixture.needs(json!([{"authority": "root.crt", "identity": "bert@example.test"}]));
-    fixture.is_refused(&tagged, "its certificate was issued to");
+    fixture.is_refused(&tagged, "the signing certificate was issued to");
     fixture.needs(json!([{"authority": "bert.crt"}]));
     fixture.is_refused(&tagged, "its certificate is not trusted");
     let both =
         [json!({"authority": "root.crt", "identity": "anna@example.test"}), json!({"key": "anna.pub"})];
     fixture.policy(json!([{"images": "*", "needs": "all", "signers": both}]));
-    fixture.is_refused(&tagged, "matches anna.pub, but its key is already counted for another signer");
+    fixture
+        .is_refused(&tagged, "matches anna.pub, but the signing key is already counted for another signer. Each signer needs a distinct key");
 
     fixture.needs(json!([{"key": "anna.pub"}]));
     fixture.nodes.docker(1).ok(&format!("pull --all-tags {}", fixture.name("tagged")));
@@ -60,7 +61,7 @@ fn signatures_of_cosign(_: &Nodes) {
     let place =
         |tag: &str| format!("tagged/manifests/{}.sig", fixture.digest("tagged", tag).replace(':', "-"));
     fixture.put(&place("other"), &fixture.get(&place("1")));
-    fixture.is_refused(&other, "a signature is for a different image");
+    fixture.is_refused(&other, "found a signature for a different image");
 
     // A platform manifest's signature is valid in any index, but only for that platform.
     let entry = |tag: &str, architecture: &str| {
@@ -104,7 +105,7 @@ fn signatures_of_notation(_: &Nodes) {
         fixture.needs(json!([anna]));
         assert!(fixture.verify(&image).ends_with(&format!("Signed by root.crt (notation {shown})")));
         fixture.needs(json!([{"authority": "root.crt", "subject": {"CN": "anna", "O": "others"}}]));
-        fixture.is_refused(&image, "its certificate was issued to");
+        fixture.is_refused(&image, "the signing certificate was issued to");
 
         fixture.policy(json!([{"images": "*", "needs": "all", "signers": [anna, rsa]}]));
         fixture.is_refused(&image, "needs a signature by notation/localkeys/rsa.crt;");

@@ -95,7 +95,7 @@ fn faults_of_the_driver(_: &()) {
         (
             "NetworkDriver.CreateEndpoint",
             r#"{"Interface":{"Address":"9.9.9.9/8"}}"#,
-            "plugin changed the address",
+            "plugin changed the endpoint's IP address",
         ),
     ] {
         let _fault = wire.fault(method, fault);

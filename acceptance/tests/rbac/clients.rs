@@ -387,7 +387,7 @@ fn foreign_config(site: &Fixture) {
     a.ok("config rm page");
     has(&site.cli(1).fails("rollback -p blog 1").err, &["its config page was removed", "gantry up"]);
     b.ok("config create page /etc/passwd");
-    has(&site.cli(1).fails("rollback -p blog 1").err, &["replaced by one with a different owner"]);
+    has(&site.cli(1).fails("rollback -p blog 1").err, &["recreated with a different owner"]);
     a.ok("down -p blog");
 }
 

@@ -159,7 +159,7 @@ fn a_link_to_the_dashboard_is_worth_what_its_maker_is(site: &Fixture) {
     answers(
         &paula.dashboard("POST", "/api/here/volumes/create", &json!({})),
         403,
-        "The token's scope does not include it",
+        "The token's scope does not include this permission",
     );
     site.cli(1).ok(&format!("token rm {}", narrow.split('_').nth(1).expect("an id")));
     answers(&paula.get(WHOAMI), 401, "was revoked");

@@ -385,7 +385,10 @@ fn labels(site: &Fixture) {
     }
     refused(&a, "config create -l gantry.fault=1 f /etc/passwd", "create,kind=setting");
     for label in ["com.docker.swarm.task.id=x", "gantry.task.folder=store"] {
-        has(&a.fails(&format!("create -l {label} {IMAGE}")).err, &["is reserved for task containers"]);
+        has(
+            &a.fails(&format!("create -l {label} {IMAGE}")).err,
+            &["is reserved for containers that run a service's tasks"],
+        );
         Image::new(&image::server_rootfs()).change(&format!("LABEL {label}")).import(&a, "sly");
         let made = a.ok("create sly /sample-server");
         assert_eq!(a.inspect(&made)["Config"]["Labels"], json!({"team": "a"}));
@@ -426,7 +429,10 @@ fn sockets(site: &Fixture) {
     // A user's socket has the intersection of the user's and the socket's permissions, and is removed with
     // the user.
     let carol = site.user("carol", "viewer,label=team=a create,kind=socket");
-    has(&carol.fails("socket create hers --only read").err, &["through a socket; log in first"]);
+    has(
+        &carol.fails("socket create hers --only read").err,
+        &["through a socket. To manage sockets, log in first"],
+    );
     let carol = site.cli(1).with("DOCKER_CONFIG", site.path("carol").to_string_lossy());
     succeeds(
         &carol.with_input("login --cluster -u carol --password-stdin", crate::rbac::PASSWORD.as_bytes()),

@@ -180,7 +180,7 @@ fn a_provider_takes_no_user_over(site: &Fixture) {
     for name in ["admin", "Admin", "carol"] {
         answers(&log_in("corp", person("2", name)), 403, "belongs to another user");
     }
-    answers(&log_in("corp", person("2", "root")), 403, "the nodes' root account");
+    answers(&log_in("corp", person("2", "root")), 403, "the root account on each node");
     answers(&log_in("corp", person("2", "boss@corp.example")), 403, "not verified");
     cli.ok(&format!("provider create other {} --client-id public", provider.flags()));
     answers(&log_in("other", person("1", "carol")), 403, "belongs to another user");

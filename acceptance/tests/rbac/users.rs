@@ -95,7 +95,7 @@ fn sessions(site: &Fixture) {
     has(&root.fails("role rm restarter").err, &["role restarter: it is still granted to group shop"]);
     has(
         &root.fails("user update alice --grant-rm viewer").err,
-        &["cannot remove grant viewer: not assigned"],
+        &["cannot remove grant viewer because that grant is not assigned"],
     );
     site.docker(2).ok(&format!("create --name own -l team=a {IMAGE}"));
     site.docker(2).ok(&format!("create --name other {IMAGE}"));
@@ -119,7 +119,7 @@ fn sessions(site: &Fixture) {
 
     // A token cannot create further tokens or exceed its scope.
     let narrow = site.cli(2).with("GANTRY_TOKEN", alice.ok("token create --only read --expires 1h"));
-    has(&narrow.fails("stop own").err, &["The token's scope does not include it"]);
+    has(&narrow.fails("stop own").err, &["The token's scope does not include this permission"]);
     has(&narrow.fails("token create").err, &["cannot create a token"]);
     assert_eq!(alice.ok("token ls -q").lines().count(), 3);
     assert_eq!(narrow.ok("token ls -q").lines().count(), 1);

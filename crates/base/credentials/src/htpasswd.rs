@@ -14,22 +14,22 @@ use std::sync::Arc;
 use subtle::ConstantTimeEq;
 use tokio::sync::Semaphore;
 
-/// Maximum number of passwords that one [`Users`] hashes concurrently. bcrypt is slow by design, and a
-/// brute-force attack must not occupy every CPU.
+/// Maximum number of concurrent password hash computations per [`Users`] value. bcrypt is slow by design, so
+/// without a limit a brute-force attack could occupy every CPU.
 const HASH_CONCURRENCY: usize = 2;
 
-/// Maximum password length in bytes. APR1 hashes the password almost 2,000 times, and `htpasswd` itself
-/// accepts only 255 bytes.
+/// Maximum password length in bytes. The limit bounds the cost of APR1, which hashes the password almost
+/// 2,000 times. For comparison, `htpasswd` accepts only 255 bytes.
 const MAX_PASSWORD_LEN: usize = 1024;
 
-/// A line that is not a valid [`Entry`].
+/// An error parsing an `htpasswd` line as an [`Entry`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
     /// The line has no colon, or the username is empty.
-    #[error("invalid user entry: expected name:hash (see htpasswd -nB NAME)")]
+    #[error("invalid user entry: expected name:hash. To generate an entry, run `htpasswd -nB NAME`")]
     Syntax,
     /// The given user's password hash has an unsupported format.
-    #[error("the password of {0:?} is not hashed in a supported htpasswd format")]
+    #[error("the password of user {0:?} is not hashed in a supported htpasswd format")]
     Hash(String),
 }
 
@@ -61,8 +61,8 @@ impl FromStr for Entry {
 /// An immutable set of users, collected from [entries](Entry). If a name occurs twice, the last entry wins.
 pub struct Users {
     hashes: BTreeMap<String, Hash>,
-    /// For each user, a salted digest of the last correct password. HTTP clients send the password with every
-    /// request, and must not wait for bcrypt each time.
+    /// Cache of each user's last correct password, stored as a salted digest. HTTP clients send the password
+    /// with every request, and the cache avoids running bcrypt each time.
     verified: Mutex<BTreeMap<String, ring::digest::Digest>>,
     permits: Arc<Semaphore>,
 }
@@ -99,11 +99,12 @@ impl Users {
         self.hashes.contains_key(name)
     }
 
-    /// Returns whether the user exists and has this password. Hashing runs on Tokio's blocking threads.
-    /// A password of more than 1,024 bytes is always wrong.
+    /// Returns whether the user exists and `password` is correct. Hashing runs on Tokio's blocking threads.
+    /// Passwords longer than 1,024 bytes are always rejected.
     ///
-    /// An unknown name is checked against another user's hash, so the response time does not reveal which
-    /// names exist, provided that all hashes have the same format and cost.
+    /// For an unknown user, the password is checked against another user's hash, so that the response time
+    /// does not reveal which users exist. This protection requires all hashes to have the same format and
+    /// cost.
     pub async fn verify(&self, name: &str, password: &str) -> bool {
         if password.len() > MAX_PASSWORD_LEN {
             return false;

@@ -1,7 +1,8 @@
 //! Verification of JSON Web Tokens (RFC 7519) that are signed with a public key algorithm (RFC 7518, RFC
 //! 8037).
 //!
-//! The key decides which algorithms are allowed. `none` and the HMAC algorithms never are.
+//! The verification key determines which algorithms are allowed. The `none` algorithm and the HMAC algorithms
+//! are always rejected.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -13,7 +14,8 @@ use x509_parser::x509::SubjectPublicKeyInfo;
 /// Allowed clock skew between the issuer and this host, in seconds.
 pub const LEEWAY_SECS: f64 = 60.0;
 
-/// Maximum number of JWK set keys to try per token. Bounded because the set comes from a remote server.
+/// Maximum number of keys to try when verifying a token against a JWK set. The set comes from a remote
+/// server, so it could contain any number of keys.
 const MAX_JWKS_ATTEMPTS: usize = 32;
 
 /// The payload of a token.
@@ -39,7 +41,7 @@ pub enum JwtError {
     NotYetValid,
 }
 
-/// The registered claims that a token must have.
+/// The expected values for validating a token's issuer, audience and validity period.
 #[derive(Debug, Clone, Copy)]
 pub struct Expected<'a> {
     /// The expected `iss` claim.
@@ -122,7 +124,8 @@ pub struct PublicKey {
 }
 
 impl PublicKey {
-    /// Reads a DER `SubjectPublicKeyInfo` (RFC 5280). Returns `None` if it is malformed or of another type.
+    /// Parses a DER `SubjectPublicKeyInfo` (RFC 5280). Returns `None` if the input is malformed or the key
+    /// type is unsupported.
     pub fn from_spki(der: &[u8]) -> Option<Self> {
         let (_, info) = SubjectPublicKeyInfo::from_der(der).ok()?;
         let bytes = info.subject_public_key.data.to_vec();
@@ -172,8 +175,8 @@ enum Material {
 }
 
 impl Material {
-    /// Creates an RSA key, stripping the leading zero (sign) byte that DER and some providers add and that
-    /// ring rejects.
+    /// Creates an RSA key, stripping leading zero bytes from `modulus` and `exponent`. DER and some providers
+    /// add a leading zero as a sign byte, but the `ring` crate rejects numbers that start with zero.
     fn rsa(modulus: &[u8], exponent: &[u8]) -> Self {
         let unsigned = |number: &[u8]| number.iter().copied().skip_while(|byte| *byte == 0).collect();
         Self::Rsa { n: unsigned(modulus), e: unsigned(exponent) }

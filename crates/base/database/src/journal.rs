@@ -1,8 +1,9 @@
 //! An append-only journal of changes that are not yet committed to the database.
 //!
-//! Syncing files often takes longer than creating them. Journal lines are not synced either, but they are in
-//! the page cache and so survive a process crash. After a host crash, the files that they refer to may be
-//! incomplete, so lines are replayed only within the same boot.
+//! The journal lets callers record new files without waiting for `fsync`, which often takes longer than
+//! creating the files. The journal itself is not synced, but its lines are in the page cache and so survive a
+//! process crash. Lines are replayed only within the same boot, because a host crash can leave the recorded
+//! files incomplete.
 
 use parking_lot::Mutex;
 use std::fs::{self, File};
@@ -23,8 +24,8 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Opens or creates the journal and returns the lines left by a previous process during this boot. They
-    /// remain in the file until [`Journal::restart`].
+    /// Opens or creates the journal and returns the lines that a previous process wrote since the last
+    /// reboot. The lines remain in the file until [`Journal::restart`] is called.
     ///
     /// # Errors
     ///
@@ -58,8 +59,9 @@ impl Journal {
         written
     }
 
-    /// Replaces the journal's contents with `lines`, once all other lines have been committed to the
-    /// database. Passing no lines needs no free disk space.
+    /// Replaces the journal's contents with `lines`. Every existing line that is not in `lines` is discarded,
+    /// so the caller must first commit those lines to the database. If `lines` is empty, the call works even
+    /// on a full disk.
     ///
     /// # Errors
     ///

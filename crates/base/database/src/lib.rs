@@ -61,9 +61,9 @@ pub struct Database {
 
 #[derive(Default)]
 struct State {
-    /// `None` if the file could not be reopened after a failure.
+    /// The open database, or `None` if the file could not be reopened after a failure.
     database: Option<redb::Database>,
-    /// Length of the file when its blocks were last allocated.
+    /// Size of the file, in bytes, at the time of the last preallocation.
     allocated: u64,
 }
 
@@ -148,19 +148,21 @@ impl Database {
         Ok(state.database.insert(database))
     }
 
-    /// Reopens the file. This is cheap, so it runs after every failure, even if redb could have recovered.
+    /// Closes and reopens the database. This is called after every failure. redb could recover from some
+    /// failures without being reopened, but reopening is cheap.
     fn open_again(&self, state: &mut State) {
         // Release the file lock before reopening.
         drop(state.database.take());
         match (self.open)() {
             Ok(database) => state.database = Some(database),
             Err(error) => {
-                tracing::warn!(file = %self.path.display(), %error, "failed to reopen the database; retrying on the next request");
+                tracing::warn!(file = %self.path.display(), %error, "failed to reopen the database. The next request will try to open the database again");
             }
         }
     }
 
-    /// Preallocates blocks for the file and its next growth step, because redb extends the file sparsely.
+    /// Reserves disk blocks for the current file and for the space that redb will add when it next grows the
+    /// file. redb creates a sparse file, so it does not reserve the blocks itself.
     fn allocate(&self, state: &mut State) {
         let done = || -> std::io::Result<u64> {
             let length = std::fs::metadata(&self.path)?.len();

@@ -1,5 +1,5 @@
-//! Message framing: a four-byte big-endian length followed by JSON. File descriptors are attached to the
-//! length.
+//! Message framing: a four-byte big-endian length followed by JSON. File descriptors are sent as ancillary
+//! data with the length prefix.
 
 use rustix::fd::{BorrowedFd, OwnedFd};
 use rustix::net::{
@@ -13,7 +13,8 @@ use std::os::unix::net::UnixStream;
 
 const MAX_MESSAGE_BYTES: usize = 256 << 20;
 
-/// Control requests that every helper handles. A service's own requests must not serialize to the same JSON.
+/// Control requests that every helper handles. A service's own requests must not serialize to the same JSON
+/// as a control request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Control {
     /// Requests the helper's version and PID.
@@ -72,7 +73,9 @@ pub(crate) fn receive(mut stream: &UnixStream) -> io::Result<Option<(Vec<u8>, Ve
     stream.read_exact(&mut length[got.bytes..])?;
     let length = u32::from_be_bytes(length) as usize;
     if length > MAX_MESSAGE_BYTES {
-        return Err(io::Error::other(format!("a message of {length} bytes is too long")));
+        return Err(io::Error::other(format!(
+            "a message of {length} bytes is too long for the helper protocol"
+        )));
     }
     let mut body = vec![0; length];
     stream.read_exact(&mut body)?;

@@ -31,8 +31,8 @@ pub use supervisor::{Supervisor, watch};
 pub struct Identity {
     /// The helper's name, also used to name its socket and log file.
     pub name: &'static str,
-    /// Version of the helper's protocol and behavior. The supervisor replaces a process whose version
-    /// differs.
+    /// Version of the helper's protocol and behavior. If a running helper reports a different version, the
+    /// supervisor replaces that helper.
     pub version: &'static str,
 }
 

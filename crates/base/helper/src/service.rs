@@ -31,7 +31,7 @@ pub trait Service: Send + Sync + 'static {
     /// Handles a request and any file descriptors sent with it.
     fn answer(&self, request: Self::Request, fds: Vec<OwnedFd>) -> Self::Reply;
 
-    /// Returns whether the service has no work, which allows the helper to exit.
+    /// Returns whether the service currently has no work. An idle helper may exit.
     fn is_idle(&self) -> bool;
 }
 
@@ -101,10 +101,14 @@ pub fn serve<S: Service>(identity: Identity, dir: &Path, service: Arc<S>) -> Res
 }
 
 impl<S: Service> Server<S> {
-    /// Blocks until the helper should exit, then removes the socket file if it still owns it.
+    /// Blocks until the helper should exit, then removes the helper's socket file. If another process has
+    /// replaced the socket file, the new file is kept.
     ///
-    /// Returns when the daemon requests an exit, when the socket file is removed or replaced, or after 20
-    /// seconds with no work and no daemon connected.
+    /// The helper should exit in any of these cases:
+    ///
+    /// - The daemon requests an exit.
+    /// - The socket file is removed or replaced.
+    /// - The helper has had no work and no daemon connection for 20 seconds.
     pub fn until_unneeded(self) {
         let mut idle_since = Instant::now();
         while self.ended.recv_timeout(IDLE_CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {

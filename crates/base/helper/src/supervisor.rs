@@ -34,8 +34,8 @@ impl Supervisor {
         Self { identity, command, dir: dir.into(), stream: Mutex::default() }
     }
 
-    /// Connects to a running helper of the expected version, or starts one. `spawn` launches the command,
-    /// which lets the caller choose its namespaces, for example.
+    /// Connects to a running helper of the expected version, or starts a new helper. The `spawn` callback
+    /// launches the process, so the caller can control details such as the helper's namespaces.
     ///
     /// # Errors
     ///
@@ -50,7 +50,8 @@ impl Supervisor {
                     helper,
                     version,
                     pid,
-                    "replacing a helper process that has a different version"
+                    "replacing the running helper process because its version differs from the expected \
+                     version"
                 );
                 // If this request is lost, the old helper exits once it sees that its socket was replaced.
                 self.end();
@@ -80,7 +81,7 @@ impl Supervisor {
             if begun.elapsed() > RESPONSE_TIMEOUT {
                 break Err(failed("connect")(io::Error::new(
                     io::ErrorKind::TimedOut,
-                    "timed out waiting for the helper process to listen",
+                    "timed out waiting for the helper process to start accepting connections",
                 )));
             }
             std::thread::sleep(Duration::from_millis(2));
@@ -98,8 +99,8 @@ impl Supervisor {
         Ok(command)
     }
 
-    /// Connects to the running helper, if any, and returns its version and PID. Kills an unresponsive helper,
-    /// because it may hold resources that its successor needs.
+    /// If a helper is running, connects to it and returns its version and PID. A helper that does not respond
+    /// is killed, because it may hold resources that the replacement helper needs.
     fn reach(&self) -> Option<(String, u32)> {
         let stream = UnixStream::connect(self.dir.join(self.identity.socket())).ok();
         let listener = stream.as_ref().and_then(|stream| rustix::net::sockopt::socket_peercred(stream).ok());
@@ -127,7 +128,8 @@ impl Supervisor {
         self.reach().map(|(_, pid)| pid)
     }
 
-    /// Returns the PID of a running helper that [`Self::start`] would replace.
+    /// Returns the PID of the running helper if its version differs from the expected version.
+    /// [`Self::start`] replaces such a helper.
     pub fn find_outdated(&self) -> Option<u32> {
         self.reach().filter(|(version, _)| version != self.identity.version).map(|(_, pid)| pid)
     }
@@ -137,8 +139,8 @@ impl Supervisor {
         self.ask::<_, ControlReply>(&Control::Hello, &[]).is_ok()
     }
 
-    /// Requests that the helper exit, and disconnects. An unresponsive helper exits when its directory is
-    /// removed.
+    /// Sends an exit request to the helper and disconnects. If the helper misses the request, it still exits
+    /// later, when its directory is removed.
     pub fn end(&self) {
         let _ = self.ask::<_, ControlReply>(&Control::End, &[]);
         *self.stream.lock() = None;
@@ -173,8 +175,8 @@ impl Supervisor {
     }
 }
 
-/// Probes a helper from a background thread until `owner` is dropped, and calls `restart` whenever it does
-/// not respond.
+/// Starts a background thread that probes the helper and calls `restart` whenever a probe gets no response.
+/// The thread runs until `owner` is dropped.
 pub fn watch<O: Send + Sync + 'static>(
     owner: Weak<O>,
     supervisor: Arc<Supervisor>,

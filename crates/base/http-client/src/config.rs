@@ -15,8 +15,8 @@ const CERT_DIRS: [&str; 2] = ["/etc/gantry/certs.d", "/etc/docker/certs.d"];
 pub struct Config {
     /// Hosts whose certificate is not verified.
     pub insecure: InsecureHosts,
-    /// Directories with a subdirectory `HOST[:PORT]` per server, which holds its CA certificates (`*.crt`)
-    /// and the client certificate (`NAME.cert` and `NAME.key`).
+    /// Directories to search for per-server certificates. Each server has a `HOST[:PORT]` subdirectory with
+    /// CA certificates (`*.crt`) and a client certificate (`NAME.cert` and `NAME.key`).
     pub cert_dirs: Vec<PathBuf>,
     /// CA certificates that are trusted for all hosts.
     pub extra_roots: Vec<CertificateDer<'static>>,
@@ -48,8 +48,8 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Returns how connections to `host[:port]` are protected. As in Docker, loopback counts as insecure,
-    /// unless a CA is configured for it.
+    /// Returns the transport security to use for `host[:port]`. If the host is a loopback host and no CA is
+    /// configured for it, its certificate is not verified. This matches Docker.
     pub fn security(&self, host: &str) -> Security {
         let has_ca = || !self.extra_roots.is_empty() || tls::has_authority(&self.cert_dirs, host);
         if self.insecure.names(host) || (is_loopback(host) && !has_ca()) {
@@ -67,7 +67,8 @@ pub struct Timeouts {
     pub connect: Duration,
     /// Timeout for receiving the response headers.
     pub response: Duration,
-    /// Timeout for an upload that makes no progress, and for the response that follows an upload.
+    /// Maximum time that an upload may make no progress. After the upload completes, the same timeout applies
+    /// to waiting for the response.
     pub upload: Duration,
 }
 
@@ -83,7 +84,8 @@ impl Default for Timeouts {
 pub enum Security {
     /// TLS with a valid certificate.
     Verified,
-    /// TLS with any certificate, or plain HTTP if the server has no TLS.
+    /// Uses TLS without verifying the server's certificate. If the server does not support TLS, falls back to
+    /// plain HTTP.
     Unverified,
     /// Plain HTTP.
     Plain,

@@ -36,7 +36,7 @@ pub enum ConnectError {
     #[error(transparent)]
     Reach(Arc<io::Error>),
     /// The host resolves to a local or private address, and only public addresses are allowed.
-    #[error("{0} is a local or private network address")]
+    #[error("{0} is a local or private network address, and only public addresses are allowed")]
     NotPublic(String),
     /// The proxy is unreachable.
     #[error("failed to connect to proxy {proxy}")]
@@ -69,8 +69,8 @@ pub enum ConnectError {
     },
     /// The server does not speak TLS.
     #[error(
-        "{host} sent a response that is not TLS; to use a registry without TLS, add it to the daemon's \
-         insecure registries (--insecure-registry {host})"
+        "{host} did not respond with TLS. If this registry uses plain HTTP, add the registry to the \
+         daemon's insecure registries (--insecure-registry {host})"
     )]
     NotTls {
         /// The server, as `host[:port]`.
@@ -81,8 +81,8 @@ pub enum ConnectError {
     },
     /// The server's certificate is signed by an untrusted CA.
     #[error(
-        "failed to verify the certificate of {host}: certificate signed by unknown authority (save the CA \
-         certificate as /etc/gantry/certs.d/{host}/ca.crt)"
+        "failed to verify the certificate of {host}: certificate signed by unknown authority. To trust the \
+         authority, save the CA certificate as /etc/gantry/certs.d/{host}/ca.crt"
     )]
     Authority {
         /// The server, as `host[:port]`.
@@ -91,8 +91,8 @@ pub enum ConnectError {
         #[source]
         source: Arc<io::Error>,
     },
-    /// The handshake failed for another reason, such as a hostname mismatch, an expired certificate or
-    /// rejection by the server.
+    /// The TLS handshake failed for a reason that has no dedicated variant. Examples are a hostname mismatch,
+    /// an expired certificate and a rejection by the server.
     #[error("TLS handshake with {host} failed")]
     Handshake {
         /// The server, as `host[:port]`.
@@ -125,7 +125,7 @@ impl ConnectError {
         }
     }
 
-    /// Returns the TLS error, if the handshake failed for a reason other than the network.
+    /// If the handshake failed because of a TLS error, returns that error. Returns `None` for network errors.
     pub fn tls_error(&self) -> Option<&rustls::Error> {
         match self {
             Self::NotTls { source, .. } | Self::Authority { source, .. } | Self::Handshake { source, .. } => {
@@ -157,24 +157,26 @@ fn tls_cause(error: &io::Error) -> Option<&rustls::Error> {
 
 type Result<T> = std::result::Result<T, ConnectError>;
 
-/// Opens connections for a single server's transport.
+/// Opens the connections of one `Transport`.
 pub(crate) struct Connector {
     config: Config,
     endpoint: Endpoint,
     /// TLS configuration for the endpoint itself.
     own: OnceLock<Arc<ClientConfig>>,
-    /// TLS configuration for token servers and storage backends that the registry refers to. Omits the client
-    /// certificate.
+    /// TLS configuration for servers other than the endpoint, such as a registry's token server or storage
+    /// backend. These servers do not receive the client certificate.
     others: OnceLock<Arc<ClientConfig>>,
-    /// Like `others`, for hosts that are themselves insecure registries.
+    /// TLS configuration for servers that are not the endpoint and are configured as insecure registries. For
+    /// those servers, it replaces `others`.
     insecure: OnceLock<Arc<ClientConfig>>,
     /// The most recent TLS error received after a completed handshake.
     late: LateTlsError,
 }
 
-/// A TLS error received after the handshake. In TLS 1.3 the client completes the handshake before the server
-/// verifies the client certificate, so a rejection arrives later, and hyper reports it only as a closed
-/// connection.
+/// A shared slot for a TLS error that arrives after the handshake.
+///
+/// In TLS 1.3, the client completes the handshake before the server verifies the client certificate. A
+/// rejection therefore arrives later, and hyper reports it only as a closed connection.
 type LateTlsError = Arc<Mutex<Option<ConnectError>>>;
 
 /// The destination of a connection.
@@ -205,13 +207,14 @@ impl Connector {
         Connector { config, endpoint, own, others, insecure, late }
     }
 
-    /// Takes the TLS error with which the server rejected a connection after the handshake, if any.
+    /// If the server rejected a connection after the TLS handshake, returns the resulting error. Each error
+    /// is returned only once.
     pub fn late_tls_error(&self) -> Option<ConnectError> {
         self.late.lock().take()
     }
 
-    /// Returns the `Proxy-Authorization` value for a plain HTTP request to `uri`, if its proxy has
-    /// credentials.
+    /// If `uri` uses plain HTTP and is reached through a proxy with credentials, returns the value for the
+    /// `Proxy-Authorization` header.
     pub fn plain_proxy(&self, uri: &Uri) -> Option<HeaderValue> {
         let target = Target::from_uri(uri).ok().filter(|target| !target.tls)?;
         self.config.proxies.choose(false, target.host, target.port)?.authorization.clone()
@@ -277,7 +280,8 @@ impl Connector {
         self.tcp(host, &self.resolve(host, port).await?).await
     }
 
-    /// Tries the addresses in order, splitting the timeout so that one unreachable address cannot use it up.
+    /// Tries to connect to each address in order. Each address gets an equal share of the connect timeout, so
+    /// that one unreachable address cannot use up the whole timeout.
     async fn tcp(&self, host: &str, addresses: &[SocketAddr]) -> Result<TcpStream> {
         let limit = self.config.timeouts.connect;
         let share = limit / u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
@@ -420,7 +424,8 @@ pub(crate) struct Stream {
     io: Box<dyn Io>,
     /// Whether requests are sent to a proxy and therefore need an absolute URL.
     proxied: bool,
-    /// The server's name and the slot for a post-handshake TLS error. `None` without TLS.
+    /// For a TLS connection, the server's name and a shared error slot. If a TLS error arrives after the
+    /// handshake, the error is stored in the slot. `None` if the connection does not use TLS.
     refusal: Option<(String, LateTlsError)>,
 }
 

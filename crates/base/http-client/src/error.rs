@@ -7,7 +7,8 @@ use std::time::Duration;
 /// The result of a request.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// A failed request. URLs omit the user information and query, which may contain secrets.
+/// An error from an HTTP request. URLs in errors omit the userinfo and query string, which may contain
+/// secrets.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No connection could be established.

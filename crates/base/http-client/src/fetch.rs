@@ -182,7 +182,7 @@ async fn follow(address: &str, mut headers: HeaderMap, config: &Config) -> Resul
         let next = answer.headers().get(LOCATION).and_then(|value| value.to_str().ok());
         let next = resolve_url(next.ok_or_else(|| wrong("no Location header"))?, &url)?;
         if url.starts_with("https://") && next.starts_with("http://") {
-            return Err(wrong("redirect from https to http"));
+            return Err(wrong("refusing to follow a redirect from https to http"));
         }
         if next.parse::<Uri>().ok().and_then(|uri| Some(uri.authority()?.as_str() == host)) != Some(true) {
             headers.remove(http::header::AUTHORIZATION);
@@ -192,8 +192,8 @@ async fn follow(address: &str, mut headers: HeaderMap, config: &Config) -> Resul
     Err(Error::invalid(&url, "too many redirects"))
 }
 
-/// Splits `user:password` off an HTTP or HTTPS URL, returning the remaining URL and a Basic `Authorization`
-/// value (RFC 7617). URLs with other schemes are returned unchanged.
+/// Extracts `user:password` from an HTTP or HTTPS URL. Returns the URL without the credentials, and the
+/// credentials as a Basic `Authorization` value (RFC 7617). URLs with other schemes are returned unchanged.
 pub fn split_login(address: &str) -> (String, Option<String>) {
     let split = || {
         let (scheme, rest) =

@@ -12,7 +12,7 @@ pub struct InsecureHosts {
 }
 
 impl InsecureHosts {
-    /// Accepts entries of the form `host`, `host:port` or `address/prefix`, as in Docker's
+    /// Creates the set from entries of the form `host`, `host:port` or `address/prefix`, as in Docker's
     /// `insecure-registries`.
     pub fn new<S: AsRef<str>>(entries: impl IntoIterator<Item = S>) -> InsecureHosts {
         let mut registries = InsecureHosts::default();

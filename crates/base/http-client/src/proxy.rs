@@ -53,7 +53,8 @@ enum NoProxyRule {
     Everything,
     Network(IpNet),
     Address(IpAddr, Option<u16>),
-    /// A domain name without its leading dot. With `below_only`, only subdomains match.
+    /// A domain that is contacted without the proxy. `name` has no leading dot. If `below_only` is set, the
+    /// subdomains match but the domain itself does not.
     Domain {
         name: String,
         port: Option<u16>,
@@ -75,8 +76,8 @@ impl Proxies {
         })
     }
 
-    /// Looks up the proxy environment variables with `variable`, preferring the uppercase names to the
-    /// lowercase ones.
+    /// Reads the proxy settings from the environment, calling `variable` to look up each name. If a variable
+    /// is set in both uppercase and lowercase, the uppercase variable is used.
     ///
     /// # Errors
     ///

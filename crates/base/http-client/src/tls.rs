@@ -90,8 +90,9 @@ struct ClientIdentity {
 }
 
 impl Trust {
-    /// Trusts `authorities`, or the system CA certificates if `None`. Skips certificates that are not valid
-    /// trust anchors, which are common in CA bundles.
+    /// Creates a configuration that trusts the CA certificates in `authorities`. If `authorities` is `None`,
+    /// the system CA certificates are trusted instead. CA bundles often contain certificates that are not
+    /// valid trust anchors, so such certificates are skipped.
     pub fn new(authorities: Option<Vec<CertificateDer<'static>>>) -> Trust {
         let roots = if authorities.is_some() { RootCertStore::empty() } else { native_roots().clone() };
         let mut trust = Trust { private: Vec::new(), roots, own: None };
@@ -104,8 +105,12 @@ impl Trust {
         Trust { own: Some(ClientIdentity { chain, key, path: None }), ..self }
     }
 
-    /// Reads Docker's `certs.d` layout: in `DIR/HOST`, `*.crt` are CA certificates, and `NAME.cert` with
-    /// `NAME.key` is the client certificate.
+    /// Loads a host's certificates from directories in Docker's `certs.d` layout. Each `DIR/HOST` directory
+    /// may contain:
+    ///
+    /// - `*.crt`: CA certificates.
+    /// - `NAME.cert`: the client certificate.
+    /// - `NAME.key`: the client's private key.
     pub(crate) fn for_host(
         dirs: &[PathBuf],
         host: &str,
@@ -143,8 +148,8 @@ impl Trust {
         self.private.extend(authorities);
     }
 
-    /// Builds a client configuration that verifies the server. If `present_identity` is set, it presents the
-    /// client certificate, if any.
+    /// Builds a client configuration that verifies the server's certificate. If `present_identity` is set and
+    /// a client certificate is configured, the client presents that certificate.
     ///
     /// # Errors
     ///
@@ -263,9 +268,11 @@ fn native_roots() -> &'static RootCertStore {
     })
 }
 
-/// A verifier that also accepts a server certificate that is itself one of the configured CA certificates.
-/// `openssl req -x509` marks self-signed certificates as CAs; webpki rejects those as server certificates,
-/// although they are commonly used that way.
+/// A certificate verifier with one extra rule: the server may present one of the configured CA certificates
+/// as its own certificate.
+///
+/// Self-signed server certificates are often created with `openssl req -x509`, which marks them as CAs.
+/// webpki alone would reject them.
 #[derive(Debug)]
 struct TrustVerifier {
     inner: Arc<WebPkiServerVerifier>,

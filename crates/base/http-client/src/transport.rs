@@ -27,7 +27,8 @@ use crate::config::{Config, Endpoint, Security, Timeouts};
 use crate::connect::{ConnectError, Connector, Stream, cause_of, whole_seconds};
 use crate::error::{Error, Result};
 
-/// Idle connections are closed after this time. Amazon S3 closes them after 20 seconds.
+/// How long the pool keeps an idle connection open. This is shorter than Amazon S3's idle timeout of 20
+/// seconds.
 const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A response whose body has not been read yet.
@@ -43,22 +44,22 @@ pub enum Upload {
     Empty,
     /// A body in memory.
     Bytes(Bytes),
-    /// The content of a file.
+    /// A request body read from a file.
     File {
         /// Path of the file to send.
         path: PathBuf,
         /// File size in bytes.
         size: u64,
-        /// Receives the number of bytes sent so far.
+        /// Progress channel, updated with the number of bytes sent so far.
         sent: watch::Sender<u64>,
     },
-    /// The content of a stream.
+    /// A request body read from a stream.
     Stream {
         /// Opens the stream.
         source: Source,
         /// Total length of the stream in bytes.
         size: u64,
-        /// Receives the number of bytes sent so far.
+        /// Progress channel, updated with the number of bytes sent so far.
         sent: watch::Sender<u64>,
     },
 }
@@ -125,8 +126,8 @@ impl std::fmt::Debug for Transport {
 }
 
 impl Transport {
-    /// Creates a transport for `endpoint`. Other servers, such as redirect targets, are also reachable but
-    /// never receive the client certificate.
+    /// Creates a transport for `endpoint`. The transport can also connect to other servers, such as redirect
+    /// targets, but never presents the client certificate to them.
     pub fn new(endpoint: Endpoint, config: &Config) -> Transport {
         let connector = Arc::new(Connector::new(endpoint.clone(), config.clone()));
         let opener = Arc::clone(&connector);
@@ -166,11 +167,11 @@ impl Transport {
         }
     }
 
-    /// Sends a request and waits for the response headers, whatever the status. Does not follow redirects.
+    /// Sends a request and waits for the response headers. Does not check the status or follow redirects.
     ///
     /// # Errors
     ///
-    /// Fails like [`Transport::request`], if `url` is invalid, or if a timeout expires.
+    /// Fails if `url` is invalid, a timeout expires, or the connection cannot be established or is lost.
     pub fn send<'a>(
         &'a self,
         method: &'a Method,
@@ -249,8 +250,8 @@ async fn while_moving<F: Future>(
     }
 }
 
-/// Sends one request over a connected stream, such as a Unix socket, and waits for the response headers. The
-/// connection ends with the response body, or continues after an upgrade.
+/// Sends one request over a connected stream, such as a Unix socket, and waits for the response headers.
+/// Unless the connection is upgraded, it is closed at the end of the response body.
 ///
 /// # Errors
 ///

@@ -29,7 +29,7 @@ pub(crate) fn instruction(code: u8, destination: u8, source: u8, offset: i16, im
     Instruction { code, registers: destination | source << 4, offset, immediate }
 }
 
-/// The part of `union bpf_attr` that our commands use, as 64 bit words.
+/// The fields of `union bpf_attr` that this crate uses, as 64-bit words.
 #[repr(C)]
 pub(crate) struct Attributes(pub [u64; 16]);
 

@@ -172,12 +172,12 @@ pub fn limit_bounding(keep: CapSet) -> io::Result<()> {
     Ok(())
 }
 
-/// Sets the three capability sets of the calling thread (capset(2)).
+/// Sets the effective, permitted and inheritable capabilities of the calling thread (capset(2)).
 ///
 /// # Errors
 ///
-/// Fails with `EPERM` if the thread would gain a capability that it may not acquire, or if `effective` is not
-/// a subset of `permitted`.
+/// Fails with `EPERM` if the thread is not allowed to acquire one of the capabilities, or if `effective` is
+/// not a subset of `permitted`.
 pub fn set(effective: CapSet, permitted: CapSet, inheritable: CapSet) -> io::Result<()> {
     #[repr(C)]
     struct Header {

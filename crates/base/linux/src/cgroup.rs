@@ -1,7 +1,8 @@
 //! Control groups: hierarchy discovery (v1, v2 or hybrid) and management of a container's cgroup.
 //!
-//! A [`Cgroup`] has one directory in each hierarchy. On v1, the fastest way to join is for the process itself
-//! to write `0` to `tasks`, which avoids the global lock that the kernel takes when moving another PID.
+//! A [`Cgroup`] has one directory in each hierarchy. On v1, the kernel takes a global lock when one process
+//! moves another process into a cgroup. It is therefore faster for a process to move itself, by writing `0`
+//! to the `tasks` file.
 
 mod details;
 mod devices;
@@ -95,8 +96,9 @@ impl Cgroup {
         Ok(Cgroup { dirs })
     }
 
-    /// Returns the descendant cgroup at `path`. If `controller` is given, only that controller's directory
-    /// changes.
+    /// Returns the descendant cgroup at the relative `path`. If `controller` is given, `path` is appended
+    /// only in that controller's hierarchy. In all other hierarchies, the returned cgroup has the same
+    /// directory as `self`.
     ///
     /// # Errors
     ///
@@ -185,7 +187,7 @@ impl Cgroup {
         })
     }
 
-    /// Moves the calling process, which must be single-threaded, into the cgroup in all v1 hierarchies.
+    /// Moves the calling process into this cgroup in every v1 hierarchy. The process must be single-threaded.
     ///
     /// # Errors
     ///
@@ -198,7 +200,8 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Moves the calling process into the cgroup in the unified hierarchy, if there is one.
+    /// If the host has a unified (v2) hierarchy, moves the calling process into this cgroup in that
+    /// hierarchy.
     ///
     /// # Errors
     ///
@@ -232,8 +235,8 @@ impl Cgroup {
         self.dirs.iter().try_for_each(|dir| write(&dir.path.join("cgroup.procs"), &pid.to_string()))
     }
 
-    /// Moves process `pid` into the cgroup in all hierarchies except the v1 freezer, where a frozen process
-    /// cannot even be killed.
+    /// Moves process `pid` into the cgroup in all hierarchies except the v1 freezer. The freezer is skipped
+    /// because a process frozen on v1 cannot be killed.
     ///
     /// # Errors
     ///
@@ -460,8 +463,9 @@ impl Cgroup {
         v1.or_else(|| self.unified().filter(has).map(|dir| (dir.path.as_path(), Version::V2)))
     }
 
-    /// Raises each ancestor's `memory.low` to at least the sum over its children, because a cgroup's
-    /// effective protection is capped by its parent's (cgroup-v2.rst). Does nothing on v1.
+    /// Propagates memory protection to the ancestor cgroups. The kernel limits a cgroup's protection to the
+    /// `memory.low` value of its parent (cgroup-v2.rst). Each ancestor's `memory.low` is therefore raised to
+    /// at least the sum of the values of that ancestor's children. Does nothing on cgroup v1.
     ///
     /// # Errors
     ///
@@ -494,7 +498,8 @@ impl Cgroup {
         stats::read_stats(self)
     }
 
-    /// Reads `v1_name` if `controller` is mounted as v1, and otherwise `v2_name` from the unified hierarchy.
+    /// Reads a control file. If `controller` is mounted as cgroup v1, reads the file `v1_name`. Otherwise,
+    /// reads the file `v2_name` in the unified hierarchy.
     fn file(&self, controller: &str, v1_name: &str, v2_name: &str) -> Option<String> {
         match self.v1(controller) {
             Some(dir) => pseudo_file::read_to_string(dir.path.join(v1_name)).ok(),

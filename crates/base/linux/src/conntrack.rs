@@ -14,7 +14,7 @@ const TUPLE_REPLY: u16 = 2;
 const MARK: u16 = 8;
 const ID: u16 = 12;
 
-/// One direction of a connection.
+/// The protocol, addresses and ports that identify one direction of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tuple {
     /// Source address.
@@ -82,8 +82,8 @@ fn parse(payload: &[u8]) -> Option<Entry> {
 }
 
 impl Socket {
-    /// Returns whether this namespace has any conntrack entries. This is much faster than listing them, which
-    /// scans the entries of all namespaces.
+    /// Returns whether this namespace has any conntrack entries. The check is much faster than listing the
+    /// entries, because a listing makes the kernel scan the entries of all namespaces.
     ///
     /// # Errors
     ///

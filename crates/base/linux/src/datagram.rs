@@ -1,5 +1,6 @@
-//! UDP control messages that our dependencies do not support: segmentation offload (GSO) and source address
-//! selection on wildcard sockets (udp(7), ip(7), ipv6(7), cmsg(3)).
+//! UDP control messages that our dependencies do not support. The messages enable segmentation offload (GSO)
+//! and select the source address on a socket that is bound to a wildcard address. See udp(7), ip(7), ipv6(7)
+//! and cmsg(3).
 
 use rustix::net::{AddressFamily, SocketAddrAny};
 use std::ffi::c_int;
@@ -7,8 +8,8 @@ use std::io::{self, IoSlice};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-/// A control message and its payload. The size equals `CMSG_SPACE` because no payload used here has stricter
-/// alignment than the header.
+/// A control message header followed by its payload. No payload type used here has a stricter alignment than
+/// the header. The size of this struct therefore equals the size that `CMSG_SPACE` computes for the payload.
 #[repr(C)]
 struct Control<T> {
     head: libc::cmsghdr,
@@ -40,21 +41,24 @@ fn count(result: isize) -> io::Result<usize> {
     usize::try_from(result).map_err(|_| io::Error::last_os_error())
 }
 
-/// Datagrams that traverse the kernel as one packet and are segmented as late as possible (`UDP_SEGMENT`).
+/// A batch of datagrams that is sent with `UDP_SEGMENT`. The kernel handles the batch as one packet and
+/// splits it into datagrams as late as possible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GsoBatch<'a> {
     /// The concatenated datagram payloads.
     pub bytes: &'a [u8],
-    /// Segment size in bytes; the last datagram may be shorter. 0 sends a single datagram.
+    /// Size of each datagram in bytes; the last one may be shorter. If 0, the whole buffer is sent as a
+    /// single datagram.
     pub each: u16,
 }
 
-/// Sends batches on a connected socket with one non-blocking sendmmsg(2) call, and returns the number sent.
+/// Sends batches on a connected socket with one non-blocking sendmmsg(2) call, and returns the number of
+/// batches sent.
 ///
 /// # Errors
 ///
-/// Fails if the first batch cannot be sent, for example with `WouldBlock`. A later failure only reduces the
-/// count.
+/// Fails if the first batch cannot be sent, for example with `WouldBlock`. If a later batch fails, the call
+/// succeeds and returns a smaller count.
 pub fn send_batches(socket: BorrowedFd<'_>, trains: &[GsoBatch<'_>]) -> io::Result<usize> {
     let part = |train: &GsoBatch<'_>| Control::new(libc::SOL_UDP, libc::UDP_SEGMENT, train.each);
     let mut parts: Vec<_> = trains.iter().map(|train| (part(train), IoSlice::new(train.bytes))).collect();
@@ -87,7 +91,8 @@ pub fn enable_pktinfo(socket: BorrowedFd<'_>) -> io::Result<()> {
     .map(drop)
 }
 
-/// Peeks at the next datagram and returns the local address to reply from, or `None` if any address will do.
+/// Returns the local address that a reply to the next queued datagram should use as its source. The datagram
+/// stays in the queue. Returns `None` if the reply can use any source address.
 ///
 /// # Errors
 ///
@@ -112,8 +117,8 @@ pub fn destination(socket: BorrowedFd<'_>) -> io::Result<Option<IpAddr>> {
     Ok(address.filter(|address| !address.to_canonical().is_multicast()))
 }
 
-/// Sends a datagram on a wildcard socket with source address `from`, without blocking. If `from` is `None`,
-/// the kernel picks the address.
+/// Sends a datagram from the source address `from`, without blocking. Intended for a socket that is bound to
+/// a wildcard address. If `from` is `None`, the kernel picks the source address.
 ///
 /// # Errors
 ///

@@ -163,7 +163,8 @@ impl Connection {
         }
     }
 
-    /// Waits for the next message that [`Connection::call`] has not consumed, such as a signal.
+    /// Waits for the next incoming message, such as a signal. Replies that [`Connection::call`] has already
+    /// handled are not returned.
     ///
     /// # Errors
     ///

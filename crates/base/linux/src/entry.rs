@@ -12,12 +12,15 @@
 #[cfg(target_arch = "x86_64")]
 pub use x86_64::from_read_only_mount;
 
-/// Defines the `gantry_entry` symbol, to be used instead of `_start` through the linker's `-e` option.
+/// Defines the `gantry_entry` symbol. Pass this symbol to the linker's `-e` option to use it as the entry
+/// point instead of `_start`.
 ///
-/// `$words` lists the subcommands that need protection, each NUL-terminated. They are matched against all
-/// arguments; a false positive only costs an extra exec. Nothing happens if the first argument is `init`,
-/// because that subcommand runs inside an image. The macro defines nothing unless the target is a static
-/// x86-64 executable.
+/// `$words` lists the subcommands that must run from a read-only mount. Each name ends with a NUL byte. If
+/// any argument equals one of the names, the process re-executes itself. An argument that matches by accident
+/// only costs an extra exec.
+///
+/// If the first argument is `init`, the process does not re-execute itself, because that subcommand runs
+/// inside an image. The macro defines the symbol only for static x86-64 executables.
 #[macro_export]
 macro_rules! read_only_entry {
     ($words:expr) => {
@@ -67,8 +70,8 @@ mod x86_64 {
     /// `f_flags` is valid.
     const ST_VALID: u64 = 0x20;
 
-    /// Re-executes this executable from a read-only mount if an argument is listed in `words`. Returns if
-    /// that is unnecessary or fails.
+    /// If any command-line argument is listed in `words`, re-executes this executable from a read-only mount.
+    /// The function returns to its caller only if re-executing is unnecessary or fails.
     ///
     /// # Safety
     ///
@@ -158,8 +161,8 @@ mod x86_64 {
         }
     }
 
-    /// Returns whether `file` is on a read-only mount. `number` is `STATFS` for a path or `FSTATFS` for a
-    /// file descriptor.
+    /// Returns whether `file` is on a read-only mount. `number` selects the system call: `STATFS` if `file`
+    /// points to a path, or `FSTATFS` if it is a file descriptor.
     #[inline(always)]
     unsafe fn is_read_only(number: usize, file: usize) -> bool {
         let wanted = libc::ST_RDONLY | ST_VALID;
@@ -174,7 +177,8 @@ mod x86_64 {
         unsafe { statfs_word(STATFS, path, 0) == PROC_SUPER_MAGIC }
     }
 
-    /// Returns one of the 15 64-bit words of `struct statfs`, or 0 if the call fails.
+    /// Calls `statfs` or `fstatfs` and returns the 64-bit word at index `word` (0 to 14) of the resulting
+    /// `struct statfs`. Returns 0 if the call fails.
     #[inline(always)]
     unsafe fn statfs_word(number: usize, file: usize, word: usize) -> u64 {
         let mut stat = std::mem::MaybeUninit::<[u64; 16]>::uninit();

@@ -1,5 +1,6 @@
-//! Sealed in-memory copies of executables, which cannot be modified through the running process. Used when
-//! the caller lacks the privileges for a read-only mount.
+//! Sealed in-memory copies of executables. Running from such a copy prevents the executable from being
+//! overwritten through `/proc/PID/exe`. This is the fallback for callers that lack the privileges to create a
+//! read-only mount.
 
 use std::{
     io::{self, Seek},

@@ -4,7 +4,8 @@ use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::Path;
 
-/// Atomically replaces a file by writing a temporary sibling and renaming it. Does not sync.
+/// Atomically replaces a file by writing a temporary file in the same directory and renaming it. Does not
+/// call `fsync`.
 ///
 /// # Errors
 ///
@@ -17,8 +18,8 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     })
 }
 
-/// Starts writeback of a file's dirty pages (sync_file_range(2)). This provides no durability, but speeds up
-/// a later sync.
+/// Starts writing a file's dirty pages to disk (sync_file_range(2)). The data is not guaranteed to be on disk
+/// when the call returns, but a later sync finishes sooner.
 ///
 /// # Errors
 ///

@@ -6,8 +6,11 @@ use rustix::io::Errno;
 use std::io;
 use std::time::{Duration, Instant};
 
-/// How long to wait for a contended lock. If a process is killed while spawning a child, the child holds its
-/// locks until exec(3). A lock held for longer than this belongs to a live process.
+/// How long to wait for a lock that another process holds. After this time, the lock's owner is assumed to be
+/// alive.
+///
+/// Waiting is necessary because a lock can briefly outlive its owner. If the owner is killed while spawning a
+/// child, the child holds the inherited lock until the child calls exec(3).
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Acquires an exclusive lock, which lasts until all duplicates of the file descriptor are closed. Returns

@@ -80,15 +80,17 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Measures the filesystem that contains `path`. Returns `None` if statvfs(3) fails.
+    /// Returns the size and free space of the filesystem that contains `path`, or `None` if statvfs(3) fails.
     pub fn for_path(path: &Path) -> Option<Disk> {
         let disk = rustix::fs::statvfs(path).ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         Some(Disk { size: bytes(disk.f_blocks), free: bytes(disk.f_bavail) })
     }
 
-    /// Measures the filesystem as df(1) does, excluding reserved blocks from the size. If inodes are scarcer
-    /// than blocks, `free` reflects the fraction of free inodes instead.
+    /// Returns the filesystem's size and free space as df(1) computes them, excluding reserved blocks.
+    ///
+    /// If the filesystem is short of inodes, the reported free space is reduced to match. For example, if
+    /// only 5% of the inodes are free, `free` is at most 5% of the size.
     pub fn usable(path: &Path) -> Option<Disk> {
         let disk = rustix::fs::statvfs(path).ok()?;
         let size = (disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail).saturating_mul(disk.f_frsize);
@@ -114,7 +116,8 @@ impl Disk {
     }
 }
 
-/// Returns this process's counts of open file descriptors and of threads, each -1 if unavailable.
+/// Returns the number of open file descriptors and the number of threads in this process. A count is -1 if it
+/// cannot be read.
 pub fn own_use() -> (i64, i64) {
     let count = |path: &str| {
         std::fs::read_dir(path).map_or(-1, |entries| i64::try_from(entries.count()).unwrap_or(-1))
@@ -138,7 +141,8 @@ pub fn has_controller(name: &str) -> bool {
     in_v1 || v2.split_whitespace().any(|word| word == name)
 }
 
-/// Returns an interface's first IPv4 address, falling back to its first address of any family.
+/// Returns the first IPv4 address of the interface `name`. If the interface has no IPv4 address, returns its
+/// first IPv6 address.
 pub fn interface_address(name: &str) -> Option<IpAddr> {
     let mut socket = Socket::route().ok()?;
     let link = socket.links().ok()?.into_iter().find(|link| link.name == name)?;

@@ -1,5 +1,5 @@
-//! Session keyrings (session-keyring(7)): a container must not read or use the keys of the user who started
-//! it.
+//! Session keyrings (session-keyring(7)). A container gets its own keyring so that it cannot access the keys
+//! of the user who started it.
 
 use std::{ffi::CStr, io};
 
@@ -7,16 +7,18 @@ use std::{ffi::CStr, io};
 const JOIN_SESSION_KEYRING: libc::c_int = 1;
 const SETPERM: libc::c_int = 5;
 
-/// Permissions of a new session keyring (linux/key.h): everything for its possessor; view, read and link for
-/// its user.
+/// Permissions of a new session keyring (linux/key.h). A process that possesses the keyring has all
+/// permissions. The user who owns the keyring has view, read and link permissions.
 const DEFAULT_PERMISSIONS: u32 = 0x3f13_0000;
 
-/// The users who may search a keyring, which lets later container processes join it by name.
+/// The users who have search permission on a keyring. Processes that are started in the container later need
+/// this permission to join the keyring by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SearchableBy {
     /// Only the same user.
     User,
-    /// All users. Needed with a user namespace, where later processes start as a different user.
+    /// All users. Needed with a user namespace, because a process that joins the running container starts as
+    /// a different user.
     Others,
 }
 

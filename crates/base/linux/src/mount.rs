@@ -1,5 +1,5 @@
-//! The file descriptor-based mount API. Mounts are created detached, configured while they are invisible, and
-//! attached to an already opened target.
+//! The mount API that is based on file descriptors. A mount starts out detached, so it is not visible in any
+//! directory. The caller configures the detached mount and then attaches it to a target that is already open.
 //!
 //! No path is resolved twice, so a container cannot redirect a mount by changing the filesystem between two
 //! steps (CVE-2021-30465, CVE-2025-31133).
@@ -93,7 +93,7 @@ pub enum Depth {
 pub enum Propagation {
     /// Mount events do not propagate.
     Private,
-    /// Mount events propagate from the master to this mount only.
+    /// Mount events propagate from the master to this mount, but not in the other direction.
     Slave,
     /// Mount events propagate in both directions.
     Shared,
@@ -122,7 +122,7 @@ pub mod attr {
     pub const NODEV: u64 = 0x04;
     /// Do not execute programs.
     pub const NOEXEC: u64 = 0x08;
-    /// Mask of the access time modes.
+    /// Bit mask that covers the access time modes (`relatime`, `noatime` and `strictatime`).
     pub const ATIME: u64 = 0x70;
     /// Never update access times.
     pub const NOATIME: u64 = 0x10;
@@ -130,13 +130,13 @@ pub mod attr {
     pub const STRICTATIME: u64 = 0x20;
     /// Never update directory access times.
     pub const NODIRATIME: u64 = 0x80;
-    /// Create an ID-mapped mount from a user namespace.
+    /// Make the mount ID-mapped, using the ID mappings of a user namespace.
     pub const IDMAP: u64 = 0x0010_0000;
     /// Do not follow symbolic links.
     pub const NOSYMFOLLOW: u64 = 0x0020_0000;
 }
 
-/// A change of a mount's attributes.
+/// Changes to apply to a mount's attributes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Attributes {
     /// The attributes to set, see [`attr`].
@@ -303,7 +303,8 @@ impl DetachedMount {
         Ok(mount)
     }
 
-    /// Creates a bind mount of `path`, which must be trusted because symlinks are followed.
+    /// Creates a bind mount of `path`. Symlinks in `path` are followed, so the caller must pass a trusted
+    /// path.
     ///
     /// # Errors
     ///
@@ -373,12 +374,15 @@ impl DetachedMount {
     }
 }
 
-/// Replaces each tree with a copy that has the restrictions of a less privileged mount namespace
-/// (mount_namespaces(7)): `ro`, `nosuid`, `nodev` and `noexec` cannot be cleared, the access time flags
-/// cannot be changed, submounts cannot be unmounted, and shared mounts become slaves.
+/// Locks the settings of each mount tree by replacing the tree with a restricted copy.
 ///
-/// No system call sets these locks, and attaching a detached tree does not add them. The kernel adds them
-/// when it copies a mount namespace that another user namespace owns, so the trees pass through such a copy.
+/// The copy behaves as in a less privileged mount namespace (mount_namespaces(7)): `ro`, `nosuid`, `nodev`
+/// and `noexec` cannot be cleared, the access time flags cannot be changed, submounts cannot be unmounted,
+/// and shared mounts become slaves.
+///
+/// No system call sets these locks directly, and attaching a detached tree does not set them. The kernel sets
+/// them when it copies a mount namespace owned by another user namespace, so this function passes the trees
+/// through such a namespace copy.
 ///
 /// # Errors
 ///
@@ -472,7 +476,8 @@ fn set_parameter(context: &OwnedFd, parameter: Parameter<'_>) -> rustix::io::Res
     }
 }
 
-/// Reads the error log of a filesystem context, formatted like `: overlay: No such file`.
+/// Reads the kernel's error messages from a filesystem context. Each message is prefixed with `: ` so that
+/// the result can be appended to another message, as in `: overlay: No such file`.
 fn kernel_messages(context: &OwnedFd) -> String {
     let mut text = String::new();
     let mut buffer = [0_u8; 512];
@@ -504,8 +509,8 @@ pub fn pivot_into(root: BorrowedFd<'_>) -> Result<(), MountError> {
     rustix::process::chdir("/").map_err(fail("enter the new root"))
 }
 
-/// Makes `root` the caller's root by moving it over the old root, which stays mounted underneath. For hosts
-/// that run from a ramfs, where pivot_root(2) does not work.
+/// Makes `root` the caller's root directory by mounting it on top of the old root. The old root stays mounted
+/// underneath. Use this on hosts that run from a ramfs, because pivot_root(2) does not work there.
 ///
 /// # Errors
 ///
@@ -516,12 +521,14 @@ pub fn move_into(root: BorrowedFd<'_>) -> Result<(), MountError> {
     };
     rustix::process::fchdir(root).map_err(fail("enter the new root"))?;
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
-    move_mount(root, "", rustix::fs::CWD, "/", flags).map_err(fail("move the new root over the old one"))?;
+    move_mount(root, "", rustix::fs::CWD, "/", flags)
+        .map_err(fail("move the new root mount over the old root mount"))?;
     rustix::process::chroot(".").map_err(fail("chroot"))?;
     rustix::process::chdir("/").map_err(fail("enter the new root"))
 }
 
-/// Makes `root` the caller's root with chroot(2), for use in a mount namespace shared with other processes.
+/// Makes `root` the caller's root directory with chroot(2). Use this if the caller shares its mount namespace
+/// with other processes.
 ///
 /// # Errors
 ///

@@ -55,7 +55,8 @@ impl Namespaces {
         self.0
     }
 
-    /// Returns the file name in `/proc/PID/ns`, or `None` unless the set has exactly one member.
+    /// If this set contains exactly one namespace type, returns that type's file name in `/proc/PID/ns`, such
+    /// as `net`.
     pub fn file_name(self) -> Option<&'static str> {
         Some(match self {
             Namespaces::MOUNT => "mnt",
@@ -85,12 +86,12 @@ impl BitOrAssign for Namespaces {
     }
 }
 
-/// Opens a namespace by its path, such as `/proc/PID/ns/net` or a bind mount of one.
+/// Opens the namespace file at `path`. The file may be an entry such as `/proc/PID/ns/net`, or a bind mount
+/// of such an entry. To check that the file really is a namespace, call [`kind_of`].
 ///
 /// # Errors
 ///
-/// Fails if `path` does not exist or is inaccessible. The file is not checked to be a namespace; see
-/// [`kind_of`].
+/// Fails if `path` does not exist or is inaccessible.
 pub fn open(path: &Path) -> io::Result<OwnedFd> {
     use rustix::fs::{Mode, OFlags};
     // The path could be a FIFO or a terminal, so avoid blocking or acquiring a controlling terminal.
@@ -130,8 +131,8 @@ pub fn are_same(a: impl AsFd, b: impl AsFd) -> io::Result<bool> {
     Ok(identity(a.as_fd())? == identity(b.as_fd())?)
 }
 
-/// Joins the namespace that `fd` refers to or, if `fd` is a pidfd, that process's namespaces of the given
-/// `kinds` (setns(2)).
+/// Joins the namespace that `fd` refers to (setns(2)). If `fd` is a pidfd, joins the target process's
+/// namespaces of the given `kinds`.
 ///
 /// Joining a PID namespace affects only children created afterward.
 ///
@@ -171,8 +172,8 @@ pub fn inode(pid: i32, kind: Namespaces) -> io::Result<u64> {
 /// An ID mapping: the first ID inside the namespace, the first ID outside, and the length.
 pub type IdRange = (u32, u32, u32);
 
-/// Disables setgroups(2) in a process's user namespace, which is required before an unprivileged process can
-/// write the GID map (user_namespaces(7)).
+/// Disables setgroups(2) in the user namespace of process `pid`. An unprivileged process must do this before
+/// it can write the namespace's GID map (user_namespaces(7)).
 ///
 /// # Errors
 ///
@@ -181,7 +182,8 @@ pub fn deny_setgroups(pid: i32) -> io::Result<()> {
     fs::write(format!("/proc/{pid}/setgroups"), "deny")
 }
 
-/// Writes the UID and GID maps of a process's user namespace from the parent namespace.
+/// Writes the UID and GID maps for the user namespace of process `pid`. Call this from the parent user
+/// namespace.
 ///
 /// # Errors
 ///

@@ -23,7 +23,7 @@ use rustix::io::Errno;
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, sockopt};
 use std::time::Duration;
 
-/// `NLM_F_REQUEST`, for every message to the kernel.
+/// `NLM_F_REQUEST`: must be set on every message sent to the kernel.
 pub const REQUEST: u16 = 0x01;
 /// `NLM_F_ACK`: request an acknowledgment on success.
 pub const ACK: u16 = 0x04;
@@ -105,7 +105,7 @@ pub type Batch = Vec<Message>;
 pub struct Socket {
     fd: OwnedFd,
     seq: u32,
-    /// Allocated on the first receive.
+    /// The receive buffer, allocated on first use.
     buffer: Vec<u8>,
 }
 
@@ -179,8 +179,8 @@ impl Socket {
         }
     }
 
-    /// Sends independent requests in as few system calls as possible, and returns the errors of the rejected
-    /// ones in order. A rejection does not affect the other requests.
+    /// Sends independent requests in as few system calls as possible. Returns one error for each request that
+    /// the kernel rejected, in request order. A rejected request does not affect the other requests.
     ///
     /// # Errors
     ///

@@ -26,7 +26,7 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    /// An operation that involves no path failed, such as entering a namespace.
+    /// An operation on the namespace itself failed, such as entering it.
     #[error("failed to {operation} network namespace")]
     Step {
         /// The failed action.
@@ -130,10 +130,10 @@ impl NetNs {
         })
     }
 
-    /// Creates a namespace and bind-mounts it at `path`, which is created if missing and must not already be
-    /// a namespace.
+    /// Creates a namespace, bind-mounts it at `path`, and runs `inside` in the new namespace.
     ///
-    /// `inside` runs on the thread that created the namespace, which avoids entering it again.
+    /// The file at `path` is created if it is missing, and must not already have a namespace mounted on it.
+    /// Using `inside` is cheaper than entering the namespace later.
     ///
     /// # Errors
     ///
@@ -142,7 +142,8 @@ impl NetNs {
         Self::create_for(None, path, inside)
     }
 
-    /// Creates a namespace like [`Self::create`], owned by the user namespace at `owner` if given.
+    /// Creates a network namespace like [`Self::create`]. If `owner` is given, it must be the path of a user
+    /// namespace. That user namespace becomes the owner of the new network namespace.
     ///
     /// # Errors
     ///

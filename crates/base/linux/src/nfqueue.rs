@@ -13,7 +13,8 @@ const NFQA_PACKET_HDR: u16 = 1;
 const NFQA_VERDICT_HDR: u16 = 2;
 const NFQA_PAYLOAD: u16 = 10;
 const NFQA_CAP_LEN: u16 = 13;
-/// Queue numbers to try, chosen to avoid other software, which usually starts at 0.
+/// Range in which to search for an unused queue number. Other software usually numbers its queues from 0, so
+/// a high range avoids conflicts.
 const QUEUE_NUMBERS: std::ops::Range<u16> = 0x6a00..0x6b00;
 
 /// A queued packet awaiting a verdict.
@@ -23,7 +24,7 @@ pub struct Packet {
     pub id: u32,
     /// The original length in bytes, including the IP header.
     pub length: usize,
-    /// The packet's contents, truncated to the queue's copy range.
+    /// The packet's contents, truncated to the `copied` length passed to [`Queue::open`].
     pub bytes: Vec<u8>,
 }
 
@@ -34,7 +35,7 @@ pub enum Verdict {
     Accept,
     /// Drop the packet silently.
     Drop,
-    /// Accept the packet with these contents instead. The checksums must be valid.
+    /// Replace the packet's contents with these bytes and accept it. The caller must supply valid checksums.
     Replace(Vec<u8>),
 }
 
@@ -54,8 +55,8 @@ impl AsFd for Queue {
 impl Queue {
     /// Binds an unused queue in the calling thread's network namespace.
     ///
-    /// Up to `copied` bytes of each packet are copied to user space. New packets are dropped while `room`
-    /// packets are queued. GSO packets are segmented before queueing.
+    /// `copied` is the maximum number of bytes per packet to copy to user space. `room` is the queue's
+    /// capacity in packets, beyond which new packets are dropped. GSO packets are segmented before queueing.
     ///
     /// # Errors
     ///

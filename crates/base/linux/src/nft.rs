@@ -29,7 +29,8 @@ const NEW_ELEMENTS: u16 = SUBSYSTEM | 12;
 const DELETE_ELEMENTS: u16 = SUBSYSTEM | 14;
 const BATCH_BEGIN: u16 = 16;
 const BATCH_END: u16 = 17;
-/// Keeps the element list below the 64 KiB limit of a netlink attribute.
+/// Maximum number of set elements per netlink message. It keeps the element list below the 64 KiB limit of a
+/// netlink attribute.
 const MAX_ELEMENTS_PER_MESSAGE: usize = 500;
 
 /// Address family of a table.
@@ -73,9 +74,10 @@ impl Family {
 pub enum ChainKind {
     /// Accepts and drops packets.
     Filter,
-    /// Translates addresses, once for each connection.
+    /// A NAT chain, which is evaluated only for the first packet of each connection.
     Nat,
-    /// Reroutes locally generated packets whose mark it changes.
+    /// A chain for locally generated packets. If the chain changes a packet's mark, the kernel repeats the
+    /// route lookup for that packet.
     Route,
 }
 
@@ -94,7 +96,7 @@ pub enum Hook {
     Postrouting,
 }
 
-/// The data type of a set key or map value, which `nft` uses to display it.
+/// The data type of a set key or map value. The `nft` tool uses the type to format the data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Type {
     /// 32-bit number in host order.
@@ -126,7 +128,8 @@ impl Type {
         }
     }
 
-    /// Returns whether values are in host byte order, which `nft` needs to know to print them.
+    /// Returns whether values of this type are in host byte order. The `nft` tool needs the byte order to
+    /// print the values correctly.
     fn host_order(self) -> bool {
         matches!(self, Self::Integer | Self::Mark | Self::LinkName)
     }
@@ -141,8 +144,9 @@ impl Type {
     }
 }
 
-/// Returns the type ID and byte length of a key or value. In a concatenation, each part takes six bits of the
-/// ID and is padded to four bytes.
+/// Returns the type ID and the length in bytes of a key or value that consists of `parts`. If there are
+/// several parts, each part contributes six bits to the ID, and each part's length is rounded up to a
+/// multiple of four bytes.
 fn type_of(parts: &[Type]) -> (u32, u32) {
     match parts {
         [one] => (one.number(), one.len()),
@@ -155,13 +159,13 @@ fn type_of(parts: &[Type]) -> (u32, u32) {
 /// An element of a set or map.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Element {
-    /// The key. Each part is padded to four bytes.
+    /// The element's key. In a concatenated key, each field is padded to a multiple of four bytes.
     pub key: Vec<u8>,
     /// The mapped value, or `None` in a set.
     pub value: Option<Data>,
 }
 
-/// A set or map. Named sets belong to the table, and anonymous sets to a single rule.
+/// A set or map. A named set belongs to the table. An anonymous set belongs to a single rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Set {
     /// The types that are concatenated to form the key.
@@ -198,15 +202,17 @@ impl Transaction {
         self.push(m)
     }
 
-    /// Creates a table owned by the committing socket (`NFT_TABLE_F_OWNER`, Linux 5.12). Only that socket can
-    /// modify the table, and closing the socket deletes it.
+    /// Creates the table with the `NFT_TABLE_F_OWNER` flag (Linux 5.12). The socket that commits this
+    /// transaction becomes the table's owner. Only that socket can modify the table. When the socket is
+    /// closed, the kernel deletes the table.
     pub fn owned_table(&mut self) -> &mut Self {
         let mut m = self.message(NEW_TABLE, CREATE, format!("add table {}", self.table));
         m.attr_str(1, &self.table).attr_be32(2, 2);
         self.push(m)
     }
 
-    /// Deletes the table and its contents. The table must exist, so call [`Self::table`] first if in doubt.
+    /// Deletes the table and its contents. If the table does not exist, the transaction fails. To avoid that
+    /// failure, call [`Self::table`] first, which creates a missing table.
     pub fn delete_table(&mut self) -> &mut Self {
         let mut m = self.message(DELETE_TABLE, 0, format!("delete table {}", self.table));
         m.attr_str(1, &self.table);
@@ -243,7 +249,8 @@ impl Transaction {
         self.push(m)
     }
 
-    /// Creates a base chain on `hook` with policy `accept`, if it does not exist.
+    /// Creates a base chain unless the chain already exists. The chain is attached to `hook` and has the
+    /// policy `accept`.
     pub fn base_chain(&mut self, name: &str, kind: ChainKind, hook: Hook, priority: i32) -> &mut Self {
         let mut m = self.message(NEW_CHAIN, CREATE, format!("add chain {name}"));
         m.attr_str(1, &self.table).attr_str(3, name);
@@ -276,8 +283,8 @@ impl Transaction {
         self.push(m)
     }
 
-    /// Creates and populates a named set or map. If it already exists with the same type, only adds the
-    /// elements.
+    /// Creates and populates a named set or map. If a set with this name and type already exists, the
+    /// elements are added to that set.
     pub fn set(&mut self, name: &str, set: &Set) -> &mut Self {
         self.write_set(name, set, 0);
         self
@@ -459,7 +466,8 @@ pub fn table_exists(socket: &mut Socket, family: Family, table: &str) -> Result<
 pub struct Contents {
     /// Names of the base and regular chains.
     pub chains: Vec<String>,
-    /// Names of the sets and maps, excluding anonymous ones, which belong to rules.
+    /// Names of the table's named sets and maps. Anonymous sets belong to individual rules and are not
+    /// listed.
     pub sets: Vec<String>,
 }
 
@@ -536,9 +544,9 @@ pub struct BaseChain {
     pub table: String,
     /// Name of the chain within its table.
     pub name: String,
-    /// Number of the address family (2: IPv4, 10: IPv6, 1: both).
+    /// The address family as an `NFPROTO_*` value: 1 for `inet` (IPv4 and IPv6), 2 for IPv4, or 10 for IPv6.
     pub family: u8,
-    /// Number of the hook, see [`Hook`].
+    /// The netfilter hook that the chain is attached to, as the numeric value of a [`Hook`].
     pub hook: u32,
     /// Whether the chain's policy is `drop`.
     pub drops: bool,

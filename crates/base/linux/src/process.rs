@@ -24,9 +24,9 @@ pub struct Child {
 /// Indicates whether [`clone`] returned in the parent or the child.
 #[derive(Debug)]
 pub enum Cloned {
-    /// The parent, with a handle to the new child.
+    /// Returned in the parent process. Holds a handle to the new child.
     Parent(Child),
-    /// The child, in a copy of the caller's memory.
+    /// Returned in the child process, which runs with a copy of the caller's memory.
     Child,
 }
 
@@ -43,8 +43,8 @@ pub fn clone(namespaces: Namespaces, cgroup: Option<BorrowedFd<'_>>) -> io::Resu
     clone_with(u64::from(namespaces.bits()), libc::SIGCHLD, cgroup)
 }
 
-/// Clones the calling process like [`clone`], but as a child of the caller's parent (`CLONE_PARENT`), which
-/// must reap it.
+/// Clones the calling process like [`clone`], but makes the new process a sibling of the caller
+/// (`CLONE_PARENT`). The caller's parent must reap it.
 ///
 /// # Errors
 ///
@@ -82,7 +82,8 @@ fn clone_with(flags: u64, exit_signal: libc::c_int, cgroup: Option<BorrowedFd<'_
     }
 }
 
-/// Defined here (from linux/sched.h) because the libc crate uses a 32-bit type that cannot hold the value.
+/// The clone3(2) flag that starts the child in a given cgroup (linux/sched.h). It is defined here because the
+/// libc crate declares it with a 32-bit type that cannot hold the value.
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
 /// Exits immediately, without running destructors or flushing buffers inherited from the parent.
@@ -138,12 +139,12 @@ pub fn exec_fd(file: BorrowedFd<'_>, args: &ExecStrings, env: &ExecStrings) -> i
     io::Error::last_os_error()
 }
 
-/// Closes all file descriptors from `first` upward except `but`, which is marked close-on-exec
-/// (close_range(2)).
+/// Closes all file descriptors numbered `first` or higher (close_range(2)). The file descriptor passed as
+/// `but` stays open and is marked close-on-exec instead.
 ///
-/// Call this only just before an exec or exit, when the owners of those file descriptors are no longer used.
-/// Close-on-exec alone is insufficient: it takes effect after the executable and its interpreter are
-/// resolved, and a malicious path could traverse an open file descriptor.
+/// Call this only just before an exec or exit, when no code will use the closed file descriptors again.
+/// Marking them all close-on-exec would not be enough: that flag takes effect after the executable and its
+/// interpreter are resolved, so a malicious path could still traverse an open file descriptor.
 ///
 /// # Errors
 ///
@@ -264,8 +265,8 @@ pub fn ignore_signal(signal: i32) -> io::Result<()> {
     if previous == libc::SIG_ERR { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Installs a handler that exits with code 128 + N for each signal N that is fatal by default. The handlers
-/// last until the next exec.
+/// Installs a handler for every signal that terminates a process by default. The handler exits with code 128
+/// plus the signal number. The handlers stay installed until the next exec.
 ///
 /// PID 1 of a namespace needs this, because it receives only signals for which it has a handler
 /// (pid_namespaces(7)).
@@ -327,8 +328,8 @@ pub fn reset_signals() -> io::Result<()> {
 
 /// Configures `command` to start with default signal actions and an empty signal mask.
 ///
-/// The standard library preserves the parent's mask, so the child would otherwise never receive signals
-/// blocked by a [`SignalFd`].
+/// By default, the child inherits the parent's signal mask and would never receive the signals that the
+/// parent has blocked for a [`SignalFd`].
 pub fn with_fresh_signals(command: &mut std::process::Command) -> &mut std::process::Command {
     use std::os::unix::process::CommandExt;
     // SAFETY: between fork and exec only signal(2) and sigprocmask(2) are called, which are
@@ -403,7 +404,8 @@ pub enum Termination {
 }
 
 impl Termination {
-    /// Returns the exit code as a shell reports it, which is 128 + N if killed by signal N.
+    /// Returns the exit code as a shell would report it. If a signal killed the process, the code is 128 plus
+    /// the signal number.
     pub fn exit_code(self) -> i32 {
         match self {
             Termination::Exited(code) => code,
@@ -429,7 +431,7 @@ pub enum WaitMode {
     Poll,
 }
 
-/// Reaps the child `pid`. Returns `None` if polling and the child is still running.
+/// Reaps the child `pid`. If `waiting` is [`WaitMode::Poll`] and the child is still running, returns `None`.
 ///
 /// # Errors
 ///
@@ -455,8 +457,8 @@ pub fn wait(pid: i32, waiting: WaitMode) -> io::Result<Option<Termination>> {
     }
 }
 
-/// Returns a process's start time in clock ticks since boot, which together with the PID identifies the
-/// process uniquely.
+/// Returns a process's start time in clock ticks since boot. PIDs can be reused, but the combination of PID
+/// and start time identifies one process.
 ///
 /// Returns `None` if the process does not exist or all of its threads have exited.
 pub fn start_time(pid: i32) -> Option<u64> {
@@ -498,8 +500,8 @@ pub fn become_subreaper() -> io::Result<()> {
 
 /// Returns whether the kernel would currently discard `signal` if it were sent to `pid`.
 ///
-/// PID 1 of a namespace receives only signals for which it has a handler (pid_namespaces(7)), and a newly
-/// started process has not installed any yet.
+/// PID 1 of a namespace receives a signal only if it has a handler for that signal (pid_namespaces(7)). A
+/// process that has just started has not installed its handlers yet, so it can miss signals.
 pub fn loses_signal(pid: i32, signal: i32) -> bool {
     let status = pseudo_file::read_to_string(format!("/proc/{pid}/status"));
     status.is_ok_and(|status| parse_loses_signal(&status, signal))
@@ -565,7 +567,8 @@ pub fn release_code_pages() -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the address range of a `/proc/PID/maps` line (proc(5)) if it is an executable file mapping.
+/// Parses a line of `/proc/PID/maps` (proc(5)). Returns the address range if the mapping is executable and
+/// backed by a file.
 fn code_of_file(line: &str) -> Option<(usize, usize)> {
     let mut fields = line.split_ascii_whitespace();
     let (start, end) = fields.next()?.split_once('-')?;
@@ -583,11 +586,11 @@ pub fn set_domain_name(name: &str) -> io::Result<()> {
     Ok(rustix::system::setdomainname(name.as_bytes())?)
 }
 
-/// Opens an executable through a detached read-only mount, so that it cannot be overwritten through
+/// Opens an executable through a detached read-only mount, so that the file cannot be overwritten through
 /// `/proc/PID/exe` (CVE-2019-5736).
 ///
-/// A daemon can keep the file descriptor and execute `/proc/self/fd/N`, which saves each child from
-/// re-executing itself.
+/// A daemon can keep the returned file descriptor and start its children from `/proc/self/fd/N`. The children
+/// then already run from a read-only mount and do not need to re-execute themselves.
 ///
 /// # Errors
 ///

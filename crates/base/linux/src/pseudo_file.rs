@@ -10,7 +10,8 @@ use rustix::{
     fs::{Mode, OFlags},
 };
 
-/// The read size. Most files are smaller, and the kernel returns larger ones one page at a time.
+/// Number of bytes to request per read. Most pseudo-files fit in one page, and the kernel returns larger
+/// files a page at a time.
 const PAGE: usize = 4096;
 
 /// Reads a whole file.

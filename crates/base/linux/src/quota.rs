@@ -14,15 +14,19 @@ struct Attributes {
     rest: [u32; 3],
 }
 
-/// FS_IOC_FSGETXATTR, FS_IOC_FSSETXATTR and FS_XFLAG_PROJINHERIT of linux/fs.h.
+/// The `FS_IOC_FSGETXATTR` ioctl (linux/fs.h).
 const GET_ATTRIBUTES: libc::Ioctl = 0x801c_581f;
+/// The `FS_IOC_FSSETXATTR` ioctl (linux/fs.h).
 const SET_ATTRIBUTES: libc::Ioctl = 0x401c_5820;
+/// `FS_XFLAG_PROJINHERIT`: new files inherit the project ID of their directory (linux/fs.h).
 const INHERIT: u32 = 0x200;
-/// Q_XGETQSTAT and FS_QUOTA_PDQ_ENFD of linux/dqblk_xfs.h.
+/// The quotactl(2) command `Q_XGETQSTAT` (linux/dqblk_xfs.h).
 const GET_STATE: libc::c_int = 0x5805;
+/// `FS_QUOTA_PDQ_ENFD`: project quotas are enforced (linux/dqblk_xfs.h).
 const ENFORCED: u16 = 1 << 5;
-/// PRJQUOTA and QIF_DQBLKSIZE of linux/quota.h.
+/// `PRJQUOTA`: the quota type for project quotas (linux/quota.h).
 const PROJECTS: u32 = 2;
+/// `QIF_DQBLKSIZE`: the unit of quota limits, in bytes (linux/quota.h).
 const BLOCK: u64 = 1024;
 
 /// Calls quotactl_fd(2).

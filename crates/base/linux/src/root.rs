@@ -35,9 +35,9 @@ pub enum RootError {
     /// A system call failed.
     #[error("failed to {operation} {} beneath {}", path.display(), root.display())]
     Refused {
-        /// The failed action ("open", "create directory" …).
+        /// The operation that failed, such as `open` or `create directory`.
         operation: &'static str,
-        /// The path beneath the root.
+        /// The requested path, relative to the root.
         path: PathBuf,
         /// The path of the root on the host.
         root: PathBuf,
@@ -46,11 +46,11 @@ pub enum RootError {
         source: io::Error,
     },
     /// The path is empty or ends in `..`, so it has no final component to create or remove.
-    #[error("cannot {operation} {} beneath {}: the path has no file name", path.display(), root.display())]
+    #[error("cannot {operation} {} under the root directory {} because the path has no file name", path.display(), root.display())]
     NoName {
         /// The failed action.
         operation: &'static str,
-        /// The path beneath the root.
+        /// The requested path, relative to the root.
         path: PathBuf,
         /// The path of the root on the host.
         root: PathBuf,
@@ -58,8 +58,8 @@ pub enum RootError {
 }
 
 impl RootError {
-    /// Returns the underlying error's kind, or [`io::ErrorKind::InvalidInput`] for a path without a file
-    /// name.
+    /// Returns the kind of the underlying I/O error. If the failure is that the path has no file name,
+    /// returns [`io::ErrorKind::InvalidInput`].
     pub fn kind(&self) -> io::ErrorKind {
         match self {
             RootError::Refused { source, .. } => source.kind(),
@@ -82,7 +82,7 @@ impl From<RootError> for io::Error {
     }
 }
 
-/// Result of an operation beneath a root.
+/// The result of a [`Root`] operation.
 pub type Result<T> = std::result::Result<T, RootError>;
 
 /// Whether to follow a symlink in the final path component.
@@ -101,7 +101,8 @@ pub struct Root {
     path: PathBuf,
 }
 
-/// Retry limit for when openat2(2) fails with `EAGAIN` because the tree changed during resolution.
+/// Maximum number of retries when openat2(2) fails with `EAGAIN`. That error means that the directory tree
+/// changed while the kernel was resolving the path.
 const RACE_RETRIES: usize = 128;
 
 impl Root {
@@ -148,8 +149,8 @@ impl Root {
         Ok(Root { fd, path: self.path.join(strip_root(path)) })
     }
 
-    /// Returns the host path that the root was opened with. Use it only in messages: joining paths to it
-    /// bypasses confinement.
+    /// Returns the host path that the root was opened with. Use this path only in messages. Accessing a file
+    /// through the host path would let symlinks escape the root.
     pub fn host_path(&self) -> &Path {
         &self.path
     }
@@ -260,8 +261,9 @@ impl Root {
         self.resolve("open", path.as_ref(), flags, Mode::empty())
     }
 
-    /// Opens `path` with `O_PATH` and `RESOLVE_BENEATH`, for trees whose symlinks were not written with this
-    /// directory as `/`.
+    /// Opens `path` with `O_PATH` and `RESOLVE_BENEATH`, which rejects absolute symlinks. Use this if the
+    /// tree is not a root filesystem. In such a tree, an absolute symlink is not meant to be resolved from
+    /// the top of the tree.
     ///
     /// # Errors
     ///
@@ -309,8 +311,8 @@ impl Root {
         Ok(File::from(fd))
     }
 
-    /// Opens the parent directory of `path` and returns it with the final component. The pair is safe to pass
-    /// to `*at` system calls.
+    /// Opens the parent directory of `path`. Returns that directory and the file name, which are safe to pass
+    /// to `*at` system calls such as unlinkat(2).
     ///
     /// # Errors
     ///
@@ -376,8 +378,8 @@ impl Root {
             .map_err(|errno| self.refused("create symbolic link", path, errno))
     }
 
-    /// Creates a hard link at `path` to `existing`, both inside the root. If `existing` is a symlink, it is
-    /// not followed.
+    /// Creates `path` as a hard link to the file `existing`. Both paths are resolved inside the root. If
+    /// `existing` is a symlink, the hard link refers to the symlink itself.
     ///
     /// # Errors
     ///
@@ -485,7 +487,7 @@ impl Root {
         self.open_path(path, Links::Keep).is_ok()
     }
 
-    /// Lists a directory's entries in byte order, excluding `.` and `..`.
+    /// Returns the names of a directory's entries, sorted bytewise, excluding `.` and `..`.
     ///
     /// # Errors
     ///
@@ -500,7 +502,7 @@ impl Root {
     ///
     /// # Errors
     ///
-    /// Fails if `path` cannot be resolved, and otherwise like [`list_xattrs`].
+    /// Fails if `path` cannot be resolved or [`list_xattrs`] fails.
     pub fn list_xattrs(&self, path: impl AsRef<Path>, links: Links) -> Result<Vec<OsString>> {
         let path = path.as_ref();
         let fd = self.open_path(path, links)?;
@@ -511,7 +513,7 @@ impl Root {
     ///
     /// # Errors
     ///
-    /// Fails if `path` cannot be resolved, and otherwise like [`get_xattr`].
+    /// Fails if `path` cannot be resolved or [`get_xattr`] fails.
     pub fn get_xattr(&self, path: impl AsRef<Path>, links: Links, name: &OsStr) -> Result<Option<Vec<u8>>> {
         let path = path.as_ref();
         let fd = self.open_path(path, links)?;
@@ -522,7 +524,7 @@ impl Root {
     ///
     /// # Errors
     ///
-    /// Fails if `path` cannot be resolved, and otherwise like [`set_xattr`].
+    /// Fails if `path` cannot be resolved or [`set_xattr`] fails.
     pub fn set_xattr(&self, path: impl AsRef<Path>, links: Links, name: &OsStr, value: &[u8]) -> Result<()> {
         let path = path.as_ref();
         let fd = self.open_path(path, links)?;
@@ -530,11 +532,12 @@ impl Root {
             .map_err(|source| self.refused("set extended attribute of", path, source))
     }
 
-    /// Changes a file's owner and group. This clears the set-user-ID bit, so set the mode afterward.
+    /// Changes a file's owner and group. The kernel clears the set-user-ID bit when the owner changes, so set
+    /// the file's mode after this call.
     ///
     /// # Errors
     ///
-    /// Fails if `path` cannot be resolved, and otherwise like [`set_owner`].
+    /// Fails if `path` cannot be resolved or [`set_owner`] fails.
     pub fn chown(&self, path: impl AsRef<Path>, links: Links, owner: Owner) -> Result<()> {
         let path = path.as_ref();
         let fd = self.open_path(path, links)?;
@@ -545,18 +548,18 @@ impl Root {
     ///
     /// # Errors
     ///
-    /// Fails if `path` cannot be resolved, and otherwise like [`set_mode`].
+    /// Fails if `path` cannot be resolved or [`set_mode`] fails.
     pub fn chmod(&self, path: impl AsRef<Path>, mode: u32) -> Result<()> {
         let path = path.as_ref();
         let fd = self.open_path(path, Links::Follow)?;
         set_mode(fd.as_fd(), mode).map_err(|source| self.refused("change mode of", path, source))
     }
 
-    /// Sets a file's access and modification times, in that order.
+    /// Sets a file's timestamps. `times` is `(access time, modification time)`.
     ///
     /// # Errors
     ///
-    /// Fails if `path` cannot be resolved, and otherwise like [`set_times`].
+    /// Fails if `path` cannot be resolved or [`set_times`] fails.
     pub fn set_times(&self, path: impl AsRef<Path>, links: Links, times: (FileTime, FileTime)) -> Result<()> {
         let path = path.as_ref();
         let fd = self.open_path(path, links)?;
@@ -574,7 +577,7 @@ fn strip_root(path: &Path) -> PathBuf {
     path.components().filter(|c| matches!(c, Component::Normal(_))).collect()
 }
 
-/// Opens a path within `root` with one call of openat2(2). The empty path is the root itself.
+/// Opens `path` within `root` with a single openat2(2) call. If `path` is empty, opens `root` itself.
 fn open_in_root(
     root: BorrowedFd<'_>,
     path: &Path,
@@ -589,7 +592,7 @@ fn open_in_root(
     rustix::fs::openat2(root, path, flags | OFlags::CLOEXEC, mode, resolve)
 }
 
-/// Lists an open directory's entries in byte order, excluding `.` and `..`.
+/// Returns the names of an open directory's entries, sorted bytewise, excluding `.` and `..`.
 ///
 /// # Errors
 ///

@@ -30,11 +30,11 @@ pub struct SchedulerAttributes {
     pub nice: i32,
     /// The static priority for `SCHED_FIFO` and `SCHED_RR`.
     pub priority: u32,
-    /// Deadline scheduling: runtime in nanoseconds.
+    /// CPU time budget per period, in nanoseconds (`SCHED_DEADLINE` only).
     pub runtime: u64,
-    /// Deadline scheduling: deadline in nanoseconds.
+    /// Deadline relative to the start of each period, in nanoseconds (`SCHED_DEADLINE` only).
     pub deadline: u64,
-    /// Deadline scheduling: period in nanoseconds.
+    /// Length of a period, in nanoseconds (`SCHED_DEADLINE` only).
     pub period: u64,
 }
 
@@ -50,7 +50,7 @@ pub fn set_scheduler(mut attributes: SchedulerAttributes) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// A list of CPUs or memory nodes such as `0-3,7`, as a bit set.
+/// A bit set of CPU numbers or memory node numbers. Its text form is a list such as `0-3,7`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BitList {
     words: Vec<u64>,
@@ -61,8 +61,8 @@ pub struct BitList {
 const MAX_BIT: usize = 8191;
 
 impl BitList {
-    /// Parses the cpuset(7) list format, without strides. Returns `None` for invalid input or numbers
-    /// above 8191.
+    /// Parses a list such as `0-3,7` (cpuset(7)). Stride syntax is not supported. Returns `None` for invalid
+    /// input or numbers above 8191.
     pub fn parse(text: &str) -> Option<BitList> {
         let mut list = BitList::default();
         for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {

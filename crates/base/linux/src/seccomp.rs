@@ -1,9 +1,11 @@
 //! Seccomp filters: compiles a policy of named system call rules to classic BPF and loads it (seccomp(2)).
 //!
-//! For each architecture, system call numbers are grouped into ranges with the same decision, and the filter
-//! finds the range by binary search. A call therefore costs about ten instructions, compared with hundreds in
-//! a linear filter. Loading is also 20 times faster, because the kernel runs the filter for every number to
-//! build its bitmap of allowed calls.
+//! For each architecture, consecutive system call numbers with the same decision are grouped into a range.
+//! The filter finds the matching range by binary search. Checking a system call therefore takes about ten
+//! instructions, compared with hundreds in a linear filter.
+//!
+//! The filter also loads 20 times faster than a linear filter. During loading, the kernel runs the filter
+//! once for every system call number to build a bitmap of allowed calls.
 
 mod multiplexed;
 mod program;
@@ -93,8 +95,9 @@ impl Architecture {
         table::TABLE.iter().map(|row| row.0)
     }
 
-    /// Returns the width at which arguments are compared. On 32-bit ABIs, both arguments and profile values
-    /// such as `-1` are truncated to 32 bits.
+    /// Returns how many bits of a system call argument the filter compares. On 32-bit ABIs, the filter
+    /// compares only the low 32 bits. Values in the profile, such as `-1`, are then also truncated to 32
+    /// bits.
     fn width(self) -> Width {
         match self {
             Architecture::X86 | Architecture::X32 => Width::Low,
@@ -143,11 +146,11 @@ pub enum Comparison {
     GreaterOrEqual,
     /// `argument > value`.
     Greater,
-    /// `argument & mask == value & mask`.
+    /// Matches if `argument & mask == value & mask`. The variant holds the mask.
     MaskedEqual(u64),
 }
 
-/// A condition on one argument.
+/// A condition on one argument of a system call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Condition {
     /// The argument index, from 0 to 5.
@@ -161,7 +164,8 @@ pub struct Condition {
 /// A rule that applies an action to a set of system calls.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
-    /// The system call names. Names unknown on an architecture are ignored for that architecture.
+    /// Names of the system calls that the rule applies to. If an architecture does not have one of the calls,
+    /// that name is ignored for that architecture.
     pub names: Vec<String>,
     /// The action to take when the rule matches.
     pub action: Action,
@@ -174,11 +178,12 @@ pub struct Rule {
 pub struct Policy {
     /// The action for calls without a matching rule.
     pub default: Action,
-    /// The allowed architectures; empty means the native one. A system call from any other architecture kills
-    /// the process.
+    /// The architectures whose system calls are allowed. If the list is empty, only the native architecture
+    /// is allowed. A process that makes a system call for any other architecture is killed.
     pub architectures: Vec<Architecture>,
-    /// The rules. As in libseccomp, a system call's first unconditional rule overrides all others; without
-    /// one, the first matching rule wins.
+    /// The policy's rules. If a system call has rules without conditions, the first such rule applies and all
+    /// other rules for the call are ignored, as in libseccomp. If all rules for the call have conditions, the
+    /// first matching rule applies.
     pub rules: Vec<Rule>,
 }
 
@@ -200,7 +205,8 @@ pub enum CompileError {
     TooLong(usize),
 }
 
-/// The decision for one system call number: conditional actions in order, then a fallback.
+/// The filter's behavior for one system call number: a list of conditional actions that are tried in order,
+/// and a fallback action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Decision {
     conditional: Vec<(Vec<Condition>, Action)>,
@@ -230,7 +236,7 @@ impl Decision {
 struct NamedSyscall<'p> {
     rule: &'p Rule,
     name: &'p str,
-    /// `None` if no architecture has a call with this name.
+    /// The call's row in the system call table, or `None` if no architecture has a call with this name.
     row: Option<&'static table::Row>,
 }
 
@@ -258,8 +264,9 @@ impl Policy {
         program.finish()
     }
 
-    /// Resolves the rules' system call names in order. Lookups dominate compile time, so they are shared
-    /// across architectures.
+    /// Looks up each system call that the rules name in the system call table, keeping the order of the
+    /// rules. These lookups are the slowest part of compiling a filter, so they are done once for all
+    /// architectures.
     fn named(&self) -> Vec<NamedSyscall<'_>> {
         self.rules
             .iter()
@@ -280,7 +287,8 @@ impl Policy {
         codes
     }
 
-    /// Generates the code for all architectures that share the `audit` value. Every path ends in a return.
+    /// Generates the BPF code for all architectures whose `AUDIT_ARCH_*` value is `audit`. Every code path
+    /// ends in a return instruction.
     fn section(&self, audit: u32, named: &[NamedSyscall<'_>]) -> Fragment {
         let covered = |architecture: Architecture| {
             self.architectures.contains(&architecture)
@@ -332,8 +340,8 @@ impl Policy {
         decide(&self.ranges(last, &decisions), width)
     }
 
-    /// Groups system call numbers into ranges from 0 upward, returning each range's start and decision.
-    /// `last` is the highest number in the policy.
+    /// Groups consecutive system call numbers that share a decision into ranges, starting at 0. Returns the
+    /// first number and the decision of each range. `last` is the highest system call number in the policy.
     fn ranges(&self, last: Option<u32>, decisions: &BTreeMap<u32, Decision>) -> Vec<(u32, Decision)> {
         let plain = Decision::plain;
         let mut ranges: Vec<(u32, Decision)> = vec![(0, plain(self.default))];
@@ -369,7 +377,7 @@ impl Policy {
 pub struct LoadFlags(u32);
 
 impl LoadFlags {
-    /// Adds a flag by its name, such as `SECCOMP_FILTER_FLAG_LOG`; `None` if it is unknown.
+    /// Adds the flag called `name`, such as `SECCOMP_FILTER_FLAG_LOG`. Returns `None` if the name is unknown.
     #[must_use]
     pub fn with_name(self, name: &str) -> Option<LoadFlags> {
         let bit = match name {
@@ -383,7 +391,7 @@ impl LoadFlags {
         Some(LoadFlags(self.0 | bit))
     }
 
-    /// Requests a listener, which [`Program::load`] then returns.
+    /// Adds the flag that makes [`Program::load`] return a file descriptor for user-space notifications.
     #[must_use]
     pub fn with_listener(self) -> LoadFlags {
         LoadFlags(self.0 | 1 << 3)

@@ -47,7 +47,7 @@ const MAX_SIGNAL: i32 = 64;
 /// `SIGRTMIN` as seen by applications. glibc reserves 32 and 33.
 const FIRST_REAL_TIME: i32 = 34;
 
-/// Parses `9`, `KILL`, `SIGKILL`, `sigrtmin+3` or `RTMAX-1`.
+/// Parses a signal given by number or name, such as `9`, `KILL`, `SIGKILL`, `sigrtmin+3` or `RTMAX-1`.
 pub fn parse(text: &str) -> Option<i32> {
     if let Ok(number) = text.parse::<i32>() {
         return (1..=MAX_SIGNAL).contains(&number).then_some(number);

@@ -25,8 +25,8 @@ pub enum Error {
     },
 }
 
-/// Returns a parameter's path in `/proc/sys`. Components of `name` are separated by `.` or `/`; use `/` if
-/// one contains dots, as interface names can.
+/// Returns a parameter's path in `/proc/sys`. Components of `name` are separated by `.` or `/`. Use `/` if a
+/// component contains a dot, such as the interface name `eth0.100`.
 ///
 /// # Errors
 ///

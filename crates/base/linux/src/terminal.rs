@@ -15,9 +15,9 @@ use rustix::{
 /// The two ends of a pseudo-terminal.
 #[derive(Debug)]
 pub struct Terminal {
-    /// The master side, used by the monitor.
+    /// The master side, held by the process that relays the container's I/O.
     pub master: OwnedFd,
-    /// The slave side, used by the process.
+    /// The slave side, which the container process uses as its terminal.
     pub slave: OwnedFd,
 }
 

@@ -1,5 +1,7 @@
-//! Process tracing with ptrace(2). Only the thread that seized a tracee may operate on it. If the tracer
-//! exits for any reason, the kernel detaches and resumes all tracees.
+//! Process tracing with ptrace(2).
+//!
+//! Only the thread that attached to a traced process may operate on that process. If the tracer exits for any
+//! reason, the kernel detaches all traced processes and resumes them.
 
 use std::io;
 
@@ -8,7 +10,7 @@ use std::io;
 pub enum Stop {
     /// The tracee exited or was killed.
     Gone,
-    /// The tracee completed an exec and has not run the new executable yet.
+    /// The tracee has completed an exec call. The new executable has not started running yet.
     Exec,
     /// The tracee is entering or leaving a system call.
     Call,
@@ -16,7 +18,8 @@ pub enum Stop {
     Signal(i32),
     /// The tracee's process was stopped by a signal (group-stop).
     Group,
-    /// The tracee was interrupted, was just created, or created a thread or process.
+    /// The tracee stopped for one of three reasons: the tracer interrupted it, it was just created, or it
+    /// created a thread or process.
     Other,
 }
 
@@ -25,7 +28,8 @@ pub enum Stop {
 pub enum ResumeUntil {
     /// At the next signal, exec, fork or clone.
     Event,
-    /// At the next event, or the next system call entry or exit.
+    /// Run until the tracee next enters or exits a system call. The tracee also stops for every event listed
+    /// under [`Self::Event`].
     Call,
 }
 
@@ -59,7 +63,8 @@ pub fn interrupt(thread: i32) -> io::Result<()> {
     request(libc::PTRACE_INTERRUPT, thread, 0)
 }
 
-/// Resumes a tracee transparently: a pending signal is delivered, and a group-stop stays in effect.
+/// Lets a stopped tracee continue as it would without a tracer. If the tracee stopped to receive a signal,
+/// the signal is delivered. If the tracee is in a group-stop, it remains stopped.
 ///
 /// # Errors
 ///
@@ -84,7 +89,7 @@ pub fn has_faulted(thread: i32) -> bool {
         && info[2] > 0
 }
 
-/// Detaches from a stopped tracee and delivers `signal`, or no signal if it is 0.
+/// Detaches from a stopped tracee. If `signal` is not 0, the tracee receives that signal.
 ///
 /// # Errors
 ///
@@ -126,7 +131,7 @@ impl Registers {
     const INSTRUCTION: usize = 16;
     const CODE_SEGMENT: usize = 17;
     const STACK: usize = 19;
-    /// `PTRACE_GETREGS` and `PTRACE_SETREGS`. Other architectures have neither.
+    /// The request numbers of `PTRACE_GETREGS` and `PTRACE_SETREGS`, which are used only on x86-64.
     const REQUESTS: (libc::c_uint, libc::c_uint) = (12, 13);
 
     /// Whether registers can be read on this architecture.
@@ -166,7 +171,8 @@ impl Registers {
         self.0[Self::STACK]
     }
 
-    /// Returns the system call number, or `None` in 32-bit mode, which uses different numbers.
+    /// Returns the system call number. If the tracee is running in 32-bit mode, returns `None`, because that
+    /// mode numbers its system calls differently.
     pub fn call(&self) -> Option<u64> {
         (self.0[Self::CODE_SEGMENT] == 0x33).then_some(self.0[Self::CALL])
     }
@@ -181,8 +187,8 @@ impl Registers {
         self.0[Self::RESULT].cast_signed()
     }
 
-    /// Sets a system call argument. Restore it on system call exit, because the tracee expects the register
-    /// to be preserved.
+    /// Sets a system call argument. The caller must restore the original value when the system call exits,
+    /// because the tracee expects the register to be preserved.
     pub fn set_argument(&mut self, index: usize, value: u64) {
         self.0[Self::ARGUMENTS[index]] = value;
     }

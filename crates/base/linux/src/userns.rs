@@ -34,7 +34,8 @@ pub fn subordinate(text: &str, is_owner: impl Fn(&str) -> bool) -> Vec<(u32, u32
     text.lines().filter_map(range).collect()
 }
 
-/// Maps consecutive namespace IDs, starting at 0, to the given `(first, count)` host ranges.
+/// Builds an ID map from host ID ranges, each given as `(first, count)`. Inside the namespace, the first
+/// range starts at ID 0, and each further range starts where the previous range ends.
 pub fn stacked(ranges: impl IntoIterator<Item = (u32, u32)>) -> Vec<IdRange> {
     let next = |inside: &mut u32, (first, count): (u32, u32)| {
         let range = (*inside, first, count);
@@ -103,8 +104,8 @@ impl IdMap {
         errand.run(|pid| namespace::write_id_maps(pid, &self.uids, &self.gids))
     }
 
-    /// Runs `work` on a thread that creates files as the namespace's root user but keeps the caller's
-    /// capabilities.
+    /// Runs `work` on a separate thread. Files that the thread creates belong to the namespace's root user.
+    /// The thread keeps the caller's capabilities.
     ///
     /// This is needed on ID-mapped mounts, where unmapped users cannot create files.
     ///
@@ -131,7 +132,8 @@ impl IdMap {
     }
 }
 
-/// Creates a network namespace owned by the user namespace `owner`, whose root user can then configure it.
+/// Creates a network namespace owned by the user namespace `owner`, so that the root user in `owner` can
+/// configure the network.
 ///
 /// # Errors
 ///
@@ -145,13 +147,13 @@ pub(crate) fn new_unprivileged_mount_ns() -> io::Result<OwnedFd> {
     UnshareTask::new(None, Namespaces::USER | Namespaces::MOUNT, c"/proc/self/ns/mnt").run(|_| Ok(()))
 }
 
-/// A request for a child process to create and open a namespace. A multithreaded process cannot change its
-/// own user namespace.
+/// Parameters and result of a short-lived child process that creates and opens a namespace. A child is needed
+/// because a multithreaded process cannot change its own user namespace.
 struct UnshareTask {
     join: Option<RawFd>,
     make: Namespaces,
     path: &'static CStr,
-    /// The namespace's file descriptor, or a negated `errno`.
+    /// The child's result: the new namespace's file descriptor on success, or a negated `errno` on failure.
     outcome: c_int,
 }
 
@@ -160,8 +162,9 @@ impl UnshareTask {
         Self { join, make, path, outcome: -libc::ECHILD }
     }
 
-    /// Creates the namespace. `then` receives the PID of the child, which is a zombie but still has its user
-    /// namespace.
+    /// Creates the namespace in a child process, then calls `then` with the child's PID. While `then` runs,
+    /// the child has exited but has not been reaped. The callback can therefore still use the PID to access
+    /// the child's user namespace.
     fn run(mut self, then: impl FnOnce(i32) -> io::Result<()>) -> io::Result<OwnedFd> {
         let pid = self.send()?;
         let outcome = match self.outcome {
@@ -180,8 +183,8 @@ impl UnshareTask {
         outcome
     }
 
-    /// Runs the child to completion and returns its PID. As with posix_spawn(3), the address space is shared
-    /// rather than copied.
+    /// Spawns the child, waits for it to finish and returns its PID. As with posix_spawn(3), the child shares
+    /// the caller's address space.
     fn send(&mut self) -> io::Result<i32> {
         let mut stack = vec![0u128; 4096];
         let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::CLONE_FILES;

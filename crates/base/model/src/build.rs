@@ -40,7 +40,8 @@ pub struct Step {
 pub struct Transfer {
     /// Digest of the step that performs the transfer.
     pub step: Digest,
-    /// User-visible identifier within the step, such as `sha256:…` or `transferring context:`.
+    /// A label such as `sha256:…` or `transferring context:`. The label identifies the transfer within its
+    /// build step and is also shown to the user.
     pub id: String,
     /// Number of bytes transferred so far.
     pub current: u64,
@@ -73,7 +74,7 @@ pub struct Output {
 /// A Dockerfile lint warning.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Warning {
-    /// Digest of the step that ran the check.
+    /// Digest of the build step whose Dockerfile check produced this warning.
     pub step: Digest,
     /// Rule name and summary, such as `StageNameCasing: Stage name 'A' should be lowercase (line 3)`.
     pub short: String,
@@ -108,7 +109,8 @@ pub enum Event {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "BuildReport")]
 pub struct Report {
-    /// The result as a JSON document in the format of BuildKit's frontend, for clients to render.
+    /// The result as a JSON document that the client renders. The document has the same format as the output
+    /// of BuildKit's Dockerfile frontend.
     pub json: String,
     /// The result in human-readable form.
     pub text: String,

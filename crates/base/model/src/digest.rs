@@ -10,9 +10,9 @@ use std::str::FromStr;
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 pub enum InvalidDigest {
     /// The string is not of the form `sha256:<64 lowercase hex digits>`.
-    #[error("invalid digest {0:?}: expected sha256: and 64 lower-case hex digits")]
+    #[error("invalid digest {0:?}: expected the prefix sha256: followed by 64 lower-case hex digits")]
     Format(String),
-    /// The algorithm is valid in the OCI grammar, but not supported here.
+    /// The digest is well formed but uses an algorithm other than SHA-256.
     #[error("digest {0:?} uses an unsupported algorithm: only sha256 is accepted")]
     Algorithm(String),
 }

@@ -1,7 +1,8 @@
 //! Serde adapter for optional values that the Docker API encodes as an empty string when unset.
 //!
-//! Use with `#[serde(with = "empty_as_none")]`. An unset value stays distinct from an explicit default,
-//! because managers running different releases must agree on whether two objects are equal.
+//! Use with `#[serde(with = "empty_as_none")]`. An empty string is deserialized as `None`. The default value
+//! is deliberately not filled in, because managers that run different releases must agree on whether two
+//! objects are equal.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{Deserializer, Visitor};

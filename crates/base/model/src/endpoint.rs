@@ -19,7 +19,7 @@ pub struct EndpointSpec {
     pub mac: Option<String>,
     /// Additional DNS names for the container on this network.
     pub aliases: Vec<String>,
-    /// Aliases for other containers on the network, visible only to this container.
+    /// Links (`--link`): DNS aliases by which this container reaches other containers on the network.
     pub links: Vec<Link>,
     /// Network driver options.
     pub options: BTreeMap<String, String>,
@@ -56,8 +56,8 @@ pub struct Endpoint {
 pub struct EndpointAddress {
     /// The address, with the prefix length of the network.
     pub ip: Subnet,
-    /// Gateway for this IP family, if the network has external connectivity. The unspecified address denotes
-    /// an on-link route.
+    /// The gateway for this IP family. Set only if the network has external connectivity. If the address is
+    /// `0.0.0.0` or `::`, the route is on-link, so packets are sent directly instead of through a gateway.
     pub gateway: Option<IpAddr>,
 }
 
@@ -78,15 +78,16 @@ impl Endpoint {
     }
 }
 
-/// A container's network attachments, keyed by network name. The values are boxed because a `BTreeMap` node
-/// allocates space for 11 values, while most containers have only one.
+/// A container's network attachments, keyed by network name. The values are boxed to save memory: a
+/// `BTreeMap` node allocates space for 11 values, but most containers have a single attachment.
 pub type Memberships = BTreeMap<String, Box<Membership>>;
 
 /// A container's attachment to a network. It persists while the container is stopped.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Membership {
-    /// Network ID. Empty while the network exists only in the cluster state.
+    /// Network ID. Empty if the network is defined in the cluster state but has not been created on this node
+    /// yet.
     pub network_id: NetworkId,
     /// The container's settings for the network.
     pub wanted: EndpointSpec,

@@ -2,10 +2,10 @@
 
 use std::error::Error;
 
-/// Formats an error and its sources, joined by `: `.
+/// Formats an error and its chain of source errors, joined by `: `.
 ///
-/// A source is skipped if the message already ends with it, because some errors embed their source. OS errors
-/// use the wording of strerror(3); see [`plain`].
+/// If an error's message already ends with the message of its source, the source's message is not added
+/// again. OS errors use the wording of strerror(3). See [`plain`].
 pub fn chain(error: &dyn Error) -> String {
     let mut text = plain(error.to_string());
     let mut next = error.source();

@@ -1,9 +1,9 @@
 //! Fault injection (docs/guides/fault-injection.md).
 //!
-//! A *fault* is a policy that consists of an effect, targets, a schedule and a budget. Users write it as
-//! [`Settings`], which are identical in the CLI, in files and in the API. An *injection* applies a fault's
-//! effect to one container or node for a limited time. The *record* logs the injections and the events
-//! observed during them.
+//! A *fault* is a policy that consists of an effect, targets, a schedule and a disruption budget. Users
+//! define it with [`Settings`], which are identical in the CLI, in files and in the API. A *round* is a
+//! period during which the effect is applied. An *injection* applies the effect to one container or node, the
+//! *victim*, for one round. The *record* logs the injections and the events observed during them.
 
 mod effect;
 mod injection;
@@ -61,11 +61,11 @@ impl FaultSpec {
 string_enum! {
     /// The lifecycle state of a fault.
     FaultState, "fault state":
-    /// The first round has not started.
+    /// The first round of fault injection has not started yet.
     Waiting = "waiting",
-    /// A round is in progress, or the fault is between rounds.
+    /// Fault injection has started. This state includes the pauses between injection rounds.
     Running = "running",
-    /// The last round has finished, and the services' recovery is being monitored.
+    /// Fault injection has ended, and the services' recovery is being monitored.
     Recovering = "recovering",
     /// The fault ran to completion.
     Done = "done",

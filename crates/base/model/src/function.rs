@@ -1,8 +1,9 @@
 //! Functions: services whose executable reads one request and writes one response. Each call runs in its own
 //! container.
 //!
-//! A function's task is a *host* container that does not run the executable. It holds the network namespace
-//! and the listening socket, so no connections are refused while the node's daemon restarts.
+//! Each task of a function also has a *host container*. The host container never runs the executable. Its
+//! purpose is to keep the network namespace and the listening socket open. As a result, no connections are
+//! refused while the node's daemon restarts.
 
 use crate::duration;
 use crate::http_ingress::labels_below;
@@ -14,13 +15,15 @@ use std::time::Duration;
 pub const LABEL: &str = "gantry.function";
 /// Port on which functions accept calls.
 pub const PORT: u16 = 80;
-/// Environment variable that makes `gantry-runtime init` listen on a port instead of running a command. In
-/// this mode, it copies stdin to stderr, and thus to the container log.
+/// If this environment variable is set, `gantry-runtime init` listens on a port instead of running a command.
+/// The process also copies its stdin to stderr, so anything written to its stdin appears in the container
+/// log.
 pub const LISTEN_ENV: &str = "GANTRY_LISTEN";
 /// File descriptor of the host container's listening socket.
 pub const LISTEN_FD: i32 = 3;
-/// Environment variable that makes `gantry-runtime init` read additional variables before it runs the
-/// command. They are encoded as a four-byte length followed by NUL-terminated `NAME=value` entries.
+/// If this environment variable is set, `gantry-runtime init` does not run the command immediately. The
+/// process first waits to receive additional environment variables. They are sent as a four-byte length
+/// followed by NUL-terminated `NAME=value` entries.
 pub const AWAIT_ENV: &str = "GANTRY_AWAIT";
 /// Maximum total size in bytes of the variables sent in [`AWAIT_ENV`] mode.
 pub const MAX_ENV_BYTES: usize = 1 << 20;
@@ -57,10 +60,10 @@ pub struct Function {
 /// The error returned for invalid function labels.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidFunction {
-    /// The given label is set without [`LABEL`].
+    /// The named function label is set, but the required [`LABEL`] is missing.
     #[error("label {0} requires the label {LABEL}")]
     MissingLabel(String),
-    /// This value is not an [`IoFormat`].
+    /// The value of [`LABEL`] is not a valid [`IoFormat`].
     #[error("label {LABEL}: expected stdio or cgi, not {0:?}")]
     Format(String),
     /// This timeout is not a positive duration.
@@ -77,7 +80,7 @@ pub enum InvalidFunction {
         least: usize,
     },
     /// The setting name is unknown.
-    #[error("unknown label {LABEL}.{0}: expected timeout, at-once or warm")]
+    #[error("unknown label {LABEL}.{0}: the last part of the label name must be timeout, at-once or warm")]
     UnknownSetting(String),
 }
 

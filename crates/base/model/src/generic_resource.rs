@@ -58,7 +58,8 @@ impl GenericResource {
         }
     }
 
-    /// Returns the name of a named resource or the quantity of a discrete one.
+    /// If the resource is a named resource, returns its name. If it is a discrete resource, returns its
+    /// quantity.
     pub fn value(&self) -> String {
         self.name().map_or_else(|| self.count().to_string(), str::to_owned)
     }

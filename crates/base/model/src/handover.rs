@@ -1,8 +1,8 @@
-//! Handover of listening sockets and application state from a task to its successor in the same slot
-//! (docs/guides/live-updates.md).
+//! Handover of listening sockets and application state from a task to the task that replaces it in the same
+//! slot (docs/guides/live-updates.md).
 //!
-//! Handover is configured with labels. Managers parse them into the task template, so changing them triggers
-//! a service update.
+//! Handover is configured with labels. Managers parse the labels and store the result in the task template.
+//! Changing a handover label therefore triggers a service update.
 
 use crate::container::{ListeningSocket, Port};
 use crate::duration;
@@ -14,7 +14,8 @@ use std::collections::BTreeMap;
 
 /// Label that lists the listening sockets, such as `8080` or `web=8080,game=7777/udp`.
 pub const SOCKETS_LABEL: &str = "gantry.sockets";
-/// Label that specifies how the application's state is requested. Its value is a [`HandoverTrigger`].
+/// Label that specifies how an application is asked to hand over its state. Its value is a
+/// [`HandoverTrigger`].
 pub const LABEL: &str = "gantry.handover";
 
 /// Maximum number of sockets per service.

@@ -42,11 +42,12 @@ pub struct HttpIngressService {
     /// Whether the autoscaler needs request metrics for the service.
     #[serde(default)]
     pub is_scaled: bool,
-    /// Whether connections to the service's addresses and ports are redirected to the reverse proxy while it
-    /// has no tasks.
+    /// Whether the service scales up from zero on demand. If so, the reverse proxy intercepts connections to
+    /// the service while it has no tasks.
     #[serde(default)]
     pub wakes: bool,
-    /// Whether the service is a function. Functions receive the client address of proxied connections.
+    /// Whether the service is a function. If so, the reverse proxy passes the client's address along with
+    /// each connection.
     #[serde(default)]
     pub is_function: bool,
     /// Virtual IP addresses.
@@ -68,13 +69,14 @@ pub struct HttpIngressService {
 const DEFAULT_PORT: u16 = 80;
 
 impl HttpIngressService {
-    /// Returns a service with only the name and the route labels of `spec`, which is enough to parse its
-    /// routes.
+    /// Creates a partial service that has only the name and routing labels from `spec`. These fields are
+    /// sufficient to parse the service's routes.
     pub fn from_labels(spec: &ServiceSpec) -> Self {
         Self { name: spec.name.clone(), labels: labels(spec), ..Self::default() }
     }
 
-    /// Returns the container port: `asked` if set, otherwise the first declared port, otherwise 80.
+    /// Returns the container port to forward requests to. If `asked` is `None`, uses the first declared port,
+    /// or 80 if the service declares no ports.
     pub fn port(&self, asked: Option<u16>) -> u16 {
         asked.or_else(|| self.ports.first().copied()).unwrap_or(DEFAULT_PORT)
     }
@@ -107,8 +109,8 @@ pub fn labels_below(spec: &ServiceSpec, prefixes: &[&str]) -> BTreeMap<String, S
     read.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-/// Iterates over container labels and then service labels, so that service labels take precedence when
-/// collected.
+/// Iterates over the container labels first and the service labels second. If the caller collects the labels
+/// into a map, a service label overrides a container label with the same key.
 pub fn all_labels(spec: &ServiceSpec) -> impl Iterator<Item = (&String, &String)> {
     let of_container = spec.task_template.container_spec.iter().flat_map(|container| &container.labels);
     of_container.chain(&spec.labels)

@@ -89,12 +89,12 @@ hex_id!(
     "exec"
 );
 
-/// Maximum length of an ID that is stored inline. Generated IDs are 25 bytes long, and the 32-byte type can
-/// hold 30.
+/// Maximum length in bytes of an ID that is stored without a heap allocation. The 32-byte `IdString` has
+/// space for 30 bytes, which is enough for the 25-byte generated IDs.
 const MAX_INLINE_LEN: usize = 30;
 
-/// A small-string representation of free-form IDs. A cluster may hold a million tasks, whose service and node
-/// IDs are cloned on every change, so IDs of typical length must not allocate.
+/// A string that stores short IDs inline. Avoiding heap allocations matters because a cluster may hold a
+/// million tasks, and each task's service and node IDs are cloned on every change.
 #[derive(Clone)]
 enum IdString {
     Short { len: u8, bytes: [u8; MAX_INLINE_LEN] },
@@ -196,8 +196,8 @@ impl<'de> Deserialize<'de> for IdString {
     }
 }
 
-/// Defines a free-form ID type. Deserialization accepts any string, because one rejected ID would make an
-/// entire stored record or Raft entry unreadable.
+/// Defines an ID type that can hold any string. Deserialization does not validate the ID, because a single
+/// invalid ID would then make an entire stored record or Raft entry unreadable.
 macro_rules! text_id {
     ($(#[$doc:meta])* $name:ident, $kind:literal) => {
         $(#[$doc])*
@@ -310,8 +310,8 @@ text_id!(
     "endpoint"
 );
 text_id!(
-    /// A network sandbox ID. It equals the container ID or, for a shared sandbox, the ID of the task that
-    /// created it. Standalone sandboxes have caller-chosen IDs.
+    /// A network sandbox ID. A container's own sandbox uses the container ID. A shared sandbox uses the ID of
+    /// the task that created the sandbox. A standalone sandbox uses an ID chosen by the caller.
     SandboxId,
     "sandbox"
 );
@@ -363,8 +363,8 @@ fn hex(bytes: [u8; 32]) -> String {
     Digest::from_bytes(bytes).hex()
 }
 
-/// Converts 136 random bits to 25 base-36 digits (129 bits), the format of SwarmKit IDs. Each division yields
-/// six digits, because 36^6 fits in 32 bits.
+/// Converts 17 random bytes to a SwarmKit-style ID of 25 base-36 digits (about 129 bits). The digits are
+/// extracted six at a time, by dividing by 36^6, which fits in 32 bits.
 fn base36(bytes: [u8; 17]) -> IdString {
     const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
     const SIX: u64 = 36u64.pow(6);

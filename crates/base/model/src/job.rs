@@ -1,7 +1,8 @@
 //! Jobs: services that run on a schedule, after other jobs, or on demand.
 //!
-//! The `gantry.job.*` labels turn a service into a job ([`JobSpec`]). A [`Run`] has one or more shards, and
-//! each attempt at a shard is a task. See docs/guides/jobs.md for the guarantees.
+//! The `gantry.job.*` labels turn a service into a job ([`JobSpec`]). Each execution of a job is a [`Run`],
+//! whose work is split into one or more shards. Every attempt to run a shard creates a task. See
+//! docs/guides/jobs.md for the guarantees.
 
 mod run;
 mod spec;
@@ -21,7 +22,8 @@ use serde::{Deserialize, Serialize};
 
 /// Prefix of job labels.
 pub const PREFIX: &str = "gantry.job.";
-/// Label for jobs and services that must never run two instances of the same shard or replica at once.
+/// Label that marks a job or service as a singleton. In a singleton, each shard or replica has at most one
+/// running instance at any time.
 pub const SINGLETON_LABEL: &str = "gantry.singleton";
 
 /// Returns whether a service has job labels.
@@ -29,14 +31,17 @@ pub fn is_job(spec: &ServiceSpec) -> bool {
     all_labels(spec).any(|(key, _)| key.starts_with(PREFIX))
 }
 
-/// Returns whether a service is a transient job, which has containers only during a run.
+/// Returns whether the service is a transient job. A transient job has containers only while a run is in
+/// progress.
 pub fn is_transient(spec: &ServiceSpec) -> bool {
     is_job(spec) && !all_labels(spec).any(|(key, _)| key.strip_prefix(PREFIX) == Some("resident"))
 }
 
 impl ServiceSpec {
-    /// Returns whether the service is stopped: it has [`STOPPED_CONSTRAINT`], or 0 replicas without
-    /// autoscaling. For an autoscaled service, the replica count is only the initial value.
+    /// Returns whether the service is stopped.
+    ///
+    /// A service is stopped if it has [`STOPPED_CONSTRAINT`], or if it has 0 replicas and is not autoscaled.
+    /// Autoscaled services are excluded because their replica count is only an initial value.
     pub fn is_stopped(&self) -> bool {
         self.task_template.placement.constraints.iter().any(|constraint| constraint == STOPPED_CONSTRAINT)
             || (self.mode == (ServiceMode::Replicated { replicas: 0 }) && !is_scaled(self))
@@ -44,9 +49,11 @@ impl ServiceSpec {
 }
 
 impl Service {
-    /// Returns the desired task count of a replicated service, or `None` in other modes.
+    /// If the service is replicated, returns its desired number of tasks. Returns `None` for other service
+    /// modes.
     ///
-    /// The autoscaler's count overrides the spec. The count is 0 for transient jobs and stopped services.
+    /// If the autoscaler has chosen a number, that number overrides the replica count in the spec. For
+    /// transient jobs and stopped services, the result is 0.
     pub fn replicas(&self) -> Option<u64> {
         match self.spec.mode {
             ServiceMode::Replicated { .. } if is_transient(&self.spec) || self.spec.is_stopped() => Some(0),
@@ -72,7 +79,8 @@ pub fn is_singleton(spec: &ServiceSpec) -> Result<bool, InvalidJob> {
     })
 }
 
-/// A job's scheduling state. It is stored separately from the service so that runs do not rewrite the spec.
+/// A job's scheduling state. The state is stored separately from the service, so that the service spec does
+/// not have to be rewritten for every run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct JobRecord {
@@ -85,12 +93,14 @@ pub struct JobRecord {
     pub paused: bool,
     /// Time up to which the schedule has been processed.
     pub until: Timestamp,
-    /// Value of `until` before a large backward clock jump. It applies again if the clock is restored.
+    /// If the clock has jumped far backward, the value that `until` had before the jump. If the clock later
+    /// jumps forward again, the saved value is used again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reached: Option<Timestamp>,
-    /// First scheduled time after `until`, or `None` if there is none or the job is inactive.
+    /// First scheduled time after `until`. `None` if the schedule has no further times or the job is
+    /// inactive.
     pub next: Option<Timestamp>,
-    /// Spec version from which `next` was computed, or `None` if it must be recomputed.
+    /// Spec version from which `next` was computed, or `None` if `next` must be recomputed.
     pub planned: Option<Version>,
     /// Number of the latest run.
     pub runs: u64,
@@ -118,26 +128,29 @@ pub struct WorkItem {
     pub attempt: usize,
     /// The priority of the job.
     pub priority: i32,
-    /// Whether the task can be preempted to free its reserved resources for an owner with a smaller share.
+    /// Whether the scheduler may preempt this task to share the cluster fairly. The freed resources go to an
+    /// owner that uses less of the cluster than this task's owner does.
     #[serde(skip_serializing_if = "crate::is_zero")]
     pub yields: bool,
-    /// The warm container that does the work, for a resident job. The task then has no container of its own.
+    /// If the job is resident, identifies the long-running container that does this task's work. A task of a
+    /// resident job has no container of its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub call: Option<ResidentCall>,
 }
 
-/// An invocation of a resident job's warm container.
+/// A request to run a shard in one of the containers that a resident job keeps running between runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ResidentCall {
-    /// Task that owns the warm container.
+    /// Task that owns the resident job's long-running container.
     pub host: TaskId,
     /// Mechanism used to trigger the run.
     pub by: ResidentTrigger,
 }
 
 impl WorkItem {
-    /// Returns the environment variables for a transient job's container.
+    /// Returns the environment variables that describe this work item. Used for jobs that start a new
+    /// container for each attempt.
     pub fn environment(&self, job: &str) -> [String; 8] {
         [
             format!("GANTRY_JOB={job}"),
@@ -151,7 +164,8 @@ impl WorkItem {
         ]
     }
 
-    /// Returns the work item as one line of JSON, for a resident job's container.
+    /// Formats the work item as one line of JSON. Used for resident jobs, whose containers keep running
+    /// between runs.
     pub fn line(&self, job: &str) -> String {
         let Self { run, due, shard, shards, name, parameter, attempt, .. } = self;
         let facts = serde_json::json!({
@@ -171,7 +185,7 @@ string_enum! {
     Waiting = "waiting",
     /// A run is in progress.
     Running = "running",
-    /// Runs start only on request.
+    /// The job is paused: runs can only be started manually.
     Paused = "paused",
     /// The job's service is stopped, so no runs start.
     Stopped = "stopped",
@@ -231,13 +245,14 @@ pub enum JobAction {
     Run,
     /// Start a run now without triggering dependent jobs.
     RunAlone,
-    /// Retry the failed parts of the given run (by default, the latest) and of its downstream runs.
+    /// Retry the failed parts of a run. The failed parts of dependent runs are retried too. The value is the
+    /// run number, or `None` for the latest run.
     RunFailed(Option<u64>),
-    /// Stop the given run (by default, all unfinished runs).
+    /// Stop a run. Holds the run number, or `None` to stop all unfinished runs.
     Stop(Option<u64>),
     /// Suspend automatic runs.
     Pause,
-    /// Resume automatic runs, without catching up on runs that were due while paused.
+    /// Resume automatic runs. Runs that became due while the job was paused are not started.
     Resume,
 }
 

@@ -9,7 +9,8 @@
 //! serialize with their exact field names. Use [`flatten_fields!`](crate::flatten_fields) instead of serde's
 //! `flatten`, which would bypass this deserializer.
 
-/// Invokes a macro with the deserializer method, visitor method and Go zero value of each primitive type.
+/// Invokes the macro `$each` with a table of the primitive types. Each row holds the type's deserializer
+/// method, visitor method and Go zero value.
 macro_rules! with_empty_values {
     ($each:ident) => {
         $each! {
@@ -81,14 +82,15 @@ impl serde::de::Error for Error {
 }
 
 impl Error {
-    /// Adds an outer key to the error's path.
+    /// Prepends `key`, the name of the enclosing field, to the error's path.
     fn within(mut self, key: &str) -> Self {
         self.path = if self.path.is_empty() { key.to_owned() } else { format!("{key}.{}", self.path) };
         self
     }
 }
 
-/// Parses a JSON document. The two most common syntax errors use Go's wording, because clients match on it.
+/// Parses a JSON document. The two most common syntax errors are worded as in Go, because clients match on
+/// the message text.
 fn parse(text: &[u8]) -> Result<Value, Error> {
     let text = String::from_utf8_lossy(text);
     let value: Value = serde_json::from_str(&text).map_err(|error| {
@@ -111,8 +113,8 @@ fn parse(text: &[u8]) -> Result<Value, Error> {
 ///
 /// # Errors
 ///
-/// Fails if the JSON is malformed, does not match `T`, or has a NUL byte in any string. No path, argument or
-/// name can contain NUL, and a later kernel error would not identify the offending field.
+/// Fails if the JSON is malformed, does not match `T`, or has a NUL byte in any string. NUL is never valid in
+/// a path, argument or name, and rejecting it here lets the error name the offending field.
 pub fn from_slice<T: DeserializeOwned>(text: &[u8]) -> Result<T, Error> {
     let value = parse(text)?;
     T::deserialize(&value)
@@ -145,8 +147,11 @@ impl Value {
         }
     }
 
-    /// Collects the paths of fields that are set in this value but missing from the round-tripped value
-    /// `heard`.
+    /// Finds the fields that the target type does not recognize, and appends their paths to `rest`.
+    ///
+    /// `heard` is the result of deserializing this document into the target type and serializing it again. If
+    /// a field has a value in `self` but is missing from `heard`, the target type did not recognize the
+    /// field.
     fn rest(&self, heard: &serde_json::Value, path: &str, rest: &mut Vec<String>) {
         match (self, heard) {
             (Self::Object(entries), serde_json::Value::Object(fields)) => {

@@ -89,7 +89,8 @@ pub fn nullable<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(source
     Ok(Option::deserialize(source)?.unwrap_or_default())
 }
 
-/// Serializes an empty list or map as `null`, like a nil value in Go, because scripts test for `null`.
+/// Serializes an empty list or map as `null`. Go serializes a nil list or map in the same way, and scripts
+/// rely on that by testing for `null`.
 ///
 /// # Errors
 ///

@@ -1,4 +1,5 @@
-//! Determines a service's [`Lifecycle`] and identifies the tasks that it retains after being stopped.
+//! Determines a service's [`Lifecycle`], and identifies the tasks left over from before the service was
+//! stopped.
 
 use crate::handover::Handover;
 use crate::http_ingress::all_labels;
@@ -8,8 +9,9 @@ use crate::task::Task;
 use crate::{function, job};
 
 impl Lifecycle {
-    /// Parses the lifecycle label. Jobs, functions and services with state handover always use the Swarm
-    /// lifecycle, because their own shutdown rules build on it.
+    /// Parses the service's lifecycle label. Jobs, functions and services that hand over state always use the
+    /// Swarm lifecycle, whichever lifecycle the label selects. The rules for shutting down their tasks depend
+    /// on the Swarm lifecycle.
     ///
     /// # Errors
     ///
@@ -25,7 +27,8 @@ impl Lifecycle {
 }
 
 impl Service {
-    /// Returns whether `task` predates the service's last stop. Such tasks are retained only for their logs.
+    /// Returns whether `task` was created before the service was last stopped. Such tasks are retained only
+    /// for their logs.
     pub fn has_stopped(&self, task: &Task) -> bool {
         task.spec_version < self.start_version || self.spec.is_stopped()
     }

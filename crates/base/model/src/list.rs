@@ -11,12 +11,14 @@ pub trait Keyed: Clone + PartialEq {
     /// Returns the item's sort key.
     fn key(&self) -> Self::Key;
 
-    /// Returns whether the items are equivalent for a node, so that no update needs to be sent.
+    /// Returns whether `self` and `other` are equal, ignoring fields that nodes do not use. If the items are
+    /// equal, the node does not need to receive the item again.
     fn is_as(&self, other: &Self) -> bool {
         self == other
     }
 
-    /// Returns whether the items are known to be identical without comparing their contents.
+    /// Checks cheaply whether the items are identical, without comparing their contents. May return `false`
+    /// for equal items.
     fn is_same(&self, _: &Self) -> bool {
         false
     }

@@ -51,8 +51,8 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Returns whether an external client has connected since the sample `then`. Connections from within the
-    /// task, such as health checks, are ignored.
+    /// Returns whether an external client has connected since the earlier sample (`then`) was taken.
+    /// Connections from within the task, such as health checks, are ignored.
     pub fn is_called_since(self, then: Self) -> bool {
         let (accepted, made) =
             (self.accepted.saturating_sub(then.accepted), self.made.saturating_sub(then.made));

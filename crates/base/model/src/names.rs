@@ -18,7 +18,8 @@ const NOUNS: [&str; 64] = [
     "sloop", "spar", "spruce", "stork", "tern", "tide", "trolley", "wharf", "winch",
 ];
 
-/// Generates a name from two random bytes. From attempt 4 on, the attempt number is appended.
+/// Generates an `adjective_noun` name from two random bytes. If `attempt` is 4 or higher, the attempt number
+/// is appended to the name, so that the name is less likely to be taken already.
 pub fn pick(random: [u8; 2], attempt: u32) -> String {
     let adjective = ADJECTIVES[usize::from(random[0]) % ADJECTIVES.len()];
     let noun = NOUNS[usize::from(random[1]) % NOUNS.len()];
@@ -31,16 +32,17 @@ pub fn pick(random: [u8; 2], attempt: u32) -> String {
 /// A name that is too long or has invalid characters.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{name:?} is not a valid name: expected up to {longest} letters, digits, `-`, `_` or `.`, starting and \
-     ending with a letter or digit"
+    "{name:?} is not a valid name: expected up to {longest} characters (letters, digits, `-`, `_` or `.`). \
+     The name must start and end with a letter or digit"
 )]
 pub struct InvalidName {
     name: String,
     longest: usize,
 }
 
-/// Validates the name of a resource that is stored in a config. The name must form a valid config name when
-/// prefixed.
+/// Validates the name of a QoS class, fault, owner or maintenance window. Each of these resources is stored
+/// as a swarm config. The config's name is a prefix followed by `name`, so `name` must follow the rules for
+/// config names.
 pub(crate) fn check_short_name(name: &str, longest: usize) -> Result<(), InvalidName> {
     let bytes = name.as_bytes();
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.".contains(byte);

@@ -23,8 +23,8 @@ pub struct NetworkSpec {
     /// Whether the network is isolated from external networks.
     #[serde(deserialize_with = "nullable")]
     pub internal: bool,
-    /// Whether standalone containers may attach. Gantry always allows it and keeps the field for client
-    /// compatibility.
+    /// Whether standalone containers may attach to the network. The field exists only for client
+    /// compatibility, because Gantry always lets them attach.
     #[serde(deserialize_with = "nullable")]
     pub attachable: bool,
     /// Whether this is the routing mesh network.
@@ -119,15 +119,16 @@ impl NetworkSpec {
         [four.then_some(IpFamily::V4), six.then_some(IpFamily::V6)].into_iter().flatten().collect()
     }
 
-    /// Iterates over the subnets in enabled IP families. Any other subnets in the spec have no effect.
+    /// Iterates over the subnets whose IP family is enabled. Subnets of a disabled family have no effect.
     pub fn subnets(&self) -> impl Iterator<Item = (Subnet, &IpamConfig)> {
         let families = self.families();
         let parsed = self.ipam.config.iter().filter_map(|c| Some((Subnet::parse(&c.subnet).ok()?, c)));
         parsed.filter(move |(subnet, _)| families.contains(&subnet.family()))
     }
 
-    /// Returns the name of the `config_from` network if the spec also sets its own subnets or options, which
-    /// would conflict with it.
+    /// Checks for a conflict with `config_from`. A spec that copies its configuration from a template network
+    /// must not set its own subnets or options. If this spec does both, returns the name of the template
+    /// network.
     pub fn contradicted_template(&self) -> Option<&str> {
         let template = self.config_from.as_ref().map(|from| from.network.as_str())?;
         let own = !self.options.is_empty() || !self.ipam.config.is_empty();

@@ -40,20 +40,21 @@ pub struct Node {
     /// Raft status, if the node is a manager.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub manager_status: Option<ManagerStatus>,
-    /// Small cluster-wide unique number that determines the node's routing mesh addresses.
+    /// A small number that is unique to this node within the cluster. The node's routing mesh addresses are
+    /// derived from it.
     #[serde(rename = "GantryIndex")]
     pub index: u16,
     /// VXLAN tunnel endpoint address. If empty, the address in `status` is used.
     #[serde(rename = "GantryDataPathAddr", deserialize_with = "nullable")]
     pub data_path_addr: String,
-    /// Data path failures to other nodes, detected by this node's probes.
+    /// Overlay connectivity problems between this node and other nodes, as detected by this node's probes.
     #[serde(rename = "GantryPaths", deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<PathProblem>,
     /// Volumes last reported by the node, or `None` before its first report.
     #[serde(rename = "GantryVolumes", skip_serializing_if = "Option::is_none")]
     pub volumes: Option<crate::shared::Shared<crate::task_volume::Inventory>>,
-    /// Milliseconds by which the node's clock is ahead of the cluster clock. A skew of a few seconds is
-    /// recorded as 0.
+    /// How far the node's clock is ahead of the cluster clock, in milliseconds. Negative if it is behind.
+    /// Small differences of up to a few seconds are recorded as 0.
     #[serde(rename = "GantryClockSkew", skip_serializing_if = "crate::is_zero")]
     pub clock_skew: i64,
     /// Imminent or ongoing maintenance. Set by the managers.
@@ -84,7 +85,8 @@ impl fmt::Display for Maintenance {
     }
 }
 
-/// Label for reserve nodes, which receive tasks only when all other nodes are full and are vacated first.
+/// Label that marks a node as spare capacity. The scheduler places tasks on a spare node only when all other
+/// nodes are full. When tasks must be removed, the tasks on spare nodes are removed first.
 const RESERVE_LABEL: &str = "gantry.reserve";
 
 /// Placeholder for the node's cluster address in [`EngineDescription::addresses`].
@@ -99,13 +101,13 @@ impl Node {
         self.description.engine.addresses.iter().map(move |address| address.replacen(&any, &own, 1))
     }
 
-    /// Returns whether this is a reserve node.
+    /// Returns whether the node is labeled as spare capacity (`gantry.reserve`).
     pub fn is_reserve(&self) -> bool {
         self.spec.labels.get(RESERVE_LABEL).is_some_and(|value| value != "false")
     }
 
-    /// Returns the effective availability: the stricter of the operator's setting and the maintenance
-    /// window's.
+    /// Returns the node's effective availability. If the node's spec and a maintenance window specify
+    /// different values, the stricter value applies.
     pub fn availability(&self) -> Availability {
         self.maintenance
             .as_ref()
@@ -125,7 +127,7 @@ impl Node {
     }
 }
 
-/// A broken data path between two nodes.
+/// An overlay network connectivity problem between two nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PathProblem {
@@ -229,10 +231,12 @@ pub struct EngineDescription {
     /// Highest cluster feature version that the engine supports.
     #[serde(rename = "GantryFeatureVersion", skip_serializing_if = "crate::is_zero")]
     pub feature_version: u32,
-    /// Always true. Managers at feature version 0 reject jobs unless every node sets this flag.
+    /// Always `true`. Kept for older managers (feature version 0), which reject jobs unless every node sets
+    /// this flag.
     #[serde(rename = "GantryJobs", skip_serializing_if = "crate::is_zero")]
     pub knows_jobs: bool,
-    /// Always true. Managers at feature version 0 reject handovers unless every node sets this flag.
+    /// Always `true`. Kept for older managers (feature version 0), which reject handovers unless every node
+    /// sets this flag.
     #[serde(rename = "GantryHandover", skip_serializing_if = "crate::is_zero")]
     pub knows_handover: bool,
     /// URLs of the API (`unix://PATH`, `tcp://HOST:PORT`) and the dashboard (`https://HOST:PORT`).
@@ -287,7 +291,8 @@ pub struct NodeStatus {
     /// Time of the last state change. Set by the store.
     #[serde(rename = "GantrySince", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
-    /// Whether the node is confirmed dead: it is down, and most other nodes cannot reach it either.
+    /// Whether the node is confirmed dead, which means that it is marked as down and most other nodes cannot
+    /// reach it.
     #[serde(rename = "GantryGone", skip_serializing_if = "std::ops::Not::not")]
     pub gone: bool,
 }

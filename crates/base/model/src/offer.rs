@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 pub enum Event {
     /// The subscription was established. This is always the first event.
     Subscribed {
-        /// All tasks that the scheduler has not acknowledged.
+        /// Status reports for all tasks that the scheduler has not yet acknowledged.
         tasks: Vec<Report>,
     },
     /// Resources are available on a node.
@@ -57,7 +57,8 @@ pub struct Offer {
     pub nano_cpus: i64,
     /// Offered memory in bytes.
     pub memory_bytes: i64,
-    /// Whether the node is reserved for the subscriber's owner.
+    /// Whether the node is reserved for the subscriber's owner. The subscriber is a scheduler that acts on
+    /// behalf of one owner (team).
     pub reserved: bool,
     /// The node's next maintenance window.
     pub maintenance: Option<Maintenance>,

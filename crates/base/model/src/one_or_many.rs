@@ -1,6 +1,7 @@
 //! Serde adapter that writes an empty list as `null` and a one-element list as a bare value.
 //!
-//! Older releases stored a single value in these fields, so they can still read lists of up to one element.
+//! It is used for fields that held a single value in older releases. Those releases can still read such a
+//! field as long as the list has at most one element.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The desired cluster network state of one node: the routing mesh and the networks used by local containers,
-/// including their endpoints on all nodes.
+/// The desired state of the cluster networks on one node. It covers the routing mesh and every network that a
+/// local container uses. Each network lists its endpoints on all nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverlayState {
     /// ID of this node.
@@ -27,7 +27,7 @@ pub struct OverlayState {
     /// Overlay networks used by this node's containers.
     #[serde(default)]
     pub networks: Vec<Shared<OverlayNetwork>>,
-    /// The routing mesh; `None` while the cluster has none.
+    /// The routing mesh, or `None` if the cluster has no routing mesh.
     #[serde(default)]
     pub ingress: Option<Shared<IngressState>>,
 }
@@ -44,8 +44,9 @@ pub struct OverlayNetwork {
     /// Subnets, one per IP family.
     #[serde(rename = "subnet", with = "one_or_many")]
     pub subnets: Vec<Subnet>,
-    /// Default gateways, one per subnet. Every node assigns the same addresses to its bridge for this
-    /// network. They are reachable only locally, because no tunnel entry points to them.
+    /// Default gateway addresses, one per subnet. Every node assigns the same addresses to its own bridge for
+    /// this network. The addresses have no VXLAN forwarding entries, so packets for the gateway are never
+    /// sent to another node. Each container therefore uses the gateway on its own node.
     #[serde(rename = "gateway", with = "one_or_many")]
     pub gateways: Vec<IpAddr>,
     /// User-configured MTU. Defaults to the underlay MTU minus 50.
@@ -85,7 +86,8 @@ pub struct ServiceVip {
     /// Additional DNS names.
     #[serde(default)]
     pub aliases: Vec<String>,
-    /// Virtual IPs. Empty with `endpoint_mode: dnsrr`, where the name resolves directly to the backends.
+    /// The service's virtual IP addresses. If the service uses `endpoint_mode: dnsrr`, the list is empty and
+    /// the service name resolves directly to the backend addresses.
     #[serde(rename = "vip", with = "one_or_many")]
     pub vips: Vec<IpAddr>,
     /// Addresses of the tasks that accept requests.
@@ -94,7 +96,8 @@ pub struct ServiceVip {
     /// Addresses of draining tasks, which finish in-flight requests but receive no new ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leaving: Vec<IpAddr>,
-    /// Whether each node's reverse proxy holds connections while the service has no tasks.
+    /// Whether the service scales up from zero on demand. If so, each node's reverse proxy holds incoming
+    /// connections until a task is available.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wakes: bool,
 }
@@ -132,8 +135,9 @@ pub const MESH_POOL: Subnet = Subnet::from_ipv4(Ipv4Addr::new(198, 18, 0, 0), 16
 pub const MESH_POOL_6: Subnet = Subnet::from_ipv6(Ipv6Addr::new(0xfd67, 0x616e, 0x7472, 0, 0, 0, 0, 0), 48);
 
 impl MeshNode {
-    /// Returns this node's prefix within `pool`. Address *i* in the prefix is used for traffic to this node
-    /// that entered the mesh at node *i*.
+    /// Returns the part of `pool` that is assigned to this node. The subnet is a /24 for IPv4 and a /64 for
+    /// IPv6. Traffic can enter the routing mesh at any node, and the subnet contains a separate address for
+    /// each entry node. See [`Self::entered_at`].
     pub fn prefix(&self, pool: Subnet) -> Subnet {
         let (prefix, host_bits) = match pool.family() {
             IpFamily::V4 => (24, 8),
@@ -143,13 +147,14 @@ impl MeshNode {
         Subnet::new(first.unwrap_or(pool.address()), prefix)
     }
 
-    /// Returns the mesh address at which the entry node `entry` reaches this node.
+    /// Returns the destination address for traffic that enters the routing mesh at the node `entry` and is
+    /// forwarded to this node.
     pub fn entered_at(&self, entry: &Self, pool: Subnet) -> IpAddr {
         self.prefix(pool).nth(u128::from(entry.index.min(255))).unwrap_or(pool.address())
     }
 
-    /// Returns the node's own mesh address, which is the next hop for routes to the node and the target of
-    /// probes.
+    /// Returns this node's own address in the routing mesh. Other nodes use the address as the next hop in
+    /// their routes to this node, and send their probes to it.
     pub fn gateway(&self, pool: Subnet) -> IpAddr {
         self.entered_at(self, pool)
     }
@@ -201,8 +206,8 @@ impl fmt::Display for Transport {
     }
 }
 
-/// TCP port on which each node's reverse proxy accepts connections for services without tasks. It matches
-/// VXLAN's UDP port number, so no service publishes it.
+/// TCP port on which each node's reverse proxy accepts connections for services that have no tasks. The
+/// number is the same as VXLAN's UDP port number, so services are unlikely to publish it.
 pub const WAKE_PORT: u16 = crate::ports::WAKE;
 
 /// One published port of a service.
@@ -223,7 +228,8 @@ pub struct IngressPort {
     /// Draining tasks, as in [`ServiceVip::leaving`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leaving: Vec<IngressTask>,
-    /// Whether connections are held while the service has no tasks, as in [`ServiceVip::wakes`].
+    /// Whether incoming connections wait for a task to start if the service has no tasks. See
+    /// [`ServiceVip::wakes`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wakes: bool,
 }
@@ -233,8 +239,9 @@ pub struct IngressPort {
 pub struct IngressTask {
     /// ID of the node that runs the task.
     pub node: NodeId,
-    /// Container addresses that the task's node can reach through a local bridge. They belong to the overlay
-    /// (possibly `ingress`) or bridge network that provides the container's default gateway.
+    /// The container's addresses on the network that provides the container's default gateway. That network
+    /// is a bridge network or an overlay network (including `ingress`). Both kinds have a bridge on the
+    /// task's node, so the node can always reach these addresses.
     #[serde(rename = "address", with = "one_or_many")]
     pub addresses: Vec<IpAddr>,
 }

@@ -54,8 +54,8 @@ impl Platform {
         Platform::new(std::env::consts::OS, architecture, None)
     }
 
-    /// Parses `os/architecture[/variant]`, or a lone operating system or architecture. Missing components
-    /// default to the host's.
+    /// Parses `os/architecture[/variant]`, or just an operating system or architecture. Missing components
+    /// are taken from the host platform.
     ///
     /// # Errors
     ///
@@ -81,8 +81,8 @@ impl Platform {
         }
     }
 
-    /// Ranks `candidate` against this platform: 0 is an exact match, higher is worse, and `None` is
-    /// incompatible.
+    /// Returns how well an image built for `candidate` matches this platform. An exact match has rank 0, and
+    /// worse matches have higher ranks. If the image is incompatible, returns `None`.
     ///
     /// A 32-bit ARM platform also accepts older variants. A platform without a variant accepts any variant.
     pub fn rank(&self, candidate: &Platform) -> Option<u32> {

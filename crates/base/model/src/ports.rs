@@ -15,16 +15,17 @@ pub const DASHBOARD: u16 = 9321;
 /// Loopback TCP port that receives the OpenID Connect redirect during `gantry login`.
 pub const OIDC_REDIRECT: u16 = 9322;
 
-/// Each port's number, protocol, legitimate clients and purpose (in Markdown).
+/// Table of all default ports. Each row holds the port number, the protocol, the clients that need access,
+/// and the purpose (in Markdown).
 #[rustfmt::skip]
 pub const ALL: &[(u16, &str, &str, &str)] = &[
     (80, "TCP", "Internet", "HTTP ingress and ACME HTTP-01 challenges. Set with `http-ingress-listen`"),
     (443, "TCP", "Internet", "HTTPS ingress and ACME TLS-ALPN-01 challenges. Set with `http-ingress-tls-listen`"),
-    (CLUSTER, "TCP", "Other nodes", "Cluster management and Raft, over mutual TLS. Set with `--listen-addr` of `swarm init` and `swarm join`"),
+    (CLUSTER, "TCP", "Other nodes", "Cluster management and Raft, over mutual TLS. To change the port, pass `--listen-addr` to `swarm init` or `swarm join`"),
     (VXLAN, "UDP", "Other nodes", "Overlay networks and the routing mesh (VXLAN, unencrypted). Set with `swarm init --data-path-port`"),
     (PROBE, "UDP", "Other nodes", "Connectivity probes"),
-    (RELAY, "TCP", "Routing mesh", "HTTP requests that a reverse proxy relays to the node of a task. They travel inside VXLAN from 198.18.0.0/16, so only a firewall on the node itself sees this port"),
-    (WAKE, "TCP", "Local redirects", "Holds connections to a service that is scaled to zero until a task starts"),
-    (DASHBOARD, "TCP", "Loopback", "`gantry dashboard`, on the client machine. Set with `--port`"),
-    (OIDC_REDIRECT, "TCP", "Loopback", "OpenID Connect redirect of `gantry login`, on the client machine"),
+    (RELAY, "TCP", "Routing mesh", "HTTP requests that a reverse proxy relays to the node that runs the task. The requests come from 198.18.0.0/16. They travel between nodes inside VXLAN packets, so only the node's own firewall sees this port"),
+    (WAKE, "TCP", "Local redirects", "Holds incoming connections while a scaled-to-zero service starts its first task"),
+    (DASHBOARD, "TCP", "Loopback", "Web dashboard that `gantry dashboard` serves on the client machine. To change the port, pass `--port`"),
+    (OIDC_REDIRECT, "TCP", "Loopback", "Receives the OpenID Connect redirect on the client machine during `gantry login`"),
 ];

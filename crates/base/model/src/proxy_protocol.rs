@@ -4,7 +4,7 @@ use crate::subnet::to_bits;
 use std::net::{IpAddr, SocketAddr};
 
 const SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
-/// Version 2 with the `PROXY` command.
+/// The header's version and command byte: protocol version 2, command `PROXY`.
 const PROXY: u8 = 0x21;
 const TCP4: u8 = 0x11;
 const TCP6: u8 = 0x21;
@@ -24,7 +24,7 @@ pub fn encode(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
     [&SIGNATURE[..], &[PROXY, kind], &length, &addresses, &ports].concat()
 }
 
-/// The result of parsing the start of a connection.
+/// The result of checking the first bytes of a connection for a PROXY header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ParsedHeader {
     /// A complete header: the client address and the header length.
@@ -49,7 +49,8 @@ pub fn read(bytes: &[u8]) -> ParsedHeader {
     }
 }
 
-/// Extracts the client address, which is the first address in a header of `length` bytes.
+/// Extracts the client address from a PROXY header that is `length` bytes long. The client address is the
+/// first address in the header.
 fn client<const N: usize>(bytes: &[u8], length: usize) -> ParsedHeader
 where
     IpAddr: From<[u8; N]>,

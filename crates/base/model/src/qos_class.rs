@@ -14,12 +14,15 @@ use std::fmt::{self, Display};
 use std::num::ParseIntError;
 use std::time::Duration;
 
-/// Label that holds a QoS class name, both on services that use the class and on the config that defines it.
-/// On the config, `LABEL.KEY` labels hold the settings.
+/// Label whose value is a QoS class name. On a service, the label selects the service's class. On a swarm
+/// config, the label means that the config defines the class. The class's settings are then in the config's
+/// `gantry.class.KEY` labels.
 pub const LABEL: &str = "gantry.class";
-/// Maximum length of a class name, which must form a valid config name when prefixed.
+/// Maximum length of a class name. A class is stored as a swarm config whose name is a prefix followed by the
+/// class name. The combined name must not exceed the length limit for configs.
 const MAX_NAME_LEN: usize = 50;
-/// Generic resource kinds that the scheduler uses to reserve inbound and outbound bandwidth, in kbit/s.
+/// Names of the two generic resources that represent inbound and outbound bandwidth. The scheduler reserves
+/// these resources in units of kbit/s.
 const RESOURCES: [&str; 2] = ["network-in-kbit", "network-out-kbit"];
 /// Built-in classes, which a cluster may override.
 const BUILT_IN: [(&str, [(&str, &str); 2]); 2] = [
@@ -28,7 +31,7 @@ const BUILT_IN: [(&str, [(&str, &str); 2]); 2] = [
 ];
 
 string_enum! {
-    /// A task's priority for bandwidth that is not covered by guarantees.
+    /// A task's priority when it competes for bandwidth beyond the guaranteed rates.
     #[derive(Default)]
     Priority, "priority":
     /// Served before all other traffic.
@@ -58,13 +61,13 @@ pub struct NetworkQos {
     pub inward: Bandwidth,
     /// Outbound bandwidth.
     pub outward: Bandwidth,
-    /// Priority for bandwidth beyond the guarantee.
+    /// Priority of the task's traffic when it exceeds the guaranteed bandwidth.
     pub priority: Priority,
 }
 
 impl NetworkQos {
-    /// Returns whether any bandwidth guarantee or limit is set. The priority is best-effort and is not
-    /// considered.
+    /// Returns whether any bandwidth guarantee or limit is set. A priority alone does not count, because
+    /// priorities are applied on a best-effort basis.
     pub fn has_numbers(&self) -> bool {
         (self.inward, self.outward) != Default::default()
     }
@@ -85,10 +88,11 @@ pub struct QosClass {
     /// Per-disk limit in operations per second, applied separately to reads and writes.
     #[serde(rename = "DiskIOps", skip_serializing_if = "is_zero")]
     pub disk_iops: u64,
-    /// Disk latency target in microseconds. While it is exceeded, the kernel throttles other workloads.
+    /// Disk latency target in microseconds. While the actual latency exceeds the target, the kernel throttles
+    /// other workloads.
     #[serde(skip_serializing_if = "is_zero")]
     pub disk_latency: u64,
-    /// Relative CPU weight. Other containers have a weight of 1024.
+    /// Relative CPU weight. Containers without this setting have a weight of 1024.
     #[serde(rename = "CPUShares", skip_serializing_if = "is_zero")]
     pub cpu_shares: u64,
     /// Bytes of memory that the kernel reclaims only as a last resort.
@@ -146,7 +150,7 @@ pub enum InvalidSetting {
     /// The value is not a [`Priority`].
     #[error(transparent)]
     Priority(#[from] UnknownVariant),
-    /// The value is outside this range.
+    /// The value is out of range. Holds a description of the allowed range.
     #[error("must be {0}")]
     OutOfRange(&'static str),
     /// The given bandwidth guarantee exceeds the corresponding limit.
@@ -237,7 +241,8 @@ impl QosClass {
     }
 }
 
-/// Returns the generic resources of a node that can guarantee `bits` per second in each direction.
+/// Returns the generic resources that a node advertises for its inbound and outbound bandwidth. `bits` is the
+/// rate that the node can guarantee in each direction, in bits per second.
 pub fn offers(bits: u64) -> [GenericResource; 2] {
     RESOURCES.map(|kind| GenericResource::discrete(kind, (bits / 1000).cast_signed()))
 }
@@ -269,7 +274,8 @@ pub struct QosClassUsage {
     pub memory: u64,
 }
 
-/// Shows each resource that the class configures, such as `out 12mbit (guaranteed 50mbit, limit 100mbit)`.
+/// Formats resource usage, for example as `out 12mbit (guaranteed 50mbit, limit 100mbit)`. A resource is
+/// included only if the QoS class has a setting for it.
 impl Display for QosClassUsage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let part = |what: &str, used: u64, promised: u64, limit: u64, show: fn(u64) -> String| {

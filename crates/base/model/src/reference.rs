@@ -11,7 +11,7 @@ pub const DEFAULT_DOMAIN: &str = "docker.io";
 /// Tag used when a reference has neither a tag nor a digest.
 pub const DEFAULT_TAG: &str = "latest";
 
-/// Returns the registry domain for the server address in a client's credentials, such as
+/// Extracts the registry domain from a server address as written in client credentials, such as
 /// `https://index.docker.io/v1/` or `localhost:5000`.
 pub fn registry_at(address: &str) -> &str {
     let host = address.trim_start_matches("https://").trim_start_matches("http://");
@@ -39,10 +39,13 @@ pub enum InvalidReference {
     #[error("invalid reference format: repository name {0:?} must not be more than 255 characters")]
     TooLong(String),
     /// The name could be mistaken for an image ID.
-    #[error("invalid repository name {0:?}: cannot be 64 hexadecimal digits, which denote an image ID")]
+    #[error(
+        "invalid repository name {0:?}: cannot be 64 hexadecimal digits, because it would be mistaken for \
+         an image ID"
+    )]
     Identifier(String),
     /// The part after `@` is not a valid digest.
-    #[error("invalid reference format: {0:?} does not end in a digest")]
+    #[error("invalid reference format: the text after `@` in {0:?} is not a valid digest")]
     Digest(String, #[source] InvalidDigest),
     /// The tag is malformed.
     #[error("invalid tag format: {0:?}")]
@@ -171,7 +174,8 @@ impl Reference {
         tag + &self.digest.map(|digest| format!("@{digest}")).unwrap_or_default()
     }
 
-    /// Returns the last segment of the manifest URL: the digest, the tag or `latest`, in order of preference.
+    /// Returns the digest or tag to use when requesting the manifest from a registry. The digest takes
+    /// precedence over the tag. If the reference has neither, returns `latest`.
     pub fn selector(&self) -> String {
         match (&self.digest, &self.tag) {
             (Some(digest), _) => digest.to_string(),
@@ -181,8 +185,8 @@ impl Reference {
     }
 }
 
-/// Splits a name into domain and path. As in Docker, the first component is a domain if it cannot be a Docker
-/// Hub username.
+/// Splits a name into registry domain and repository path. As in Docker, the first component is treated as a
+/// domain only if it looks like a hostname, such as `localhost` or a name that contains `.` or `:`.
 fn split_domain(name: &str) -> (String, String) {
     let explicit = name.split_once('/').filter(|(first, _)| {
         first.contains(['.', ':']) || *first == "localhost" || first.bytes().any(|b| b.is_ascii_uppercase())

@@ -61,7 +61,8 @@ pub struct Service {
     pub updated_at: Option<Time>,
     /// Current spec.
     pub spec: ServiceSpec,
-    /// The spec before the last update. Boxed because it is large and most jobs have none.
+    /// The spec before the last update. Boxed to save memory, because a spec is large and most jobs have no
+    /// previous spec.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous_spec: Option<Box<ServiceSpec>>,
     /// Ports and virtual IPs.
@@ -79,22 +80,26 @@ pub struct Service {
     /// Revision of the task template. Tasks created from an older revision are replaced.
     #[serde(rename = "GantrySpecVersion")]
     pub spec_version: u64,
-    /// The `spec_version` at which the service was last started after a stop. Used only with the Compose
-    /// lifecycle.
+    /// The value that `spec_version` had when the service was last started after being stopped. Only services
+    /// with the Compose lifecycle use this field.
     #[serde(rename = "GantryStartVersion", skip_serializing_if = "is_zero")]
     pub start_version: u64,
-    /// Version at which the spec last changed. Set by the store, so that changes made by managers (addresses,
-    /// update progress) between a client's read and write do not cause a conflict.
+    /// The object version at which the spec last changed. The store sets this field.
+    ///
+    /// A client's update includes the version that the client last read. The update conflicts only if the
+    /// spec has changed since that version. Changes outside the spec, such as allocated addresses or update
+    /// progress, therefore cause no conflicts.
     #[serde(rename = "GantrySpecSince")]
     pub spec_since: Version,
     /// The `traceparent` of the request that set the current spec. Empty if tracing is disabled.
     #[serde(rename = "GantryTrace", skip_serializing_if = "String::is_empty")]
     pub trace: String,
-    /// The autoscaler's decision, kept separate from the user's replica count in the spec.
+    /// The replica count chosen by the autoscaler. It is stored separately, so the user's replica count in
+    /// the spec stays unchanged.
     #[serde(rename = "GantryScale", skip_serializing_if = "Option::is_none")]
     pub scale: Option<Scale>,
-    /// Mount points at which the service's tasks have had anonymous volumes. Entries are retained because a
-    /// rollback may need them.
+    /// The container paths of the service's anonymous volumes. The list includes paths that only earlier
+    /// tasks used, because a rollback may need those paths again.
     #[serde(rename = "GantryAnonymousVolumes", skip_serializing_if = "Vec::is_empty")]
     pub anonymous_volumes: Vec<String>,
 }
@@ -121,7 +126,8 @@ impl Service {
         self.update_status.as_ref().is_some_and(|status| status.state.is_going_on())
     }
 
-    /// Returns whether the spec is unchanged since a client read version `read`.
+    /// Returns whether the spec is unchanged since a client read the service. `read` is the object version
+    /// that the client saw.
     pub fn was_read_at(&self, read: Version) -> bool {
         (self.spec_since.index..=self.version.index).contains(&read.index)
     }
@@ -148,7 +154,8 @@ pub struct ServiceStatus {
     pub desired_tasks: u64,
     /// Number of completed tasks (for jobs).
     pub completed_tasks: u64,
-    /// Number of desired tasks that succeeded and will not run again, such as a database migration.
+    /// Number of tasks that exited successfully and will not be restarted. An example is a task that runs a
+    /// database migration. These tasks still count toward the desired number of tasks.
     #[serde(rename = "GantryFinishedTasks", skip_serializing_if = "is_zero")]
     pub finished_tasks: u64,
 }
@@ -195,8 +202,8 @@ impl ServiceSpec {
     }
 }
 
-/// A constraint that no node satisfies. It is used to stop global and autoscaled services, which cannot be
-/// stopped by scaling to 0.
+/// A placement constraint that no node satisfies. Adding the constraint stops a service. Global and
+/// autoscaled services are stopped this way, because setting the replica count to 0 does not work for them.
 pub const STOPPED_CONSTRAINT: &str = "node.id==(stopped)";
 
 /// The spec of a task.
@@ -206,7 +213,8 @@ pub struct TaskSpec {
     /// Container to run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container_spec: Option<ContainerSpec>,
-    /// Attachment details, if the task represents a standalone container on a cluster network.
+    /// If the task is a placeholder for a standalone container on a cluster network, identifies that
+    /// container's attachment.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network_attachment_spec: Option<NetworkAttachmentSpec>,
     /// Limits and reservations.
@@ -230,8 +238,9 @@ pub struct TaskSpec {
     /// Owner of the tasks; empty if they have none. Set by managers from the `gantry.owner` label.
     #[serde(rename = "GantryOwner", deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub owner: String,
-    /// Maximum number of concurrent containers per task, for a function that has an owner; otherwise 0. Set
-    /// by managers.
+    /// Maximum number of function calls that each task may run at the same time. Each call runs in its own
+    /// container. Managers set this field only if the service is a function and has an owner. For all other
+    /// services, the value is 0.
     #[serde(rename = "GantryCalls", skip_serializing_if = "is_zero")]
     pub calls: u16,
     /// Counter that forces all tasks to be replaced when it changes.
@@ -249,13 +258,16 @@ pub struct TaskSpec {
     /// and `gantry.handover` labels.
     #[serde(rename = "GantryHandover", deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub handover: Handover,
-    /// Rules for unhealthy and stopped containers. Set by managers from the `gantry.lifecycle` label.
+    /// Whether unhealthy and stopped containers are handled as in Swarm or as in Compose. Set by managers
+    /// from the `gantry.lifecycle` label.
     #[serde(rename = "GantryLifecycle", deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub lifecycle: Lifecycle,
 }
 
 impl TaskSpec {
-    /// Copies the fields that managers derive from labels, overwriting any values sent by a client.
+    /// Overwrites this template's derived fields with the values in `stored`. Derived fields, such as `class`
+    /// and `owner`, are computed by managers from labels. Any values that a client sent for these fields are
+    /// discarded.
     pub fn copy_derived_fields(&mut self, stored: &Self) {
         self.class.clone_from(&stored.class);
         self.owner.clone_from(&stored.owner);
@@ -323,7 +335,8 @@ pub struct TaskRestartPolicy {
     /// Maximum number of restart attempts; 0 or unset means unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_attempts: Option<u64>,
-    /// Uptime in nanoseconds after which a restart counts as successful; 0 or unset means never.
+    /// How long a restarted task must run for the restart to count as successful, in nanoseconds. If 0 or
+    /// unset, every restart counts toward the maximum number of attempts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub window: Option<i64>,
 }
@@ -332,7 +345,7 @@ impl TaskRestartPolicy {
     /// Default delay before a restart.
     const DEFAULT_DELAY: Duration = Duration::from_secs(5);
 
-    /// Returns the default policy with its values made explicit.
+    /// Returns the default restart policy, with every field set explicitly.
     pub fn standard() -> Self {
         Self {
             condition: Some(RestartCondition::default()),
@@ -347,7 +360,8 @@ impl TaskRestartPolicy {
         self.delay.map_or(Self::DEFAULT_DELAY, nanos)
     }
 
-    /// Returns the uptime after which a restart counts as successful. Zero means never.
+    /// Returns how long a restarted task must run for the restart to count as successful. Zero means that
+    /// every restart counts toward `max_attempts`.
     pub fn window(&self) -> Duration {
         self.window.map_or(Duration::ZERO, nanos)
     }
@@ -375,7 +389,7 @@ pub struct Placement {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PlacementPreference {
-    /// The label to spread over.
+    /// The node label across whose values tasks are spread evenly.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spread: Option<SpreadOver>,
 }
@@ -400,7 +414,7 @@ pub struct NetworkAttachmentConfig {
     /// Driver-specific options.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub driver_opts: BTreeMap<String, String>,
-    /// Requested addresses without prefix lengths; empty means any.
+    /// Requested IP addresses, without prefix lengths. If empty, addresses are assigned automatically.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<String>,
 }
@@ -409,10 +423,10 @@ impl NetworkAttachmentConfig {
     /// Prefix that marks a target as a node-local network.
     pub const NODE_LOCAL_PREFIX: &'static str = "node/";
 
-    /// Returns the network ID for a task's attachment.
+    /// Returns the attachment's target as a network ID.
     ///
-    /// Managers have already resolved cluster network names to IDs. For node-local networks (`host`,
-    /// `node/NAME`), the target itself serves as the ID.
+    /// For a cluster network, a manager has already replaced the name in the target with the network's ID.
+    /// For a node-local network (`host` or `node/NAME`), the name is used as the ID.
     pub fn network_id(&self) -> NetworkId {
         NetworkId::unchecked(&self.target)
     }

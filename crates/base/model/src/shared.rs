@@ -1,7 +1,8 @@
 //! Copy-on-write values.
 //!
-//! Every task contains its service's template. Logically and in JSON, each task has its own copy, but in
-//! memory 100,000 tasks can share a single allocation.
+//! They save memory where many objects hold the same value. For example, every task contains its service's
+//! task template. Each task behaves and serializes as if it had its own copy, but 100,000 tasks can share a
+//! single allocation.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;

@@ -8,7 +8,9 @@ const MAX: u64 = i64::MAX.cast_unsigned();
 
 /// The error returned when a size cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid size: '{0}' (bytes, or a number with a unit such as 512k, 64m, 1.5g or 1t)")]
+#[error(
+    "invalid size: '{0}' (expected a number of bytes, or a number with a unit such as 512k, 64m, 1.5g or 1t)"
+)]
 pub struct InvalidSize(String);
 
 /// Parses a size into bytes.

@@ -77,7 +77,8 @@ pub struct ManagerInfo {
     pub addr: String,
     /// Whether this manager is the leader.
     pub leader: bool,
-    /// Index of the manager's latest change; 0 if the manager is unreachable.
+    /// Index of the most recent store change that this manager has received. If the manager is unreachable,
+    /// the value is 0.
     pub index: u64,
     /// Error message; empty if the manager is healthy.
     pub error: String,
@@ -97,11 +98,13 @@ pub struct RepairRequest {
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RestoreRequest {
-    /// Store key. May be omitted on a manager of the same cluster, which already has it.
+    /// The store's encryption key. May be omitted when restoring on a manager of the original cluster,
+    /// because that manager already has the key.
     pub key: String,
     /// The etcd cluster to restore from. If unset, the state is read from the backup.
     pub from: Option<StoreSpec>,
-    /// Store to use after the restore. Defaults to this manager's store, then to `From`, then to the embedded
+    /// The store to use after the restore. If this field is unset, a manager keeps its current store. A node
+    /// that is not a manager uses the store in `From`. If `From` is also unset, that node uses the embedded
     /// store.
     pub store: Option<StoreSpec>,
     /// Listen address, as in `POST /swarm/init`. Used if the node is not in a cluster.
@@ -123,6 +126,7 @@ pub struct Recovery {
     pub url: String,
     /// Whether acknowledged writes may be lost.
     pub may_lose: bool,
-    /// Human-readable notes on the recovered state, possible data loss and the effect on other nodes.
+    /// Notes for the user. The notes describe what was recovered, what data may have been lost, and how other
+    /// nodes are affected.
     pub notes: Vec<String>,
 }

@@ -51,8 +51,8 @@ impl fmt::Display for IpFamily {
     }
 }
 
-/// An IPv4 or IPv6 address with a prefix length. Host bits are preserved, so it can represent either a subnet
-/// or an address within one.
+/// An IPv4 or IPv6 address with a prefix length. Host bits are preserved, so the type can represent a subnet
+/// (`10.0.0.0/24`) or a host address (`10.0.0.7/24`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(with = "String")]
@@ -79,7 +79,8 @@ fn width(address: IpAddr) -> u8 {
     IpFamily::from_address(address).width()
 }
 
-/// Deterministically derives a unique local /48 prefix (RFC 4193) from a random ID.
+/// Derives an IPv6 unique local /48 prefix (RFC 4193) from `id`, which should be random. The same ID always
+/// yields the same prefix.
 pub fn unique_local(id: &str) -> Subnet {
     // Use 40 bits of the FNV-1a hash as the global ID.
     let hash = id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
@@ -140,7 +141,7 @@ impl Subnet {
         Self { address: from_bits(to_bits(self.address) & self.mask()), prefix: self.prefix }
     }
 
-    /// Returns the number of addresses, including the first and the last.
+    /// Returns the number of addresses in the subnet, including the network and broadcast addresses.
     pub fn size(self) -> u128 {
         1u128.checked_shl(self.host_bits()).unwrap_or(u128::MAX)
     }

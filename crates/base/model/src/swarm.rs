@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 /// An upgraded cluster keeps its feature version until an operator raises it. Until then, all data is written
 /// in formats that the previous release can read.
 ///
-/// | Version | Adds |
+/// | Version | Meaning |
 /// |---|---|
-/// | 0 | the formats of commit 1108bca9 |
-/// | 1 | resources as store objects |
+/// | 0 | The original formats, as of commit 1108bca9 |
+/// | 1 | Gantry-specific resources, such as quotas, have their own object type in the store |
 pub const FEATURE_VERSION: u32 = 1;
 
 /// The cluster (Docker API: `ClusterInfo`).
@@ -47,8 +47,8 @@ pub struct Cluster {
     pub subnet_size: u32,
     /// VXLAN port.
     pub data_path_port: u32,
-    /// Active feature version. It determines the formats that the store may contain and that every node must
-    /// support. See [`FEATURE_VERSION`].
+    /// The cluster's active feature version, which determines the data formats allowed in the store. Every
+    /// node must support these formats. See [`FEATURE_VERSION`].
     #[serde(rename = "GantryFeatureVersion", skip_serializing_if = "is_zero")]
     pub feature_version: u32,
 }

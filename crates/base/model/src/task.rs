@@ -5,7 +5,9 @@
 //!
 //! ```text
 //! new → pending → assigned → accepted → preparing → ready → starting → running → complete
-//!                                                                        │         shutdown, failed, rejected, orphaned, remove
+//!                                                                        └───────→ shutdown, failed,
+//!                                                                                  rejected, orphaned,
+//!                                                                                  remove
 //! ```
 
 use crate::id::{NetworkId, NodeId, ReportedContainerId, ServiceId, TaskId};
@@ -48,7 +50,8 @@ string_enum! {
     Failed = "failed",
     /// The node failed to prepare the task.
     Rejected = "rejected",
-    /// To be removed along with its history. Used only as a desired state.
+    /// The task and its history should be removed. This value is used only as a desired state, never as an
+    /// observed state.
     Remove = "remove",
     /// The task's node has been down for too long.
     Orphaned = "orphaned",
@@ -61,7 +64,8 @@ impl TaskState {
     }
 }
 
-/// The action that a node must take for a task. Goals only advance, in declaration order.
+/// The action that a node must take for a task. The variants are declared in order. A task's goal can change
+/// to a later variant but never to an earlier variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Goal {
     /// Prepare the task without starting it.
@@ -72,7 +76,8 @@ pub enum Goal {
     Stop,
     /// Stop the task and remove its container.
     Remove,
-    /// Remove the task without reporting status, because it no longer exists in the cluster.
+    /// The task no longer exists in the cluster state. The node removes the task and does not report its
+    /// status.
     Gone,
 }
 
@@ -104,7 +109,7 @@ pub struct Task {
     /// Time of the last update.
     #[serde(with = "empty_as_none")]
     pub updated_at: Option<Time>,
-    /// Task name. Set only for network attachments.
+    /// Task name. Set only for tasks that attach a standalone container to a cluster network.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub name: String,
     /// Key-value metadata.
@@ -134,7 +139,8 @@ pub struct Task {
     /// Node ID; empty until the task is scheduled.
     #[serde(rename = "NodeID", skip_serializing_if = "NodeId::is_empty")]
     pub node_id: NodeId,
-    /// Observed status. Written by managers until the task is assigned, then by the node's agent.
+    /// The task's observed status. Managers write the status until the task is assigned to a node. After
+    /// that, the node's agent writes the status.
     pub status: TaskStatus,
     /// The desired state. Only the managers write it.
     pub desired_state: TaskState,
@@ -148,10 +154,13 @@ pub struct Task {
         skip_serializing_if = "Vec::is_empty"
     )]
     pub host_ports: Vec<PortConfig>,
-    /// Shared sandbox inherited from the task's predecessor, including its addresses, ports and sockets.
+    /// If this task takes over the network sandbox of the task it replaces, the ID of that sandbox. A sandbox
+    /// has the ID of the task that originally created it. The sandbox keeps its addresses, ports and
+    /// listening sockets.
     #[serde(rename = "GantryInheritedBerth", skip_serializing_if = "Option::is_none")]
     pub inherited_sandbox: Option<TaskId>,
-    /// Source of a live migration, whose memory and addresses this task takes over.
+    /// If a live migration created this task, identifies the original task. This task takes over the original
+    /// task's memory and addresses.
     #[serde(rename = "GantryMovedFrom", skip_serializing_if = "Option::is_none")]
     pub moved_from: Option<Box<MigrationOrigin>>,
     /// Generic resources that the task holds on its node until it exits.
@@ -163,7 +172,8 @@ pub struct Task {
     /// Earliest start time of a replacement task; `None` means immediately.
     #[serde(rename = "GantryStartAfter", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub start_after: Option<Time>,
-    /// Number of restarts in this slot under the restart policy since the service last changed.
+    /// Number of times that the restart policy has replaced a task in this slot. The count is reset when the
+    /// service changes.
     #[serde(rename = "GantryRestartCount", skip_serializing_if = "is_zero")]
     pub restart_count: u32,
     /// Job iteration to which the task belongs.
@@ -175,11 +185,11 @@ pub struct Task {
     /// Time at which the task was observed to have finished, by the managers' clock. Set by the store.
     #[serde(rename = "GantryEndedAt", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Time>,
-    /// Trace context of the request that caused the task, as in [`crate::service::Service::trace`]. Empty for
-    /// replacements of failed or evicted tasks.
+    /// Trace context of the request that led to this task's creation. See [`crate::service::Service::trace`].
+    /// If the task replaces a failed or evicted task, the context is empty.
     #[serde(rename = "GantryTrace", skip_serializing_if = "String::is_empty")]
     pub trace: String,
-    /// The task's assignment within a job run.
+    /// The part of a job run that this task executes. Unset if the task does not belong to a job run.
     #[serde(rename = "GantryWork", skip_serializing_if = "Option::is_none")]
     pub work: Option<Box<WorkItem>>,
 }
@@ -215,26 +225,28 @@ impl Task {
         self.work.as_ref().map(|work| RunId::new(&self.service_id, work.run))
     }
 
-    /// Returns the shared sandbox ID if the task has listening sockets. It is the ID of the sandbox's first
-    /// task.
+    /// Returns the ID of the task's shared sandbox, or `None` if the task has no listening sockets to hand
+    /// over. A shared sandbox has the ID of the first task that used it.
     pub fn shared_sandbox(&self) -> Option<&TaskId> {
         let has_sockets = !self.spec.handover.sockets.is_empty();
         has_sockets.then(|| self.inherited_sandbox.as_ref().unwrap_or(&self.id))
     }
 
-    /// Returns the resident job invocation, if the task runs in another task's container.
+    /// If this task belongs to a resident job, returns the request that starts the task's work. A resident
+    /// job does its work in a container that is already running. Returns `None` for all other tasks.
     pub fn call(&self) -> Option<&ResidentCall> {
         self.work.as_ref()?.call.as_ref()
     }
 
-    /// Returns the service's custom container name with the slot number substituted, if one is set.
+    /// If the service has a custom container name, returns that name with `{{.Task.Slot}}` replaced by this
+    /// task's slot number.
     pub fn asked_name(&self) -> Option<String> {
         let asked = &self.spec.container_spec.as_ref()?.container_name;
         (!asked.is_empty()).then(|| asked.replace("{{.Task.Slot}}", &self.slot.to_string()))
     }
 
-    /// Returns the default container name: `web.2.ID`, or `web.NODE.ID` for a global service. Attachments use
-    /// their own name.
+    /// Returns the default container name: `web.2.ID`, or `web.NODE.ID` for a global service. For a network
+    /// attachment task, returns the task's name.
     pub fn container_name(&self) -> String {
         let Self { service_name, id, .. } = self;
         match self.slot {
@@ -245,17 +257,19 @@ impl Task {
     }
 }
 
-/// A task's local volume, included in both the manager's task assignment and the node's container report.
+/// A node-local volume that a task uses. This type appears in two places. In the task, managers list the
+/// volumes that the task requires. In the container status, the node lists the volumes that it mounted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TaskVolume {
     /// Volume name on the node.
     pub name: String,
-    /// Random ID that the node stores with the data. Empty until the managers have learned it.
+    /// Random ID that the node stores with the volume's data. Empty until a node has reported the ID to the
+    /// managers.
     #[serde(rename = "ID", skip_serializing_if = "String::is_empty")]
     pub id: String,
-    /// Mount point of an anonymous volume. Reported by the node, because managers cannot see an image's
-    /// `VOLUME` instructions.
+    /// If the volume is anonymous, its mount point in the container. The node reports this path, because
+    /// managers cannot see an image's `VOLUME` instructions.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub anonymous_path: String,
 }
@@ -286,10 +300,10 @@ pub struct TaskStatus {
     /// Full error message; empty if there is no error.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub err: String,
-    /// Reason the task is pending, for causes that the planner acts on.
+    /// Machine-readable reason why the task is pending. Set only for causes that the planner needs to act on.
     #[serde(rename = "GantryPendingCause", skip_serializing_if = "Option::is_none")]
     pub pending_cause: Option<PendingCause>,
-    /// Additional container condition under the Compose lifecycle. `err` holds the details.
+    /// Reason why the container is not serving, with details in `err`. Used only with the Compose lifecycle.
     #[serde(rename = "GantryCondition", skip_serializing_if = "Option::is_none")]
     pub condition: Option<TaskCondition>,
     /// Container status, once the container exists.
@@ -301,8 +315,8 @@ pub struct TaskStatus {
 }
 
 string_enum! {
-    /// The reason a container is not serving. Unlike the task state, a condition is reversible until the task
-    /// finishes.
+    /// The reason why a container is not serving. A condition can be set and cleared again until the task
+    /// finishes. This differs from the task state, which never returns to an earlier value.
     TaskCondition, "task condition":
     /// The container is running but failing its health check.
     Unhealthy = "unhealthy",
@@ -314,7 +328,7 @@ string_enum! {
     StartFailed = "start-failed",
 }
 
-/// The reason a task is pending. Quota variants carry the limit that was in effect.
+/// The reason a task is pending. Each quota variant holds the limit that was reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PendingCause {
     /// No node passes the scheduler's filters.
@@ -358,8 +372,8 @@ pub struct TaskContainerStatus {
 }
 
 impl TaskContainerStatus {
-    /// Returns the container's DNS names other than the task name: its hostname and its short ID, which is
-    /// also the default hostname.
+    /// Returns the container's hostname and short ID, which serve as DNS names in addition to the task name.
+    /// The short ID is also the default hostname.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         [self.hostname.as_str(), self.container_id.short()].into_iter().filter(|name| !name.is_empty())
     }
@@ -396,7 +410,8 @@ impl Keyed for Task {
         self.id.clone()
     }
 
-    /// Ignores status fields, so that a node's own reports are not echoed back to it as changes.
+    /// Compares two tasks, ignoring their status fields. The status comes from the node's own reports, so a
+    /// status change does not need to be sent back to the node.
     fn is_as(&self, other: &Self) -> bool {
         let Self {
             id,

@@ -16,18 +16,20 @@ pub const CACHE_LABEL: &str = "gantry.cache";
 /// The label that Docker puts on anonymous volumes.
 pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
-/// Placeholders for unknown template values. They cannot occur in a valid volume name.
+/// Placeholder for the node in a volume name template, used when the node is not known. Like `ANY_TASK` and
+/// `ANY_SLOT`, it is a control character, which cannot occur in a valid volume name.
 const ANY_NODE: &str = "\u{1}";
 const ANY_TASK: &str = "\u{2}";
 const ANY_SLOT: &str = "\u{3}";
 
-/// System directories. A bind mount of one refers to the local directory on whichever node runs the
-/// container.
+/// System directories, which exist on every node. A service that bind-mounts one of these directories expects
+/// the directory of whichever node it runs on. The contents therefore do not count as application data.
 const SYSTEM_DIRECTORIES: [&str; 12] = [
     "/bin", "/boot", "/dev", "/lib", "/lib64", "/proc", "/run", "/sbin", "/sys", "/usr", "/var/log",
     "/var/run",
 ];
-/// Other paths that exist on every node. Their descendants may hold application data.
+/// Paths that count as system paths only on an exact match. Their subdirectories may hold application data.
+/// In contrast, each entry in `SYSTEM_DIRECTORIES` also covers everything below it.
 const SYSTEM_PATHS: [&str; 16] = [
     "",
     "/etc",
@@ -53,16 +55,18 @@ pub type Inventory = BTreeMap<String, LocalVolume>;
 /// The state of a named volume on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LocalVolume {
-    /// A cache, or a volume with a driver or mount options. Its data does not depend on the node.
+    /// A volume that is not tied to this node, because it is a cache or is configured with a driver or mount
+    /// options.
     Portable,
     /// An empty directory that no task has used.
     Empty,
-    /// A directory with data, and its [`TaskVolume::id`]. The ID is empty if no task has used the volume.
+    /// A volume that contains data. The value is the volume's [`TaskVolume::id`]. If no task has used the
+    /// volume yet, the ID is empty.
     Data(String),
 }
 
-/// Returns a volume's key in an [`Inventory`]. The name is hashed because users who can read nodes may not be
-/// permitted to see every volume.
+/// Returns a volume's key in an [`Inventory`]. The key is a hash of the volume name. Hashing hides the name
+/// from users who may inspect the node but may not see the volume.
 pub fn inventory_key(name: &str) -> String {
     short_hash(name)
 }
@@ -93,13 +97,14 @@ pub fn is_system_path(path: &str) -> bool {
         || is_socket(path)
 }
 
-/// Returns whether a normalized absolute path may hold data of the application in `project_dir`. The project
-/// may itself be under a system directory such as `/usr`.
+/// Returns whether a normalized absolute path may hold application data. Paths inside `project_dir` qualify
+/// even if the project is under a system directory such as `/usr`. Sockets never qualify.
 pub fn is_application_path(path: &str, project_dir: &str) -> bool {
     !is_system_path(path) || is_below(path, project_dir) && !is_socket(path)
 }
 
-/// Returns whether writes to a normalized absolute path count as application data.
+/// Returns whether a normalized absolute path may hold application data. The result is `false` for system
+/// paths. Directories under `/usr/local` and `/usr/src` are not treated as system paths here.
 pub fn is_data_path(path: &str) -> bool {
     // These system directories commonly hold projects and databases.
     ["/usr/local", "/usr/src"].iter().any(|projects| is_application_path(path, projects))
@@ -129,16 +134,18 @@ impl Mount {
         self.is_volume() && (self.source.is_empty() || is_marked)
     }
 
-    /// Returns whether this mounts a volume that satisfies [`is_node_bound`], based only on the mount's
-    /// options.
+    /// Returns whether the mounted volume's data exists on only one node (see [`is_node_bound`]). The result
+    /// is based on the options in this mount. If the volume already exists with different options, those
+    /// options are not considered.
     pub fn is_node_bound(&self) -> bool {
         let Some(volume) = &self.volume_options else { return self.is_volume() };
         let driver = volume.driver_config.clone().unwrap_or_default();
         self.is_volume() && is_node_bound(&driver.name, &driver.options, &volume.labels)
     }
 
-    /// Returns whether the mount is writable and holds data that a successor would also mount: a named volume
-    /// other than a cache, or a host path other than a system path.
+    /// Returns whether the mount gives write access to persistent data, which a replacement task would also
+    /// use. Named volumes hold persistent data unless they are caches. Bind mounts hold persistent data
+    /// unless they mount a system path.
     pub fn is_writable_data(&self) -> bool {
         let is_data = match self.r#type.as_str() {
             "bind" => is_data_path(&self.source),
@@ -169,10 +176,13 @@ impl TaskSpec {
         options.flat_map(|host| &host.volumes_from).filter(|from| !from.ends_with(":ro"))
     }
 
-    /// Returns whether two services of an application may write the same data under different names.
+    /// Returns whether two services of an application might write to the same data even though their mount
+    /// sources differ. The result is `true` in two cases:
     ///
-    /// This can happen through `volumes_from`, or through bind mounts at the same mount point whose host
-    /// paths are nested or symlinked.
+    /// - Both services write persistent data, and at least one service inherits writable mounts through
+    ///   `volumes_from`.
+    /// - Both services have a writable bind mount at the same container path. One host path could be inside
+    ///   the other host path, or be a symlink to it.
     pub fn may_alias(&self, other: &Self) -> bool {
         let [own, others] = [self, other].map(|spec| {
             let binds = spec.mounts().iter().filter(|mount| !mount.is_volume() && mount.is_writable_data());
@@ -181,7 +191,8 @@ impl TaskSpec {
         !own.is_disjoint(&others) || self.may_inherit(other)
     }
 
-    /// Returns whether both specs write data and at least one does so through `volumes_from`.
+    /// Returns whether the two specs might share data through `volumes_from`. Sharing is possible if both
+    /// specs write persistent data and at least one spec inherits writable mounts.
     pub fn may_inherit(&self, other: &Self) -> bool {
         let inherits = self.writable_volumes_from().chain(other.writable_volumes_from()).next().is_some();
         inherits && self.writes_data() && other.writes_data()
@@ -189,8 +200,8 @@ impl TaskSpec {
 }
 
 impl ServiceSpec {
-    /// Returns whether the first replicas of two services in an application may write to the same volume or
-    /// host path.
+    /// Returns whether two services in an application may write to the same volume or host path. Templates in
+    /// volume names are expanded for slot 1.
     pub fn shares_data_with(&self, other: &Self) -> bool {
         let service_id = &ServiceId::default();
         let [own, others] = [self, other].map(|spec| {
@@ -224,14 +235,17 @@ impl Task {
         self.status.volumes()
     }
 
-    /// Returns whether the task's anonymous volumes outlive it, which is not the case for global services and
-    /// jobs.
+    /// Returns whether the task's anonymous volumes are kept after the task is removed. They are not kept for
+    /// global services and jobs.
     pub fn keeps_anonymous_volumes(&self) -> bool {
         self.slot != 0 && self.work.is_none() && self.job_iteration.is_none()
     }
 
-    /// Returns whether this task must wait for `stopping`, on the same node, to exit because they write the
-    /// same data. Sibling replicas and tasks in a handover may share data and do not wait.
+    /// Returns whether this task must wait for the task `stopping` to exit before it starts. Waiting is
+    /// required if both tasks write to the same data on the same node.
+    ///
+    /// There are two exceptions. A task does not wait for a different replica of its own service. In a
+    /// handover, the new task does not wait for the old task.
     pub fn waits_for(&self, stopping: &Task) -> bool {
         let is_sibling = self.service_id == stopping.service_id && self.slot != stopping.slot;
         let is_handover = self.service_id == stopping.service_id && !self.spec.handover.is_empty();
@@ -259,7 +273,8 @@ impl Task {
     }
 }
 
-/// A service slot, from which volume names are derived.
+/// One replica of a service, identified by the service and a slot number. Used to derive the replica's volume
+/// names.
 #[derive(Debug, Clone, Copy)]
 pub struct Replica<'a> {
     /// The service ID.
@@ -273,8 +288,9 @@ pub struct Replica<'a> {
 }
 
 impl Replica<'_> {
-    /// Returns the volume name if `mount` pins this replica to a node. Returns `None` for anonymous volumes
-    /// and for name templates that refer to the node or task.
+    /// If `mount` uses a volume whose data ties this replica to one node, returns the volume's name. Returns
+    /// `None` if the service is global, if the volume is anonymous, or if the volume's name depends on the
+    /// node or task.
     pub fn bound_volume(&self, mount: &Mount) -> Option<String> {
         let name = self.source(mount).filter(|_| self.slot != 0 && mount.is_node_bound())?;
         (!name.is_empty() && !name.contains(ANY_NODE) && !name.contains(ANY_TASK)).then_some(name)
@@ -289,7 +305,8 @@ impl Replica<'_> {
         }
     }
 
-    /// Returns a pattern that matches the mount's volume name for any slot on the given node.
+    /// Returns a pattern for the volume names that `mount` can have on the given node. The pattern matches
+    /// every slot number.
     pub fn pattern(&self, mount: &Mount, node_id: &str, hostname: &str) -> Option<NamePattern> {
         let slot = if self.slot == 0 { node_id } else { ANY_SLOT };
         self.expand(&mount.source, slot, node_id, hostname).filter(|_| mount.is_volume()).map(NamePattern)
@@ -323,7 +340,8 @@ impl Replica<'_> {
     }
 }
 
-/// A naming scheme that gives successive tasks in a slot the same anonymous volumes.
+/// A naming scheme for anonymous volumes. The names are stable, so a replacement task reuses the volumes of
+/// the previous task in its slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AnonymousVolumes {
     service_id: ServiceId,
@@ -332,8 +350,9 @@ pub struct AnonymousVolumes {
 }
 
 impl AnonymousVolumes {
-    /// Returns the name of the volume mounted at `path`. It depends on the service ID, because a later
-    /// service with the same name may belong to another team.
+    /// Returns the name of the anonymous volume mounted at `path`. The volume name depends on the service ID.
+    /// If another team later creates a service with the same name, that service has a different ID and so
+    /// does not get this volume.
     pub fn name(&self, path: &str) -> String {
         format!("{}{}", self.prefix(path), self.slot)
     }
@@ -348,12 +367,13 @@ impl AnonymousVolumes {
     }
 }
 
-/// A volume name that may contain a slot number.
+/// A pattern for volume names, which may contain a placeholder that matches any slot number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamePattern(String);
 
 impl NamePattern {
-    /// Returns the matching names with their slot numbers. The slot is 0 if the pattern has none.
+    /// Returns the entries of `names` that match the pattern, each with its slot number. The slot number is 0
+    /// if the pattern has no slot placeholder.
     pub fn matches<'n>(&self, names: &'n BTreeSet<String>) -> Vec<(&'n String, u64)> {
         let Some((prefix, _)) = self.0.split_once(ANY_SLOT) else {
             return names.get(&self.0).map(|name| (name, 0)).into_iter().collect();

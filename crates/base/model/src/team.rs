@@ -7,11 +7,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Label that names the owner of a service, or the owner for which a node is reserved.
+/// Label whose value is an owner's name. On a service, the label sets the service's owner. On a node, the
+/// label reserves the node for that owner.
 pub const OWNER_LABEL: &str = "gantry.owner";
 /// Label on jobs that run an external scheduler's tasks. Its value names the scheduler.
 pub const SCHEDULER_LABEL: &str = "gantry.scheduler";
-/// Maximum length of an owner or maintenance window name, which must form a valid config name when prefixed.
+/// Maximum length of the name of an owner or maintenance window. These resources are stored as swarm configs
+/// under a prefixed name, and the prefixed name must not exceed the length limit for configs.
 const MAX_NAME_LEN: usize = 40;
 
 /// The value of [`OWNER_LABEL`] is not a valid name.
@@ -48,7 +50,8 @@ pub fn named_owner(spec: &ServiceSpec) -> Result<String, InvalidOwnerLabel> {
 pub struct QuotaStatus {
     /// The name of the owner.
     pub name: String,
-    /// Whether a quota is defined. If not, the owner appears only in service labels.
+    /// Whether the owner has a quota. This can be `false` because the list of owners includes everyone who
+    /// owns a service.
     pub has_quota: bool,
     /// Quota settings as the user wrote them.
     pub settings: BTreeMap<String, String>,
@@ -60,11 +63,13 @@ pub struct QuotaStatus {
     pub asked: QuotaValues<i64>,
     /// Fair-share weight.
     pub weight: u32,
-    /// Dominant share: the larger of the owner's fractions of cluster CPU and memory, from 0 to 1.
+    /// The owner's dominant resource share, from 0 to 1. This is the owner's fraction of the cluster's CPU or
+    /// of the cluster's memory, whichever is larger.
     pub share: f64,
     /// Number of tasks waiting for quota or for a node.
     pub waiting: u64,
-    /// Services that predate the quota and lack a resource limit.
+    /// The owner's services that lack a resource limit. Such services can exist if they were created before
+    /// the quota was set.
     pub unbounded: Vec<String>,
 }
 

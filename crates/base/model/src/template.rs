@@ -26,7 +26,7 @@ pub enum Error {
 /// for unknown names.
 pub type Functions<'a, E> = &'a dyn Fn(&str, &[Value]) -> Option<Result<Value, E>>;
 
-/// Key of the value that holds a table's column headers.
+/// Key under which a table's column headers are stored in the template data.
 pub const HEADERS_KEY: &str = "_heads";
 
 /// A parsed template.
@@ -82,9 +82,9 @@ type Pipeline = Vec<Vec<Operand>>;
 /// A function name or argument in a command.
 #[derive(Debug, Clone, PartialEq)]
 enum Operand {
-    /// `.A.B`; empty for the dot itself.
+    /// A field path such as `.A.B`. An empty list stands for `.`, the current value.
     Field(Vec<String>),
-    /// `$x.A`; the name is empty for `$`.
+    /// A variable name and field path, such as `$x.A`. The name is empty for the root variable `$`.
     Variable(String, Vec<String>),
     Literal(Value),
     Group(Pipeline, Vec<String>),
@@ -110,7 +110,7 @@ mod tests {
         ] {
             assert_eq!(
                 fill(&format!("{begin}{growth}"), &json!({})),
-                "! template: execution processes more than 32 MiB of data"
+                "! template: execution exceeded the size limit: a template cannot process more than 32 MiB of data"
             );
         }
     }

@@ -14,8 +14,8 @@ const FRACTION_DIGITS: u8 = 9;
 
 /// A timestamp that preserves the number of fractional digits it was parsed with.
 ///
-/// Managers running different releases compare the same reports. If one normalized `0.50` to `0.5`, they
-/// would disagree about whether a report had changed.
+/// Managers that run different releases must agree on whether a status report has changed. They would
+/// disagree if one release normalized `0.50` to `0.5` and another did not.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time {
     at: Timestamp,
@@ -81,7 +81,7 @@ impl<'de> serde::Deserialize<'de> for Time {
     }
 }
 
-/// Fields of the type [`Timestamp`] use this schema too.
+/// The JSON Schema of a timestamp string. It is also used for fields of type [`Timestamp`].
 impl JsonSchema for Time {
     fn schema_name() -> Cow<'static, str> {
         "Time".into()

@@ -1,4 +1,4 @@
-//! URLs: removing credentials before display, and parsing the `http:PORT/PATH` form of labels.
+//! URL helpers that remove credentials before display and parse label values of the form `http:PORT/PATH`.
 
 /// Strips `user:password@` from every URL in `text`. A bare username is also stripped, because it may be a
 /// token.

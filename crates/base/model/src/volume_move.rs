@@ -13,17 +13,18 @@ string_enum! {
     /// The leader has not accepted the move yet.
     #[default]
     New = "new",
-    /// The target copies the volumes while the services run.
+    /// The target node is copying the volumes while the services keep running.
     Copying = "copying",
     /// The tasks that use the volumes are stopping.
     Stopping = "stopping",
-    /// The target copies the remaining changes, and verifies its copy.
+    /// The target node is copying the remaining changes and verifying the copied data.
     Syncing = "syncing",
-    /// The volumes are now bound to the target node, which promotes its copies to regular volumes.
+    /// The volumes are now assigned to the target node. The target node is turning the copies that it
+    /// received into regular volumes.
     Publishing = "publishing",
-    /// The services start on the target.
+    /// The services are starting on the target node.
     Starting = "starting",
-    /// The source removes its copies.
+    /// The source node is deleting the original volumes.
     Cleaning = "cleaning",
     /// The volumes and their services are on the target.
     Succeeded = "succeeded",
@@ -37,7 +38,7 @@ impl MovePhase {
         (Self::Copying..=Self::Cleaning).contains(&self)
     }
 
-    /// Returns whether tasks that use the volumes must not be scheduled in this phase.
+    /// Returns whether this phase blocks the scheduling of tasks that use the volumes.
     pub fn holds_tasks(self) -> bool {
         (Self::Stopping..=Self::Publishing).contains(&self)
     }
@@ -49,10 +50,11 @@ impl MovePhase {
 pub struct MovedVolume {
     /// Volume name on both nodes.
     pub name: String,
-    /// ID of the source copy. Empty if no task has used the volume.
+    /// ID of the volume on the source node. Empty if no task has used the volume.
     #[serde(rename = "SourceID")]
     pub source_id: String,
-    /// ID of the target copy. It is newly generated so that the two copies cannot be confused.
+    /// ID of the volume's copy on the target node. The ID is newly generated, so that this copy cannot be
+    /// confused with the source volume.
     #[serde(rename = "TargetID")]
     pub target_id: String,
 }
@@ -70,11 +72,12 @@ pub struct MoveAssignment {
     pub is_source: bool,
     /// The other node.
     pub peer: NodeId,
-    /// Address on which the peer accepts streams; empty if unknown.
+    /// Address on which the other node in the move accepts streams; empty if unknown.
     pub peer_addr: String,
     /// Volumes to move.
     pub volumes: Vec<MovedVolume>,
-    /// Images for the target to pull before the services stop. Only the pull-related fields are set.
+    /// Images that the target node should pull before the services are stopped. Each container spec has only
+    /// the fields needed for the pull.
     pub images: Vec<ContainerSpec>,
 }
 
@@ -102,7 +105,8 @@ pub enum MoveEvent {
     },
     /// The copy has nearly caught up with the source, so the services can be stopped.
     Copied,
-    /// The final pass completed with no writers on the source. The copy is verified and flushed to disk.
+    /// The final copy pass has completed. No task wrote to the source volumes during that pass. The copied
+    /// data has been verified and flushed to disk.
     Synced,
     /// The move failed on the target with this error.
     Failed(String),

@@ -9,8 +9,8 @@ pub fn work_ended() {
     WORK_ENDED.notify_one();
 }
 
-/// Waits for the next call to [`work_ended`]. Returns immediately if it was called since the last wait.
-/// Supports only one waiter.
+/// Waits for the next call to [`work_ended`]. Returns immediately if such a call has occurred since the
+/// previous wait. Only one task may wait at a time.
 pub async fn wait_for_work_ended() {
     WORK_ENDED.notified().await;
 }

@@ -63,7 +63,9 @@ impl<T: 'static> Future for Blocking<T> {
     type Output = Result<T, JoinError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let downcast = |output: Erased| *output.downcast().expect("the output has the type that was spawned");
+        let downcast = |output: Erased| {
+            *output.downcast().expect("the task's output should have the return type of the spawned closure")
+        };
         Pin::new(&mut self.0).poll(context).map_ok(downcast)
     }
 }

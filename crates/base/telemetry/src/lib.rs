@@ -63,7 +63,7 @@ enum Record {
 /// The channel to the exporter. Exists only if telemetry is enabled.
 struct Queue {
     records: mpsc::Sender<Record>,
-    /// The receiver, until [`export`] takes it.
+    /// The receiving end of the channel. `None` after [`export`] has taken it.
     end: Mutex<Option<mpsc::Receiver<Record>>>,
     /// Number of records dropped because the queue was full.
     lost: AtomicU64,
@@ -78,7 +78,8 @@ pub fn begin() {
 }
 
 impl Queue {
-    /// Queues a record without blocking. If the queue is full, counts the record as lost.
+    /// Queues a record without blocking. If the queue is full, drops the record and increments the count of
+    /// lost records.
     fn add(&self, record: Record) {
         if self.records.try_send(record).is_err() {
             self.lost.fetch_add(1, Ordering::Relaxed);
@@ -191,7 +192,10 @@ pub async fn export(exporter: Exporter, stop: CancellationToken) {
             if let Err(error) = &sent
                 && is_heard
             {
-                tracing::warn!(reason = chain(error), "failed to export logs and traces; dropping them");
+                tracing::warn!(
+                    reason = chain(error),
+                    "failed to export logs and traces, so the unsent records were dropped"
+                );
             }
             is_heard = sent.is_ok();
         }

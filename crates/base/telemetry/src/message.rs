@@ -36,7 +36,7 @@ pub struct Log {
 impl Log {
     /// Creates a warning that reports `count` dropped records.
     pub(crate) fn about_loss(count: u64) -> Log {
-        let text = format!("export queue overflowed; logs and spans lost: {count}");
+        let text = format!("the export queue overflowed. Number of logs and spans lost: {count}");
         let (time, source) = (Timestamp::now(), Source::Daemon);
         Log { time, level: "WARN", text, fields: Vec::new(), source, span_context: None }
     }
@@ -44,7 +44,7 @@ impl Log {
 
 type Attributes<'a> = Vec<(&'a str, String)>;
 
-/// Returns the daemon's resource attributes.
+/// Returns the OpenTelemetry resource attributes that identify this daemon.
 pub(crate) fn about(exporter: &Exporter) -> Vec<(&'static str, String)> {
     vec![
         ("service.name", "gantry".to_owned()),

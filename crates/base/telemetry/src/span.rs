@@ -1,7 +1,8 @@
 //! Trace spans and context propagation.
 //!
-//! The current span is task-local. [`carried`] propagates it to another Tokio task, and a `traceparent` value
-//! propagates it between processes, such as from an API client or to a node that runs a service.
+//! Each Tokio task has its own current span. Use [`carried`] to pass the span to another Tokio task. Between
+//! processes, the span is passed as a `traceparent` value. For example, an API client passes its span to the
+//! daemon, and a manager passes its span to the node that runs a service.
 
 use crate::{RECORDS, Record};
 use gantry_model::digest::Digest;
@@ -22,7 +23,8 @@ pub type Fields<'a> = &'a [(&'static str, &'a str)];
 pub struct SpanContext {
     /// The trace ID, as 32 hex digits.
     pub trace: String,
-    /// The span ID, as 16 hex digits. Empty if the context only selects the trace for a new root span.
+    /// The span ID, as 16 hex digits. If empty, a span started from this context becomes a root span of the
+    /// trace.
     pub span: String,
 }
 
@@ -45,8 +47,9 @@ impl SpanContext {
         (is_id(trace, 32) && is_id(span, 16)).then(place)
     }
 
-    /// Derives a root context from an object's ID, so that all spans about that object share a trace without
-    /// propagation.
+    /// Creates a context whose trace ID is derived from an object's ID. The same object ID always yields the
+    /// same trace ID. Separate parts of the code can therefore add spans to the object's trace without
+    /// exchanging a context.
     pub fn about(id: &str) -> SpanContext {
         let mut trace = Digest::from_content(id.as_bytes()).hex();
         trace.truncate(32);
@@ -65,8 +68,8 @@ impl Display for SpanContext {
     }
 }
 
-/// Returns the `traceparent` value for the active span, or an empty string if there is none, as when tracing
-/// is disabled.
+/// Returns the `traceparent` value for the active span. Returns an empty string if no span is active, for
+/// example because tracing is disabled.
 pub fn current() -> String {
     SpanContext::current().map(|place| place.to_string()).unwrap_or_default()
 }
@@ -80,7 +83,7 @@ pub(crate) struct Span {
     pub name: String,
     pub kind: Kind,
     pub fields: Vec<(&'static str, String)>,
-    /// The error message, which may be empty, or `None` on success.
+    /// The error message if the operation failed, or `None` if it succeeded. The message may be empty.
     pub failure: Option<String>,
     pub begun: Timestamp,
     pub ended: Timestamp,
@@ -102,7 +105,7 @@ impl Span {
     }
 }
 
-/// A span in progress. Dropping it without calling `end` exports it as canceled.
+/// A span in progress. If the span is dropped before `end` is called, it is exported as canceled.
 struct ActiveSpan(Option<Span>);
 
 impl ActiveSpan {
@@ -128,8 +131,8 @@ fn export(span: Span) {
     }
 }
 
-/// Runs `work` in a child of the current span. The span omits error messages, which may contain a command
-/// line or container output.
+/// Runs `work` in a child of the current span. If `work` fails, its error message is not exported, because it
+/// may contain a command line or container output.
 ///
 /// # Errors
 ///
@@ -190,7 +193,8 @@ pub fn past(
     export(Span { begun, ended, failure, ..Span::new(parent, Kind::Internal, name, fields) });
 }
 
-/// Wraps `work` so that it stays in the current span when it runs on another task.
+/// Attaches the caller's current span to the future `work`. The span remains current inside `work` even if
+/// another Tokio task runs the future.
 pub fn carried<F: Future>(work: F) -> impl Future<Output = F::Output> {
     let place = SpanContext::current();
     async move {

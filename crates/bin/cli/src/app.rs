@@ -28,8 +28,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
     disable_help_subcommand = true,
     infer_subcommands = false,
     max_term_width = 100,
-    after_help = "Run 'gantry COMMAND --help' for more information on a command.\n\
-                  The manual is in /usr/share/doc/gantry (below /usr/local if installed from the archive)."
+    after_help = "Run 'gantry COMMAND --help' for more information on a command.\nThe manual is in /usr/share/doc/gantry.\nIf you installed Gantry from the archive, the manual is in /usr/local/share/doc/gantry."
 )]
 pub struct App {
     #[command(flatten)]
@@ -123,7 +122,8 @@ impl GlobalFlags {
         Ok(Context { client: Arc::new(client), config_dir: choice.config_dir, name })
     }
 
-    /// Parses only the global flags, so that the subcommand does not have to be a built-in one.
+    /// Parses only the global flags that precede the subcommand. This also works for subcommands that are not
+    /// built in, such as CLI plugins.
     fn before_command(args: &[OsString]) -> Option<GlobalFlags> {
         let flags = args.iter().take(command_index(args)).filter(|arg| *arg != "--help");
         let matches =
@@ -179,8 +179,8 @@ pub fn main(mut args: Vec<OsString>) -> u8 {
     }
 }
 
-/// Execs the CLI plugin or Docker CLI that provides the command. Returns `None` if the command is not
-/// delegated, or the error if the exec fails.
+/// If a CLI plugin or the Docker CLI handles the command, replaces this process with that executable. If the
+/// exec call fails, returns the error. If no other executable handles the command, returns `None`.
 fn become_plugin(args: &[OsString]) -> Option<Error> {
     let word = args.get(command_index(args))?.to_str()?;
     // `docker compose` users have containers created by the plugin, whereas the built-in command creates
@@ -227,8 +227,9 @@ fn run(app: App) -> Result<()> {
     }
 }
 
-/// Prints help, the version or a usage error, and returns the exit status. As in Docker, usage errors in
-/// `run` and `create` exit with 125 because lower codes are reserved for the container.
+/// Prints the help text, the version or a usage error, and returns the exit status. For a usage error in
+/// `run` or `create`, the status is 125, as in Docker. Lower statuses are reserved for the container's own
+/// exit code.
 fn refuse(error: &clap::Error, args: &[OsString]) -> u8 {
     use clap::error::ErrorKind;
     match error.kind() {
@@ -262,8 +263,9 @@ fn refuse(error: &clap::Error, args: &[OsString]) -> u8 {
     }
 }
 
-/// Formats a usage error, followed by the command's usage and a pointer to `--help`. clap's own message would
-/// show boolean flags with a value and suggest `--` for every unknown flag.
+/// Formats a usage error, followed by the command's usage and a hint to use `--help`. clap's default message
+/// is not used, because it is misleading. It shows boolean flags as if they took a value, and it suggests
+/// `--` for every unknown flag.
 fn usage_error(error: &clap::Error, words: &[&str]) -> String {
     let rendered = error.render().to_string();
     let kept = |paragraph: &&str| {
@@ -323,7 +325,8 @@ fn command_index(args: &[OsString]) -> usize {
     place
 }
 
-/// Returns the positional arguments between the global flags and the subcommand's first flag.
+/// Returns the subcommand name and the arguments that follow it, up to the first flag. Global flags before
+/// the subcommand are skipped.
 fn command_words(args: &[OsString]) -> Vec<&str> {
     let rest = args.iter().skip(command_index(args)).filter_map(|arg| arg.to_str());
     rest.take_while(|word| !word.starts_with('-')).collect()

@@ -73,7 +73,8 @@ impl ConfigFile {
             .collect()
     }
 
-    /// Returns the registries that may have credentials in the file or in the default credential store.
+    /// Returns the registries for which credentials may be stored, either in `config.json` or in the default
+    /// credential store.
     pub fn servers(&self) -> BTreeSet<String> {
         let keys = |name: &str| self.content.get(name).and_then(Value::as_object).map(|object| object.keys());
         // Not every helper supports `list`.
@@ -83,7 +84,8 @@ impl ConfigFile {
         lists.into_iter().flatten().flatten().cloned().collect()
     }
 
-    /// Returns the proxy environment variables, in upper and lower case, for containers on `daemon`.
+    /// Returns the proxy environment variables to set in containers that run on `daemon`. Each variable is
+    /// returned in both uppercase and lowercase.
     pub fn proxies(&self, daemon: &str) -> BTreeMap<String, String> {
         const PROXY_VARIABLES: [(&str, &str); 5] = [
             ("httpProxy", "HTTP_PROXY"),
@@ -130,7 +132,8 @@ impl ConfigFile {
         Ok(self.credentials(&server)?.map(|credentials| header(&credentials, &server)))
     }
 
-    /// Returns a `config.json` document with all credentials inlined, for use where no helpers are installed.
+    /// Returns a self-contained `config.json` document that includes all credentials, so that it works
+    /// without credential helpers.
     pub fn whole(&self) -> Result<Value> {
         let mut auths = Map::new();
         for server in self.servers() {
@@ -141,7 +144,8 @@ impl ConfigFile {
         Ok(json!({"auths": auths}))
     }
 
-    /// Stores credentials in the configured helper, or else in `config.json` with mode 0600.
+    /// Stores the credentials for `server`. If a credential helper is configured, the helper stores them.
+    /// Otherwise, they are written to `config.json`, which has mode 0600.
     pub fn store(&mut self, server: &str, credentials: &Credentials) -> Result<CredentialLocation> {
         let (entry, kept) = if let Some(helper) = self.helper(server) {
             let secret =
@@ -266,8 +270,8 @@ fn decode_entry(entry: &Value) -> Option<Credentials> {
     (credentials != Credentials::default()).then_some(credentials)
 }
 
-/// Returns whether a helper reported an unknown server. The helper protocol uses a fixed message instead of
-/// error codes.
+/// Returns whether `error` means that a credential helper has no credentials for the server. The check
+/// matches the message text, because the helper protocol has no error codes.
 fn is_unknown_to_helper(error: &Error) -> bool {
     matches!(error, Error::Stream(text) if text.contains("credentials not found"))
 }

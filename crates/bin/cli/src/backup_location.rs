@@ -49,7 +49,8 @@ impl BackupLocation {
         }
     }
 
-    /// Writes a backup. An existing file or object is replaced only if the stream ends without an error.
+    /// Writes the `backup` stream to this location. If a file or S3 object already exists there, it is
+    /// replaced only after the whole stream has been read successfully.
     pub async fn write(&self, backup: impl AsyncRead + Unpin) -> Result<()> {
         match self {
             BackupLocation::Standard if io::stdout().is_terminal() => Err(Error::invalid(
@@ -103,7 +104,8 @@ impl std::fmt::Display for BackupLocation {
     }
 }
 
-/// Cancels `work` on SIGINT or SIGTERM so that the caller can clean up partial output.
+/// Runs `work` until it completes or the process receives SIGINT or SIGTERM. On a signal, cancels `work` and
+/// returns an error. The caller can then clean up partial output before the process exits.
 async fn unless_stopped(work: impl Future<Output = Result<()>>) -> Result<()> {
     let listen = |kind| signal(kind).map_err(Error::io("listen for signals"));
     let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);

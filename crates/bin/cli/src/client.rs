@@ -36,7 +36,7 @@ use tokio::sync::OnceCell;
 /// The newest API version that this client supports.
 pub const API_VERSION: &str = "1.51";
 
-/// An endpoint whose response is one JSON value, or empty.
+/// An API endpoint that responds with a single JSON value or an empty body, rather than a stream.
 pub trait TypedEndpoint: Endpoint<Body: Serialize, Response: Buffered<Value: DeserializeOwned>> {}
 
 impl<E: Endpoint<Body: Serialize, Response: Buffered<Value: DeserializeOwned>>> TypedEndpoint for E {}
@@ -88,7 +88,7 @@ impl Query {
         }
     }
 
-    /// Adds `filters` from `--filter key=value` arguments.
+    /// Encodes `--filter key=value` arguments as the `filters` query parameter.
     pub fn filters(self, filters: &[String]) -> Result<Query> {
         if filters.is_empty() {
             return Ok(self);
@@ -179,7 +179,8 @@ impl Call {
         self
     }
 
-    /// Adds a header. A value with control characters is rejected when the request is sent.
+    /// Adds a request header. The value is not validated here. If it contains control characters, sending the
+    /// request fails.
     #[must_use]
     pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Call {
         self.headers.push((name, value.into()));
@@ -222,7 +223,8 @@ impl Call {
 pub struct Hijacked {
     /// The bidirectional stream. Shutting down the write half signals end of input to the daemon.
     pub io: TokioIo<Upgraded>,
-    /// Whether stdout and stderr are multiplexed into frames, or `None` if the response does not indicate it.
+    /// Whether stdout and stderr are multiplexed into frames. `None` if the response does not specify the
+    /// stream format.
     pub multiplexed: Option<bool>,
 }
 
@@ -253,15 +255,16 @@ impl Client {
         self.token.as_deref()
     }
 
-    /// Returns a client for another swarm node. The connected daemon forwards the requests and must be a
-    /// manager.
+    /// Returns a client for sending requests to another swarm node. The client still connects to the same
+    /// daemon, and that daemon forwards the requests. The daemon must be a manager.
     #[must_use]
     pub fn on_node(&self, node: impl Into<String>) -> Client {
         Client { node: Some(node.into()), ..self.with_token(self.token.clone()) }
     }
 
-    /// Returns whether the daemon shares this process's filesystem. `GANTRY_REMOTE` marks a Unix socket as
-    /// forwarded to a remote daemon.
+    /// Returns whether the daemon shares this process's filesystem. A daemon that is reached through a Unix
+    /// socket is assumed to be local. If the socket is forwarded from another host, the user can set
+    /// `GANTRY_REMOTE` to override that assumption.
     pub fn is_local(&self) -> bool {
         matches!(self.host, Host::Unix(_))
             && self.node.is_none()
@@ -446,8 +449,8 @@ async fn response_error(response: Response<Incoming>, operation: String) -> Erro
     Error::Daemon { status: status.as_u16(), kind, message: without_status(message), object }
 }
 
-/// Strips the `rpc error: code = … desc = ` prefix, which managers add for Docker clients but which is noise
-/// to users.
+/// Strips the `rpc error: code = … desc = ` prefix from an error message. Managers add this prefix only for
+/// compatibility with Docker clients.
 fn without_status(message: String) -> String {
     let rest = message.strip_prefix("rpc error: code = ").and_then(|rest| rest.split_once(" desc = "));
     rest.map(|(_, rest)| rest.to_owned()).unwrap_or(message)

@@ -271,10 +271,15 @@ impl Command {
             Command::Dashboard(arguments) => dashboard::run(arguments, context).await,
             Command::Playground(arguments) => playground::run(arguments),
             Command::Completion(_) | Command::Manual(_) => {
-                unreachable!("handled by `app::run`, which has the command-line definition")
+                unreachable!(
+                    "`app::run` handles this command, because the command needs the command-line definition"
+                )
             }
             Command::Context(_) => {
-                unreachable!("handled by `app::run`, because it must work without a valid daemon endpoint")
+                unreachable!(
+                    "`app::run` handles this command, because the command must work without a valid daemon \
+                     endpoint"
+                )
             }
             Command::Alert(command) => command.run(context).await,
             Command::Container(command) => command.run(context).await,
@@ -333,7 +338,7 @@ impl Command {
     }
 }
 
-/// Parses `words` as the arguments of another command.
+/// Parses `words` as the command-line arguments `A`, so that one command can invoke another.
 pub fn parse<A: clap::Args>(words: Vec<String>) -> Result<A> {
     let command = A::augment_args(clap::Command::new("gantry").no_binary_name(true).disable_help_flag(true));
     let matches = command.try_get_matches_from(words);

@@ -28,7 +28,8 @@ impl Context {
         ConfigFile::read(&self.config_dir)
     }
 
-    /// Returns the `--format` value, falling back to the `config.json` key `setting`.
+    /// Returns the output format. `given` is the value of the `--format` flag. If the flag was omitted, reads
+    /// the format from the `config.json` key named by `setting`.
     pub fn format(&self, given: Option<&str>, setting: &str) -> Result<Option<String>> {
         match given {
             Some(format) => Ok(Some(format.to_owned())),
@@ -36,7 +37,8 @@ impl Context {
         }
     }
 
-    /// Returns the detach key sequence from the flag, `config.json` or Docker's default, in that order.
+    /// Returns the key sequence that detaches from a container. The command-line flag takes precedence over
+    /// `config.json`. If neither sets a sequence, uses Docker's default.
     pub fn detach_keys(&self, given: Option<&str>) -> Result<Vec<u8>> {
         let config = self.config()?;
         crate::terminal::detach_keys(given.or(config.setting("detachKeys")).unwrap_or("ctrl-p,ctrl-q"))

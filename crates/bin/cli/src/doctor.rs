@@ -1,8 +1,9 @@
-//! `gantry doctor`: diagnoses problems on this host and between cluster nodes, with their impact and fix.
+//! `gantry doctor`: diagnoses problems on this host and between cluster nodes, and reports each problem's
+//! impact and fix.
 //!
-//! Where possible, a check exercises the feature in isolation, for example by mounting an overlay, creating a
-//! VXLAN device or adding a firewall rule. All other checks are read-only, so the host's configuration is
-//! never changed.
+//! The host's configuration is never changed. Where possible, a check exercises the feature in isolation, for
+//! example by mounting an overlay, creating a VXLAN device or adding a firewall rule. All other checks are
+//! read-only.
 
 mod host;
 mod kernel;

@@ -57,8 +57,12 @@ impl EndpointOptions {
         named.unwrap_or_else(|| DEFAULT.to_owned())
     }
 
-    /// Returns the default context's address, preferring the user's rootless socket to the system one. When
-    /// invoked as `docker`, falls back to Docker's socket if Gantry's does not exist.
+    /// Returns the daemon address of the default context. Uses the first of these that applies:
+    ///
+    /// 1. The explicitly configured address.
+    /// 2. The user's rootless socket, if that socket exists.
+    /// 3. Docker's socket, if the CLI was invoked as `docker` and Gantry's system socket does not exist.
+    /// 4. Gantry's system socket.
     pub fn default_address(&self) -> String {
         let exists = |address: &str| Path::new(address.trim_start_matches("unix://")).exists();
         let is_dockers = || name::get() == Name::Docker && !exists(host::DEFAULT);
@@ -89,7 +93,8 @@ impl EndpointOptions {
         }
     }
 
-    /// Loads a context, which may be the default one, including its TLS files.
+    /// Loads the context `name` with its TLS files. Also works for the default context, which is not stored
+    /// on disk.
     pub fn entry(&self, name: &str) -> Result<Entry> {
         if name != DEFAULT {
             return self.store().read(name);

@@ -13,11 +13,12 @@ pub enum Error {
     Daemon {
         /// HTTP status.
         status: u16,
-        /// Machine-readable error kind, or `None` if the daemon (such as dockerd) sent none.
+        /// Machine-readable error kind. `None` if the response has no error kind, which is always the case
+        /// with dockerd.
         kind: Option<ErrorKind>,
         /// The daemon's error message.
         message: String,
-        /// The rejected object, if the request contained several.
+        /// The object that the daemon rejected, if the request contained several objects.
         object: Option<Box<RefusedObject>>,
     },
     /// The connection to the daemon could not be established.
@@ -59,7 +60,8 @@ pub enum Error {
     /// The daemon reported an error in a streaming response.
     #[error("{0}")]
     Stream(String),
-    /// An image build failed. The prefix matches Docker's because scripts depend on it.
+    /// An image build failed. The message starts with the same prefix as Docker's, because scripts match on
+    /// that prefix.
     #[error("ERROR: failed to solve: {0}")]
     Build(String),
     /// The user's input is invalid, for the given reason.
@@ -68,7 +70,7 @@ pub enum Error {
     /// A size argument is invalid.
     #[error(transparent)]
     Size(#[from] gantry_model::size::InvalidSize),
-    /// The container publishes no such port.
+    /// The container does not publish the requested port.
     #[error("no public port '{port}' published for {container}")]
     NoPort {
         /// Port with its protocol.
@@ -101,7 +103,7 @@ pub enum Error {
     #[error(transparent)]
     Playground(Box<dyn std::error::Error + Send + Sync>),
     /// Several operands failed. Each failure was already reported.
-    #[error("{0} of the operands failed")]
+    #[error("the command failed for {0} of its arguments")]
     Several(usize),
     /// An error with a specific exit status, usually chosen to match Docker's.
     #[error("{error}")]
@@ -111,13 +113,14 @@ pub enum Error {
         /// The wrapped error.
         error: Box<Error>,
     },
-    /// The CLI should exit with this status, such as a container's, without printing an error.
+    /// Makes the CLI exit with this status without printing an error, for example to pass on a container's
+    /// exit code.
     #[error("exit status {0}")]
     Exit(u8),
 }
 
-/// Returns the connection error message. When invoked as `docker`, uses Docker's wording, which scripts
-/// match.
+/// Returns the message for a failed connection to the daemon. When the CLI is invoked as `docker`, the
+/// message uses Docker's wording because scripts match on it.
 fn unreachable(host: &str) -> String {
     match name::get() {
         Name::Gantry => format!("cannot connect to the Gantry daemon at {host}"),
@@ -135,8 +138,8 @@ impl Error {
         move |source| Error::Io { operation, source }
     }
 
-    /// Wraps an output error like `io`, but turns a broken pipe into a silent exit with status 141, as
-    /// SIGPIPE would.
+    /// Returns a function that wraps an I/O error from printing output. If the error is a broken pipe, the
+    /// CLI exits silently with status 141, as if killed by SIGPIPE. Other errors are wrapped by `io`.
     pub fn printing(operation: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         move |error| match error.kind() {
             io::ErrorKind::BrokenPipe => Self::Exit(141),
@@ -149,7 +152,8 @@ impl Error {
         Error::Invalid(text.into())
     }
 
-    /// Converts a process exit code to a command result, where 0 is `Ok`.
+    /// Converts a process exit code to a command result. The code is first clamped to `0..=255`. If the code
+    /// is 0, returns `Ok`. For any other code, returns an error that makes the CLI exit with that code.
     pub fn exit(code: i64) -> Result<()> {
         match code.clamp(0, 255) as u8 {
             0 => Ok(()),
@@ -183,8 +187,8 @@ impl Error {
         matches!(self.innermost(), Error::Daemon { status: 404, .. })
     }
 
-    /// Returns whether the error indicates a missing image that could be pulled. Without an error kind, any
-    /// 404 counts, as in the Docker CLI.
+    /// Returns whether the error indicates a missing image that could be pulled. If the response has no error
+    /// kind, any 404 is treated as a missing image, as the Docker CLI does.
     pub fn is_missing_image(&self) -> bool {
         match self.innermost() {
             Error::Daemon { status, kind: None, .. } => *status == 404,
@@ -226,15 +230,15 @@ impl Error {
                 Some("run the command as root, or as a member of the group that owns the socket".to_owned())
             }
             Error::Connect { source, .. } if source.kind() == io::ErrorKind::InvalidData => {
-                Some("check --tlscacert, --tlscert and --tlskey, and that the daemon's certificate is valid for this address".to_owned())
+                Some("check --tlscacert, --tlscert and --tlskey, and make sure that the daemon's certificate is valid for this address".to_owned())
             }
             Error::Connect { .. } => Some(
                 "is the daemon running? Start it with `systemctl start gantry` or `gantry daemon`, or specify another address with -H or GANTRY_HOST".to_owned(),
             ),
             Error::Http { source, .. } if source.is_parse() => Some("if the daemon uses TLS on this address, add --tlsverify".to_owned()),
             Error::Daemon { kind: Some(kind), .. } => hint(*kind).map(str::to_owned),
-            Error::NoUnlockKey => Some("run `gantry swarm update --autolock` to generate one".to_owned()),
-            Error::NoPort { container, .. } => Some(format!("`gantry port {container}` lists its ports")),
+            Error::NoUnlockKey => Some("run `gantry swarm update --autolock` to generate an unlock key".to_owned()),
+            Error::NoPort { container, .. } => Some(format!("run `gantry port {container}` to list the container's published ports")),
             _ => None,
         }
     }
@@ -245,16 +249,16 @@ fn hint(kind: ErrorKind) -> Option<&'static str> {
     Some(match kind {
         ErrorKind::NoSuchContainer => "`gantry ps -a` lists all containers",
         ErrorKind::PortAllocated => {
-            "`gantry ps` shows which container publishes the port; choose another host port with -p"
+            "to see which container publishes the port, run `gantry ps`. To choose another host port, use -p"
         }
         ErrorKind::NotManager => {
-            "start a cluster with `gantry swarm init`, join one with `gantry swarm join`, or connect to a \
-             manager with -H"
+            "start a cluster with `gantry swarm init`, join an existing cluster with `gantry swarm join`, \
+             or connect to a manager with -H"
         }
-        ErrorKind::NoLeader => "`gantry node ls` on any manager shows which managers are unreachable",
+        ErrorKind::NoLeader => "run `gantry node ls` on any manager to see which managers are unreachable",
         ErrorKind::InvalidToken => {
             "run `gantry login --cluster` to start a new session, or `gantry logout --cluster` to discard \
-             this one"
+             the current session"
         }
         ErrorKind::NoSuchImage
         | ErrorKind::NotFound

@@ -5,8 +5,8 @@
 use clap::Command;
 use std::collections::BTreeMap;
 
-/// Help examples, one per paragraph: a comment followed by a command line. Each example is shown in the help
-/// of the command it runs.
+/// Examples for `--help`, separated by blank lines. Each example consists of a comment and a command line.
+/// The command line determines which command's help shows the example.
 const EXAMPLES: &str = include_str!("help/examples.txt");
 
 /// Top-level help headings and their commands. Ungrouped commands are listed last, as in Docker.
@@ -25,7 +25,8 @@ const GROUPS: &[(&str, &str)] = &[
     ("Access Control Commands", "audit can-i group provider role socket token user whoami"),
 ];
 
-/// Subcommands of the executable that have their own argument parsers.
+/// Help section for the server subcommands. These subcommands have separate argument parsers, so the
+/// generated help does not list them.
 const SERVERS: &str = "Server Commands:
   daemon        Run the node daemon
   registry      Run a standalone OCI registry";

@@ -71,7 +71,7 @@ impl TlsFlags {
 }
 
 impl Host {
-    /// Parses another address, reusing this host's TLS configuration.
+    /// Parses `text` as the address of a different daemon, reusing this host's TLS configuration.
     pub fn another(&self, text: &str) -> Result<Host> {
         let mut host = Host::parse(text, &TlsFlags::default())?;
         if let (Host::Tcp { tls: own, .. }, Host::Tcp { tls, .. }) = (self, &mut host) {

@@ -1,5 +1,5 @@
-//! The name under which the executable was invoked. Through a symlink named `docker`, it acts as the Docker
-//! CLI.
+//! Tracks the name under which the executable was invoked. When run through a symlink named `docker`, the
+//! executable acts as the Docker CLI.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -8,7 +8,8 @@ use std::sync::OnceLock;
 /// The Docker release that corresponds to the client's API version.
 pub const DOCKER_VERSION: &str = "28.5.2";
 
-/// The invocation name. It is global because it never changes and any message may need it.
+/// The name under which the executable was invoked. Stored in a global because the name never changes and can
+/// appear in any message.
 static NAME: OnceLock<Name> = OnceLock::new();
 
 /// A name under which the executable can be invoked.
@@ -48,7 +49,8 @@ impl Name {
         }
     }
 
-    /// Replaces `gantry` with this name in the commands of a help text or hint, except in `gantry daemon`.
+    /// Replaces `gantry` with the invocation name (such as `docker`) in the example commands of a help text
+    /// or hint. `gantry daemon` is left unchanged.
     pub fn substitute(self, text: &str) -> String {
         let word = self.word();
         let text = text

@@ -5,7 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use tokio::io::{AsyncRead, AsyncWriteExt};
 
-/// Writes an archive atomically to `output`, or to stdout if it is `None`.
+/// Writes an archive to the file `output`, replacing the file atomically. If `output` is `None`, writes the
+/// archive to stdout.
 pub async fn write_out(mut reader: impl AsyncRead + Unpin, output: Option<&Path>) -> Result<()> {
     let Some(path) = output else {
         let mut stdout = tokio::io::stdout();

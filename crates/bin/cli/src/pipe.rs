@@ -20,7 +20,8 @@ const MAX_QUEUED_CHUNKS: usize = 8;
 pub struct Writer(gantry_task::Blocking<Result<()>>);
 
 impl Writer {
-    /// Waits for the writer and returns its result. A dropped reader is not an error.
+    /// Waits for the writer thread and returns the thread's result. If the thread stopped because the reader
+    /// was dropped early, returns `Ok`.
     pub async fn end(self) -> Result<()> {
         self.0.await.unwrap_or_else(|e| Err(Error::Stream(format!("failed to write an archive: {e}"))))
     }

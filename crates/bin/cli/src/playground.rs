@@ -29,7 +29,7 @@ pub use processes::hold;
 const RUN_DIR: &str = "/run/gantry-playground";
 /// Directory for the nodes' data roots.
 const DATA_DIR: &str = "/var/lib/gantry-playground";
-/// Maximum length of a playground name, which must fit in a network interface name.
+/// Maximum length of a playground name. It is short because the name becomes part of network interface names.
 pub const MAX_NAME_LEN: usize = 8;
 /// Port of the registry on the first node.
 const REGISTRY_PORT: u16 = 5000;
@@ -40,7 +40,7 @@ pub enum Error {
     /// A file, process or namespace operation failed.
     #[error("failed to {operation}")]
     Io {
-        /// The failed operation and its target.
+        /// Description of the failed operation, including the object it was applied to.
         operation: String,
         /// The underlying I/O error.
         #[source]
@@ -52,7 +52,7 @@ pub enum Error {
     /// A netlink request failed.
     #[error("failed to {operation}")]
     Link {
-        /// The failed operation and its target.
+        /// Description of the failed operation, including the object it was applied to.
         operation: String,
         /// The underlying netlink error.
         #[source]
@@ -77,7 +77,10 @@ pub enum Error {
         source: serde_json::Error,
     },
     /// The user is not root.
-    #[error("a playground needs root to create namespaces, mounts and cgroups; run the command with sudo")]
+    #[error(
+        "a playground needs root privileges to create namespaces, mounts and cgroups. Run the command with \
+         sudo"
+    )]
     NotRoot,
     /// A playground with this name already exists.
     #[error("playground {0:?} is already running; remove it with `gantry playground down --name {0}`")]
@@ -92,7 +95,7 @@ pub enum Error {
     #[error("invalid number of nodes {0}: expected 1 to 200")]
     BadCount(usize),
     /// The node number is out of range.
-    #[error("playground {name:?} has no node {number}: expected 1 to {count}")]
+    #[error("playground {name:?} has no node {number}. The nodes are numbered from 1 to {count}")]
     NoNode {
         /// The playground name.
         name: String,
@@ -102,7 +105,9 @@ pub enum Error {
         count: usize,
     },
     /// All subnets available to playgrounds are in use.
-    #[error("no free subnet for the playground among 10.223.0.0/24 to 10.223.255.0/24")]
+    #[error(
+        "no free subnet for the playground: all subnets from 10.223.0.0/24 to 10.223.255.0/24 are in use"
+    )]
     NoSubnet,
     /// A daemon exited or did not become ready in time.
     #[error("{node}: {reason}; last lines of {}:\n{tail}", log.display())]
@@ -139,7 +144,7 @@ impl From<Error> for crate::error::Error {
 pub struct Options {
     /// Playground name, used in interface, cgroup and directory names.
     pub name: String,
-    /// Number of nodes. The first three are managers. A single node does not initialize a cluster.
+    /// Number of nodes. The first three are managers. With only one node, no cluster is created.
     pub nodes: usize,
     /// The `gantry` executable.
     pub gantry: PathBuf,
@@ -194,7 +199,8 @@ impl Node {
 pub struct Playground {
     /// Playground name, unique on this host.
     pub name: String,
-    /// The host's address in the playground subnet. Nodes see it as the source address of external clients.
+    /// The host's address in the playground subnet. To the nodes, connections from outside the playground
+    /// appear to come from this address.
     pub outside: Ipv4Addr,
     /// The nodes, ordered by number.
     pub nodes: Vec<Node>,
@@ -492,8 +498,8 @@ fn data_dir(name: &str) -> PathBuf {
     Path::new(DATA_DIR).join(name)
 }
 
-/// Creates a playground directory and its parent. Retries briefly, because a concurrent `down` of another
-/// playground removes the parent when it is empty.
+/// Creates a playground directory and the parent directory that all playgrounds share. A concurrent `down`
+/// may remove the parent while the parent is still empty, so this function retries for up to one second.
 fn make_dir(dir: &Path) -> Result<(), Error> {
     const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
     let begun = Instant::now();

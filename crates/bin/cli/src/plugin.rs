@@ -1,5 +1,5 @@
-//! Docker CLI plugins: `docker-NAME` executables in well-known directories that report JSON metadata and
-//! receive the full command line.
+//! Docker CLI plugins, which are `docker-NAME` executables in well-known directories. A plugin reports its
+//! metadata as JSON and receives the full command line.
 
 use crate::auth::ConfigFile;
 use crate::error::{Error, Result};
@@ -22,13 +22,13 @@ const DIRS: [&str; 4] = [
 /// Timeout for a plugin's metadata query.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The name to which the `gantry-docker` package renames the Docker CLI.
+/// File name of the original Docker CLI after the `gantry-docker` package has renamed it.
 const DOCKER_CLI: &str = "docker.distrib";
 /// Commands that only the Docker CLI implements.
 const DOCKER_CLI_COMMANDS: [&str; 5] = ["stack", "search", "manifest", "trust", "checkpoint"];
 
-/// Execs the Docker CLI if `word` is a command that only it implements. Returns `None` for other commands, or
-/// the error if the exec fails.
+/// If `word` is a command that only the Docker CLI implements, replaces this process with the Docker CLI. If
+/// the Docker CLI cannot be executed, returns the error. For all other commands, returns `None`.
 pub fn exec_docker_cli(word: &str, args: &[OsString], address: Option<String>) -> Option<Error> {
     if !DOCKER_CLI_COMMANDS.contains(&word) {
         return None;
@@ -42,7 +42,7 @@ pub fn exec_docker_cli(word: &str, args: &[OsString], address: Option<String>) -
     let other =
         if word == "stack" { ", or use `gantry up` to deploy a Compose file to the cluster" } else { "" };
     Some(Error::Stream(format!(
-        "the {word} command requires the Docker CLI, but {DOCKER_CLI} is not in PATH: install the package \
+        "the {word} command requires the Docker CLI, but {DOCKER_CLI} is not in PATH. Install the package \
          docker-cli{other}"
     )))
 }
@@ -56,7 +56,8 @@ pub fn find(config_dir: &Path, name: &str) -> Option<Plugin> {
     candidates(config_dir).remove(name)
 }
 
-/// Returns each plugin's metadata, with `Name` and `Path` added. A broken plugin has an `Err` field.
+/// Returns a JSON object for each plugin, containing the plugin's metadata plus `Name` and `Path` fields. If
+/// the metadata cannot be read, the object has an `Err` field with the reason.
 pub fn all(config_dir: &Path) -> Vec<Value> {
     let describe = |(name, plugin): (String, Plugin)| {
         let mut about = plugin.metadata().unwrap_or_else(|error| json!({"Err": error.sentence()}));
@@ -75,7 +76,8 @@ pub fn help(config_dir: &Path) -> String {
     if lines.is_empty() { lines } else { format!("\nPlugins:\n{lines}") }
 }
 
-/// Returns the plugin executables by name. The first match in search order wins.
+/// Returns the plugin executables, keyed by plugin name. If several directories contain the same plugin, uses
+/// the directory that is searched first.
 fn candidates(config_dir: &Path) -> BTreeMap<String, Plugin> {
     let config = ConfigFile::read(config_dir).ok();
     let extra = config.iter().flat_map(|config| config.list("cliPluginsExtraDirs")).map(PathBuf::from);

@@ -1,4 +1,5 @@
-//! Progress of pulls, pushes and moves: bars on a terminal, plain lines elsewhere.
+//! Progress display for pulls, pushes and volume moves. Draws bars on a terminal and prints plain lines when
+//! output is redirected.
 
 use crate::client::frames::Documents;
 use crate::error::{Error, Result};
@@ -11,16 +12,16 @@ use std::io::{IsTerminal, Write};
 /// The destination of progress output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProgressOutput {
-    /// Stdout, for commands whose main output is the progress.
+    /// Print progress to stdout. Used when the progress is the command's main output.
     Stdout,
-    /// Stderr, when stdout is reserved for a container's output.
+    /// Print progress to stderr. Used when stdout is reserved for a container's output.
     Stderr,
     /// No output. Errors are still reported.
     Nothing,
 }
 
-/// Displays a progress stream until it ends, passing `aux` messages to the callback. An error message in the
-/// stream is returned as an error.
+/// Displays a progress stream until it ends, passing `aux` messages to the callback. Fails if the daemon
+/// reports an error in the stream.
 pub async fn follow(
     mut documents: Documents,
     show: ProgressOutput,
@@ -138,8 +139,9 @@ fn printable(text: &str) -> String {
     text.chars().filter(|c| !c.is_control() || *c == '\t').collect()
 }
 
-/// Returns whether a message's ID is a tag rather than a layer. Docker's progress stream indicates this only
-/// through the status text.
+/// Returns whether `status` is the "Pulling from" heading of an image pull. In the heading, the `id` field
+/// holds a tag instead of a layer ID. Docker's progress stream does not mark the heading, so this function
+/// has to match the text.
 fn is_pull_heading(status: &str) -> bool {
     status.starts_with("Pulling from")
 }

@@ -113,8 +113,8 @@ pub fn follow_size(client: std::sync::Arc<Client>, path: String) -> JoinHandle<(
     })
 }
 
-/// Signals forwarded to the container. SIGCHLD and SIGWINCH concern the CLI itself and are excluded, as are
-/// SIGPIPE, SIGURG and the job control stop signals.
+/// Signals that the CLI forwards to the container. SIGCHLD and SIGWINCH are not forwarded because they are
+/// meant for the CLI itself. SIGPIPE, SIGURG and the job control stop signals are not forwarded either.
 const PROXIED_SIGNALS: [(i32, &str); 8] = [
     (1, "HUP"),
     (2, "INT"),
@@ -131,8 +131,8 @@ const FORCE_EXIT_SIGNAL_COUNT: usize = 3;
 
 /// Spawns a task that forwards signals to a container.
 ///
-/// Because the container may ignore them, the third SIGINT or SIGTERM exits the CLI. Signals are only proxied
-/// without a TTY, so there is no raw mode to restore.
+/// The container may ignore the signals, so the CLI exits on the third SIGINT or SIGTERM. The terminal mode
+/// does not need to be restored first, because signals are forwarded only when there is no TTY.
 pub fn proxy_signals(client: std::sync::Arc<Client>, container: String) -> JoinHandle<()> {
     // Install the handlers before returning so that no signal is lost while the container starts.
     let watched: Vec<_> = PROXIED_SIGNALS

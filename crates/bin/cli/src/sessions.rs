@@ -8,13 +8,14 @@ use std::path::{Path, PathBuf};
 /// The environment variable that supplies a token, intended for automation.
 pub const TOKEN_VARIABLE: &str = "GANTRY_TOKEN";
 
-/// Returns the session file's path. It is separate from `config.json`, which the Docker CLI rewrites and
-/// Compose passes to containers.
+/// Returns the path of the session file. Sessions are not stored in `config.json`, because the Docker CLI
+/// rewrites that file and Compose passes it to containers.
 fn file(config_dir: &Path) -> PathBuf {
     config_dir.join("gantry-sessions.json")
 }
 
-/// Reads all saved sessions. An unreadable file is treated as empty and replaced by the next login.
+/// Reads all saved sessions. If the session file is unreadable, returns an empty map. The next login then
+/// overwrites the file.
 fn all(config_dir: &Path) -> BTreeMap<String, String> {
     std::fs::read(file(config_dir))
         .ok()
@@ -42,15 +43,17 @@ pub fn set(config_dir: &Path, host: &Host, token: Option<&str>) -> Result<()> {
     crate::auth::replace(&file(config_dir), &serde_json::to_vec_pretty(&all).unwrap_or_default())
 }
 
-/// Returns the token to send to `host`. The environment takes precedence, and saved sessions are never sent
-/// over unverified TCP.
+/// Returns the token to send to `host`. If `GANTRY_TOKEN` is set, uses that variable. If not, uses the saved
+/// session token. For a TCP host, the saved token is used only if the client verifies the daemon's
+/// certificate.
 pub fn token(config_dir: &Path, host: &Host) -> Result<Option<String>> {
     let is_unchecked = matches!(host, Host::Tcp { tls, .. } if !tls.as_ref().is_some_and(|tls| tls.verify));
     match of_variable() {
         // The daemon would ignore a malformed token, and the client could unknowingly act as root.
         Some(token) if !token.starts_with(gantry_rbac::api::TOKEN_PREFIX) => {
             Err(crate::error::Error::invalid(format!(
-                "{TOKEN_VARIABLE} is not a valid token: create one with `gantry token create`"
+                "the value of {TOKEN_VARIABLE} is not a valid token. To create a token, run `gantry token \
+                 create`"
             )))
         }
         Some(token) => Ok(Some(token)),

@@ -58,7 +58,8 @@ pub fn words(text: &str) -> Result<Vec<String>> {
     Ok(words)
 }
 
-/// Parses `key=value` arguments into a map. As with labels, a bare key has an empty value.
+/// Parses `key=value` arguments into a map. An argument without `=` becomes a key with an empty value, which
+/// is also how labels are parsed.
 pub fn map(arguments: &[String]) -> BTreeMap<String, String> {
     let pair = |text: &String| match text.split_once('=') {
         Some((key, value)) => (key.to_owned(), value.to_owned()),

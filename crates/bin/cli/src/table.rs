@@ -113,7 +113,8 @@ impl List {
     }
 }
 
-/// Returns a row without its `_`-prefixed fields, which are internal to the default table.
+/// Returns a copy of a row without the fields whose names start with `_`. Those fields exist only to render
+/// the default table.
 fn public(row: &Map<String, Value>) -> Value {
     Value::Object(
         row.iter().filter(|(key, _)| !key.starts_with('_')).map(|(k, v)| (k.clone(), v.clone())).collect(),

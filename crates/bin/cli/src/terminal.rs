@@ -45,7 +45,8 @@ pub fn stdout_is_terminal() -> bool {
     stdout().is_terminal()
 }
 
-/// Returns the rows and columns of the terminal on stdout, falling back to stdin.
+/// Returns the terminal size as (rows, columns). Queries stdout first. If stdout reports no size, queries
+/// stdin.
 pub fn size() -> Option<(u16, u16)> {
     size_of(&stdout()).or_else(|| size_of(&stdin()))
 }
@@ -56,7 +57,7 @@ pub fn size_of(terminal: &impl AsFd) -> Option<(u16, u16)> {
     (size.ws_row > 0 && size.ws_col > 0).then_some((size.ws_row, size.ws_col))
 }
 
-/// Waits for SIGINT or SIGTERM and returns an error with the shell's exit status for that signal.
+/// Waits for SIGINT or SIGTERM and returns an error whose exit status is 128 plus the signal number.
 pub async fn interrupted() -> Error {
     let watch = |kind: SignalKind| async move {
         match signal(kind) {
@@ -72,7 +73,7 @@ pub async fn interrupted() -> Error {
     }
 }
 
-/// Parses `ctrl-p,ctrl-q` or `a,b` into bytes.
+/// Parses a detach key sequence, such as `ctrl-p,ctrl-q` or `a,b`, into the bytes that those keys send.
 pub fn detach_keys(text: &str) -> Result<Vec<u8>> {
     let bad = |key: &str| {
         Error::invalid(format!("invalid detach key {key:?} in {text:?}: expected a letter or ctrl-<key>"))

@@ -7,12 +7,14 @@ use std::time::Duration;
 const DECIMAL: [&str; 9] = ["B", "kB", "MB", "GB", "TB", "PB", "EB", "ZB", "YB"];
 const BINARY: [&str; 9] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB", "ZiB", "YiB"];
 
-/// Formats a size in decimal units with three significant digits (`4.26MB`), as in `images`.
+/// Formats a size in decimal units with three significant digits, such as `4.26MB`. The `images` command uses
+/// this format.
 pub fn size(bytes: i64) -> String {
     scaled(bytes as f64, 1000.0, &DECIMAL, 3)
 }
 
-/// Formats a size in decimal units with four significant digits (`4.262MB`), as in `prune`.
+/// Formats a size in decimal units with four significant digits, such as `4.262MB`. The `prune` commands use
+/// this format.
 pub fn size4(bytes: i64) -> String {
     scaled(bytes as f64, 1000.0, &DECIMAL, 4)
 }
@@ -97,8 +99,8 @@ pub fn stamp(moment: Timestamp) -> String {
     format!("{text} +0000 UTC")
 }
 
-/// Reformats an RFC 3339 timestamp as Go prints it, with fractional seconds and no trailing zeros. Other
-/// input is returned unchanged.
+/// Converts an RFC 3339 timestamp to Go's default time format. Fractional seconds are printed without
+/// trailing zeros. If `text` is not a valid timestamp, returns `text` unchanged.
 pub fn precise_stamp(text: &str) -> String {
     moment(text).map_or_else(
         || text.to_owned(),
@@ -110,8 +112,12 @@ pub fn precise_stamp(text: &str) -> String {
     )
 }
 
-/// Converts a `--since` or `--until` value to `seconds.nanoseconds`. Accepts RFC 3339 (time and zone
-/// optional), Unix seconds, or a Go duration before `now`.
+/// Converts a `--since` or `--until` value to a Unix time of the form `seconds.nanoseconds`. Accepts these
+/// formats:
+///
+/// - An RFC 3339 timestamp, in which the time and the zone are optional.
+/// - A Unix time in seconds.
+/// - A Go duration, which is subtracted from `now`.
 pub fn parse_since(text: &str, now: Timestamp) -> Result<String> {
     if text.is_empty() {
         return Ok(String::new());

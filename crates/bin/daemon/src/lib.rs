@@ -36,7 +36,8 @@ use gantry_model::error::chain;
 use settings::Invocation;
 use std::process::ExitCode;
 
-/// Runs `gantry resolver`, the DNS server that the daemon spawns. It keeps serving while the daemon is down.
+/// Runs `gantry resolver`, the DNS server that the daemon spawns. The resolver keeps serving while the daemon
+/// is down.
 pub fn resolver(args: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
     gantry_network::resolver::main(args)
 }
@@ -91,7 +92,8 @@ fn exit_code(outcome: Result<(), impl std::error::Error + 'static>) -> ExitCode 
     }
 }
 
-/// Reports the errors and warnings that starting with `settings` would produce (`--validate`).
+/// Implements `--validate`: reports the errors and warnings that the daemon would produce if it started with
+/// `settings`.
 fn validate(settings: &settings::Settings) -> ExitCode {
     if let Err(error) = start::check(settings) {
         eprintln!("gantry daemon: {}", chain(&error));

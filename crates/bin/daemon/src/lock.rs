@@ -1,5 +1,5 @@
-//! The exclusive lock that limits a data directory to one daemon. The kernel releases it if the daemon
-//! crashes.
+//! An exclusive lock that prevents two daemons from using the same data directory. If the daemon crashes, the
+//! kernel releases the lock.
 
 use rustix::fs::{Mode, OFlags};
 use std::os::fd::OwnedFd;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
     /// Another process holds the lock.
-    #[error("another gantry (process {holder}) is using the data directory {}: stop it or use a different directory", dir.display())]
+    #[error("another gantry (process {holder}) is using the data directory {}. Stop that process, or use a different data directory", dir.display())]
     Taken {
         /// The locked data directory.
         dir: PathBuf,

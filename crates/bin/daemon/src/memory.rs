@@ -1,5 +1,5 @@
 //! Returns memory to the kernel after bursts of activity such as startup, client requests and task launches.
-//! Otherwise the allocator would retain the freed heap and the code pages would stay resident.
+//! Without this step, the allocator would retain the freed heap and the code pages would stay resident.
 
 use gantry_linux::process;
 use gantry_task::idle::{wait_for_work_ended, work_ended};
@@ -7,16 +7,17 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Idle time before the first trim. Memory is likely to be reused if more work follows sooner.
+/// How long the daemon must be idle before it first releases memory. The delay avoids releasing memory that
+/// new work would need again immediately.
 const DEBOUNCE_DELAY: Duration = Duration::from_secs(1);
-/// Idle time before the second trim. Blocking threads free their memory only when they exit, after 10 s of
-/// idling.
+/// How long the daemon must be idle before it releases memory a second time. Threads in the blocking pool
+/// exit after 10 s without work. The second pass releases the memory that those threads free on exit.
 const IDLE_THREAD_DELAY: Duration = Duration::from_secs(11);
-/// Maximum time to postpone a trim under continuous load.
+/// Maximum time for which continuous load can postpone the release of memory.
 const MAX_DELAY: Duration = Duration::from_secs(10);
 
-/// Releases memory whenever the daemon becomes idle. Returns immediately on `stop`, because shutdown waits
-/// for this task.
+/// Releases memory whenever the daemon becomes idle. Returns as soon as `stop` is canceled, so that it does
+/// not delay shutdown.
 pub async fn release_when_idle(stop: CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}

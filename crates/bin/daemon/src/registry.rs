@@ -66,7 +66,7 @@ pub enum RegistryError {
     #[error(transparent)]
     Tokens(#[from] TokenError),
     /// The task that opens the storage panicked or was canceled.
-    #[error("opening the registry was interrupted")]
+    #[error("interrupted while opening the registry")]
     Interrupted(#[source] tokio::task::JoinError),
     /// Setting up signal handlers, threads or control files failed.
     #[error("failed to {operation}")]
@@ -107,7 +107,7 @@ impl RunningRegistry {
             && !matches!(http_ingress.access.method, AuthMethod::Open)
             && !address.ip().is_loopback()
         {
-            tracing::warn!(%address, "the registry has no TLS: passwords and tokens are sent in cleartext unless a proxy terminates TLS");
+            tracing::warn!(%address, "the registry has no TLS. Unless a proxy in front of the registry terminates TLS, passwords and tokens are sent in cleartext");
         }
         let lock = DataLock::claim(&path)?;
         let listener = tokio::net::TcpListener::bind(address).await;
@@ -186,10 +186,10 @@ pub fn command() -> clap::Command {
     clap::Command::new("gantry registry")
         .override_usage("gantry registry [OPTIONS]\n       gantry registry gc [OPTIONS]")
         .about("Serve an OCI registry, by default on 127.0.0.1:5000. Use `gantry registry gc` to run garbage collection")
-        .arg(option("data", "DIR", "Directory for images; with --storage, only for partial uploads [default: /var/lib/gantry-registry]"))
+        .arg(option("data", "DIR", "Directory in which images are stored. If --storage is set, images are stored in S3 instead, and this directory holds only partial uploads [default: /var/lib/gantry-registry]"))
         .args(embedded_registry::flags(""))
-        .arg(option("insecure-registry", "HOST", "Allow plain HTTP or an unverified certificate for a remote registry, repeatable").id("insecure-registries"))
-        .arg(option("certs-dir", "DIR", "Directory with a HOST[:PORT] subdirectory of CA certificates for each remote registry [default: /etc/gantry/certs.d]"))
+        .arg(option("insecure-registry", "HOST", "Allow connections to this remote registry over plain HTTP or without certificate verification. May be repeated").id("insecure-registries"))
+        .arg(option("certs-dir", "DIR", "Directory of CA certificates for remote registries, with one HOST[:PORT] subdirectory per registry [default: /etc/gantry/certs.d]"))
         .arg(switch("debug", "Enable debug logging").short('D'))
         .after_help("Without --htpasswd or --auth-token-*, every client may push, pull and delete.
 

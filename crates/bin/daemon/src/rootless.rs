@@ -21,14 +21,16 @@ pub enum RootlessError {
     /// The user has no subordinate ID ranges.
     #[error(transparent)]
     Ids(#[from] gantry_engine::Error),
-    /// A required executable is missing. Contains its name and Debian package.
-    #[error("{0} is not in PATH (Debian package {1})")]
+    /// A required executable is missing. The fields are the executable's name and the Debian package that
+    /// provides it.
+    #[error("{0} is not in PATH. Install the Debian package {1}")]
     Missing(&'static str, &'static str),
     /// A helper process failed. Contains its name and error message.
     #[error("{0}: {1}")]
     Program(&'static str, String),
-    /// The state directory is insecure: another user could substitute their own namespaces.
-    #[error("cannot use {}: it must be owned by the current user and not be writable by others", .0.display())]
+    /// Another user can modify the state directory. That user could trick the daemon into joining the user's
+    /// own namespaces.
+    #[error("cannot use {}: the directory must be owned by the current user and must not be writable by other users", .0.display())]
     Foreign(PathBuf),
     /// A system call or file operation failed.
     #[error("failed to {operation}")]
@@ -77,18 +79,19 @@ impl PauseDir {
         self.0.join("pasta.log")
     }
 
-    /// Returns a warning if pasta is not running, which leaves containers without outbound connectivity.
+    /// If pasta is not running, returns a warning that containers have no outbound connectivity.
     pub fn network_problem(&self) -> Option<String> {
         let is_ready = self.pasta().metadata().is_ok_and(|file| file.len() > 0);
         (!is_ready).then(|| {
             format!(
-                "pasta is not running, so containers have no outbound connectivity: see {}",
+                "pasta is not running, so containers have no outbound connectivity. For details, see the \
+                 log file {}",
                 self.log().display()
             )
         })
     }
 
-    /// Makes the pause process exit by removing its PID file.
+    /// Removes the PID file, which causes the pause process to exit.
     pub fn stop_pause_process(&self) {
         // If this fails, the next daemon reuses the pause process.
         let _ = std::fs::remove_file(self.pid_file());
@@ -122,13 +125,14 @@ impl PauseDir {
         Ok(dir)
     }
 
-    /// Joins the pause process's user and mount namespaces, starting it if necessary. The calling process
-    /// must be single-threaded.
+    /// Joins the user and mount namespaces of the pause process, which is started first if it is not running.
+    /// The calling process must be single-threaded.
     ///
     /// # Errors
     ///
-    /// Fails if the directory cannot be created or is insecure, the user has no subordinate IDs, `pasta`,
-    /// `newuidmap` or `newgidmap` is missing, or the namespaces cannot be set up or joined.
+    /// Fails if the directory cannot be created or is insecure, the user has no subordinate IDs, a required
+    /// executable (`pasta`, `newuidmap` or `newgidmap`) is missing, or the namespaces cannot be set up or
+    /// joined.
     pub fn enter(&self) -> Result<()> {
         let _alone = self.lock()?;
         let pause_process = match self.pause_process() {
@@ -177,7 +181,8 @@ impl PauseDir {
     }
 }
 
-/// Returns the UID and GID mappings: the user maps to 0, followed by the subordinate ranges.
+/// Returns the UID and GID mappings for the user namespace. ID 0 maps to the current user, and IDs from 1 map
+/// to the user's subordinate ranges.
 fn own_ids() -> Result<[Vec<namespace::IdRange>; 2]> {
     let (uid, gid) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
     let ranges = |own: u32, file| {
@@ -200,7 +205,9 @@ fn map(program: &'static str, pid: i32, ranges: &[namespace::IdRange]) -> Result
     }
 }
 
-/// Returns the topmost user-owned cgroup that contains this process. Only cgroup v2 supports safe delegation.
+/// Returns the cgroup delegated to the current user. Of the user's cgroups that contain this process, the
+/// delegated cgroup is the one closest to the root. Requires cgroup v2, because v1 cannot be delegated
+/// safely.
 pub fn delegated_cgroup() -> Option<String> {
     let text = std::fs::read_to_string("/proc/self/cgroup").ok()?;
     let own = Path::new(text.lines().find_map(|line| line.strip_prefix("0::/"))?);
@@ -211,7 +218,8 @@ pub fn delegated_cgroup() -> Option<String> {
     Some(own.ancestors().take_while(is_ours).last()?.to_str()?.to_owned())
 }
 
-/// Finds an executable in `PATH` or `/usr/sbin`, which a service's `PATH` often lacks.
+/// Searches `PATH` and then `/usr/sbin` for an executable. `/usr/sbin` is searched explicitly because the
+/// `PATH` of a system service often omits that directory.
 pub(crate) fn in_path(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);

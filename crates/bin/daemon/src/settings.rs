@@ -45,7 +45,7 @@ pub enum SettingsError {
     #[error("unknown setting {0}")]
     UnknownSetting(String),
     /// The registry storage setting is not a valid S3 URL.
-    #[error("invalid --storage (daemon flag: --registry-storage)")]
+    #[error("invalid --storage (or --registry-storage, for the daemon)")]
     RegistryStorage(#[source] gantry_s3::AddressError),
     /// The registry flags conflict with each other.
     #[error("{0} (daemon flags: --registry-…)")]
@@ -90,8 +90,8 @@ pub enum SettingsError {
     },
     /// The API would be served over TCP without TLS, giving root access to anyone who can connect.
     #[error(
-        "refusing to serve the API on {0} without TLS: set --tlsverify, --tlscacert, --tlscert and \
-         --tlskey, or use a Unix socket"
+        "refusing to serve the API on {0} without TLS. Either use a Unix socket, or enable TLS by setting \
+         --tlsverify, --tlscacert, --tlscert and --tlskey"
     )]
     TcpWithoutTls(String),
     /// TLS is enabled, but the CA, certificate or key is not set.
@@ -106,41 +106,47 @@ pub enum SettingsError {
     /// A proxy setting is invalid.
     #[error("invalid proxy in the daemon settings or environment")]
     Proxy(#[source] gantry_http_client::ProxyError),
-    /// The dashboard would listen on a non-loopback address without TLS, or only one of its certificate and
-    /// key is set.
+    /// The dashboard's TLS settings are incomplete. Either the dashboard has a non-loopback address but no
+    /// TLS, or the certificate and key are not both set.
     #[error(
-        "the dashboard needs --dashboard-tls-cert and --dashboard-tls-key, unless it listens on a loopback \
-         address only"
+        "the dashboard needs --dashboard-tls-cert and --dashboard-tls-key. You can omit both flags only if \
+         the dashboard listens on a loopback address"
     )]
     DashboardWithoutTls,
-    /// Only one of the registry's TLS certificate and key is set.
+    /// The registry has a TLS certificate but no key, or a key but no certificate.
     #[error(
-        "the registry needs both a certificate and its key: set --tls-cert and --tls-key (daemon flags: \
-         --registry-tls-…)"
+        "the registry needs both a certificate and its key. For `gantry registry`, set --tls-cert and \
+         --tls-key. For the daemon, set --registry-tls-cert and --registry-tls-key"
     )]
     IncompleteRegistryTls,
     /// The registry's token authentication settings are incomplete.
     #[error(
-        "registry token authentication requires all of --auth-token-realm, -service, -issuer and \
-         -certificate (daemon flags: --registry-auth-token-…)"
+        "registry token authentication requires all of --auth-token-realm, --auth-token-service, \
+         --auth-token-issuer and --auth-token-certificate. If the registry is embedded in the daemon, use \
+         the --registry-auth-token-* flags instead"
     )]
     IncompleteToken,
     /// Both htpasswd and token authentication are configured for the registry.
     #[error(
-        "the registry supports either passwords or tokens, not both: set --htpasswd or --auth-token-… \
-         (daemon flags: --registry-…)"
+        "the registry supports either passwords or tokens, not both. For `gantry registry`, set either \
+         --htpasswd or the --auth-token-* flags. For the daemon, set either --registry-htpasswd or the \
+         --registry-auth-token-* flags"
     )]
     TwoWaysIn,
     /// `--handover` was given without `--delegated-cgroup`.
     #[error("--handover needs --delegated-cgroup")]
     NoDelegation,
     /// The default runtime is neither built in nor registered.
-    #[error("default runtime {0:?} is not configured: add it with --add-runtime {0}=/path/to/it")]
+    #[error(
+        "default runtime {0:?} is not configured. Register the runtime with --add-runtime \
+         {0}=/path/to/runtime"
+    )]
     NoSuchRuntime(String),
 }
 
 impl SettingsError {
-    /// Prints the error, the help or the version. Returns the exit code, which is 2 for an error.
+    /// Prints the error, or the output of `--help` or `--version`. Returns the process exit code, which is 2
+    /// for an error.
     pub fn report(&self, program: &str) -> ExitCode {
         match self {
             // A failure to print cannot be reported anywhere.
@@ -187,7 +193,8 @@ pub struct Settings {
     pub runtimes: BTreeMap<String, PathBuf>,
     /// Name of the default runtime.
     pub default_runtime: String,
-    /// Path of `gantry-runtime`. If `None`, the daemon tries `GANTRY_RUNTIME`, its own directory and `PATH`.
+    /// Path of the `gantry-runtime` executable. If `None`, the daemon uses the `GANTRY_RUNTIME` environment
+    /// variable, then looks next to the daemon executable, and finally searches `PATH`.
     pub runtime_path: Option<PathBuf>,
     /// Parent cgroup of all containers.
     pub cgroup_parent: String,
@@ -350,11 +357,11 @@ pub enum Invocation {
     Run(Box<Settings>),
 }
 
-/// A setting's `daemon.json` key (or flag name without leading dashes) and its value as a string.
+/// A setting as `(name, value)`. The name is a `daemon.json` key or a flag name without its leading dashes.
 pub(crate) type Pair = (String, String);
 
-/// Parses the command line and reads the file given by `--config-file`, or else the user's default
-/// configuration file.
+/// Parses the command line and the configuration file. The file is the one given by `--config-file`, or else
+/// the user's default configuration file.
 ///
 /// # Errors
 ///
@@ -438,8 +445,9 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
         "node-name" => settings.node_name = Some(text()),
         "default-addr" | "default-advertise-addr" | "swarm-default-advertise-addr" => {
             let named = value.parse().ok().or_else(|| gantry_linux::host::interface_address(value));
-            settings.default_addr =
-                Some(named.ok_or_else(|| bad(name, value, "an IP address, or an interface that has one"))?);
+            settings.default_addr = Some(named.ok_or_else(|| {
+                bad(name, value, "an IP address, or the name of an interface that has an IP address")
+            })?);
         }
         "group" => settings.group = Some(text()),
         "pidfile" => settings.pidfile = Some(value.into()),
@@ -512,7 +520,7 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
     Ok(())
 }
 
-/// Fills in dependent defaults and validates combinations of settings.
+/// Fills in the defaults that depend on other settings, and rejects invalid combinations of settings.
 fn finish(settings: &mut Settings, tls: Tls) -> Result<(), SettingsError> {
     if settings.hosts.is_empty() {
         settings.hosts.push(Host::Unix(settings.usual_socket()));

@@ -7,7 +7,8 @@ use gantry_images::signature::{Policy, Refusal};
 use gantry_model::error::chain;
 use tokio::sync::mpsc;
 
-/// Spawns a task that logs rejected pulls and publishes them as events until all senders are dropped.
+/// Spawns a task that logs each rejected pull and publishes an event for the rejection. Returns the sender
+/// for reporting rejections. The task exits when all clones of the sender are dropped.
 pub fn report_refusals(engine: Engine) -> mpsc::Sender<Refusal> {
     let (sender, mut refusals) = mpsc::channel(16);
     gantry_task::spawn(async move {
@@ -20,8 +21,10 @@ pub fn report_refusals(engine: Engine) -> mpsc::Sender<Refusal> {
     sender
 }
 
-/// Returns the policy's entry in the `/info` security options. Clients split entries at commas and display
-/// only the `profile` field.
+/// Returns the signature policy's entry for the `SecurityOptions` list in `GET /info`.
+///
+/// The policy path is reported in the `profile` field, the only field that clients display. Commas in the
+/// path are escaped because clients split the entry at commas.
 pub fn option(reach: &RegistryAccess) -> Option<String> {
     let path = reach.signature_policy.as_ref()?.to_string_lossy().replace(',', "%2C");
     Some(format!("name=signatures,profile={path}"))

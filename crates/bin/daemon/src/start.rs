@@ -53,7 +53,8 @@ use tokio_util::task::TaskTracker;
 
 /// How long in-flight requests may continue during shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(5);
-/// Maximum number of API connections from the cluster that can be queued before the API is served.
+/// Maximum number of connections that can wait for the API server to accept them. Applies to connections from
+/// other nodes and from the daemon's own subsystems.
 const CLIENT_BACKLOG: usize = 16;
 
 /// An error from starting or halting the daemon.
@@ -144,7 +145,7 @@ pub enum StartError {
         source: tokio::task::JoinError,
     },
     /// `gantry-runtime` was not found.
-    #[error("gantry-runtime was not found next to {} or in PATH: install it there or set --runtime-path", .0.display())]
+    #[error("gantry-runtime was not found next to {} or in PATH. Install gantry-runtime in one of those locations, or set --runtime-path", .0.display())]
     NoRuntime(PathBuf),
     /// An operation on one of the daemon's own files failed.
     #[error("failed to {operation} {}", path.display())]
@@ -342,7 +343,7 @@ async fn serve_until_shutdown(
         tokio::select! {
             _ = term.recv() => break,
             _ = interrupt.recv() => break,
-            _ = hangup.recv() => tracing::info!("ignoring SIGHUP: restart the daemon to apply new settings; containers keep running"),
+            _ = hangup.recv() => tracing::info!("ignoring SIGHUP. To apply new settings, restart the daemon. Containers keep running during a restart"),
         }
     }
     manager.notify("STOPPING=1");
@@ -354,7 +355,7 @@ async fn serve_until_shutdown(
     Ok(())
 }
 
-/// Returns the background tasks, other than listeners, that run until `stop` is canceled.
+/// Returns the daemon's background tasks, excluding the listeners. The tasks run until `stop` is canceled.
 fn background_tasks(
     settings: &Settings,
     daemon: &Arc<Daemon>,

@@ -18,11 +18,13 @@ use tokio_util::sync::CancellationToken;
 
 /// The first activated file descriptor (`SD_LISTEN_FDS_START`).
 const FIRST_SOCKET: i32 = 3;
-/// Health checks per watchdog period, so that one slow check does not get the daemon killed.
+/// Number of health checks per watchdog period. Checking several times per period prevents systemd from
+/// killing the daemon after a single slow check.
 const CHECKS_PER_WATCHDOG_PERIOD: u32 = 4;
 
-/// Returns the number in the environment variable `name` if the variable `addressee` holds this process's
-/// PID.
+/// Parses the number in the systemd environment variable `name`. systemd puts the PID of the intended
+/// recipient in a second variable, such as `LISTEN_PID`. `addressee` is the name of that second variable.
+/// Returns `None` if this process is not the recipient.
 fn own_number(name: &str, addressee: &str) -> Option<u64> {
     let number = |name: &str| std::env::var(name).ok()?.parse::<u64>().ok();
     number(name).filter(|_| number(addressee) == Some(std::process::id().into()))
@@ -90,7 +92,8 @@ impl ServiceManager {
 }
 
 /// Checks that the API responds, a blocking thread is available, and the container, image and network stores
-/// are not deadlocked. The cluster is not checked because a restart would not bring back other managers.
+/// are not deadlocked. Cluster health is not checked, because restarting this daemon would not help if other
+/// managers are down.
 async fn health_check(daemon: Arc<Daemon>) -> io::Result<()> {
     let (mut client, served) = UnixStream::pair()?;
     daemon.dashboard.clients.send(served).await.map_err(|_| io::ErrorKind::ConnectionRefused)?;

@@ -87,8 +87,10 @@ struct Shared {
     config: AgentConfig,
     assignment: watch::Sender<Option<Arc<ReceivedAssignment>>>,
     applied: watch::Sender<BTreeSet<TaskId>>,
-    /// Index of the latest assignment applied by the worker. `networked` is the equivalent for networks.
+    /// Store index of the latest assignment that the worker has applied.
     followed: watch::Sender<u64>,
+    /// Tracks the progress of network setup. After this node has set up the networks of an assignment, holds
+    /// that assignment's store index.
     networked: watch::Sender<u64>,
     /// Store index up to which all nodes have applied network changes.
     settled: watch::Sender<u64>,
@@ -108,7 +110,8 @@ struct Shared {
 pub struct ReceivedAssignment {
     /// Tasks and related objects assigned to this node.
     pub assignment: Assignment,
-    /// Store index at which the assignment was computed, or 0 if it was loaded from disk.
+    /// Store index at which the leader computed the assignment. The index is 0 if the agent loaded the
+    /// assignment from disk.
     pub index: u64,
 }
 
@@ -176,7 +179,8 @@ impl Agent {
         self.shared.link.subscribe()
     }
 
-    /// Subscribes to the latest assignment, which may have been persisted before a restart.
+    /// Subscribes to the latest assignment. After a restart, the first value may be the assignment loaded
+    /// from disk.
     pub fn assignment(&self) -> watch::Receiver<Option<Arc<ReceivedAssignment>>> {
         self.shared.assignment.subscribe()
     }
@@ -211,8 +215,8 @@ impl Agent {
         self.shared.tasks.wait().await;
     }
 
-    /// Stops the agent permanently and removes its tasks and networks. If `tell` is set, tries to notify the
-    /// leader first.
+    /// Stops the agent permanently and removes its tasks and networks. If `tell` is set, first tries to
+    /// notify the leader that this node is leaving.
     pub async fn leave(&self, tell: bool) {
         if tell {
             let told = self
@@ -242,7 +246,8 @@ impl Agent {
         if !here {
             self.detach(task.id.clone()).await.ok();
             return Err(Error::unavailable(format!(
-                "timed out creating network {} on this node: no assignment received from the leader",
+                "timed out creating network {} on this node because the leader did not send the network \
+                 assignment in time",
                 network.spec.name
             )));
         }

@@ -1,5 +1,5 @@
-//! Per-node assignments as sent by the leader. The first message of a session is complete, and later ones are
-//! deltas.
+//! Assignments: the tasks and related objects that the leader sends to each node. The first message of a
+//! session contains the full assignment, and later messages contain deltas.
 
 mod change;
 
@@ -14,8 +14,8 @@ use std::sync::Arc;
 /// An assignment and its revision.
 type RevisedAssignment = (Revision, Assignment);
 
-/// Computes assignments for all nodes. Shared parts are computed once, and a node's assignment only when it
-/// may have changed.
+/// Computes the assignments of all nodes. Parts that several nodes share are computed once. A node's
+/// assignment is recomputed only when it may have changed.
 #[derive(Default)]
 pub struct Assignments {
     assigner: Mutex<Option<Assigner>>,
@@ -26,8 +26,10 @@ impl Assignments {
         self.assigner.lock()
     }
 
-    /// Advances to `state` unless the current state is newer. Calls `tell` with the resulting index and the
-    /// affected nodes before the state becomes visible to other callers.
+    /// Updates the cached cluster state to `state`, unless the cached state is newer.
+    ///
+    /// Calls `tell` with the resulting store index and the nodes whose assignments may have changed. The lock
+    /// is held during the call, so other callers cannot see the new state before `tell` returns.
     pub fn advance(&self, state: &Arc<State>, tell: impl FnOnce(u64, AffectedNodes)) {
         let mut assigner = self.lock();
         let concerned = assigner.as_mut().map_or(AffectedNodes::All, |assigner| assigner.advance(state));
@@ -35,8 +37,9 @@ impl Assignments {
         tell(assigner.state().index(), concerned);
     }
 
-    /// Returns the current state and, if its revision differs from `known`, the node's assignment. Returns
-    /// `None` if this manager is no longer the leader.
+    /// Returns the cached cluster state and the assignment for `node`. `known` is the assignment revision
+    /// that the caller already has. If that revision is still current, the result omits the assignment. If
+    /// this manager is no longer the leader, returns `None`.
     pub fn for_node(
         &self,
         node: &NodeId,

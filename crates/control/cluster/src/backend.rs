@@ -1,9 +1,10 @@
 //! The [`Backend`] trait and the types shared by its two implementations, embedded Raft ([`crate::raft`]) and
-//! etcd ([`crate::etcd`]). [`crate::store`] selects one.
+//! etcd ([`crate::etcd`]). [`crate::store`] selects the implementation.
 //!
-//! A store move, repair or restore continues the cluster state in a new store, called a *generation*. Each
-//! generation starts from a [`Seed`] and is numbered by the seed's index. Managers in different generations
-//! do not replicate to each other; the one in the older generation switches to the newer one.
+//! A store move, repair or restore copies the cluster state into a new store, called a *generation*. Each
+//! generation starts from a [`Seed`], and the seed's index is the generation number. Managers in different
+//! generations do not replicate to each other. Instead, a manager in an older generation switches to the
+//! newer generation.
 
 pub mod key;
 
@@ -23,13 +24,13 @@ use std::time::Duration;
 use std::{fmt, io};
 use tokio::sync::watch;
 
-/// Key in the cluster record that holds the generation to which the state was moved.
+/// Cluster record key that marks a store move. The value is the generation number of the destination store.
 pub const MOVED_TO: &str = "store/moved-to";
 
 /// A batch of changes, timestamped by the leader that proposed it. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Command {
-    /// The time on the leader's clock.
+    /// Time of the proposal, according to the leader's clock.
     pub at: Timestamp,
     /// Changes to apply atomically.
     #[serde(with = "shared")]
@@ -137,8 +138,9 @@ pub struct Seed {
 }
 
 impl Seed {
-    /// Creates the seed for a new generation. The generation number is at least the Unix time in
-    /// milliseconds, so indexes keep increasing when an old state is restored.
+    /// Creates the seed for a new store generation. The seed holds the initial state and members. The new
+    /// store's indexes start at the generation number, which is at least the current Unix time in
+    /// milliseconds. Indexes therefore keep increasing even after an old state is restored.
     pub fn next(state: &State, members: Members, present: u64) -> Self {
         let now = Timestamp::now().as_millisecond().unsigned_abs();
         let earliest = now.max(state.index().max(present).max(moved_to(state)) + 1);
@@ -205,7 +207,7 @@ pub trait Backend: Any + Send + Sync {
     /// Returns this node's position in the log.
     fn log_state(&self) -> LogState;
 
-    /// Returns the elected leader, unless that information is too stale to rely on.
+    /// Returns the elected leader, or `None` if no leader is known or this node's information is stale.
     fn elected(&self) -> Option<NodeId>;
     /// Returns the time since the last contact with a leader.
     fn leaderless(&self) -> Duration;
@@ -218,14 +220,16 @@ pub trait Backend: Any + Send + Sync {
     fn voters(&self) -> BTreeSet<NodeId>;
     /// Returns the reachable members, including this node. Only reliable on the leader.
     fn reachable(&self) -> BTreeSet<NodeId>;
-    /// Returns whether the store stays available without member `id`. Only reliable on the leader.
+    /// Returns whether the store would remain available if member `id` were lost. The result is reliable only
+    /// if this manager is the leader.
     fn can_lose(&self, id: &NodeId) -> bool;
     /// Adds a manager. Leader only. See [`crate::raft::rejoin_guard`] for `incarnation`.
     async fn add_member(&self, id: NodeId, addr: String, incarnation: String) -> Result<()>;
     /// Removes a manager other than the leader. Leader only.
     async fn remove_member(&self, id: &NodeId) -> Result<()>;
 
-    /// Describes the current store problem, if there is one that can clear without a restart.
+    /// Describes the store's current transient problem, if any. Failures that require a restart are not
+    /// reported here.
     fn problem(&self) -> Option<String> {
         None
     }
@@ -233,7 +237,8 @@ pub trait Backend: Any + Send + Sync {
     fn stopped(&self) -> Option<String> {
         None
     }
-    /// Returns the generation that superseded this one, if the backend learned of it outside the log.
+    /// If the backend has detected that a newer store generation replaced its own, returns the newer
+    /// generation's number. This method does not cover store moves that are announced in a log entry.
     fn successor(&self) -> Option<u64> {
         None
     }

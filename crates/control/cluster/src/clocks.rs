@@ -7,8 +7,8 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::time::Instant;
 
-/// Each node's last clock reading and its monotonic arrival time, so readings stay valid if the local clock
-/// is stepped.
+/// Each node's last clock reading and the time at which it arrived. Arrival times use the monotonic clock, so
+/// the readings stay valid if the local system clock jumps.
 #[derive(Debug, Default)]
 pub struct Clocks(Mutex<HashMap<NodeId, (Timestamp, Instant)>>);
 

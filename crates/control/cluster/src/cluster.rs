@@ -51,9 +51,10 @@ enum Membership {
     Outside,
     /// Joining a cluster.
     Joining,
-    /// A member that failed to start for the given reason and is retrying.
+    /// The node is a cluster member, but swarm mode failed to start for the given reason. Startup is being
+    /// retried.
     Failing(String),
-    /// A member that needs the unlock key to start.
+    /// The node is a cluster member, but cannot start until it is given the unlock key.
     Locked(Settings),
     /// An active member.
     Inside(Node),
@@ -79,7 +80,7 @@ impl Cluster {
         }
     }
 
-    /// Returns the local manager, unless the cluster is in single-node mode.
+    /// Returns the local manager. Fails with a "not in a swarm" error if the cluster is in single-node mode.
     fn shared_manager(&self) -> Result<Manager> {
         match self.inside()?.settings().is_single_node() {
             true => Err(Error::not_in_swarm()),
@@ -97,7 +98,8 @@ impl Cluster {
 
     /// Returns the cluster state, including every write acknowledged before this call.
     ///
-    /// Without quorum, returns this manager's local copy. The daemon uses the state for filters and joins.
+    /// Without quorum, returns this manager's local copy. The daemon uses the state to filter lists and to
+    /// look up related objects.
     ///
     /// # Errors
     ///
@@ -106,8 +108,8 @@ impl Cluster {
         self.manager()?.current_state().await
     }
 
-    /// Returns the services, jobs and releases that use the given local images, volumes and networks
-    /// (`node/NAME`). Works on any node.
+    /// Looks up which services, jobs and releases use the local images, volumes and networks listed in
+    /// `names`. To list a network, use the form `node/NAME`. Works on both managers and workers.
     ///
     /// # Errors
     ///
@@ -126,10 +128,11 @@ impl Cluster {
         }
     }
 
-    /// Requests permission to remove local volumes, and returns the users of those that must be kept.
+    /// Asks the managers for permission to remove local volumes. Returns the volumes that must be kept, each
+    /// with a description of the objects that use the volume.
     ///
-    /// The managers delete the records of the remaining volumes, so a new volume with the same name can start
-    /// empty.
+    /// If a volume may be removed, the managers delete their record of the volume. A new volume with the same
+    /// name can then start empty.
     ///
     /// # Errors
     ///
@@ -141,8 +144,9 @@ impl Cluster {
         self.inside()?.agent().release_volumes(names, scope).await
     }
 
-    /// Reports the volume inventory immediately, so that a service created next sees a new volume. Waits up
-    /// to one second, after which the agent reports it in the background.
+    /// Reports this node's volumes to the managers immediately, so that a new volume is known before a
+    /// service refers to the volume. Waits at most one second. After a timeout, the agent sends the report in
+    /// the background.
     pub async fn report_volumes(&self) {
         if let Ok(node) = self.inside() {
             drop(
@@ -160,8 +164,8 @@ impl Cluster {
         Ok(ImageSource::new(self.inside()?.agent().calls().clone()))
     }
 
-    /// Returns the local, possibly stale state without waiting, or `None` if this node is not an active
-    /// manager.
+    /// Returns this manager's local copy of the cluster state without waiting. The copy may be stale. If this
+    /// node is not an active manager, returns `None`.
     pub fn known_state(&self) -> Option<Arc<State>> {
         self.manager().ok().map(|manager| manager.store.read())
     }
@@ -191,7 +195,8 @@ impl Cluster {
         &self.shared.config.controllers
     }
 
-    /// Returns whether this node is outside any cluster, including a single-node one.
+    /// Returns whether this node is outside any cluster. A node in single-node mode counts as a cluster
+    /// member.
     pub fn is_inactive(&self) -> bool {
         matches!(self.membership(), Membership::Outside)
     }

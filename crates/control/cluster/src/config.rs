@@ -9,8 +9,8 @@ use gantry_model::swarm::{Cluster as ClusterObject, JoinTokens, SwarmSpec};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Default log size that triggers a snapshot. Managers also hold the log in memory, so it is sized for small
-/// machines.
+/// Default Raft log size in bytes that triggers a snapshot. Managers also hold the log in memory, so the
+/// value is low enough for small machines.
 const SNAPSHOT_BYTES: usize = 16 << 20;
 
 /// Timeouts and intervals. The default is for real networks; tests use [`Timing::fast`].
@@ -18,8 +18,8 @@ const SNAPSHOT_BYTES: usize = 16 << 20;
 pub struct Timing {
     /// Interval of the Raft leader's heartbeats.
     pub raft_heartbeat: Duration,
-    /// Base election timeout. A follower starts an election after two to three times this duration without
-    /// leader contact.
+    /// Base election timeout. A follower starts an election when it has not heard from the leader for two to
+    /// three times this duration.
     pub election: Duration,
     /// Agent heartbeat interval. `None` uses the swarm spec (default 5 s).
     pub agent_heartbeat: Option<Duration>,
@@ -31,8 +31,8 @@ pub struct Timing {
     pub certificate_validity: Option<Duration>,
     /// Log entries between snapshots.
     pub snapshot_every: u64,
-    /// Bytes logged since the last snapshot that trigger an early snapshot. Entries embed specs, so their
-    /// size varies.
+    /// Total size in bytes of new log entries at which a manager takes a snapshot. The limit on the number of
+    /// entries is not sufficient, because entries contain specs and vary in size.
     pub snapshot_bytes: usize,
 }
 
@@ -87,7 +87,8 @@ pub struct InitRequest {
     pub subnet_size: u32,
     /// VXLAN port; 0 means 4789.
     pub data_path_port: u32,
-    /// Whether to recover from quorum loss by keeping the existing state with this node as the only manager.
+    /// Whether to recover from quorum loss. If true, the cluster keeps its existing state and this node
+    /// becomes the only manager.
     pub force_new_cluster: bool,
     /// Whether managers need an unlock key when they start.
     pub auto_lock_managers: bool,
@@ -107,7 +108,8 @@ pub enum ClusterMode {
     /// The manager listens on a port, and other nodes can join.
     #[default]
     MultiNode,
-    /// The cluster has no port or address and cannot be joined. Lets a single machine run services.
+    /// A cluster that runs services on a single machine. The cluster has no network listener, so other nodes
+    /// cannot join.
     SingleNode,
 }
 
@@ -190,7 +192,7 @@ pub struct LocalInfo {
     pub local_node_state: LocalNodeState,
     /// Whether this node is a manager.
     pub control_available: bool,
-    /// Whether this node is in single-node mode, which Docker clients see as not being in a swarm.
+    /// Whether this node is in single-node mode. Docker clients see such a node as not being in a swarm.
     pub alone: bool,
     /// Current error message, or empty if there is none.
     pub error: String,

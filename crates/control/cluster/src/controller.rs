@@ -29,8 +29,8 @@ use std::time::Duration;
 pub trait Controller: Send + 'static {
     /// Controller name shown in logs and alerts.
     const NAME: &'static str;
-    /// Whether planning can take milliseconds. If so, it runs on a blocking thread and is throttled in a busy
-    /// cluster.
+    /// Whether [`Controller::plan`] can take milliseconds of CPU time. If so, planning runs on a blocking
+    /// thread and is throttled in a busy cluster.
     const IS_CPU_BOUND: bool = false;
     /// Whether to block client writes while a plan is computed and committed. Required for invariants that
     /// span several objects, such as quotas.
@@ -47,8 +47,8 @@ pub trait Controller: Send + 'static {
     /// Computes the next step without performing I/O. `now` is the cluster time.
     fn plan(&mut self, state: &State, observation: Self::Observation, now: Timestamp) -> Step<Self::Effect>;
 
-    /// Performs a step's effects, and is called even if there are none. Run slow effects in [`Tasks`]. After
-    /// an error, the driver replans with backoff.
+    /// Performs a step's side effects. The driver calls this method even if the step has no effects. Slow
+    /// effects should run in [`Tasks`]. After an error, the driver backs off and plans again.
     fn apply(
         &mut self,
         _term: &Term,
@@ -75,7 +75,8 @@ pub struct Step<E> {
 }
 
 impl<E> Step<E> {
-    /// Creates a step with no store changes that replans within `interval`.
+    /// Creates a step that does not change the store. The controller plans again at `now + interval` at the
+    /// latest.
     pub fn polling(effects: Vec<E>, now: Timestamp, interval: Duration) -> Self {
         Self { changes: Vec::new(), effects, wake_at: now.checked_add(interval).ok() }
     }

@@ -42,8 +42,8 @@ pub struct Error {
     pub kind: ErrorKind,
     /// Complete user-facing message. Matches Docker's wording where Docker has an equivalent.
     pub message: String,
-    /// Whether this is [`Error::no_leader`]. This is a flag rather than an [`ErrorKind`] variant because the
-    /// previous release cannot parse new variants.
+    /// Whether the error was created by [`Error::no_leader`]. The condition has no [`ErrorKind`] variant,
+    /// because nodes that run the previous release cannot parse new variants.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_no_leader: bool,
 }
@@ -135,8 +135,9 @@ impl Error {
         Self::new(ErrorKind::OutOfSequence, "update out of sequence")
     }
 
-    /// Adds the gRPC prefix that Docker's managers put on rejected writes, because clients compare the full
-    /// text. Not-found errors get no prefix, as Docker's daemon reports those itself.
+    /// Prefixes the message with `rpc error: code = ...`. Docker adds this prefix when it rejects a write,
+    /// and clients compare the full text. Not-found errors get no prefix, because Docker's daemon creates
+    /// those errors without a gRPC call.
     pub(crate) fn into_status(mut self) -> Self {
         let code = match self.kind {
             ErrorKind::InvalidArgument => "InvalidArgument",
@@ -149,18 +150,20 @@ impl Error {
         self
     }
 
-    /// Creates an error for an unreadable swarm state file, with instructions for recovering from its loss.
+    /// Creates an error for an unreadable swarm state file. The message explains how to rejoin the swarm if
+    /// the file cannot be restored.
     pub fn damaged(operation: impl std::fmt::Display, cause: &(dyn std::error::Error + 'static)) -> Self {
         let mut error = Self::from_cause(operation, cause);
         error.message.push_str(
-            ". If the file cannot be restored, run \"docker swarm leave --force\" here, \"docker node rm --force\" for this node on a \
-             manager (after \"docker node demote\" if it was one), and join again",
+            ". If the file cannot be restored: (1) run \"docker swarm leave --force\" on this node, (2) if \
+             this node was a manager, run \"docker node demote\" on another manager, (3) remove this node \
+             by running \"docker node rm --force\" on a manager, (4) join the swarm again",
         );
         error
     }
 
-    /// Creates an error for a state file that cannot be decoded. A file from a newer release is reported as
-    /// such, not as corrupt.
+    /// Creates an error for a state file that cannot be decoded. If a newer release wrote the file, the error
+    /// says so instead of calling the file corrupt.
     pub(crate) fn unreadable(operation: impl std::fmt::Display, cause: &FormatError) -> Self {
         match cause {
             FormatError::Newer(newer) => Self::from_cause(operation, newer),

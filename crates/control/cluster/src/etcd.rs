@@ -85,17 +85,19 @@ struct View {
     replica: Replica,
     markers: BTreeMap<Marker, KeyValue>,
     lease: Option<Lease>,
-    /// Whether the replica matched etcd at the last response.
+    /// Whether the replica matched the contents of etcd when etcd last responded.
     is_sound: bool,
-    /// Whether the replica has matched etcd since startup. Until then, it is only the on-disk copy.
+    /// Whether the replica has matched etcd at least once since startup. Until then, the replica holds only
+    /// the copy loaded from disk.
     was_sound: bool,
-    /// Highest index seen before startup. The on-disk copy may be older.
+    /// Highest log index that this manager had seen before startup. The on-disk copy of the state may have a
+    /// lower index.
     seen: u64,
     /// Whether etcd has lost changes that this manager has seen.
     knows_more: bool,
     /// When a leader was last seen. Initially the startup time.
     led: Instant,
-    /// Time until which this manager does not campaign for leadership.
+    /// Earliest time at which this manager may campaign for leadership.
     resting: Instant,
     problems: BTreeMap<ProblemKind, String>,
 }
@@ -103,11 +105,13 @@ struct View {
 #[derive(Clone, Copy)]
 struct Lease {
     id: i64,
-    /// When the last renewal was sent. This is conservative because etcd starts the TTL later.
+    /// Time at which this manager sent the last lease renewal. etcd restarts the TTL later, when the renewal
+    /// arrives. An expiry computed from the send time is therefore never too late.
     since: Instant,
 }
 
-/// Backend activities that can fail, ordered from most to least informative.
+/// The backend activity in which an error occurred. Variants are ordered by how informative their errors are,
+/// from most to least.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ProblemKind {
     Reading,
@@ -131,15 +135,16 @@ impl View {
     fn problem(&self) -> Option<String> {
         if self.successor().is_some() {
             return Some(
-                "this state was superseded by a repair or restore: waiting for the manager that performed it"
+                "this manager's swarm state was superseded by a repair or restore on another manager. This \
+                 manager is waiting for the manager that has the new state"
                     .into(),
             );
         }
         self.problems.values().next().cloned().or_else(|| {
             let knowing = self.holder(&Marker::Halt)?;
             Some(format!(
-                "etcd has lost changes that manager {knowing} still has; writes are blocked until `gantry \
-                 swarm repair` is run on that manager"
+                "etcd has lost changes, but manager {knowing} still has those changes. Writes are blocked \
+                 until you run `gantry swarm repair` on that manager"
             ))
         })
     }
@@ -161,7 +166,7 @@ impl Shared {
         self.applied.send_if_modified(|applied| std::mem::replace(applied, index) != index);
     }
 
-    /// Records or clears the current error for `part`.
+    /// Records the current error of the backend activity `part`, or clears it if `error` is `None`.
     fn report(&self, part: ProblemKind, error: Option<Error>) {
         let (was_well, is_well) = self.change(|view| {
             let was_well = view.problems.is_empty();
@@ -180,14 +185,14 @@ impl Shared {
         }
     }
 
-    /// Returns the lease TTL: the time after which an isolated Raft leader steps down, but at least etcd's
-    /// minimum.
+    /// Returns the TTL of this manager's etcd lease. The TTL equals the time that an isolated Raft leader
+    /// would take to step down. If that time is below etcd's minimum TTL, returns the minimum.
     fn lease_life(&self) -> Duration {
         (self.timing.election * 2).max(MIN_LEASE_TTL)
     }
 
-    /// Returns the leader and its lease ID. Cached markers are only trusted while this manager's own lease is
-    /// valid.
+    /// Returns the leader and its lease ID, read from the cached leader key. The cache is trusted only while
+    /// this manager's own lease is valid.
     fn leadership(&self) -> Option<(NodeId, i64)> {
         let view = self.view();
         let own = view.lease.filter(|lease| lease.since.elapsed() < self.lease_life())?;
@@ -207,7 +212,8 @@ impl Shared {
 }
 
 impl Etcd {
-    /// Opens the given generation. Until etcd responds, serves the copy in `dir`, if any.
+    /// Opens the given store generation in etcd. Until etcd responds, reads are served from the on-disk copy
+    /// of the state in `dir`, if there is one.
     pub async fn open(
         access: &Access,
         generation: u64,

@@ -58,29 +58,31 @@ pub trait Executor: Send + Sync + 'static {
 
     /// Records the desired state of the node's cluster networks.
     ///
-    /// Called with the full state on every change, before dependent tasks are prepared. It blocks those
-    /// tasks, so it should only do the work they need. When the node leaves the cluster, the state has no
-    /// networks and no routing mesh.
+    /// The agent passes the full state on every change. The agent waits for this method to return before it
+    /// prepares tasks that depend on the change. Implementations should therefore only record the state here,
+    /// and apply the state in [`Executor::follow_overlay`]. When the node leaves the cluster, the agent
+    /// passes a state with no networks and no routing mesh.
     async fn learn_overlay(&self, overlay: OverlayState);
 
-    /// Reconciles the node with the last recorded overlay state. Runs concurrently with task startup, but
-    /// never with itself.
+    /// Reconciles the node with the overlay state last passed to [`Executor::learn_overlay`]. A call may run
+    /// concurrently with task startup, but two calls never overlap.
     async fn follow_overlay(&self) -> Result<(), TaskError>;
 
-    /// Records the cluster networks that this node creates locally for its tasks. Called on every change,
-    /// before those tasks are prepared. Networks that are no longer listed are removed once unused.
+    /// Records which cluster networks this node must create locally for its tasks. The agent calls this
+    /// method whenever the list changes, before preparing the tasks. If a network is no longer listed, the
+    /// executor removes the network once nothing uses it.
     async fn learn_networks(&self, networks: &[Network]);
 
-    /// Records the HTTP ingress configuration. Called on every change, before [`Executor::follow_overlay`]
-    /// applies it.
+    /// Records the HTTP ingress configuration. The agent calls this method whenever the configuration
+    /// changes. The next call to [`Executor::follow_overlay`] applies the configuration.
     async fn learn_http_ingress(&self, _front: HttpIngressUpdate) {}
 
-    /// Returns a controller for `task` without creating anything. `images` provides images that are not in
-    /// any registry.
+    /// Returns a controller for `task`. Does not create a container or any other resource. The controller
+    /// uses `images` to fetch images that are not in any registry.
     fn controller(&self, task: TaskContext, images: ImageSource) -> Arc<dyn TaskController>;
 
-    /// Exports a local image as an archive for another node, tagged as `name`. `known` lists the chain IDs of
-    /// layers that the receiver already has.
+    /// Exports a local image as an archive to send to another node. The image in the archive is tagged
+    /// `name`. `known` lists the chain IDs of the layers that the receiving node already has.
     async fn export_image(
         &self,
         id: &str,
@@ -95,14 +97,14 @@ pub trait Executor: Send + Sync + 'static {
 
     /// Handles a stream opened by another node. Must not block.
     ///
-    /// The target service must authorize the peer, which has a valid certificate but may have been removed
-    /// from the cluster.
+    /// The service that receives the stream must authorize the peer. The peer has a valid certificate, but it
+    /// may have been removed from the cluster.
     fn serve_stream(&self, _stream: NodeStream) {}
 
-    /// Applies this node's volume move assignments and cleans up moves that are no longer listed.
+    /// Applies the volume moves assigned to this node, and cleans up after moves that are no longer assigned.
     ///
-    /// Called before the tasks in the same assignment start, and again after an error. Never called with an
-    /// assignment loaded from disk.
+    /// The agent calls this method for a new assignment before starting that assignment's tasks. If the call
+    /// fails, the agent retries. The agent skips the call for an assignment loaded from disk.
     async fn follow_volume_moves(
         &self,
         _moves: &[MoveAssignment],
@@ -111,8 +113,8 @@ pub trait Executor: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Removes all task containers except those of `tasks`. Called once at agent startup, and with an empty
-    /// list when the node leaves the cluster.
+    /// Removes the containers of all tasks that are not listed in `tasks`. The agent calls this method once
+    /// at startup. When the node leaves the cluster, the agent calls this method again with an empty list.
     async fn retain(&self, tasks: &[TaskId]);
 
     /// Streams the logs of a current or past task on this node.
@@ -139,8 +141,8 @@ pub trait Executor: Send + Sync + 'static {
         Err(Error::unavailable("webhooks are not supported on this node").into())
     }
 
-    /// Allows singleton tasks to run until the given deadline. They must stop by then even if the daemon has
-    /// died.
+    /// Allows singleton tasks to run until the given deadline. The executor must ensure that the tasks stop
+    /// by the deadline, even if the daemon has crashed.
     ///
     /// # Errors
     ///
@@ -154,16 +156,17 @@ pub trait Executor: Send + Sync + 'static {
         Inventory::new()
     }
 
-    /// Returns the runs whose logs this node retains after their tasks were removed.
+    /// Returns the job runs whose logs are still stored on this node even though their tasks were removed.
     async fn logged_runs(&self) -> Vec<RunId> {
         Vec::new()
     }
 
-    /// Removes the logs of these runs.
+    /// Removes the logs of the given job runs.
     async fn forget_runs(&self, _runs: Vec<RunId>) {}
 
-    /// Subscribes to a counter that changes when a request starts waiting for a task. Each change triggers an
-    /// immediate heartbeat.
+    /// Subscribes to a counter that signals waiting requests. The counter changes when an incoming request
+    /// has to wait for a task to start, for example because the service is scaled to zero. On each change,
+    /// the agent sends a heartbeat immediately.
     fn waiting(&self) -> Option<watch::Receiver<u64>> {
         None
     }
@@ -179,7 +182,8 @@ pub(crate) fn stream_handler(executor: &Arc<dyn Executor>) -> StreamHandler {
     Arc::new(move |stream: NodeStream| executor.serve_stream(stream))
 }
 
-/// Waits until a request starts waiting for a task. Never returns if the channel is absent or closed.
+/// Waits for the counter from [`Executor::waiting`] to change. A change means that an incoming request needs
+/// a task to start. If the channel is `None` or closed, waits forever.
 pub(crate) async fn next_waiting(news: &mut Option<watch::Receiver<u64>>) {
     let has_news = match news {
         Some(news) => news.changed().await.is_ok(),
@@ -232,7 +236,7 @@ impl ImageSource {
         Self { calls: Some(calls) }
     }
 
-    /// Returns a source with no images, for executor tests.
+    /// Returns an `ImageSource` that provides no images, for use in executor tests.
     pub fn none() -> Self {
         Self { calls: None }
     }
@@ -290,7 +294,8 @@ pub trait TaskController: Send + Sync {
     /// Starts the container and waits until it is running and has passed its health check, if any.
     async fn start(&self) -> Result<(), TaskError>;
 
-    /// Waits for the container to exit and returns its status. Fails if it was stopped for being unhealthy.
+    /// Waits for the container to exit and returns its exit status. Fails if the container was stopped
+    /// because it became unhealthy.
     async fn wait(&self) -> Result<TaskExit, TaskError>;
 
     /// Stops the container using the spec's grace period and waits for it to exit. Succeeds if there is
@@ -300,13 +305,14 @@ pub trait TaskController: Send + Sync {
     /// Removes the container and its associated resources, stopping it first if necessary.
     async fn remove(&self) -> Result<(), TaskError>;
 
-    /// Returns whether the failed step was interrupted by the node rather than caused by the task.
+    /// Returns whether the last failure was caused by an interruption on the node rather than by the task
+    /// itself.
     fn was_interrupted(&self) -> bool {
         false
     }
 
-    /// Returns why the container is not serving, with a user-facing message. Only tasks with the Compose
-    /// lifecycle have conditions.
+    /// If the container is not serving traffic, returns the reason and a user-facing message. Always returns
+    /// `None` for tasks that do not use the Compose lifecycle.
     fn condition(&self) -> Option<(TaskCondition, String)> {
         None
     }
@@ -319,7 +325,8 @@ pub trait TaskController: Send + Sync {
     /// Returns the container details for `Status.ContainerStatus`.
     async fn container(&self) -> Option<TaskContainerStatus>;
 
-    /// Returns the host port assigned to a container port that was published without an explicit host port.
+    /// If a container port was published without specifying a host port, returns the host port that was
+    /// assigned automatically.
     async fn chosen_port(&self, _protocol: Transport, _target: u16) -> Option<u16> {
         None
     }

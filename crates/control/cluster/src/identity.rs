@@ -1,8 +1,8 @@
-//! Node identity: the cluster CA, join tokens, node certificates and the TLS configurations built from them.
+//! Node identity: the cluster CA, join tokens, node certificates and TLS configurations.
 //!
-//! A certificate's subject holds the node ID (CN), role (OU) and cluster ID (O). Its DNS names are the role
-//! and the node ID, so standard server name verification can authenticate either any manager or a specific
-//! node.
+//! A certificate's subject holds the node ID (CN), role (OU) and cluster ID (O). The certificate also lists
+//! the role and the node ID as DNS names. To accept any manager, a TLS client uses the manager role as the
+//! server name. To accept only a specific node, the client uses that node's ID.
 
 pub mod ca;
 pub mod files;
@@ -48,9 +48,9 @@ pub enum IdentityError {
     /// The remote CA does not match the fingerprint in the join token.
     #[error("remote CA does not match fingerprint. Expected: {expected}, got: {found}")]
     Fingerprint {
-        /// The digest in the token.
+        /// The CA certificate digest stated in the join token.
         expected: String,
-        /// The digest of the certificate.
+        /// The digest of the CA certificate that the remote manager presented.
         found: String,
     },
     /// A filesystem operation failed.
@@ -112,14 +112,14 @@ impl Subject {
         let role = match unit.as_deref() {
             Some("swarm-manager") => NodeRole::Manager,
             Some("swarm-worker") => NodeRole::Worker,
-            _ => return Err(unreadable("its organizational unit is not a valid role")),
+            _ => return Err(unreadable("the certificate's organizational unit is not a valid role")),
         };
         let node_id = common
             .and_then(|text| NodeId::parse(&text).ok())
-            .ok_or_else(|| unreadable("its common name is not a valid node ID"))?;
+            .ok_or_else(|| unreadable("the certificate's common name is not a valid node ID"))?;
         let cluster_id = organisation
             .and_then(|text| ClusterId::parse(&text).ok())
-            .ok_or_else(|| unreadable("its organization is not a valid cluster ID"))?;
+            .ok_or_else(|| unreadable("the certificate's organization is not a valid cluster ID"))?;
         let validity = certificate.validity();
         Ok(Self {
             node_id,
@@ -130,8 +130,8 @@ impl Subject {
         })
     }
 
-    /// Returns the renewal time. `jitter` (0 to 1) selects a point between half and two thirds of the
-    /// certificate's lifetime.
+    /// Returns the time at which to renew the certificate. `jitter` is a number from 0 to 1. With 0, renewal
+    /// is due after half of the certificate's lifetime. With 1, renewal is due after two thirds.
     pub fn renew_at(&self, jitter: f64) -> SystemTime {
         let start = self.not_before + BACKDATE;
         let life = self.not_after.duration_since(start).unwrap_or_default();

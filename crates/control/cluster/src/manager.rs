@@ -224,8 +224,8 @@ impl Manager {
 
     /// Waits until this node has applied every write that any manager acknowledged before this call.
     ///
-    /// Also succeeds without quorum: no new writes can be acknowledged, so the local state is the best
-    /// available.
+    /// Also succeeds if the cluster has no quorum. No new writes can be acknowledged in that case, so the
+    /// local state is the best available.
     pub fn catch_up(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let begun = Instant::now();
@@ -234,7 +234,7 @@ impl Manager {
                 // A store whose state was moved has a complete copy up to the move.
                 let is_hopeless = self.store.leader_timeout().is_zero() || self.store.moved_to().is_some();
                 if error.kind != ErrorKind::Unavailable || is_hopeless {
-                    tracing::debug!(%error, "failed to catch up with the leader; using the local state");
+                    tracing::debug!(%error, "failed to catch up with the leader, so this manager is using its local state, which may be out of date");
                     return Ok(());
                 }
                 if begun.elapsed() > CATCH_UP_TIMEOUT {
@@ -295,8 +295,8 @@ impl Manager {
         Ok(Outcome { index, reply })
     }
 
-    /// Acquires the lock that serializes user writes, so that validated conditions still hold when a write is
-    /// proposed.
+    /// Acquires the lock that serializes user writes, so that no other user write can run between validating
+    /// a request and proposing its changes.
     pub async fn exclusive(&self) -> tokio::sync::OwnedMutexGuard<()> {
         Arc::clone(&self.writes).lock_owned().await
     }
@@ -306,8 +306,9 @@ impl Manager {
         Arc::clone(&self.membership).lock_owned().await
     }
 
-    /// Waits briefly for each of `nodes` that is not down to have a session. Agents reconnect after an
-    /// election and when their node description changes.
+    /// Waits a short time for every node in `nodes` to have a session. Skips nodes that are down. A healthy
+    /// node can briefly lack a session, because its agent reconnects after an election or a change to the
+    /// node description.
     async fn await_sessions(&self, nodes: Vec<NodeId>) {
         let all = async {
             for id in &nodes {
@@ -319,7 +320,8 @@ impl Manager {
         let _late = tokio::time::timeout(RECONNECT_TIMEOUT, all).await;
     }
 
-    /// Rejects a node that was removed from the cluster. Its certificate stays valid until it expires.
+    /// Returns an error if `node` was removed from the cluster. TLS alone does not reject a removed node,
+    /// because the node's certificate stays valid until its expiry date.
     fn check_not_revoked(&self, node: &NodeId) -> Result<()> {
         if self.is_revoked(node) {
             return Err(Error::denied(format!("Permission denied: node {node} was removed from this swarm")));
@@ -335,7 +337,8 @@ impl Manager {
             .is_some_and(|record| record.secrets.other.contains_key(&writes::nodes::revocation(node)))
     }
 
-    /// Builds the status that a non-leader returns, including the leader's address if known.
+    /// Builds the gRPC error for a request that needs the leader but reached a different manager. If the
+    /// leader is known, the error includes the leader's address.
     pub fn not_leading(&self) -> Status {
         let leader = self.store.leader().filter(|leader| leader.node_id != *self.store.id());
         // The caller may be unauthenticated, so do not reveal etcd addresses.

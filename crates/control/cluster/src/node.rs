@@ -327,7 +327,7 @@ impl Node {
         if let Some(manager) = self.manager().filter(|_| !alone)
             && let Err(error) = self.leave_raft(&manager).await
         {
-            tracing::warn!(%error, "failed to remove this manager from the store membership; leaving anyway");
+            tracing::warn!(%error, "failed to remove this manager from the store's member list. This node is leaving the swarm anyway");
         }
         self.shared.agent.leave(!alone).await;
         if let Some(manager) = self.manager() {

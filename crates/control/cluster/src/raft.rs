@@ -43,8 +43,9 @@ openraft::declare_raft_types!(
 pub struct Member {
     /// Address at which other managers reach this member.
     pub addr: String,
-    /// Distinguishes successive memberships of the same node; see [`rejoin_guard`]. Empty for a manager that
-    /// has always had its log.
+    /// Random ID that distinguishes this Raft membership from the node's earlier memberships (see
+    /// [`rejoin_guard`]). A manager generates a new ID whenever it starts without a Raft log. Empty if the
+    /// manager has never generated an ID.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub incarnation: String,
 }

@@ -19,11 +19,11 @@ use gantry_resources::{RawResource, ResourceKey};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// How long an attachment waits for its address.
+/// How long a network attachment request waits for an IP address to be allocated.
 pub(crate) const ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for all nodes to apply the current task endpoints.
 pub(crate) const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for a store move.
+/// Timeout for migrating the cluster state to another store.
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A write request executed by the leader.
@@ -99,12 +99,14 @@ pub enum Request {
         id: ConfigId,
     },
     EditRights(Vec<Step>),
-    /// Creates or updates a resource. A new resource uses the ID in its metadata.
+    /// Creates or updates a resource. When creating a resource, the leader takes the ID from
+    /// `resource.metadata`.
     PutResource {
         resource: Box<RawResource>,
         mode: PutMode,
     },
-    /// Updates only the status, provided the stored version matches the version in the metadata.
+    /// Updates only a resource's status. The version in the resource's metadata must match the stored
+    /// version.
     PutStatus(Box<RawResource>),
     RemoveResource(ResourceKey),
     Deploy(Box<Submission>),
@@ -121,12 +123,14 @@ pub enum Request {
     GiveUpMove {
         task: TaskId,
     },
-    /// Moves the state to another store. With `dry_run`, managers only check that they can use it.
+    /// Migrates the cluster state to the store `to`. With `dry_run`, the managers only check that they can
+    /// use that store.
     MoveStore {
         to: StoreSpec,
         dry_run: bool,
     },
-    /// Fences the current store because a restore has created `generation`.
+    /// Makes the current store read-only after a restore has replaced it. `generation` identifies the new
+    /// store.
     Supersede {
         generation: u64,
     },
@@ -135,13 +139,14 @@ pub enum Request {
         node: NodeId,
         task: TaskId,
     },
-    /// A read barrier. The outcome holds the index that the caller must apply before reading.
+    /// A read barrier. The leader replies with a log index. The caller must apply the log up to that index
+    /// before reading its local state.
     Read,
     /// Waits until all nodes have applied the current task endpoints, without writing anything.
     Settle,
 }
 
-/// Source of registry credentials for a service update that includes none.
+/// Source of the registry credentials to use when a service update does not include any.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RegistryAuthFrom {
@@ -212,7 +217,8 @@ pub enum Reply {
     Attached { task: Box<Task>, network: Box<gantry_model::network::Network> },
 }
 
-/// A reply and the log index a client must wait for to get read-your-writes consistency.
+/// The leader's reply to a write, together with a log index. The write becomes visible to the caller once the
+/// caller has applied the log up to that index.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Outcome {
     /// Log index at which the write is visible.
@@ -238,8 +244,8 @@ impl Request {
         )
     }
 
-    /// Returns how long to wait for the leader's reply, allowing extra time for attachments, settling and
-    /// store moves.
+    /// Returns how long to wait for the leader's reply. `write` is the timeout for an ordinary write.
+    /// `Attach`, `Settle` and `MoveStore` requests are allowed more time.
     pub fn timeout(&self, write: Duration) -> Duration {
         match self {
             Self::Attach(_) => write + ADDRESS_TIMEOUT,

@@ -22,7 +22,8 @@ use store_dir::{Description, StoreDir};
 use threads::Threads;
 use tokio::sync::{RwLock, RwLockWriteGuard};
 
-/// Time without a leader after which quorum is assumed lost. An election takes only a fraction of it.
+/// How long the cluster can be without a leader before quorum is assumed lost. A normal election is much
+/// shorter.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The store of this manager. Clones are handles to the same store.
@@ -32,7 +33,8 @@ pub struct Store {
     id: NodeId,
     description: Arc<Description>,
     clocks: Arc<Clocks>,
-    /// Read-locked by proposals and write-locked by a store move to block them.
+    /// Blocks proposals while the state is moved to another store. Proposals take the read lock, and the move
+    /// takes the write lock.
     gate: Arc<RwLock<()>>,
     _threads: Arc<Threads>,
 }
@@ -88,14 +90,15 @@ impl Store {
         &self.description
     }
 
-    /// Returns the generation that superseded this store, if any. A superseded store has no leader.
+    /// If a newer store generation has replaced this store, returns the newer generation's number. A store
+    /// that has been replaced no longer has a leader.
     pub fn moved_to(&self) -> Option<u64> {
         Some(moved_to(&self.read()))
             .filter(|generation| *generation > self.description.generation)
             .or_else(|| self.successor())
     }
 
-    /// Returns the clock readings from other nodes.
+    /// Returns the measured offsets between other nodes' clocks and the local clock.
     pub fn clocks(&self) -> &Clocks {
         &self.clocks
     }
@@ -149,13 +152,14 @@ impl Store {
         }
     }
 
-    /// Returns how much longer a write should wait for a possible election to finish.
+    /// Returns how much longer a write should wait for a leader to be elected. The result shrinks to zero as
+    /// the time without a leader approaches `LEADERLESS_TIMEOUT`.
     pub fn leader_timeout(&self) -> Duration {
         LEADERLESS_TIMEOUT.saturating_sub(self.leaderless())
     }
 
-    /// Replaces Docker's "no leader" message, which suggests lost manager quorum, with the actual cause when
-    /// using etcd.
+    /// If the store is etcd, replaces Docker's "no leader" message with the actual cause. Docker's message
+    /// would wrongly suggest that the managers have lost quorum.
     pub fn explain(&self, error: Error) -> Error {
         if !error.is_no_leader || self.embedded().is_some() {
             return error;
@@ -166,8 +170,8 @@ impl Store {
         Error::unavailable(format!("The swarm does not have a leader: {reason}"))
     }
 
-    /// Confirms that this node is the leader and waits until it has applied every acknowledged write. A new
-    /// leader may have unapplied entries in its log.
+    /// Confirms that this node is the leader, and waits until this node has applied every acknowledged write.
+    /// The wait is needed because a new leader may not have applied all entries in its log yet.
     pub async fn confirm(&self) -> Result<()> {
         self.barrier().await?;
         self.moved_to().map_or(Ok(()), |_| Err(Error::no_leader()))
@@ -188,7 +192,8 @@ impl Store {
         self.append(Command { at: self.now(), changes: Arc::new(changes), after }).await
     }
 
-    /// Blocks all other proposals on this manager and returns a guard holding the final state.
+    /// Freezes the store and returns a guard that holds the frozen state. While the guard exists, all other
+    /// proposals on this manager wait.
     pub async fn freeze(&self) -> Result<FreezeGuard<'_>, ProposeError> {
         let closed = self.gate.write().await;
         self.write(Vec::new(), None).await?;
@@ -208,7 +213,8 @@ pub struct FreezeGuard<'s> {
 }
 
 impl FreezeGuard<'_> {
-    /// Commits a final batch, which is rejected if another leader has written since the freeze.
+    /// Commits `changes` as the last write to this store. Fails if another leader has written since the store
+    /// was frozen.
     pub async fn end_with(self, changes: Vec<Change>) -> Result<u64, ProposeError> {
         self.store.write(changes, Some(self.state.index())).await
     }

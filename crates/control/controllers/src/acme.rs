@@ -81,7 +81,8 @@ pub struct Acme {
     pub server: String,
     /// The contact address of the account.
     pub email: String,
-    /// Whether the ingress has no plain HTTP listener, so that only `tls-alpn-01` can succeed.
+    /// Whether the ingress has no plain HTTP listener. Without that listener, `tls-alpn-01` is the only ACME
+    /// challenge type that can succeed.
     pub is_http_off: bool,
     /// HTTP client settings for requests to the ACME server.
     pub http: Arc<Config>,
@@ -95,7 +96,7 @@ pub struct AcmeController {
 }
 
 impl AcmeController {
-    /// Creates the controller for one term.
+    /// Creates the controller for one leadership term.
     pub fn new(acme: Arc<Acme>) -> Self {
         Self { acme, orders: Tasks::default() }
     }
@@ -129,7 +130,8 @@ impl Controller for AcmeController {
     }
 }
 
-/// Places an order. Failures are stored so that the next leader honors the backoff.
+/// Orders a certificate from the ACME server. If the order fails, records the failure in the store, so that
+/// the retry backoff still applies after a leader change.
 async fn place(acme: Arc<Acme>, PlaceOrder { host, failures }: PlaceOrder) {
     let order = CertificateOrder { acme: &acme, host: &host, tries: failures };
     let Err(error) = order.certificate().await else {
@@ -265,15 +267,16 @@ impl CertificateOrder<'_> {
                 .await
                 .map_err(store("failed to publish the challenge response"))?;
             // The ACME server may connect to any node.
-            self.cluster()
-                .settle()
-                .await
-                .map_err(store("failed to wait for the challenge response to reach all nodes"))?;
+            self.cluster().settle().await.map_err(store(
+                "failed to confirm that all nodes have received the ACME challenge response",
+            ))?;
             challenge.set_ready().await.map_err(server("failed to mark the challenge as ready"))?;
         }
         let policy = RetryPolicy::new().timeout(VALIDATION_TIMEOUT);
-        let status =
-            order.poll_ready(&policy).await.map_err(server("failed to wait for challenge validation"))?;
+        let status = order
+            .poll_ready(&policy)
+            .await
+            .map_err(server("failed while waiting for challenge validation"))?;
         if status == OrderStatus::Ready {
             return Ok(());
         }

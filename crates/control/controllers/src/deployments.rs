@@ -17,7 +17,7 @@ pub struct DeploymentController {
 }
 
 impl DeploymentController {
-    /// Creates the controller for a term.
+    /// Creates the controller for one leadership term.
     pub fn new(term: &Term) -> Self {
         Self { term: term.clone(), deployer: Deployer::default(), seen: Resources::default() }
     }
@@ -40,8 +40,9 @@ impl Controller for DeploymentController {
         self.deployer.plan(state, now, &mut ids).into()
     }
 
-    /// Waits for a relevant change. While no deployment is running, only resource changes count, so planning
-    /// does not block other writes.
+    /// Waits for a store change that requires a new plan. If a deployment is running, any change qualifies.
+    /// If no deployment is running, only a change to a resource qualifies. Unnecessary plans are avoided
+    /// because planning blocks other writes.
     async fn changed(&mut self, store: &mut StoreWatch) {
         store.changed().await;
         while self.deployer.is_idle() && self.term.state().resources().is_same(&self.seen) {

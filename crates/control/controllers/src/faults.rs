@@ -25,11 +25,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Poll interval as `[base, increment per node, maximum]`. Node leases last three times the maximum.
+/// Parameters of the interval at which the leader polls the nodes, as `[base, per_node, maximum]`. The
+/// interval is `base` plus `per_node` for each node, capped at `maximum`. An injection's lease lasts three
+/// times `maximum`.
 const STEP_INTERVAL: [Duration; 3] =
     [Duration::from_secs(1), Duration::from_millis(4), Duration::from_secs(5)];
-/// Poll interval right after a kill. A task can be replaced within one regular interval, and the fault record
-/// should still show the outage.
+/// Shorter poll interval used right after a container is killed. At the regular interval, the task could be
+/// replaced between two polls, and the fault record would miss the outage.
 const POST_KILL_INTERVAL: Duration = Duration::from_millis(100);
 /// Request timeout after which a node counts as unreachable.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -38,9 +40,9 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 struct FaultState {
     fault: StoredFault,
     observer: Observer,
-    /// Last recorded healthy and desired container counts, by subject.
+    /// The last recorded `(healthy, desired)` container counts for each monitored workload.
     health: BTreeMap<String, (u64, u64)>,
-    /// The last round in which injections were held back, and the reasons already recorded for it.
+    /// The last round in which injections were skipped, and the skip reasons already recorded for that round.
     held_back: (u64, BTreeSet<String>),
     /// Whether a round was active at the last poll.
     was_in_round: bool,
@@ -64,7 +66,7 @@ type Inventories = (Arc<State>, BTreeMap<NodeId, NodeInventory>);
 pub struct Round {
     inventories: Inventories,
     faults: Vec<StoredFault>,
-    /// Faults that were stopped on a node but are not yet marked as stopped in the store.
+    /// Faults that a node reports as stopped but that the store still lists as running.
     stopped: Vec<(String, ResourceId)>,
     decision: Decision,
     now: Timestamp,
@@ -72,7 +74,7 @@ pub struct Round {
 
 impl Controller for FaultController {
     const NAME: &'static str = "faults";
-    /// `None` if no fault is active or the nodes cannot be polled.
+    /// The node inventories, or `None` if no fault is active or the nodes cannot be polled.
     type Observation = Option<Inventories>;
     type Effect = Round;
 
@@ -145,7 +147,7 @@ impl Controller for FaultController {
 }
 
 impl FaultController {
-    /// Creates the controller for one term.
+    /// Creates the controller for one leadership term.
     pub fn new(agent: Arc<FaultAgent>) -> Self {
         Self {
             agent,
@@ -161,8 +163,9 @@ impl FaultController {
             || fault::all(state).iter().any(|fault| fault.at(now).0 != SchedulePhase::Over)
     }
 
-    /// Collects the node inventories. Returns `None` if this manager cannot reach a quorum, so that the
-    /// nodes' leases expire.
+    /// Collects the fault injection inventory of each node. If this manager cannot reach a quorum, returns
+    /// `None`. The controller then stops renewing injections, and the injections end when their leases
+    /// expire.
     async fn poll_nodes(&self, agent: &FaultAgent) -> Option<(Arc<State>, BTreeMap<NodeId, NodeInventory>)> {
         let state = agent.cluster.state().await.ok()?;
         let faults = fault::all(&state);
@@ -254,7 +257,7 @@ impl FaultState {
         }
     }
 
-    /// Records why an injection was held back, once per reason and round.
+    /// Records why an injection was skipped. Each reason is recorded only once per round.
     fn hold_back(&mut self, agent: &FaultAgent, round: u64, detail: String) {
         if self.held_back.0 != round {
             self.held_back = (round, BTreeSet::new());
@@ -265,8 +268,9 @@ impl FaultState {
     }
 }
 
-/// Commits the round number of irreversible injections and drops them if that fails, so that no later leader
-/// repeats them.
+/// Saves each fault's round number before the controller sends irreversible injections. The saved number
+/// prevents a later leader from repeating those injections. If a fault's round cannot be saved, removes that
+/// fault's injections from `decision`.
 async fn store_rounds(agent: &FaultAgent, faults: &[StoredFault], decision: &mut Decision) {
     for (id, round) in std::mem::take(&mut decision.to_store) {
         let name = faults.iter().find(|fault| fault.id == id).map_or("", |fault| &fault.spec.name);
@@ -279,8 +283,10 @@ async fn store_rounds(agent: &FaultAgent, faults: &[StoredFault], decision: &mut
     }
 }
 
-/// Sends injections to the nodes that responded to the poll. Other nodes are skipped because a request
-/// cancels every injection that it does not list.
+/// Sends injections to the nodes that responded to the poll.
+///
+/// A node cancels every injection that the request does not list. If a node did not respond, the leader does
+/// not know which injections to list, so the leader skips that node.
 async fn send_orders(
     agent: &FaultAgent,
     state: &State,

@@ -18,7 +18,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 struct Updates(HashMap<ServiceId, Timestamp>);
 
 impl Updates {
-    /// Returns the start and end time of the service's update if it finished since the last poll.
+    /// If an update of `service` has finished since the last poll, returns the update's start time and end
+    /// time.
     fn ended(
         &mut self,
         service: &Service,
@@ -39,7 +40,7 @@ impl Updates {
     }
 }
 
-/// Exports a span for each update that ends during a term.
+/// Exports a span for each service update that finishes while this node is the leader.
 #[derive(Debug, Default)]
 pub struct UpdateSpans {
     updates: Updates,

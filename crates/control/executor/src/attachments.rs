@@ -131,8 +131,8 @@ impl NetworkSource for ClusterNetworks {
     }
 }
 
-/// Periodically releases attachments leaked by removed containers, for example during a leader outage or a
-/// daemon crash.
+/// Periodically releases network attachments whose containers no longer use them. An attachment can be left
+/// behind if, for example, its container is removed during a leader outage or a daemon crash.
 pub async fn release_unused(cluster: Cluster, engine: Engine, stop: CancellationToken) {
     let mut suspects = UnusedCandidates::default();
     while tokio::time::timeout(CLEANUP_INTERVAL, stop.cancelled()).await.is_err() {
@@ -157,8 +157,9 @@ fn in_use(engine: &Engine, place: &Attachment) -> bool {
     networks.any(|(name, e)| *name == place.network_name || e.network_id == place.network_id)
 }
 
-/// Attachments that were unused at the last check. Two checks are required, because a connecting container
-/// gets its attachment before its record is updated.
+/// Attachments that were unused at the last check. An attachment is released only if two consecutive checks
+/// find it unused. One check is not enough, because a new attachment looks unused until the engine has
+/// updated the container's record.
 #[derive(Debug, Default)]
 struct UnusedCandidates(HashSet<TaskId>);
 

@@ -37,8 +37,8 @@ pub const LABEL_TASK_NAME: &str = "com.docker.swarm.task.name";
 /// Label holding the task's restart count. Omitted if it is 0.
 const LABEL_RESTART_COUNT: &str = "gantry.restart-count";
 
-/// Returns a container's restart count. For a task container, this is the number of containers that it
-/// replaced.
+/// Returns a container's restart count. A task is restarted by creating a new container. For a task's
+/// container, the count is therefore the number of containers that preceded it.
 pub fn restart_count(view: &gantry_engine::ContainerView) -> u32 {
     let of_task = view.spec.program.labels.get(LABEL_RESTART_COUNT).and_then(|count| count.parse().ok());
     of_task.unwrap_or(view.restart_count)
@@ -56,10 +56,12 @@ pub enum SpecError {
     /// A mount or a health check is invalid.
     #[error(transparent)]
     Invalid(#[from] gantry_api::config::Invalid),
-    /// The service whose container this one depends on has none running on this node.
+    /// The task depends on a container of the named service, but that service has no running container on
+    /// this node.
     #[error("no container of service {0} is running on this node")]
     Alone(String),
-    /// The spec mounts the API socket, but this node only serves the API over the network.
+    /// The spec mounts the API socket into the container, but this node has no such socket. The node serves
+    /// the API only over the network.
     #[error("cannot mount the API socket: this node does not serve its API on a Unix socket")]
     NoSocket,
     /// A line for /etc/hosts is invalid.
@@ -143,8 +145,9 @@ fn values(context: &TaskContext) -> TaskValues {
     })
 }
 
-/// Builds the engine's create request. `socket` is this node's API socket, and `company` resolves another
-/// service's name to its local container.
+/// Builds the request that the engine uses to create the task's container. `socket` is the path of this
+/// node's API socket. The `company` callback takes the name of another service and returns that service's
+/// container on this node.
 pub fn request(
     context: &TaskContext,
     socket: Option<&Path>,
@@ -207,7 +210,8 @@ pub fn request(
 /// Placeholder for another service's container in an [`outline`].
 pub const COMPANION: &str = "(companion)";
 
-/// Returns the container settings that affect the host, without needing a task. Templates are not expanded.
+/// Builds a partial container spec from a task template. The result includes only the settings that affect
+/// the host. `{{…}}` placeholders are not expanded.
 ///
 /// # Errors
 ///
@@ -368,7 +372,8 @@ fn log(driver: &LogDriver) -> Log {
     Log { driver: driver.name.clone(), options: driver.options.clone() }
 }
 
-/// Merges the service's security settings with those from the `host` options. The service's take precedence.
+/// Merges the service's security settings with the settings from the `host` options. On conflict, the
+/// service's settings take precedence.
 fn security(spec: &ContainerSpec, host: Security) -> Security {
     let asked = spec.privileges.clone().unwrap_or_default();
     let seccomp = asked.seccomp.and_then(|filter| match filter.mode.as_str() {

@@ -62,7 +62,8 @@ impl Images {
         Ok(self.puller.ensure(image, policy, None).await?)
     }
 
-    /// Fetches an image from a manager unless it exists locally, tagging it as `name` if that is not empty.
+    /// If the image is not on this node, fetches the image from a manager. If `name` is not empty, the
+    /// fetched image is tagged with `name`.
     async fn fetch(&self, id: &str, name: &str) -> Result<(), TaskError> {
         let fetched = self.puller.ensure_local(id, |layers| self.source.fetch(id, name, layers)).await;
         let name = if name.is_empty() { id } else { name };
@@ -72,11 +73,12 @@ impl Images {
 
 /// How long to wait for a container to listen on its ports.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long to wait for the remaining ports once one is open. Compose files often publish unused ports.
+/// After the container has opened its first port, how long to wait for the other ports. The timeout is short
+/// because Compose files often publish ports that the container never opens.
 const OTHER_PORTS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Polling interval for listening ports.
 const POLL_INTERVAL: Duration = Duration::from_millis(15);
-/// Maximum retries when another task concurrently holds the container name.
+/// Maximum number of retries when another task's container holds the requested name.
 const MAX_NAME_ATTEMPTS: u32 = 7;
 
 /// Controller for one task's container.
@@ -88,16 +90,18 @@ pub(crate) struct Controller {
     context: TaskContext,
     /// Cached container ID, which avoids searching all containers.
     known: Mutex<Option<ContainerId>>,
-    /// Held while the engine creates the container. Creation continues if the runner is canceled, so stop and
-    /// remove wait on this lock.
+    /// Lock held while the engine creates the container. Creation continues even if the task runner is
+    /// canceled, so stopping or removing the container must first wait for this lock.
     creating: Arc<tokio::sync::Mutex<()>>,
     /// Invocation server, if the service is a function.
     calls: tokio::sync::Mutex<Option<functions::Server>>,
     /// Whether the pre-stop hooks have run. They are skipped when a failed stop is retried.
     said_goodbye: AtomicBool,
-    /// Whether the container has run. If it disappears afterward, a user removed it.
+    /// Whether the container has ever run. If the container has run but no longer exists, a user must have
+    /// removed the container.
     has_run: AtomicBool,
-    /// Whether the container was stopped because the owner of a shared namespace exited.
+    /// Whether this container was stopped because it shared another container's namespace and that other
+    /// container exited.
     is_abandoned: AtomicBool,
     /// Whether this controller created the container and assigned its volume IDs.
     is_prepared: AtomicBool,
@@ -183,7 +187,8 @@ impl Controller {
         self.spec()?.hooks.as_ref()
     }
 
-    /// Waits until one of the `owners` of this container's shared namespaces exits.
+    /// Waits until any container in `owners` exits. These are the containers whose namespaces this container
+    /// shares.
     async fn abandoned(&self, id: &ContainerId, owners: &[String]) {
         let mut ends: FuturesUnordered<_> = owners
             .iter()
@@ -201,7 +206,8 @@ impl Controller {
         }
     }
 
-    /// Stops a container whose namespace owner exited, and returns the task error.
+    /// Stops a container after the container whose namespace it joined has exited. Returns the error to
+    /// report for the task.
     async fn abandon(&self, id: &ContainerId) -> TaskError {
         self.is_abandoned.store(true, Ordering::Relaxed);
         self.stop_unneeded(id).await;
@@ -223,7 +229,8 @@ impl Controller {
         (holder.name == name && (is_own || is_past)).then_some(holder)
     }
 
-    /// Returns the container name to a predecessor that is still running, as after a rolled-back update.
+    /// Gives the custom container name back to the previous container in the same slot. Applies only if the
+    /// previous container is still running, as it is after a rollback.
     async fn return_name(&self) {
         let name = container::container_name(&self.context);
         let own = container::task_name(&self.context);
@@ -271,8 +278,8 @@ impl Controller {
         self.view().ok_or_else(|| Failure::Gone(self.context.task.id.clone()).into())
     }
 
-    /// Returns the `ports` on which the service's other local containers listen. Skips recently started
-    /// containers, which may not have opened all of theirs.
+    /// Returns the subset of `ports` on which the service's other local containers listen. Ignores recently
+    /// started containers, which may still be opening ports.
     fn usual(&self, ports: &[u16]) -> Vec<u16> {
         let service = self.context.task.service_id.as_str();
         let is_old =
@@ -293,8 +300,10 @@ impl Controller {
         open.into_iter().collect()
     }
 
-    /// Waits until the container listens on the same ports as its predecessor, so that an update drops no
-    /// traffic, or else on all `ports`. A timeout counts as success.
+    /// Waits until the container listens on its ports, so that a rolling update drops no traffic.
+    ///
+    /// If the service's other containers on this node listen on some of `ports`, waits only for those ports.
+    /// If not, waits for every port in `ports`. Returns `Ok` even if the wait times out.
     async fn listening(&self, id: &ContainerId, ports: &[u16]) -> Result<(), TaskError> {
         if ports.is_empty() {
             return Ok(());
@@ -318,7 +327,7 @@ impl Controller {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        tracing::info!(task = %self.context.task.id, ?ports, "timed out waiting for the container to listen on its ports; treating it as running");
+        tracing::info!(task = %self.context.task.id, ?ports, "timed out waiting for the container to listen on its ports. The task is treated as running anyway");
         Ok(())
     }
 
@@ -326,8 +335,8 @@ impl Controller {
         self.context.task.spec.lifecycle
     }
 
-    /// Returns whether a user stopped the container and may restart it. The task stays active, so it keeps
-    /// its addresses and no successor can take its data.
+    /// Returns whether a user stopped the container and is allowed to start it again. In that case the task
+    /// stays active, so that no replacement task takes over its addresses or data.
     fn stays_stopped(&self, view: &ContainerView) -> bool {
         let containers = &self.engine.containers;
         self.lifecycle().is_compose()
@@ -372,16 +381,18 @@ impl Controller {
         }
     }
 
-    /// Prevents users from restarting the container, because a successor may take over its addresses and
-    /// data.
+    /// Prevents users from restarting the container. A restart would be unsafe because a replacement task may
+    /// take over the container's addresses and data.
     async fn disable(&self, id: &ContainerId) {
         let service = &self.context.task.service_name;
         let command = match self.lifecycle() {
             Lifecycle::Swarm => format!("gantry service update --force {service}"),
             Lifecycle::Compose | Lifecycle::Once => "gantry compose start".to_owned(),
         };
-        let reason =
-            format!("its task in service {service} has terminated; to get a new container, run `{command}`");
+        let reason = format!(
+            "the container belongs to a task of service {service}, and that task has terminated. To get a \
+             new container, run `{command}`"
+        );
         self.engine.containers.disable(id.as_str(), reason).await;
     }
 
@@ -399,14 +410,14 @@ impl Controller {
         }
     }
 
-    /// Stops an unhealthy container, and returns the reason.
+    /// Stops an unhealthy container and returns the error to report for the task.
     async fn give_up(&self, view: &ContainerView) -> TaskError {
         self.stop_unneeded(&view.id).await;
         unhealthy(view).into()
     }
 
-    /// Waits for the container to exit. Ignores `docker restart` and, with the Compose lifecycle,
-    /// `docker stop`.
+    /// Waits for the container to exit. An exit caused by `docker restart` does not end the wait. If the task
+    /// uses the Compose lifecycle, an exit caused by `docker stop` does not end the wait either.
     async fn ended(&self, id: &ContainerId) -> Result<TaskExit, TaskError> {
         loop {
             let wait = self.engine.containers.wait(id.as_str(), WaitCondition::NotRunning)?;
@@ -439,14 +450,14 @@ impl Controller {
         }
     }
 
-    /// Returns whether the restart policy prevents this task from being replaced.
+    /// Returns whether the task's restart policy is to never restart.
     fn runs_once(&self) -> bool {
         let policy = self.context.task.spec.restart_policy.as_ref();
         policy.and_then(|policy| policy.condition) == Some(RestartCondition::Never)
     }
 
-    /// Waits until the container becomes unhealthy. Never returns if the task is not replaced for that
-    /// reason.
+    /// Waits until the container becomes unhealthy. Never returns if the task runs only once or uses the
+    /// Compose lifecycle, because such tasks are not replaced for being unhealthy.
     async fn unhealthy(&self, id: &ContainerId) -> Box<ContainerView> {
         if !self.runs_once()
             && !self.lifecycle().is_compose()
@@ -476,8 +487,8 @@ impl Controller {
         Ok(())
     }
 
-    /// Removes the task from the routing mesh, rejecting new connections from nodes that have not seen its
-    /// stop request.
+    /// Removes the task from this node's routing mesh. This rejects new connections from nodes that do not
+    /// yet know that the task is stopping.
     async fn leave_mesh(&self, view: &ContainerView) {
         let endpoints = view.network.networks.values().filter_map(|membership| membership.endpoint.as_ref());
         let addresses: Vec<IpAddr> =
@@ -516,8 +527,8 @@ impl Controller {
         Ok(request)
     }
 
-    /// Fails if a volume that the managers expect on this node is missing or was replaced. Their inventory
-    /// may be stale.
+    /// Checks that each volume the task expects exists on this node and has the expected ID. A volume may
+    /// have been removed or replaced since this node last reported its volumes to the managers.
     async fn check_volumes(&self) -> Result<(), TaskError> {
         for expected in self.context.task.volumes.iter().filter(|volume| !volume.id.is_empty()) {
             if self.engine.volumes.id(&expected.name).await.as_ref() != Some(&expected.id) {
@@ -664,7 +675,7 @@ impl Controller {
         step("wait until it serves", &[], self.serving(&view.id)).await
     }
 
-    /// Removes the container and the resources that only it used.
+    /// Force-removes the container and its anonymous volumes, and releases its handover resources.
     async fn erase(&self, view: &ContainerView) -> Result<(), TaskError> {
         let options = RemoveOptions { force: true, volumes: true, link: false };
         match self.engine.containers.remove(view.id.as_str(), options).await {
@@ -692,8 +703,12 @@ impl Controller {
         }
     }
 
-    /// Returns whether the container completed successfully before becoming ready. This requires that it has
-    /// no ports, and either runs once or has no health check.
+    /// Returns whether a container that exited before becoming ready counts as completed successfully. All of
+    /// these conditions must hold:
+    ///
+    /// - The container exited by itself with code 0.
+    /// - The container was not expected to open any ports.
+    /// - The container has no health check, or the task runs only once.
     fn is_done(&self) -> bool {
         let (Some(view), Some(spec)) = (self.view(), self.spec()) else { return false };
         view.state.status == ContainerStatus::Exited
@@ -705,7 +720,7 @@ impl Controller {
     }
 }
 
-/// Frees a container's name by renaming the container after its task.
+/// Renames `holder` to its task name, so that another container can take its current name.
 async fn free_name(engine: &Engine, holder: &ContainerView) -> Result<(), gantry_engine::Error> {
     let (id, task) =
         (holder.id.as_str(), holder.spec.program.labels.get(LABEL_TASK_NAME).map_or("", String::as_str));

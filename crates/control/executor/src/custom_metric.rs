@@ -47,8 +47,9 @@ fn number(answer: &str) -> Option<f64> {
     number.filter(|number: &f64| number.is_finite())
 }
 
-/// Extracts a bare number or a Prometheus result, summing multiple series. An empty result yields `None`
-/// rather than 0, because the exporter may be down.
+/// Extracts a metric value from JSON that is either a number or a Prometheus query result. If the result has
+/// several series, returns their sum. If the result is empty, returns `None`. An empty result is not treated
+/// as 0 because the exporter may be down.
 fn in_json(answer: &Value) -> Option<f64> {
     let sample = |sample: &Value| sample.get(1)?.as_str()?.parse::<f64>().ok();
     let result = &answer["data"]["result"];

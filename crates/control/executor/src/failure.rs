@@ -20,9 +20,9 @@ pub(crate) enum Failure {
     Network { name: String, source: NetworkError },
     #[error("container:{name} {reason}")]
     Shared { name: String, reason: &'static str },
-    #[error("the container name {0} is in use outside this application")]
+    #[error("the container name {0} is in use by a container that does not belong to this application")]
     NameInUse(String),
-    #[error("volume {0} is missing on this node, or was replaced by another one")]
+    #[error("volume {0} is missing on this node, or was replaced by another volume with the same name")]
     VolumeMissing(String),
     #[error("the container of task {0} no longer exists")]
     Gone(TaskId),
@@ -32,7 +32,7 @@ pub(crate) enum Failure {
     Stopped,
     #[error("the task's node went down")]
     MachineDown,
-    #[error("the container whose namespaces this one shares has exited")]
+    #[error("this container shares the namespaces of another container, and that other container has exited")]
     Abandoned,
     #[error("task: the process exited before it was ready")]
     NeverReady,
@@ -42,7 +42,7 @@ pub(crate) enum Failure {
     OutOfMemory { code: i32, reason: String },
     #[error("task: exit ({0}): the node rebooted")]
     Rebooted(i32),
-    /// An error from the container record, which only stores the message.
+    /// An error message read from the container record. The original error type is not stored.
     #[error("{0}")]
     Recorded(String),
     #[error("task: unhealthy container{}", quoted(": last health check output: ", .output))]
@@ -57,13 +57,16 @@ pub(crate) enum Failure {
     Handover(HandoverError),
     #[error("invalid function labels: {reason}")]
     FunctionLabels { reason: gantry_model::function::InvalidFunction },
-    #[error("failed to obtain the listening socket of function {name} from its container")]
+    #[error("failed to obtain the listening socket from the container of function {name}")]
     FunctionSocket { name: String, source: io::Error },
     #[error("failed to read the run log")]
     RunLog(#[source] io::Error),
-    #[error("failed to call the job's container")]
+    #[error("failed to trigger the run in the job's container")]
     Call(#[source] io::Error),
-    #[error("failed to call the job's container: it has already exited (see: gantry service logs {service})")]
+    #[error(
+        "failed to trigger the run in the job's container because the container has already exited (see: \
+         gantry service logs {service})"
+    )]
     ResidentEnded { service: String },
     #[error("the job's container was stopped")]
     ResidentStopped,
@@ -76,13 +79,13 @@ pub(crate) enum Failure {
 /// The reason that a handover was aborted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandoverError {
-    #[error("one of the processes aborted it")]
+    #[error("either the old process or the new process aborted the handover")]
     Declined,
     #[error("the new process was not ready within {0:?}")]
     NotReady(Duration),
     #[error("the old process did not send its state within {0:?}")]
     NotGiven(Duration),
-    #[error("the new process did not accept the state within {0:?}")]
+    #[error("the new process did not accept the state from the old process within {0:?}")]
     NotTaken(Duration),
     #[error("the old process exited before sending its state")]
     OldEnded,

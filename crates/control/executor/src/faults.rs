@@ -36,7 +36,8 @@ pub struct FaultAgent {
     pub injections: Injections,
 }
 
-/// Cleans up injections left by a previous daemon, then stops all injections when `stop` is canceled.
+/// Cleans up injections left by a previous daemon. Then waits until `stop` is canceled and stops all
+/// injections.
 pub async fn run(agent: Arc<FaultAgent>, stop: CancellationToken) {
     injections::recover(&agent).await;
     stop.cancelled().await;

@@ -1,8 +1,11 @@
-//! Functions: tasks that start a container for each invocation.
+//! Functions, which are tasks that start a new container for each invocation.
 //!
-//! The task's own container, the *host*, has the image's filesystem but does not run its command. It holds
-//! the network namespace and the listening socket from which this module accepts requests. Invocation
-//! containers join the host's network, so they need no network setup. Their stderr goes to the host's log.
+//! The task's own container is called the *host container*. The host container has the image's filesystem but
+//! does not run the image's command. It owns the network namespace and the socket on which this module
+//! accepts requests.
+//!
+//! Each invocation container joins that network namespace, so an invocation needs no network setup. An
+//! invocation's stderr is written to the host container's log.
 
 mod call;
 mod cgi;
@@ -41,8 +44,9 @@ const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Number of queued log chunks. Excess chunks are dropped so that logging never blocks a request.
 const LOG_QUEUE_SIZE: usize = 1024;
-/// Connection limit per function. The per-client limit below does not apply to the node's reverse proxies,
-/// which limit their own clients.
+/// Maximum number of connections per function. Each client is also limited to `MAX_CONNECTIONS_PER_CLIENT`.
+/// The per-client limit does not apply to the node's reverse proxies, which enforce limits on their own
+/// clients.
 const MAX_CONNECTIONS: usize = 1024;
 const MAX_CONNECTIONS_PER_CLIENT: usize = 256;
 /// Interval for checking warm containers.
@@ -64,23 +68,24 @@ struct Shared {
     name: String,
     /// Create request for an invocation container.
     request: CreateRequest,
-    /// Gateway addresses of the host's networks, from which the node's reverse proxies connect.
+    /// Gateway addresses of the host container's networks. The node's reverse proxies connect from these
+    /// addresses.
     gateways: Vec<IpAddr>,
     guests: Arc<ConnectionLimiter>,
     permits: Arc<Semaphore>,
     warm: Mutex<Vec<Call>>,
-    /// Signaled when a warm container is taken.
+    /// Signaled when an invocation takes a container from the warm pool.
     taken: Notify,
     log: mpsc::Sender<bytes::Bytes>,
-    /// Canceled to stop accepting new invocations.
+    /// Canceling this token stops new invocations from being accepted.
     closing: CancellationToken,
     /// Canceled to abort in-flight invocations.
     end: CancellationToken,
 }
 
 impl Server {
-    /// Starts accepting invocations on the host's socket. `request` is the create request for a regular
-    /// container of the service.
+    /// Starts accepting invocations on the host container's socket. `request` is the create request for a
+    /// regular container of the service.
     pub async fn open(
         engine: &Engine,
         host: &ContainerView,
@@ -121,7 +126,7 @@ impl Server {
         if tokio::time::timeout(grace, self.calls.wait()).await.is_err() {
             tracing::info!(
                 function = self.shared.name,
-                "aborting function calls that exceeded the stop grace period"
+                "aborting function calls that were still running when the stop grace period ended"
             );
         }
     }
@@ -134,7 +139,7 @@ impl Drop for Server {
     }
 }
 
-/// Removes all of a host's invocation containers.
+/// Removes all invocation containers that belong to the function's host container.
 pub(crate) async fn clear(engine: &Engine, host: &ContainerView) {
     let is_call = |view: &ContainerView| {
         view.spec.program.labels.get(request::LABEL_HOST).is_some_and(|id| id == host.id.as_str())
@@ -153,7 +158,7 @@ async fn socket(host: &ContainerView) -> io::Result<TcpListener> {
         if begun.elapsed() > LISTEN_TIMEOUT {
             return Err(io::Error::new(
                 io::ErrorKind::TimedOut,
-                "timed out waiting for the container to listen",
+                "timed out waiting for the container to listen on the function port",
             ));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -265,7 +270,7 @@ async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<Option<IpAddr>>
 }
 
 impl Shared {
-    /// Writes to the host's log, dropping the line if the queue is full.
+    /// Writes a line to the host container's log. Drops the line if the queue is full.
     fn log_line(&self, line: impl Into<bytes::Bytes>) {
         let _ = self.log.try_send(line.into());
     }
@@ -274,7 +279,7 @@ impl Shared {
         self.warm.lock()
     }
 
-    /// Starts an invocation container, which is removed if the caller is canceled.
+    /// Starts an invocation container. The container is removed if the returned future is dropped.
     async fn make(&self) -> gantry_engine::Result<Call> {
         let (engine, request) = (self.engine.clone(), self.request.clone());
         let made = gantry_task::spawn(async move { Call::begin(&engine, request).await });
@@ -307,7 +312,9 @@ async fn keep_warm(shared: Arc<Shared>) {
         };
         if ended > 0 {
             // Back off to avoid a restart loop if the process never waits for input.
-            shared.log_line(format!("{ended} of the warm containers exited before receiving a call\n"));
+            shared.log_line(format!(
+                "{ended} of the warm containers exited while waiting for a function call\n"
+            ));
             let _ = shared.closing.run_until_cancelled(tokio::time::sleep(WARM_CHECK_INTERVAL)).await;
         }
         let mut may_begin = shared.warm().len() < shared.function.warm;

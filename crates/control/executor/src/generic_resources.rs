@@ -1,13 +1,18 @@
-//! Generic resources: those that this node advertises, and the devices and variables for a task's allocation.
-//! Performs no I/O.
+//! Generic resources, such as GPUs. Determines which resources this node advertises, and converts a task's
+//! allocated resources to devices and environment variables. Performs no I/O.
 
 use gantry_engine::DeviceView;
 use gantry_model::container::DeviceRequest;
 use gantry_model::service::GenericResource;
 use std::collections::BTreeMap;
 
-/// Finds the one device that a named resource refers to. Matches the fully qualified name, the ID after `=`,
-/// or the ID's leading groups, as is customary for NVIDIA GPUs.
+/// Finds the device that a named resource refers to. If no device or several devices match, returns `None`.
+///
+/// The resource name can have these forms:
+///
+/// - A fully qualified device name (`vendor.com/class=ID`).
+/// - A device ID.
+/// - The part of a device ID before a `-`. This short form is customary for NVIDIA GPUs.
 fn device<'d>(resource: &GenericResource, devices: &'d [DeviceView]) -> Option<&'d DeviceView> {
     let asked = resource.name()?;
     let fits = |name: &String| {
@@ -29,10 +34,11 @@ fn kind(device: &DeviceView) -> &str {
     device.names[0].split('=').next().unwrap_or_default()
 }
 
-/// Returns the resources to advertise: the configured ones, plus discovered devices under their class name.
+/// Returns the generic resources that this node advertises. The result combines the configured resources with
+/// the discovered devices. A discovered device is advertised under the name of its device class.
 ///
-/// Configuring a class or one of its devices disables discovery for that class, so no device is advertised
-/// twice.
+/// If the configuration names a class or any device in that class, discovery is skipped for the class. This
+/// rule prevents a device from being advertised twice.
 pub fn offers(configured: &[GenericResource], devices: &[DeviceView]) -> Vec<GenericResource> {
     let is_usable = |one: &&GenericResource| match device(one, devices) {
         Some(device) => device.is_free,
@@ -48,8 +54,9 @@ pub fn offers(configured: &[GenericResource], devices: &[DeviceView]) -> Vec<Gen
     configured.iter().filter(is_usable).cloned().chain(own).collect()
 }
 
-/// Returns the fully qualified names of the devices in `share`. Missing devices are kept so that the
-/// container fails to start.
+/// Returns the fully qualified names of the devices allocated to a task. `share` lists the task's allocated
+/// resources. A device is included even if it is missing from this node. The container then fails to start
+/// instead of running without the device.
 pub fn devices(share: &[GenericResource], devices: &[DeviceView]) -> Vec<String> {
     let name = |one: &GenericResource| match one.name() {
         Some(whole) if DeviceRequest::is_name(whole) => Some(whole.to_owned()),
@@ -61,8 +68,8 @@ pub fn devices(share: &[GenericResource], devices: &[DeviceView]) -> Vec<String>
     share.iter().filter_map(name).collect()
 }
 
-/// Returns Docker's `DOCKER_RESOURCE_*` variables for `share`. Devices use the vendor's own ID, which scripts
-/// pass to `CUDA_VISIBLE_DEVICES`.
+/// Returns Docker's `DOCKER_RESOURCE_*` environment variables for the allocated resources in `share`. A
+/// device is listed by its vendor-assigned ID, because scripts copy the value into `CUDA_VISIBLE_DEVICES`.
 pub fn environment(share: &[GenericResource]) -> Vec<String> {
     let mut kinds: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for one in share.iter().filter(|one| !gantry_model::qos_class::is_link(one.kind())) {

@@ -26,16 +26,18 @@ use gantry_model::task::Task;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Mount point of the slot directory inside containers.
+/// Path at which containers mount the slot directory, the tmpfs shared by a slot's old and new containers.
 const MOUNT_PATH: &str = "/run/handover";
 /// Environment variable holding the path of the task's handover directory.
 const ENV_VAR: &str = "GANTRY_HANDOVER";
-/// Container label holding the name of the slot directory's volume. The volume has the same label key.
+/// Label that holds the name of the volume backing the slot directory. The same key is set on the volume and
+/// on its containers.
 const LABEL_DIR: &str = "gantry.task.folder";
-/// Container label holding the handover trigger. It is stored per container because the next version may use
-/// a different one.
+/// Container label that specifies how to trigger the process to hand over its state. It is stored per
+/// container because the next version of the service may use a different trigger.
 const LABEL_ASK: &str = "gantry.task.ask";
-/// Polling interval for the handover directory. It adds no downtime unless a process has failed.
+/// Interval at which the daemon polls the handover directory. The interval adds to the service's downtime
+/// only if the old or new process fails.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Adds the task's shared sandbox and slot directory, if any, to the container spec.
@@ -77,7 +79,8 @@ fn label<'v>(view: &'v ContainerView, key: &str) -> Option<&'v str> {
     view.spec.program.labels.get(key).map(String::as_str)
 }
 
-/// Returns the directory for the handover to a container, or `None` if it does not use handovers.
+/// Returns the directory through which the container receives its predecessor's state, or `None` if the
+/// container does not use handovers.
 fn dir_of(engine: &Engine, view: &ContainerView) -> Option<HandoverDir> {
     let volume = engine.volumes.get(label(view, LABEL_DIR)?).ok()?;
     Some(HandoverDir::new(volume.mountpoint, label(view, LABEL_TASK_ID)?))
@@ -95,14 +98,16 @@ fn older_containers(engine: &Engine, own: &ContainerView) -> Vec<ContainerView> 
     engine.containers.list().into_iter().filter(is_elder).collect()
 }
 
-/// Returns the container that holds the state, aborting pending handovers to superseded containers.
+/// Searches the older containers in the same slot and returns the container that holds the process state. If
+/// an examined container is still waiting to receive the state, aborts that container's handover.
 fn predecessor(engine: &Engine, own: &ContainerView) -> Option<ContainerView> {
     let has_state =
         |view: &ContainerView| dir_of(engine, view).is_some_and(|dir| dir.give_up() != Outcome::Kept);
     older_containers(engine, own).into_iter().find(has_state)
 }
 
-/// Creates the handover directory before a container starts, which signals that it has a predecessor.
+/// Creates the handover directory before a container starts. The directory's existence tells the new process
+/// that it has a predecessor.
 pub(crate) async fn announce(engine: &Engine, own: &ContainerView) -> Result<(), TaskError> {
     let Some(dir) = dir_of(engine, own).filter(|_| own.state.status == ContainerStatus::Created) else {
         return Ok(());
@@ -116,8 +121,8 @@ pub(crate) async fn announce(engine: &Engine, own: &ContainerView) -> Result<(),
     Ok(begun?.map_err(Failure::BeginHandover)?)
 }
 
-/// Drives a started container's handover and returns whether it took over a predecessor's state. On error,
-/// the predecessor keeps the state.
+/// Runs the handover to `own`, a container that has just started. Returns whether `own` took over the state
+/// of a predecessor. If the handover fails, the predecessor keeps the state.
 pub(crate) async fn supervise(
     engine: &Engine,
     own: &ContainerView,
@@ -136,7 +141,7 @@ pub(crate) async fn supervise(
     }
 }
 
-/// A handover in progress. Its methods return the reason to abort as their error.
+/// A handover in progress. If any method fails, the handover is aborted with that error as the reason.
 struct PendingHandover<'a> {
     engine: &'a Engine,
     own: &'a ContainerView,
@@ -160,8 +165,8 @@ impl PendingHandover<'_> {
         tokio::time::timeout(timeout, exchange).await.map_err(|_| self.too_slow(timeout))?
     }
 
-    /// Resumes a handover whose old process exited while the daemon was down, provided that it left its
-    /// state.
+    /// Resumes a handover whose old process exited while the daemon was down. Fails if the old process had
+    /// not finished sending its state.
     async fn alone(&self, timeout: Duration) -> Result<(), HandoverError> {
         if !self.dir.has(Marker::Done) {
             return Err(HandoverError::OldEnded);
@@ -176,7 +181,8 @@ impl PendingHandover<'_> {
         }
     }
 
-    /// Waits until the handover has an outcome or `mark` appears.
+    /// Waits until the handover has an outcome or the marker file `mark` exists. Fails if either process
+    /// exits prematurely.
     async fn until(&self, old: Option<&ContainerView>, mark: Option<Marker>) -> Result<(), HandoverError> {
         let now = |view: &ContainerView| self.engine.containers.get(view.id.as_str()).ok();
         while self.dir.outcome().is_none() && !mark.is_some_and(|mark| self.dir.has(mark)) {
@@ -219,8 +225,8 @@ impl PendingHandover<'_> {
     }
 }
 
-/// Finalizes the handover to a container that is about to stop. If it took the state, also stops its
-/// predecessors, which the managers would otherwise consider to be serving.
+/// Ends the handover to `own`, a container that is about to stop. If `own` has already taken over the state,
+/// also stops its predecessors so that the managers do not count them as still serving.
 pub(crate) async fn withdraw(engine: &Engine, own: &ContainerView) {
     if dir_of(engine, own).map(|dir| dir.give_up()) != Some(Outcome::Taken) {
         return;
@@ -232,7 +238,7 @@ pub(crate) async fn withdraw(engine: &Engine, own: &ContainerView) {
             tracing::warn!(
                 container = old.id.short(),
                 error = error.full_message(),
-                "failed to stop a container that has handed over its state"
+                "failed to stop the old container after the old container handed over its state"
             );
         }
     }

@@ -174,8 +174,8 @@ struct OwnNetworks {
 }
 
 impl OwnNetworks {
-    /// Creates any of the task's networks that failed to be created earlier. Their config network may exist
-    /// by now.
+    /// Retries creating any network that the task needs and that could not be created earlier. For example, a
+    /// retry succeeds if the network depends on a config-only network that was missing and now exists.
     async fn ensure(&self, task: &Task) -> Result<(), TaskError> {
         let joins = |network: &&Network| task.networks_attachments.iter().any(|a| a.network_id == network.id);
         let needed: Vec<Network> = {

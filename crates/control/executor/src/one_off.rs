@@ -25,8 +25,9 @@ pub struct OneOffData {
 }
 
 impl OneOffData {
-    /// Resolves the service's secret and config references and fills in their IDs. Missing ones are reported
-    /// later, when the container request is built.
+    /// Looks up the secrets and configs that `service` references, and writes their IDs into the references.
+    /// A missing secret or config is skipped here. The error is reported later, when the container's create
+    /// request is built.
     pub fn resolve(state: &State, service: &mut ServiceSpec) -> Self {
         let mut data = Self::default();
         let Some(container) = &mut service.task_template.container_spec else { return data };
@@ -46,7 +47,8 @@ impl OneOffData {
     }
 }
 
-/// Builds the create request. Settings in `asked` override the service spec, and the service need not exist.
+/// Builds the create request for a one-off container. Settings in `asked` override the settings in the
+/// `service` spec. The service does not have to exist in the cluster.
 pub fn request(
     service: ServiceSpec,
     asked: CreateRequest,

@@ -48,7 +48,8 @@ impl Candidate {
     }
 }
 
-/// Checks that a referenced container exists and that any namespaces requested from it can be joined.
+/// Checks that the container `name` exists. If `spec` shares namespaces with that container, also checks that
+/// those namespaces can be joined.
 fn check_shared(engine: &Engine, spec: &Spec, name: &str) -> Result<(), TaskError> {
     let refuse = |reason| Err(Failure::Shared { name: name.to_owned(), reason }.into());
     let Ok(other) = engine.containers.get(name) else {
@@ -67,8 +68,8 @@ fn check_shared(engine: &Engine, spec: &Spec, name: &str) -> Result<(), TaskErro
     }
 }
 
-/// Checks that the container name is free or held by a task of the same application, which may be about to
-/// release it.
+/// Checks that the container name is available. A name held by a task of the same application counts as
+/// available, because that task may be about to release it.
 fn check_name(engine: &Engine, request: &CreateRequest) -> Result<(), TaskError> {
     let name = request.name.as_deref().unwrap_or_default();
     let holder = engine.containers.get(name).ok().filter(|view| view.name == name);
@@ -82,8 +83,8 @@ fn check_name(engine: &Engine, request: &CreateRequest) -> Result<(), TaskError>
     }
 }
 
-/// Checks that no host process or standalone container uses a published port. The managers track ports used
-/// by tasks.
+/// Checks that no host process or standalone container uses one of the published ports. Ports used by tasks
+/// are not checked here, because the managers track them.
 fn check_ports(engine: &Engine, networks: &Networks, spec: &Spec) -> Result<(), TaskError> {
     if spec.published.is_empty() {
         return Ok(());

@@ -40,7 +40,7 @@ pub enum PullError {
     #[error(transparent)]
     Manager(#[from] gantry_cluster::Error),
     /// The archive from the manager did not contain the requested image.
-    #[error("the manager sent a different image")]
+    #[error("the archive sent by the manager does not contain the requested image")]
     OtherImage,
     /// Loading was interrupted by daemon shutdown.
     #[error("failed to load the image")]
@@ -72,15 +72,15 @@ impl Puller {
         &self.registries
     }
 
-    /// Looks up a local image and marks it as used, so that it is not garbage collected before its container
-    /// exists.
+    /// Looks up a local image and marks the image as recently used. The mark prevents garbage collection from
+    /// removing the image before the task's container is created.
     fn in_use(&self, name: &str) -> Option<Image> {
         self.images.record_image_use(&self.images.resolve(name).ok()?, Timestamp::now());
         self.images.get(name).ok()
     }
 
-    /// Ensures that an image not in any registry is available locally, calling `fetch` for an archive from
-    /// another node if needed.
+    /// Ensures that image `id`, which is not in any registry, is available locally. If it is missing, calls
+    /// `fetch` to download it from another node.
     ///
     /// # Errors
     ///
@@ -135,8 +135,8 @@ impl Puller {
         self.images.save_as(&[found], &name.into_iter().collect::<Vec<_>>(), known).map_err(PullError::from)
     }
 
-    /// Ensures that a task's image is available locally. [`PullPolicy::Always`] also refreshes the tag,
-    /// falling back to the local image if the pull fails.
+    /// Ensures that a task's image is available locally. With [`PullPolicy::Always`], pulls the tag even if a
+    /// local image exists. If that pull fails, uses the local image.
     ///
     /// # Errors
     ///
@@ -183,8 +183,8 @@ impl Puller {
     }
 }
 
-/// Returns whether `auth` is for the image's registry. A service keeps its old credentials when its image
-/// moves to another registry, and they must not leak to the new one.
+/// Returns whether `auth` is for the image's registry. A service keeps its old credentials when it switches
+/// to an image in another registry, and those credentials must not be sent to the new registry.
 fn is_for(auth: &AuthConfig, reference: &Reference) -> bool {
     match registry_at(&auth.serveraddress) {
         // Clients other than the Docker CLI omit the address.

@@ -1,8 +1,9 @@
-//! Controller for a task that triggers a run in a resident job's warm container, the *host*.
+//! Controller for one attempt of a resident job. The attempt does not start a container. Instead, it sends a
+//! call to the job's long-running *host container*.
 //!
-//! The host's output during the call becomes the attempt's log. If a call is abandoned, the host is stopped
-//! and replaced by its service. Otherwise the work would overlap with the next call, which would receive the
-//! wrong result.
+//! The host container's output during the call becomes the attempt's log. If a call is abandoned, the
+//! controller stops the host container, and the service starts a replacement. Without the stop, the abandoned
+//! work would overlap with the next call, and the next call would receive the wrong result.
 
 use crate::failure::Failure;
 use crate::find;
@@ -29,14 +30,16 @@ use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream};
 
-/// Marker that completes a call when it ends a stdout line, followed by the exit code.
+/// Marker that the job's process prints to stdout when a call is complete. The marker must be followed by the
+/// exit code and then by the end of the line.
 const EXIT_MARKER: &str = "gantry:exit ";
-/// Idle timeout and overall cutoff for collecting output after the result, needed because stdout and stderr
-/// can arrive out of order.
+/// Timeouts for reading output that arrives after a call's result, as `(idle timeout, total timeout)`. Output
+/// can arrive late because stdout and stderr are not ordered relative to each other.
 const OUTPUT_DRAIN_TIMEOUTS: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
-/// Bytes carried over between chunks of a long line, because the exit marker may span two chunks.
+/// Number of bytes to keep from the previous chunk when a long line arrives in chunks. The overlap makes it
+/// possible to find an exit marker that is split across two chunks.
 const MARKER_OVERLAP_BYTES: usize = 40;
-/// How long to retry connecting to a host that has just started.
+/// How long to retry connecting to a host container that has just started.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum bytes of output kept per call. The host's own log has the full output.
@@ -49,7 +52,7 @@ enum Stage {
     Idle,
     /// The call was sent and is awaiting its result.
     Open,
-    /// The call was sent by a previous daemon.
+    /// The call was sent before the daemon restarted.
     Inherited,
     /// The call failed for a reason outside the job's process.
     Interrupted,
@@ -141,17 +144,20 @@ impl CallController {
             }
         }
         output.keep(LogLine { stream: StdStream::Stdout, time: Timestamp::now(), bytes: carried }).await;
-        Err(io::Error::other(format!("it exited without printing a line such as \"{EXIT_MARKER}0\"")))
+        Err(io::Error::other(format!(
+            "the process exited without reporting the result of the run. To report the result, the process \
+             must print a line such as \"{EXIT_MARKER}0\""
+        )))
     }
 }
 
-/// Returns the offset of the exit marker in `line` and its exit code.
+/// If `line` ends with an exit marker and an exit code, returns the marker's byte offset and the exit code.
 fn end_of(line: &[u8]) -> Option<(usize, i64)> {
     let place = line.windows(EXIT_MARKER.len()).rposition(|bytes| bytes == EXIT_MARKER.as_bytes())?;
     Some((place, str::from_utf8(&line[place + EXIT_MARKER.len()..]).ok()?.trim().parse().ok()?))
 }
 
-/// Copies the host's output to the attempt's log.
+/// Copies the host container's output to the attempt's log.
 struct Output {
     lines: ResultStream<LogLine>,
     writer: Writer,
@@ -186,7 +192,7 @@ impl Output {
         }
     }
 
-    /// Returns the next line, flushing the log first if it has to wait.
+    /// Returns the next output line. If no line is available yet, flushes the log before waiting.
     async fn next(&mut self) -> Option<LogLine> {
         if let Some(line) = self.lines.next().now_or_never() {
             return line?.ok();

@@ -42,8 +42,8 @@ impl RunLogs {
         Ok(Writer(BufWriter::new(File::create(path).await?)))
     }
 
-    /// Saves a run container's output before it is removed. Errors are only logged, so that a full disk does
-    /// not block the removal.
+    /// Saves the output of a job run's container before the container is removed. Errors are only logged, so
+    /// that a full disk does not block the removal.
     pub(crate) async fn keep(&self, engine: &Engine, view: &ContainerView) {
         let label = |key| view.spec.program.labels.get(key);
         // Validate the labels, which any user can set.
@@ -90,7 +90,7 @@ impl RunLogs {
     pub(crate) fn forget(&self, runs: &BTreeSet<RunId>) {
         for (_, path) in self.files().filter(|(run, _)| runs.contains(run)) {
             if let Err(error) = std::fs::remove_file(&path) {
-                tracing::warn!(path = %path.display(), %error, "failed to remove the log of a pruned run");
+                tracing::warn!(path = %path.display(), %error, "failed to remove the log of a pruned job run");
             }
         }
     }

@@ -29,34 +29,38 @@ use tokio_util::sync::CancellationToken;
 /// Name of the stream service that the source provides to the target.
 pub(crate) const STREAM_SERVICE: &str = "volume-move";
 
-/// How long the source waits for each of: the request, the assignment that authorizes it, and the volume to
-/// be unmounted.
+/// Timeout for each wait on the source node. The source waits for the target's request, for the assignment
+/// that authorizes the request, and for the volume to be unmounted.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 const UNMOUNT_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Maximum attempts at a pass whose stream breaks. The final pass gets fewer because the services are
-/// stopped.
+/// Maximum number of attempts at a copy pass when the connection keeps breaking. The final pass gets fewer
+/// attempts because the services are stopped during it.
 const MAX_ATTEMPTS: u32 = 30;
 const MAX_FINAL_ATTEMPTS: u32 = 5;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Pass duration below which the services are stopped for the final pass.
+/// Once a copy pass takes less than this, the services are stopped and the final pass begins.
 const SHORT_PASS: Duration = Duration::from_millis(500);
-/// Shortest interval between progress reports. Each costs a replicated log entry, so long moves report less
-/// often.
+/// Minimum interval between progress reports. Each report adds an entry to the replicated log, so the
+/// interval increases during a long move.
 const MIN_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
 enum MoveError {
-    #[error("no active move authorizes sending volume {0} to the requesting node")]
+    #[error("cannot send volume {0} because there is no active move of this volume to the requesting node")]
     NotAllowed(String),
     #[error(
-        "container {container} uses volume {volume} and is not part of a service: remove it first with \
-         `gantry --node NODE rm {container}`, where NODE is the node that has the volume"
+        "container {container} uses volume {volume} and is not part of a service. Before you move the \
+         volume, remove the container with `gantry --node NODE rm {container}`. Replace NODE with the node \
+         that has the volume"
     )]
     PlainContainer { volume: String, container: String },
     #[error("the source node rejected the transfer: {0}")]
     Refused(String),
-    #[error("the target node's daemon restarted while the services were stopped; run the move again")]
+    #[error(
+        "the target node's daemon restarted after the services had been stopped for the volume move. Run \
+         the move again"
+    )]
     Restarted,
     #[error("failed to copy volume {volume}")]
     Copy { volume: String, source: TransferError },
@@ -96,7 +100,8 @@ impl VolumeMoves {
         Self { engine, puller, active: watch::Sender::default() }
     }
 
-    /// Reconciles directories and fences with the assigned moves. Data is copied in the background.
+    /// Applies the volume moves assigned to this node. Updates the staging directories and the set of volumes
+    /// that must not be mounted, and copies data in the background.
     pub async fn follow(&self, moves: &[MoveAssignment], client: &MoveClient) -> Result<(), TaskError> {
         let before = self.active.borrow().clone();
         for (id, old) in &before {
@@ -192,7 +197,8 @@ impl VolumeMoves {
         Ok(gantry_task::spawn_blocking(move || export.send(stream)).await??)
     }
 
-    /// Opens a volume for export if `peer` is the assigned target of its move.
+    /// Opens a volume so that its data can be sent to `peer`. Fails unless the managers have assigned a move
+    /// of that volume to `peer`.
     async fn open(
         &self,
         peer: &NodeId,
@@ -224,7 +230,8 @@ impl VolumeMoves {
         Ok((export, cancel))
     }
 
-    /// Returns the name of a standalone container that mounts `volume` and would not move with it.
+    /// Returns the name of a standalone container that mounts `volume`. Such a container would be left behind
+    /// when the volume moves.
     fn plain_container(&self, volume: &str) -> Option<String> {
         let is_plain_user = |view: &ContainerView| {
             let labels = &view.spec.program.labels;

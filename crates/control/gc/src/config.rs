@@ -5,7 +5,8 @@ use std::time::Duration;
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// Resources that cannot be restored and are therefore collected only if the operator opts in.
+/// Kinds of resources that cannot be recovered after removal. Garbage collection removes these resources only
+/// if the operator opts in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExtraTarget {
     /// Stopped containers that are named or long-lived.
@@ -16,8 +17,8 @@ pub enum ExtraTarget {
     Volumes,
 }
 
-/// Garbage collection policy. Thresholds are percentages of the disk size, and an age of `None` disables
-/// removal by age.
+/// Garbage collection policy. Thresholds are percentages of the disk size. Setting a maximum age to `None`
+/// disables age-based removal for that kind of resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GcSettings {
     /// Whether garbage collection runs automatically.
@@ -26,13 +27,15 @@ pub struct GcSettings {
     pub high: u64,
     /// Low watermark: the disk usage at which reclaiming stops.
     pub low: u64,
-    /// Percentage of unreclaimable data above which the daemon warns.
+    /// Warning threshold: the percentage of the disk that unreclaimable data may occupy.
     pub warn: u64,
     /// Interval between runs when there is no disk pressure.
     pub interval: Duration,
-    /// Minimum idle time before disk pressure can evict a resource that can be pulled or rebuilt.
+    /// How long a resource must be unused before it may be removed to relieve disk pressure. Applies to
+    /// resources that can be pulled or built again.
     pub min_age: Duration,
-    /// Minimum idle time before disk pressure can evict a resource that exists only on this node.
+    /// How long a resource must be unused before it may be removed to relieve disk pressure. Applies to
+    /// resources that exist only on this node.
     pub scratch_min_age: Duration,
     /// Idle time after which images are removed.
     pub image_age: Option<Duration>,

@@ -18,14 +18,16 @@ use std::collections::BTreeMap;
 const SHORT_LIVED_THRESHOLD: SignedDuration = SignedDuration::from_hours(24);
 /// Label that protects a resource regardless of the settings.
 const LABEL_KEEP: &str = "gantry.keep";
-/// Labels that mark a container as managed by another component, each with the reason to report.
+/// Labels that show that another component manages a container. Each label is paired with the message that
+/// explains why the container is kept.
 const OWNER_LABELS: [(&str, &str); 3] = [
     (LABEL_TASK_ID, "it belongs to a service"),
     (gantry_executor::LABEL_FUNCTION_HOST, "it belongs to a service"),
     (LABEL_PROJECT, "it belongs to a Compose project"),
 ];
 
-/// Returns `Kept` with the first reason that applies, or `worth` if none does.
+/// Checks a list of (condition, reason) pairs for keeping a resource. If any condition is true, returns
+/// `Kept` with the first matching reason. If no condition is true, returns the default cost `worth`.
 fn unless<const N: usize>(reasons: [(bool, &str); N], worth: EvictionCost) -> EvictionCost {
     reasons
         .into_iter()
@@ -97,10 +99,13 @@ pub fn volume(stock: &VolumeGcInfo, contents: Contents, settings: &Settings) -> 
         Contents::Files(_) => {
             let reasons = [
                 // Without a release time, the idle time is unknown.
-                (released.is_none(), "it has files and its last use is unknown"),
+                (
+                    released.is_none(),
+                    "the volume contains files, and the time when the volume was last used is unknown",
+                ),
                 (
                     is_careful && released.is_some_and(|released| has_served(created, released)),
-                    "it has files and was in use for more than a day",
+                    "it contains files and was in use for more than a day",
                 ),
             ];
             unless(reasons, EvictionCost::Data)
@@ -116,7 +121,11 @@ pub fn image(stocked: &ImageUsage, settings: &Settings) -> EvictionCost {
     let reasons = [
         (stocked.is_busy, "in use by a build, pull or push"),
         (stocked.is_sibling, "it is a platform variant of another image"),
-        (is_careful && !image.is_dangling(), "its tag is not known to exist in a registry"),
+        (
+            is_careful && !image.is_dangling(),
+            "the image's tag is not known to exist in a registry, so pulling the image again may be \
+             impossible",
+        ),
         (is_careful && image.record.parent.is_some(), "it was committed from a container"),
     ];
     let labels = image.config.config.as_ref().and_then(|config| config.labels.as_ref());

@@ -22,7 +22,8 @@ pub enum Sizes {
     OfAll,
 }
 
-/// Resource state at scan time, by ID. Removal verifies that it has not changed.
+/// The state of each resource at the time of the scan, by ID. A resource is removed only if its state has not
+/// changed since.
 #[derive(Debug, Default)]
 pub struct Observations {
     pub containers: HashMap<String, ContainerView>,
@@ -89,7 +90,11 @@ async fn volume(
         dir.is_some_and(|dir| bound.iter().any(|path| path.starts_with(&dir)))
     };
     let kept = kept.or_else(|| {
-        is_bound().then(|| EvictionCost::Kept("its path is mounted by a container or volume".to_owned()))
+        is_bound().then(|| {
+            EvictionCost::Kept(
+                "the volume's directory is mounted by a container or by another volume".to_owned(),
+            )
+        })
     });
     let contents = match (&kept, sizes) {
         (Some(_), Sizes::OfCandidates) => Contents::Elsewhere,
@@ -113,7 +118,8 @@ fn image(stocked: ImageUsage, settings: &Settings, seen: &mut Observations) -> R
     Resource { parts, containers, ..thing }
 }
 
-/// Converts a build cache record. Returns `None` for a step created after the image store was scanned.
+/// Converts a build cache record to a [`Resource`]. Returns `None` if its build step was created after the
+/// image store was scanned.
 fn cached(
     kept: CacheRecord,
     steps: &mut HashMap<Digest, StepUsage>,
@@ -132,7 +138,8 @@ fn cached(
     Some(Resource { size, parts, ..resource(Kind::BuildCache, kept.id, kept.description, worth, kept.used) })
 }
 
-/// Protects the images and volumes that services need. If no manager responds, all of them are protected.
+/// Protects the images and volumes that services need. If no manager responds, protects every image and
+/// volume.
 async fn keep_for_services(gc: &Collector, resources: &mut [Resource], seen: &Observations) {
     let names = |resource: &Resource| -> Vec<String> {
         seen.images

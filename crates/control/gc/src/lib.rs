@@ -52,13 +52,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum time that a pull waits for free space before proceeding anyway.
 const PULL_WAIT_TIMEOUT: Duration = Duration::from_secs(120);
-/// Reduced minimum age for images and build steps when a pull would otherwise fail. Matches the kubelet
-/// default.
+/// Minimum idle time that applies when a pull is about to run out of disk space. Images and build steps that
+/// have been unused for this long may then be evicted. The value matches the kubelet's default.
 const MIN_AGE: Duration = Duration::from_secs(120);
-/// A pull is expected to fail if it would leave less free space than this or 2% of the disk, whichever is
-/// smaller.
+/// If a pull would leave fewer free bytes than this, the collector assumes that the pull will fail. On small
+/// disks, the threshold is 2% of the disk size instead.
 const MIN_FREE_BYTES: u64 = 256 << 20;
-/// Retention for data from interrupted pulls when there is no disk pressure.
+/// How long data from interrupted pulls is kept when there is no disk pressure.
 const LEFTOVER_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// An error that aborts a garbage collection run.
@@ -166,8 +166,8 @@ fn measure(gc: &Collector) -> Result<Disk, GcError> {
     Disk::usable(root).ok_or_else(|| GcError::Disk(root.clone()))
 }
 
-/// Reads disk usage after background deletions finish. Reading earlier would cause more to be collected than
-/// necessary.
+/// Waits for background deletions to finish and then reads the disk usage. An earlier reading would include
+/// data that is being deleted, so the collector would remove more than necessary.
 async fn measure_settled(gc: &Collector) -> Result<Disk, GcError> {
     let (images, engine) = (Arc::clone(&gc.node.images), gc.node.engine.clone());
     blocking(move || {
@@ -178,8 +178,9 @@ async fn measure_settled(gc: &Collector) -> Result<Disk, GcError> {
     measure(gc)
 }
 
-/// Returns the watermark-based target, including space for pulls in progress. Pulls are ignored if the size
-/// reported by the registry could never fit.
+/// Returns a target that frees enough space to satisfy the disk usage watermarks. Bytes that running pulls
+/// have yet to write count as already used. If those bytes exceed twice the disk size, they are ignored
+/// because the pulls cannot succeed.
 pub fn watermarks(gc: &Collector) -> ReclaimTarget {
     let size = measure(gc).map_or(0, |disk| disk.size);
     ReclaimTarget::Watermarks(
@@ -261,8 +262,8 @@ pub async fn watch(gc: Arc<Collector>, stop: CancellationToken) {
     }
 }
 
-/// Runs garbage collection and logs any error. Returns whether anything was removed or there is already
-/// enough free space.
+/// Runs garbage collection and logs any error. Returns `true` if the run removed something or if there is
+/// already enough free space.
 async fn collect_in_background(gc: &Collector, settings: &Settings) -> bool {
     match run(gc, watermarks(gc), settings, Sizes::OfCandidates).await {
         Ok(Report { disk, verdicts }) => {
@@ -284,7 +285,7 @@ pub fn warning(gc: &Collector) -> Option<String> {
     let staying = disk.used().saturating_sub(reclaimable);
     (staying > disk.share(settings.warn)).then(|| {
         format!(
-            "The disk containing {} is filling up: {}% is in use and cannot be reclaimed, {} free",
+            "The disk containing {} is filling up: {}% is used by data that cannot be reclaimed ({} free)",
             gc.node.data_root.display(),
             staying / (disk.size / 100).max(1),
             human_size(disk.free)
@@ -310,8 +311,9 @@ impl SpaceReclaimer for PullReclaimer {
     }
 }
 
-/// Returns the free space that a pull must leave to proceed without waiting: a third of the capacity above
-/// the high watermark.
+/// Returns how many bytes should remain free after a pull. If a pull would leave less, the pull first waits
+/// for garbage collection. The result is a third of the disk space above the high watermark, or
+/// `min_free_bytes` if that is larger.
 fn reserve(disk: Disk, settings: &Settings) -> u64 {
     (disk.share(100 - settings.high) / 3).max(min_free_bytes(disk, settings))
 }

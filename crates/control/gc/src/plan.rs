@@ -1,8 +1,10 @@
-//! Pure logic that decides which resources to remove.
+//! Decides which resources to remove. Performs no I/O.
 //!
-//! Three rules apply in order: maximum age, build cache size, and disk pressure. Under disk pressure, all
-//! kinds share one least-recently-used queue. Otherwise abandoned containers would pin their images, and
-//! images in daily use would be evicted instead.
+//! The maximum age is enforced first, then the build cache size, and finally the disk usage limit. Under disk
+//! pressure, the least recently used resource is removed first, regardless of its kind.
+//!
+//! Handling each kind separately would remove the wrong images. Abandoned containers would keep their old
+//! images from being removed, so images in daily use would be evicted instead.
 
 use crate::config::GcSettings as Settings;
 use gantry_images::eviction::Part;
@@ -55,7 +57,8 @@ pub enum EvictionCost {
     Replaceable,
     /// Exists only on this node, but appears to be temporary.
     Scratch,
-    /// Appears to be temporary, but holds container data. Removed by age, never under disk pressure.
+    /// The resource appears to be temporary but holds container data. The resource is removed only after it
+    /// exceeds its maximum age. Disk pressure never causes its removal.
     Data,
     /// Must be kept, for the given reason.
     Kept(String),
@@ -124,15 +127,16 @@ pub struct Verdict {
     pub resource: Resource,
     /// Whether the resource is removed or kept.
     pub fate: Disposition,
-    /// Bytes freed by removing the resource after all preceding ones. A shared layer counts only toward its
-    /// last owner.
+    /// Bytes freed by removing this resource, assuming that the resources listed before it are removed first.
+    /// A shared layer counts only toward the last resource that uses it.
     pub bytes: u64,
 }
 
 /// The amount of disk space to reclaim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReclaimTarget {
-    /// Enough to satisfy the watermarks, counting this many bytes of pending pulls as already written.
+    /// Free enough space to satisfy the disk usage watermarks. The field is the number of bytes that running
+    /// pulls have yet to write. Those bytes count as already used.
     Watermarks(u64),
     /// Everything that is eligible for removal.
     Everything,
@@ -147,8 +151,11 @@ impl ReclaimTarget {
     }
 }
 
-/// Returns a verdict for every resource: first those to remove, in removal order, then those eligible for
-/// removal, then those to keep.
+/// Returns a verdict for every resource. The list is ordered as follows:
+///
+/// 1. Resources to remove now, in removal order.
+/// 2. Resources that could be removed if more space were needed.
+/// 3. Resources that must be kept.
 pub fn decide(
     mut resources: Vec<Resource>,
     disk: Disk,
@@ -181,8 +188,8 @@ pub fn decide(
     verdicts
 }
 
-/// Decides on each resource by eviction cost and age. An image inherits its containers' last use and is never
-/// removed before them.
+/// Decides whether to remove each resource, based on its eviction cost and age. Using a container counts as
+/// using its image, and an image is never removed before its containers.
 fn each_by_itself(resources: &mut [Resource], settings: &Settings, now: Timestamp) -> Vec<Disposition> {
     let containers: HashMap<String, (Timestamp, Disposition)> = resources
         .iter()

@@ -14,7 +14,7 @@ use jiff::SignedDuration;
 use std::error::Error;
 use std::sync::Arc;
 
-/// Removes the selected resources. If one is in use again or cannot be removed, its verdict changes to
+/// Removes the selected resources. If a resource is in use again or cannot be removed, its verdict changes to
 /// `Stays`.
 pub async fn execute(gc: &Collector, verdicts: &mut [Verdict], seen: &Observations) {
     release_volumes(gc, verdicts).await;

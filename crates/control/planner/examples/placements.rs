@@ -19,7 +19,8 @@ use jiff::{SignedDuration, Timestamp};
 use std::ops::{AddAssign, Sub};
 use std::time::{Duration, Instant};
 
-/// A scenario's name and a function from node and task counts to the services to create.
+/// A benchmark scenario, consisting of a name and a function. The function takes the node count and the task
+/// count, and returns the services to create.
 type Scenario = (&'static str, fn(u64, u64) -> Vec<ServiceSpec>);
 
 const SCENARIOS: [Scenario; 6] = [
@@ -123,7 +124,7 @@ fn spread_over(labels: &[&str]) -> Vec<PlacementPreference> {
     labels.iter().map(over).collect()
 }
 
-/// Builds services of which half have a constraint and a tenth are spread over zones.
+/// Builds a mix of services: half have a placement constraint, and a tenth are spread across zones.
 fn mixed(_: u64, tasks: u64) -> Vec<ServiceSpec> {
     let service = |number: u64| {
         let mut spec = replicated(number, 100);

@@ -56,8 +56,8 @@ pub struct PlaceOrder {
     pub failures: u32,
 }
 
-/// Reconciles the [`Certificate`] resources with `hosts` and `stored`. Returns the changes and the orders
-/// that are due.
+/// Updates the [`Certificate`] resources to match the hostnames in `hosts` and the existing certificates in
+/// `stored`. Returns the store changes and the ACME orders to place now.
 pub fn decide(
     state: &State,
     hosts: &[String],

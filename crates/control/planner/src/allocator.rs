@@ -19,14 +19,15 @@ use gantry_model::task::{Task, TaskState};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Returns whether `target` is a node-local network: a predefined one or `node/NAME`. The cluster does not
-/// track these networks or assign addresses in them.
+/// Returns whether `target` names a node-local network. These are `host`, `none`, `bridge` and names of the
+/// form `node/NAME`. The cluster neither tracks node-local networks nor assigns their addresses.
 pub fn is_of_node(target: &str) -> bool {
     matches!(target, "host" | "none" | "bridge")
         || target.starts_with(NetworkAttachmentConfig::NODE_LOCAL_PREFIX)
 }
 
-/// Returns whether a task was allocated before its service needed an `ingress` address.
+/// Returns whether a task is missing the `ingress` address that its service requires. This happens if the
+/// task was allocated before the service needed such an address.
 pub fn lacks_ingress_address(state: &State, service: &Service, task: &Task) -> bool {
     let Some(ingress) = state.ingress_network() else { return false };
     task.status.state > TaskState::New
@@ -57,7 +58,9 @@ pub fn targets(service: &Service) -> &[NetworkAttachmentConfig] {
     if template.is_empty() { service.spec.networks.as_deref().unwrap_or_default() } else { template }
 }
 
-/// Returns the networks that a task joins. The task's template may be older than the service's.
+/// Returns the networks that a task joins. Uses the task's own template, which may be older than the
+/// service's current spec. If the template lists no networks, uses the top-level networks of the service
+/// spec.
 pub fn joined_by<'t>(service: Option<&'t Service>, task: &'t Task) -> &'t [NetworkAttachmentConfig] {
     match service {
         Some(service) if task.spec.networks.is_empty() => {
@@ -77,8 +80,9 @@ pub fn is_reached_by_nodes(spec: &ServiceSpec) -> bool {
     spec.ports().iter().any(|port| port.publish_mode == PublishMode::Ingress) || uses_http_ingress(spec)
 }
 
-/// Returns whether a service's tasks need an address on the ingress network. A node can reach a container
-/// through any network that provides its default gateway, so only tasks without one do.
+/// Returns whether a service's tasks need an address on the ingress network. The address is needed only if
+/// nodes forward traffic to the service. If the service joins an overlay network that is not internal, nodes
+/// forward over that network and no ingress address is needed.
 pub fn needs_ingress_address(state: &State, service: &Service) -> bool {
     let reachable = |config: &NetworkAttachmentConfig| {
         network_of(state, &config.target)

@@ -6,7 +6,7 @@ use gantry_model::service::TaskSpec;
 use gantry_model::size;
 use std::ops::{Add, AddAssign, Index, Mul, Sub};
 
-/// A resource that a quota can limit, in addition to the service count.
+/// A measurable resource that a quota can limit. The quota on the number of services is tracked separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource {
     /// CPU, in billionths of a core.
@@ -36,8 +36,8 @@ impl Resource {
         format!("{}{name}", number.trim_end_matches('0').trim_end_matches('.'))
     }
 
-    /// Returns the option that `spec` must set to cap its use of this resource, or `None` if it is already
-    /// capped.
+    /// If `spec` does not limit its use of this resource, returns the option that would set a limit, such as
+    /// `--limit-cpu`. If `spec` already has a limit, returns `None`.
     pub fn missing_limit(self, spec: &TaskSpec) -> Option<String> {
         let limits = spec.resources.limits.as_ref();
         match self {
@@ -52,7 +52,8 @@ impl Resource {
     }
 }
 
-/// An amount of each resource. Uses 128 bits because sums of client-supplied values can overflow 64.
+/// An amount of each resource. Uses 128-bit integers because sums of client-supplied values can overflow 64
+/// bits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Amounts([i128; 3]);
 
@@ -77,8 +78,9 @@ impl Amounts {
         spec.reserved().map_or_else(Self::default, |has| Self::new(has.nano_cpus, has.memory_bytes))
     }
 
-    /// Returns a task's quota usage: the greater of its limits and its reservations. A function's limits
-    /// count once per concurrent call.
+    /// Returns how much a task counts against a quota. For each resource, the cost is the task's limit or the
+    /// task's reservation, whichever is greater. If the task is a function, its limits are multiplied by the
+    /// number of concurrent calls.
     pub fn cost(spec: &TaskSpec) -> Self {
         let limits = spec.resources.limits.as_ref();
         let one = limits.map_or_else(Self::default, |has| Self::new(has.nano_cpus, has.memory_bytes));
@@ -94,7 +96,8 @@ impl Amounts {
         Self::by(|resource| most[resource].max(capacity[resource]))
     }
 
-    /// Returns whether no amount exceeds its counterpart in `other`. Zero always fits.
+    /// Returns whether every amount is at most the corresponding amount in `other`. Negative amounts in
+    /// `other` count as zero.
     pub fn fits(self, other: Self) -> bool {
         Resource::ALL.into_iter().all(|resource| self[resource] <= other[resource].max(0))
     }

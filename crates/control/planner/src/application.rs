@@ -40,7 +40,8 @@ const MAX_DEPLOYMENTS: usize = 4;
 pub struct Submission {
     /// The name of the application.
     pub name: String,
-    /// Labels for a new application or release. They determine who can read it.
+    /// Labels for a newly created application or release. Access control uses them to determine who can read
+    /// the resource.
     pub labels: BTreeMap<String, String>,
     /// The application's generation when the client read it.
     pub generation: u64,
@@ -48,9 +49,10 @@ pub struct Submission {
     pub user: String,
     /// The desired application spec.
     pub spec: Application,
-    /// The release to record, without its number.
+    /// The release to record. Its number is assigned when it is stored.
     pub release: Option<Release>,
-    /// Origin of the deployment, which determines the node that bind mounts are pinned to.
+    /// Where the deployment came from. The origin determines which node must run the services that have bind
+    /// mounts.
     pub origin: pin::Origin,
     /// IDs for a new application and a new release.
     pub ids: [ResourceId; 2],
@@ -61,8 +63,8 @@ pub fn services<'s>(state: &'s State, name: &'s str) -> impl Iterator<Item = &'s
     state.services_of_stack(name)
 }
 
-/// Returns whether a deployment would leave a service unchanged. Unlike [`is_unchanged`], ignores ownership
-/// labels missing from `wanted`.
+/// Returns whether deploying the spec `wanted` would leave the service unchanged. If `stored` has ownership
+/// labels that `wanted` omits, those labels do not count as a difference. [`is_unchanged`] would count them.
 pub fn is_up_to_date(state: &State, stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
     let mut wanted = wanted.clone();
     for (key, value) in ownership::selected(state, &stored.labels) {

@@ -32,8 +32,8 @@ use volume_moves::VolumeMoves;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Assignment {
-    /// The node's tasks, including terminated ones, whose containers are kept while the task remains in the
-    /// history. The agent removes containers whose task is not listed.
+    /// The node's tasks. Terminated tasks are included while they remain in the task history, because the
+    /// agent removes every container whose task is not listed.
     pub tasks: Vec<Shared<Task>>,
     /// Secrets used by non-terminal tasks, plus the HTTP ingress certificates.
     pub secrets: Vec<Shared<Secret>>,
@@ -98,7 +98,8 @@ struct SharedNetwork {
     network: Option<Shared<OverlayNetwork>>,
 }
 
-/// An assignment version. A node's assignment is unchanged as long as its revision is.
+/// The version of a node's assignment. If the revision has not changed, the assignment has not changed
+/// either.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Revision {
     tasks: u64,

@@ -19,7 +19,8 @@ use std::time::Duration;
 
 /// Window for the policy's scaling rate limits.
 const MINUTE: Duration = Duration::from_secs(60);
-/// Fraction of one task's CPU or memory target by which usage may overshoot without scaling up.
+/// Margin by which CPU or memory usage may exceed the target without triggering a scale-up. The margin is a
+/// fraction of the target for one task.
 const TOLERANCE: f64 = 0.1;
 
 /// The current load of a service. `E` is the error type for fetching its custom metric.
@@ -40,9 +41,9 @@ struct Report {
     load: ServiceLoad,
     at_once: f64,
     rate: f64,
-    /// CPUs in use in this report and the previous one.
+    /// CPU usage in cores, as `[this report, previous report]`.
     cpus: [f64; 2],
-    /// Whether a task received a connection.
+    /// Whether any task has received a connection since the previous report.
     is_called: bool,
 }
 
@@ -51,7 +52,8 @@ impl Report {
         Self { at, load: load.clone(), at_once: load.at_once as f64, ..Self::default() }
     }
 
-    /// Derives rates from the same node's next report.
+    /// Builds a new report from a node's latest `load`. `self` is the node's previous report, which serves as
+    /// the baseline for computing rates.
     fn next(&self, at: Timestamp, load: &ServiceLoad) -> Self {
         let (old, seconds) = (&self.load, since(self.at, at).as_secs_f64().max(0.001));
         let before = |task: &TaskUsage| old.tasks.iter().find(|old| old.task == task.task);
@@ -79,7 +81,7 @@ impl Report {
 pub struct Autoscaler {
     /// The last report of each node.
     seen: BTreeMap<NodeId, Report>,
-    /// Required replica counts over the scale-down delay.
+    /// History of the required replica count, going back as far as the scale-down delay.
     needed: VecDeque<(Timestamp, u64)>,
     /// Actual replica counts over the last minute.
     present: VecDeque<(Timestamp, u64)>,
@@ -129,8 +131,14 @@ impl Autoscaler {
             policy.windows.iter().filter(|window| window.is_open(now)).max_by_key(|window| window.min);
         let least = policy.min.max(window.map_or(0, |window| window.min));
         let mut wanted = lately.clamp(least.max(1), policy.max);
-        let mut reason =
-            if lately > needed { format!("{lately} needed recently, {needed} now") } else { cause };
+        let mut reason = if lately > needed {
+            format!(
+                "the current load requires a replica count of only {needed}, but the recent peak load \
+                 required {lately} replicas"
+            )
+        } else {
+            cause
+        };
         if let Some(window) = window.filter(|window| window.min == wanted && lately < wanted) {
             reason = format!("schedule {} is active", window.text);
         } else if least == 0 && !is_busy && (present == 0 || since(busy, now) >= policy.idle) {

@@ -1,8 +1,8 @@
-//! Raft log entries and the reasons that the store can reject them.
+//! Raft log entries, and the errors with which the store rejects them.
 //!
-//! A batch of changes is applied atomically. An agent's [`Change::Status`] and the planner's
-//! [`Change::Desire`] carry no version, because each updates a monotonic field with a single writer. Plans
-//! therefore never conflict with agent status reports.
+//! A batch of changes is applied atomically. [`Change::Status`] and [`Change::Desire`] need no version check:
+//! only the agent writes a task's status, only the planner writes its desired state, and both fields only
+//! move forward. Plans therefore never conflict with agent status reports.
 
 use crate::object::{Object, ObjectRef};
 use gantry_model::id::TaskId;
@@ -56,7 +56,8 @@ impl Change {
         Self::Put { object, expect }
     }
 
-    /// Creates the resource if it has no version yet, and replaces it otherwise.
+    /// Returns a change that writes `resource`. If the resource's version is 0, the change creates the
+    /// resource. For any other version, the change replaces the stored resource.
     pub fn write(resource: gantry_resources::RawResource) -> Self {
         if resource.metadata.version.index == 0 {
             Self::create(resource.into())

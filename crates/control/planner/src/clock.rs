@@ -1,7 +1,10 @@
 //! The cluster clock, defined as the median of the managers' clocks.
 //!
-//! With the leader's own clock, an election could skip or delay an hour of job runs. The store records each
-//! clock's skew, so a new leader continues with the same time even while the median manager is down.
+//! The leader's own clock is not reliable enough. If a new leader's clock were off by an hour, an hour of job
+//! runs would be skipped or delayed.
+//!
+//! The store records the skew of each clock. A new leader can therefore compute the same cluster time, even
+//! if the manager with the median clock is down.
 
 use crate::change::Change;
 use crate::object::Object;
@@ -9,11 +12,13 @@ use crate::state::State;
 use gantry_model::id::NodeId;
 use gantry_model::node::Node;
 
-/// Clock differences below this many milliseconds are ignored, since a heartbeat can take that long.
+/// Clock differences below this many milliseconds are ignored. Clock readings arrive in heartbeats, so a
+/// smaller difference may just be the heartbeat's transit time.
 pub const TOLERANCE_MILLIS: i64 = 5000;
 
-/// Returns how many milliseconds the cluster clock is ahead of the clock of manager `own`. `ahead` returns
-/// the measured offset of another node's clock, if known.
+/// Returns how many milliseconds the cluster clock is ahead of the local clock. `own` is the ID of the local
+/// manager. The `ahead` callback returns how far another node's clock is ahead of the local clock, or `None`
+/// if there is no measurement.
 pub fn offset<'m>(
     state: &State,
     own: &NodeId,
@@ -30,8 +35,8 @@ pub fn offset<'m>(
     noticeable(std::cmp::min_by_key(low, high, |clock| (clock + skew(own)).abs()))
 }
 
-/// Returns changes that update each stored clock skew that differs from its measured value. Skews are in
-/// milliseconds.
+/// Returns the changes that store the measured clock `skews`, in milliseconds. Nodes whose stored skew is
+/// still accurate are skipped.
 pub fn record_skews(state: &State, skews: &[(NodeId, i64)]) -> Vec<Change> {
     let record = |(id, skew): &(NodeId, i64)| {
         let node = state.node(id).filter(|node| (skew - node.clock_skew).abs() >= TOLERANCE_MILLIS)?;

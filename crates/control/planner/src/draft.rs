@@ -25,8 +25,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Edit count and bytes of job tasks at which remaining job work is deferred to the next plan. This keeps
-/// jobs that are all due at midnight from forming one huge log entry.
+/// Size limits for one plan, as `(number of edits, bytes of job tasks)`. Once either limit is reached, the
+/// remaining jobs are deferred to the next plan. This avoids one huge log entry when many jobs are due at the
+/// same time.
 const PLAN_SIZE_LIMITS: (usize, usize) = (1000, 2 << 20);
 
 /// The result of a planning pass.
@@ -53,7 +54,7 @@ pub struct Draft<'p> {
     edits: usize,
     bytes: usize,
     blocked: HashMap<ServiceId, Unallocated>,
-    /// The most recently used task template, with its service ID and spec version.
+    /// Cache of the most recently used task template, as `(service ID, spec version, template)`.
     template: Option<(ServiceId, u64, Shared<TaskSpec>)>,
 }
 
@@ -106,13 +107,14 @@ impl<'p> Draft<'p> {
         self.wake_at = Some(self.wake_at.map_or(at, |old| old.min(at)));
     }
 
-    /// Takes the requested wakeup time, so that the caller can attribute it to one stage.
+    /// Returns and clears the requested wakeup time. Calling this after each planner stage shows which stage
+    /// requested the wakeup.
     pub fn take_wake(&mut self) -> Option<Timestamp> {
         self.wake_at.take()
     }
 
-    /// Returns whether `span` has elapsed since `since`, and schedules a wakeup if not. `None` counts as
-    /// elapsed.
+    /// Returns whether the deadline `since + span` has passed. If the deadline is still in the future,
+    /// schedules a wakeup at the deadline. If `since` is `None`, returns `true`.
     pub fn passed(&mut self, since: Option<Time>, span: Duration) -> bool {
         let Some(end) = since.map(|since| since.after(span)) else { return true };
         if end > self.now {
@@ -133,20 +135,21 @@ impl<'p> Draft<'p> {
         template
     }
 
-    /// Creates a task or updates an unscheduled one.
+    /// Creates a task, or updates a task that has not been assigned to a node yet.
     pub fn put_task(&mut self, task: Task) {
         self.put(Object::Task(Box::new(task)));
     }
 
-    /// Assigns a pending task to a node, along with addresses if it has none.
+    /// Assigns a pending task to a node. If the task has no network attachments yet, it also receives
+    /// `attachments`.
     pub fn place(&mut self, task: Handle, node: &NodeId, attachments: Vec<NetworkAttachment>, message: &str) {
         self.edits += 1;
         let placement = Placement { node, attachments, now: self.now, message };
         self.state.place(self.moment.index, task, placement);
     }
 
-    /// Advances a task's desired state. An unscheduled task is deleted instead of stopped, because no agent
-    /// has seen it.
+    /// Advances a task's desired state. If the task should stop and was never assigned to a node, deletes the
+    /// task instead, because no agent knows about the task.
     pub fn desire(&mut self, task: &Task, state: TaskState) {
         let unplaced = task.status.state < TaskState::Assigned;
         if unplaced && state > TaskState::Complete {
@@ -157,7 +160,7 @@ impl<'p> Draft<'p> {
         }
     }
 
-    /// Sets a task's observed status when its node cannot report one.
+    /// Sets a task's observed status on behalf of a node that cannot report it.
     pub fn observe(&mut self, task: &TaskId, state: TaskState, message: &str, err: &str) {
         let status = TaskStatus {
             timestamp: Some(self.now),
@@ -309,8 +312,9 @@ fn changed<T: Keyed + Clone + PartialEq>(
     }));
 }
 
-/// Appends the changes to an existing task. An unscheduled task is replaced whole, since only the leader
-/// writes it. A scheduled task gets field-level changes, since its agent writes it too.
+/// Appends the changes that update a task from `old` to `new`. If the task has no node yet, only the leader
+/// writes to the task, so one change replaces the whole task. If the task has a node, the agent also writes
+/// to the task, so each field is changed separately.
 fn task_changes(changes: &mut Vec<Change>, old: &Arc<Task>, new: &Arc<Task>) {
     if old.status.state < TaskState::Assigned {
         if old != new {

@@ -72,8 +72,9 @@ pub fn service_updated(
     Ok(with_start_version(service, updated))
 }
 
-/// Records the spec version at which a stopped service restarts. Older tasks, kept for their logs, then stop
-/// occupying their slots, even if they completed.
+/// If the update starts a stopped Compose service, sets `start_version` to the new spec version. Tasks from
+/// earlier spec versions then no longer occupy their slots, even if those tasks completed successfully. The
+/// old tasks are kept so that their logs stay available.
 fn with_start_version(old: &Service, mut new: Service) -> Service {
     if old.spec.is_stopped() && !new.spec.is_stopped() && old.lifecycle().is_compose() {
         new.spec_version = old.spec_version + 1;
@@ -82,8 +83,8 @@ fn with_start_version(old: &Service, mut new: Service) -> Service {
     new
 }
 
-/// Copies registry credentials from `from` if `spec` has none. Credentials are never returned to clients, so
-/// updates cannot echo them.
+/// Copies the registry credentials from `from` if `spec` has no credentials. The API never returns
+/// credentials, so a client that reads and updates a spec cannot send them back.
 pub fn inherit_pull_auth(spec: &mut ServiceSpec, from: Option<&ServiceSpec>) {
     if let Some(container) = spec.task_template.container_spec.as_mut().filter(|it| it.pull_auth.is_none()) {
         container.pull_auth =
@@ -127,16 +128,16 @@ fn started(state: UpdateState, message: &str, now: Timestamp) -> UpdateStatus {
     UpdateStatus { state, started_at: Some(now.into()), completed_at: None, message: message.to_owned() }
 }
 
-/// Returns whether the spec change requires replacing tasks. Changes to replicas, labels and update settings
-/// do not.
+/// Returns whether the spec change requires replacing tasks. Changing only the replica count, the labels or
+/// the update settings keeps the existing tasks.
 fn asks_for_new_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     old.task_template != new.task_template
         || old.networks != new.networks
         || task_ports(old) != task_ports(new)
 }
 
-/// Returns the port settings fixed at task creation: the host ports, and whether the task receives ingress
-/// traffic.
+/// Returns the port settings that are fixed when a task is created, as a tuple of (host-mode ports, whether
+/// the task receives ingress traffic).
 fn task_ports(spec: &ServiceSpec) -> (Vec<&PortConfig>, bool) {
     let host = spec.ports().iter().filter(|port| port.publish_mode == PublishMode::Host);
     (host.collect(), is_reached_by_nodes(spec))
@@ -190,7 +191,8 @@ pub fn attachment(id: TaskId, node: NodeId, request: AttachmentRequest, now: Tim
     }
 }
 
-/// Returns an attachment task with new names, or `None` if they are unchanged.
+/// Returns a copy of a network attachment task with its DNS names set to `names`. If the task already has
+/// those names, returns `None`.
 pub fn renamed_attachment(task: &Task, names: &[String]) -> Option<Task> {
     let spec = task.spec.network_attachment_spec.as_ref()?;
     if spec.names == names {

@@ -10,7 +10,8 @@ use gantry_model::service::Service;
 use gantry_model::task::Task;
 use std::time::Duration;
 
-/// Heartbeat period unless the cluster spec sets one. Also the grace period for tasks on a down node.
+/// Heartbeat period to use if the cluster spec does not set a period. After a node goes down, the planner
+/// waits one heartbeat period before treating the node's tasks as lost.
 const DEFAULT_HEARTBEAT_PERIOD: Duration = Duration::from_secs(5);
 
 /// Returns whether a node accepts new tasks.
@@ -18,7 +19,8 @@ pub fn is_open(node: &Node) -> bool {
     node.status.state == NodeState::Ready && node.availability() == Availability::Active
 }
 
-/// Returns whether a node matches one of `platforms`. An empty list or field matches everything.
+/// Returns whether a node matches any entry in `platforms`. An empty list matches every node. Within an
+/// entry, an empty OS or architecture matches any value.
 pub fn runs_platform(node: &Node, platforms: &[NodePlatform]) -> bool {
     let here = &node.description.platform;
     platforms.is_empty()
@@ -40,7 +42,8 @@ pub fn is_named(plugin: &EnginePlugin, name: &str) -> bool {
 pub enum Eligibility {
     /// The node should run a task.
     Open,
-    /// The node is paused or unresponsive. It keeps an existing task but gets no new one.
+    /// The node is paused or unresponsive. Tasks that are already on the node stay there, but no new tasks
+    /// are assigned to the node.
     Kept,
     /// The node must not run a task of the service.
     Closed,
@@ -71,8 +74,8 @@ pub enum Fitness {
     Unwanted,
 }
 
-/// Returns whether a node has been down for longer than the grace period of one heartbeat. A node confirmed
-/// dead gets no grace period.
+/// Returns whether a node has been down for longer than its grace period. The grace period is one heartbeat
+/// interval, or zero if the node is confirmed dead.
 pub fn is_lost(draft: &mut Draft<'_>, node: &NodeId) -> bool {
     let Some(node) = draft.state.node(node).cloned() else { return true };
     match node.status.state {

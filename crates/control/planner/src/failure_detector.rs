@@ -1,9 +1,11 @@
-//! Decides from peer reports whether an unresponsive node is dead.
+//! Decides whether an unresponsive node is dead, based on reports from the other nodes.
 //!
-//! Missed heartbeats are weak evidence: a killed daemon misses them while its containers keep running, so its
-//! node gets the full grace period. The grace period is skipped only if the leader and most other nodes get
-//! no response at all, not even an echo reply from the kernel. If many nodes become unreachable together, a
-//! network failure is assumed and all keep their grace period.
+//! Missed heartbeats do not prove that a node is dead. If only the daemon was killed, heartbeats stop but the
+//! containers keep running. Such a node gets the full grace period.
+//!
+//! The grace period is skipped only if the leader and most other nodes get no response at all, not even an
+//! echo reply from the node's kernel. If many nodes become unreachable at once, the detector assumes a
+//! network failure, and every node keeps its grace period.
 
 use crate::state::State;
 use gantry_model::id::NodeId;
@@ -13,7 +15,8 @@ use std::time::Duration;
 
 /// How many heartbeats a node may miss.
 pub const MAX_MISSED_HEARTBEATS: u32 = 3;
-/// At most one in this many nodes can be declared dead at once, with a minimum of one node.
+/// Limits how many nodes can be declared dead at once. The limit is the node count divided by this value, but
+/// at least 1.
 const MAX_DEAD_DIVISOR: usize = 4;
 
 /// Reachability reports collected by the leader.
@@ -35,16 +38,19 @@ pub struct FailureDetector {
 }
 
 impl FailureDetector {
-    /// Returns the nodes found dead in two consecutive checks. One check is not enough, because a network
-    /// failure does not show up on all nodes at once.
+    /// Returns the nodes that appear dead in both this check and the previous check. A network failure does
+    /// not show up on all nodes at once, so a single check could mistake that failure for a dead node.
     pub fn check(&mut self, state: &State, evidence: &Evidence) -> Vec<NodeId> {
         let before = std::mem::replace(&mut self.suspects, dead_nodes(state, evidence));
         self.suspects.intersection(&before).cloned().collect()
     }
 }
 
-/// Returns whether a node has missed too many heartbeats. `silent` is the time since its last heartbeat,
-/// capped at `listening`, the time since this leader started accepting heartbeats.
+/// Returns whether a node has missed too many heartbeats.
+///
+/// `silent` is the time since the node's last heartbeat. `listening` is the time since this leader started
+/// accepting heartbeats. The shorter of the two is used, because this leader could not have received
+/// heartbeats any earlier.
 pub fn is_late(silent: Option<Duration>, listening: Duration, period: Duration) -> bool {
     silent.unwrap_or(listening).min(listening) > period * MAX_MISSED_HEARTBEATS
 }

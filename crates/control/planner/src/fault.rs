@@ -93,8 +93,8 @@ pub fn all(state: &State) -> Vec<StoredFault> {
     all
 }
 
-/// Returns the faults that the store considers unfinished. Those stopped on a node have `stopped_at` set,
-/// which the caller must persist.
+/// Returns the faults that the store lists as unfinished. Sets `stopped_at` on any fault that a node reports
+/// as stopped. The caller must persist that change.
 pub fn active(
     state: &State,
     inventories: &BTreeMap<NodeId, NodeInventory>,
@@ -110,7 +110,7 @@ pub fn active(
     faults
 }
 
-/// Checks that the policy's selectors name existing objects, since the fault would otherwise do nothing.
+/// Checks that the policy's selectors name existing objects. A fault with an unknown target would do nothing.
 ///
 /// # Errors
 ///

@@ -1,7 +1,8 @@
 //! Looks up objects by ID, name or unique ID prefix.
 //!
-//! References in deployments, and all references to secrets and configs, require an exact match. This keeps a
-//! missing object from resolving to another one whose ID happens to start with its name.
+//! References in deployments, and all references to secrets and configs, require an exact match. With prefix
+//! matching, the name of a missing object could resolve to an unrelated object whose ID starts with that
+//! name.
 
 use crate::error::ValidationError;
 use crate::object::ClusterNetwork;
@@ -42,8 +43,8 @@ pub fn job(state: &State, name: &str) -> Result<(Arc<Service>, Arc<JobSpec>), Va
     Ok((service, spec.map_err(|error| ValidationError::Spec(error.to_string()))?))
 }
 
-/// Finds a job's run by number. Defaults to the newest run that started or was missed, or else the newest
-/// run.
+/// Finds a job's run by number. If `number` is `None`, returns the newest run that was either started or
+/// missed. If there is no such run, returns the newest run in any state.
 ///
 /// # Errors
 ///

@@ -2,8 +2,8 @@
 
 use gantry_model::id::{NetworkId, ResourceId, ServiceId, TaskId};
 
-/// An ID generator based on `xoshiro256**`. A random seed yields no repeats within a cluster's lifetime, and
-/// a fixed seed makes simulations reproducible.
+/// An ID generator based on `xoshiro256**`. With a random seed, IDs do not repeat during the lifetime of a
+/// cluster. With a fixed seed, simulations are reproducible.
 #[derive(Debug, Clone)]
 pub struct Ids([u64; 4]);
 

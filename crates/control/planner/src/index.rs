@@ -113,8 +113,8 @@ pub struct NodeLoad {
     pub host_ports: BTreeMap<(Transport, u16), u32>,
 }
 
-/// Returns whether a task has been assigned to a node. A global task has a node ID from creation, but counts
-/// only once assigned.
+/// Returns whether a task has been assigned to a node. A global task has a node ID from the moment it is
+/// created, but is not considered placed until it reaches the `Assigned` state.
 pub fn is_placed(task: &Task) -> bool {
     task.status.state >= TaskState::Assigned && !task.node_id.is_empty()
 }
@@ -129,7 +129,7 @@ pub fn is_gated(task: &Task) -> bool {
     task.desired_state <= TaskState::Ready && !task.status.state.is_terminal()
 }
 
-/// Returns whether a task's desired state precedes shutdown.
+/// Returns whether a task is still meant to run, that is, its desired state is earlier than `Shutdown`.
 pub(crate) fn wanted(task: &Task) -> bool {
     task.desired_state <= TaskState::Complete
 }
@@ -183,7 +183,8 @@ fn published(service: &Service) -> impl Iterator<Item = &PortConfig> {
     service.spec.ports().iter().chain(&service.endpoint.ports).filter(|port| port.published_port != 0)
 }
 
-/// Updates a handle's membership in `set` after its object changes from `old` to `new`.
+/// Updates `set` after the object identified by `handle` changes from `old` to `new`. If the object now
+/// satisfies `belongs`, inserts `handle`. If the object no longer satisfies `belongs`, removes `handle`.
 fn move_between<T>(
     set: &mut NumberSet,
     handle: Handle,
@@ -239,7 +240,8 @@ pub struct Indexes {
     pub persistent: NumberSet,
     /// Services by their stack label.
     pub by_stack: Table<StackServices>,
-    /// Parsed labels, by the handle of the service. Services without such labels have no entry.
+    /// Parsed job, autoscaling and function labels, by service handle. Services without any of these labels
+    /// have no entry.
     pub labels: Radix<ParsedLabels>,
     /// Handles of the services whose labels do not parse.
     pub invalid_labels: NumberSet,
@@ -249,7 +251,7 @@ pub struct Indexes {
     pub open_runs: NumberSet,
     /// Handles of the runs with a pending webhook notification.
     pub unnotified_runs: NumberSet,
-    /// The publishing services and their publish modes, by port.
+    /// For each published port, the services that publish it and their publish modes.
     pub ports: Arc<BTreeMap<(Transport, u16), BTreeMap<ServiceId, PublishMode>>>,
     /// Tasks and addresses in use, by network.
     pub networks: Table<NetworkUse>,
@@ -315,7 +317,7 @@ impl Indexes {
         }
     }
 
-    /// Adds a task to its node.
+    /// Adds a task to the index entry of its node.
     fn on_node(&mut self, index: u64, handle: Handle, task: &Task) {
         let node = self.by_node.entry(task.node_id.as_str(), |key| NodeTasks { key, ..NodeTasks::default() });
         node.touched = index;
@@ -408,7 +410,8 @@ impl Indexes {
         }
     }
 
-    /// Updates the sparse indexes, which contain only some services.
+    /// Updates the indexes of persistent services, stacks, published ports, owners and virtual IPs after a
+    /// service changes.
     fn service_uses(&mut self, handle: Handle, old: Option<&Service>, new: Option<&Service>) {
         move_between(&mut self.persistent, handle, old, new, |service| !job::is_transient(&service.spec));
         self.service_stack(handle, old, new);
@@ -527,8 +530,8 @@ impl Indexes {
         }
     }
 
-    /// Updates the indexes after a network change. Task addresses are unaffected, because a network with
-    /// tasks cannot be deleted or change its subnet.
+    /// Updates the indexes after a network changes. Task addresses need no update, because a network cannot
+    /// be deleted or given a new subnet while tasks use the network.
     pub fn network(&mut self, index: u64, old: Option<&ClusterNetwork>, new: Option<&ClusterNetwork>) {
         self.networks_touched = index;
         match new {
@@ -547,7 +550,7 @@ impl Indexes {
         }
     }
 
-    /// Marks a network's gateway and auxiliary addresses.
+    /// Marks a network's gateway and auxiliary addresses as used or free, according to `mark`.
     fn mark_kept(&mut self, network: &ClusterNetwork, mark: Mark) {
         for config in &network.network.spec.ipam.config {
             for kept in std::iter::once(&config.gateway).chain(config.aux_addresses.values()) {
@@ -575,7 +578,7 @@ impl Indexes {
         self.group(service).touched = index;
     }
 
-    /// Drops a removed service's group once it has no tasks or runs left.
+    /// Drops a removed service's [`TaskGroup`] once it has no tasks or runs left.
     pub fn forget_service(&mut self, service: &str) {
         if self.by_service.get(service).is_some_and(|group| group.tasks.is_empty() && group.runs.is_empty()) {
             self.by_service.remove(service);

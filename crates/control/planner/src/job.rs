@@ -98,7 +98,7 @@ pub(crate) fn forget(draft: &mut Draft<'_>, id: &ServiceId) {
 }
 
 impl<'s> Job<'s> {
-    /// Returns `None` if the stored service is not a job, or if its labels do not parse.
+    /// Returns the job that `service` defines, or `None` if it is not a job or its labels are invalid.
     fn from_service(state: &State, service: &'s Service) -> Option<Self> {
         Some(Self { service, spec: Arc::clone(state.labels(&service.id).valid_job()?) })
     }
@@ -181,7 +181,7 @@ impl<'s> Job<'s> {
         self.end(draft, run, RunState::Missed, reason);
     }
 
-    /// Skips a run that another run supersedes, without triggering downstream jobs.
+    /// Marks a run as skipped because another run supersedes it. Does not trigger downstream jobs.
     fn skip(&self, draft: &mut Draft<'_>, run: Run, reason: String) {
         self.end(draft, Run { origin: None, ..run }, RunState::Skipped, reason);
     }
@@ -198,8 +198,8 @@ impl<'s> Job<'s> {
         draft.put_run(run);
     }
 
-    /// Deletes old runs. Skipped runs are counted separately so that they cannot evict the run that blocked
-    /// them.
+    /// Deletes old runs from the job's history. The history limit applies separately to skipped runs. With a
+    /// shared limit, a long run could cause so many skips that the long run itself would be pruned.
     fn prune(&self, draft: &mut Draft<'_>) {
         let (mut skipped, mut others) = (0, 0);
         for run in draft.state.runs_of(&self.service.id).iter().rev().filter(|run| run.state.has_ended()) {

@@ -43,7 +43,8 @@ type Result<T, E = ValidationError> = std::result::Result<T, E>;
 
 /// Admission rules that depend on other objects. The leader applies them to every client write.
 pub trait Admission: Resource {
-    /// Whether Gantry writes these resources itself, so that clients can only read and remove them.
+    /// Whether Gantry itself creates and updates resources of this kind. If true, clients can only read and
+    /// remove the resources.
     const IS_MANAGED: bool = false;
 
     /// Validates a write and returns related changes to commit in the same batch. `state` already contains
@@ -100,16 +101,16 @@ impl Admission for Volume {
         }
         if volume_move::active(state, name).is_some() {
             return Err(ValidationError::Precondition(format!(
-                "cannot bind volume {name}: it is being moved; wait for the move to finish or run `gantry \
-                 volume move --cancel {name}`"
+                "cannot bind volume {name} because the volume is being moved. Wait for the move to finish, \
+                 or run `gantry volume move --cancel {name}`"
             )));
         }
         // A copy taken while the writer is still running would miss its final writes.
         match old.filter(|old| old.node_id != *node).and_then(|old| volume::writer(state, name, &old.node_id))
         {
             Some((task, node)) => Err(ValidationError::Precondition(format!(
-                "cannot bind volume {name}: service {} still uses it on node {}; stop the service first, \
-                 or use `gantry volume move` to move the data",
+                "cannot bind volume {name} because service {} still uses the volume on node {}. Either \
+                 stop the service first, or use `gantry volume move` to move the data",
                 task.service_name, node.description.hostname
             ))),
             None => Ok(Vec::new()),
@@ -138,7 +139,8 @@ impl Admission for VolumeMove {
         volume_move::admit(state, new)
     }
 
-    /// Blocks removal, which cancels the move, once the services are starting on the target.
+    /// Returns the services that prevent this volume move from being removed. Removing a move cancels the
+    /// move. Once the services have begun starting on the target node, the move can no longer be canceled.
     fn users(state: &State, name: &str) -> Vec<String> {
         let status = state.resources().get::<Self>(name).map(|item| item.status);
         let status =
@@ -157,7 +159,10 @@ impl Admission for FaultPolicy {
     fn admit(state: &State, new: Typed<'_, Self>, old: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
         let name = &new.metadata.name;
         if old.is_some() {
-            return error::spec(format!("fault {name} cannot be changed: remove it and create it again"));
+            return error::spec(format!(
+                "fault {name} cannot be changed. To use different settings, remove the fault and create a \
+                 new fault"
+            ));
         }
         fault::check(state, &new.spec.policy)
             .or_else(|error| error::spec(format!("invalid fault {name}: {error}")))?;
@@ -166,7 +171,8 @@ impl Admission for FaultPolicy {
 }
 
 impl Admission for Class {
-    /// Updates the services that use the class, since each holds a copy of its values.
+    /// Updates the services that use the class, because each service stores its own copy of the class's
+    /// settings.
     fn admit(state: &State, new: Typed<'_, Self>, _: Option<&Self>, now: Timestamp) -> Result<Vec<Change>> {
         // Apply updates cumulatively, so each quota check includes the earlier updates.
         let (mut next, mut changes) = (state.clone(), Vec::new());
@@ -212,7 +218,8 @@ pub struct Kind {
     /// The kind's OpenAPI schema.
     pub schema: KindSchema,
     parse: fn(&StoredResource) -> Result<(), FieldError>,
-    /// Admission hook, called with the states before and after the write and the resource name.
+    /// Admission hook. Its arguments are the state before the write, the state after it, the resource name
+    /// and the current time.
     admit: fn(&State, &State, &str, Timestamp) -> Result<Vec<Change>>,
     users: fn(&State, &str) -> Vec<String>,
 }
@@ -280,8 +287,9 @@ pub enum PutMode {
     Apply,
 }
 
-/// Returns the changes that store the name, labels and spec of `wanted`, plus its ID if the resource is new.
-/// An unchanged resource is not rewritten.
+/// Returns the changes that create or update a resource with the name, labels and spec of `wanted`. The ID of
+/// `wanted` is used only when creating the resource. If the stored resource already matches, the resource is
+/// not rewritten.
 ///
 /// # Errors
 ///
@@ -291,7 +299,8 @@ pub fn put(state: &State, wanted: &RawResource, mode: PutMode, now: Timestamp) -
     let (kind, name) = (find(&wanted.kind)?, &wanted.metadata.name);
     if kind.is_managed {
         return error::spec(format!(
-            "cannot write {} {name}: Gantry manages this kind; it can only be read and removed",
+            "cannot write {} {name} because Gantry manages this kind of resource. You can only read or \
+             remove such a resource",
             kind.noun
         ));
     }
@@ -339,8 +348,8 @@ pub fn put_status(state: &State, read: &RawResource) -> Result<Vec<Change>> {
     Ok(vec![Change::replace(stored.with_status(&read.status).into())])
 }
 
-/// Returns the changes that remove a resource, or that mark it for removal if it has finalizers. This works
-/// for a resource that no longer parses, too.
+/// Returns the changes that remove a resource. If the resource has finalizers, the changes only mark the
+/// resource for removal. A resource can be removed even if it cannot be parsed.
 ///
 /// # Errors
 ///
@@ -371,7 +380,8 @@ fn removal(resource: &RawResource, now: Timestamp) -> Option<Change> {
 }
 
 /// Returns the changes that remove expired silences, orphaned resources and resources whose finalizers have
-/// completed. If there are none, converts resources from the previous release's format instead.
+/// completed. If there is nothing to remove, returns changes that convert resources from the previous
+/// release's format instead.
 pub fn collect_garbage(state: &State, now: Timestamp) -> Vec<Change> {
     let resources = state.resources();
     let is_garbage = |metadata: &Metadata| {

@@ -56,8 +56,8 @@ impl ParsedLabels {
         self.autoscaling.as_ref()?.as_ref().ok()
     }
 
-    /// Returns whether the service can scale to zero, holding connections until a task starts. False for a
-    /// stopped service, which would never start one.
+    /// Returns whether the service can scale to zero, in which case incoming connections are held until a
+    /// task starts. Returns `false` for a stopped service, because no task would ever start.
     pub(crate) fn scales_to_zero(&self, spec: &ServiceSpec) -> bool {
         !spec.is_stopped() && self.valid_autoscaling().is_some_and(|policy| policy.min == 0)
     }

@@ -1,10 +1,14 @@
-//! Leases that guarantee at most one running instance of a singleton.
+//! Leases that guarantee that at most one instance of a singleton runs at a time.
 //!
-//! Each heartbeat response grants the node a lease, measured from when the node *sent* the heartbeat. The
-//! node kills its singleton tasks when the lease expires. The leader measures from when it *received* the
-//! heartbeat, or from the start of its term, and adds a grace period. It then fences the node by marking
-//! those tasks as orphaned, so that replacements can start. Both sides measure only durations, so their
-//! clocks need not agree.
+//! Each heartbeat response grants the node a lease. The node counts the lease from the time it *sent* the
+//! heartbeat. When the lease expires, the node kills its singleton tasks.
+//!
+//! The leader counts the lease from the time it *received* the heartbeat, or from the start of its term, and
+//! adds a grace period. The lease therefore expires later on the leader than on the node. At that point, the
+//! leader marks the node's singleton tasks as orphaned so that replacements can start. This step is called
+//! fencing.
+//!
+//! Both sides measure only durations, so their clocks do not have to agree.
 
 use crate::change::Change;
 use crate::object::Object;
@@ -15,9 +19,9 @@ use gantry_model::task::{Task, TaskState, TaskStatus};
 use jiff::Timestamp;
 use std::time::Duration;
 
-/// Time for which singletons keep running after a node's last heartbeat. Long enough to outlast an election
-/// or daemon restart. Not configurable, because a new leader must know the duration that its predecessor
-/// granted.
+/// How long singleton tasks may keep running after their node's last heartbeat. The lease is long enough to
+/// survive an election or a daemon restart. The duration is fixed because a new leader must know when the
+/// leases granted by the previous leader expire.
 pub const LEASE_DURATION: Duration = Duration::from_secs(15);
 /// Time allowed for a node to kill its singletons after its lease expires.
 const FENCE_GRACE_PERIOD: Duration = Duration::from_secs(1);
@@ -43,7 +47,7 @@ pub fn fence(state: &State, node: &NodeId, now: Timestamp) -> Vec<Change> {
         timestamp: Some(now.into()),
         state: TaskState::Orphaned,
         message: "orphaned".to_owned(),
-        err: "its node is not responding and the lease has expired".to_owned(),
+        err: "the task's node is not responding, and the node's lease has expired".to_owned(),
         ..TaskStatus::default()
     };
     // Containers stopped by a user remain stopped.
@@ -60,8 +64,9 @@ pub fn fence(state: &State, node: &NodeId, now: Timestamp) -> Vec<Change> {
     changes
 }
 
-/// Returns why a singleton task must stay unscheduled while an untracked task of the same service name may
-/// still be running. This happens after the service is removed or converted to or from a job.
+/// If an old task with the same service name may still be running, returns a message explaining why the
+/// singleton `task` must wait. Such an old task can exist after the service was removed and recreated, or
+/// after the service was converted to or from a job.
 pub(crate) fn predecessor(state: &State, task: &Task) -> Option<String> {
     let mut leaving = state.listed(task.spec.singleton.then_some(&state.indexes.leaving_singletons));
     let is_other_kind =

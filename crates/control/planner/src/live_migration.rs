@@ -26,7 +26,8 @@ use std::time::Duration;
 pub const PREPARE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// Maximum time for which the source task may be frozen.
 pub const MAX_FREEZE_DURATION: Duration = Duration::from_secs(10 * 60);
-/// Age at which a migration is abandoned, because the manager driving it must have died.
+/// Maximum duration of a live migration. After this time, the planner assumes that the manager performing the
+/// migration has died, and aborts the migration.
 const ABANDONED_AFTER: Duration = Duration::from_secs(20 * 60);
 
 /// Returns whether a task is the target of a migration in progress.
@@ -97,11 +98,17 @@ fn obstacle(state: &State, service: &Service, task: &Task) -> Option<&'static st
     };
     Some(match () {
         () if !matches!(service.spec.mode, ServiceMode::Replicated { .. }) || job::is_job(&service.spec) => {
-            "only tasks of replicated services that are not jobs can be migrated"
+            "only tasks of replicated services can be migrated, not tasks of global services or jobs"
         }
         () if state.labels(&service.id).function.is_some() => "a function has no state to migrate",
-        () if task.spec.singleton => "a singleton must never run on two nodes, even briefly",
-        () if !task.spec.handover.is_empty() => "its sockets and handover directory are tied to its node",
+        () if task.spec.singleton => {
+            "the task is a singleton, and a singleton must never run on two nodes, even briefly during a \
+             migration"
+        }
+        () if !task.spec.handover.is_empty() => {
+            "the task uses handover, and the handover sockets and directory cannot leave the task's \
+             current node"
+        }
         () if !is_live(task) || task.status.state != TaskState::Running => "it is not running",
         () if state.tasks_of_service(&service.id).any(is_rival) => "it is being replaced",
         () => return None,

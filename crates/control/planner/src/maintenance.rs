@@ -24,13 +24,14 @@ use std::cmp::Reverse;
 /// Reconciler that applies maintenance phases to nodes. Its fields are only a cache.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct WindowReconciler {
-    /// Resource index and time at which `open` was computed.
+    /// The inputs from which `open` was last computed, as a tuple of (`resources_touched` index, time of the
+    /// computation).
     read: Option<(u64, Timestamp)>,
     /// Time of the next phase transition in any window.
     until: Option<Timestamp>,
     /// The windows currently in effect.
     open: Vec<(Window, Maintenance)>,
-    /// Node index at which all nodes last matched `open`.
+    /// Value of `nodes_touched` when all nodes were last found to match `open`.
     agreed: Option<u64>,
 }
 
@@ -97,8 +98,9 @@ pub fn views(state: &State, now: Timestamp) -> Vec<WindowView> {
     all
 }
 
-/// Rejects a window that lies entirely in the past, never ends, or names an unknown node. An unchanged
-/// schedule may be in the past, and an unchanged node list is not rechecked.
+/// Validates a maintenance window. Rejects a window that lies entirely in the past, never ends, or names an
+/// unknown node. When updating a window, a past schedule or an unknown node is accepted if the `old` window
+/// already had that value.
 pub(crate) fn check(
     state: &State,
     window: &Window,
@@ -114,8 +116,9 @@ pub(crate) fn check(
     }
     if window.never_ends(now) {
         return error::spec(format!(
-            "invalid maintenance window {name}: schedule: occurrences must be further apart than pause + \
-             drain + duration, or the nodes would not be active in between"
+            "invalid maintenance window {name}: schedule: the nodes would never become active again \
+             between windows. The occurrences must be further apart than the sum of the pause, drain and \
+             duration settings"
         ));
     }
     match window.unknown_node(state).filter(|_| is_new("nodes")) {

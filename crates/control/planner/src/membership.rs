@@ -1,4 +1,5 @@
-//! Reconciles Raft membership with node roles, and node manager status with the membership.
+//! Reconciles manager membership in two steps. First, the Raft membership is updated to match the nodes'
+//! roles. Then, each node's manager status is updated to match the Raft membership.
 
 use crate::state::State;
 use gantry_model::id::NodeId;
@@ -9,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug)]
 pub struct Membership {
     own: NodeId,
-    /// Nodes that have a manager status. Only the leader writes that status, so other nodes need no check.
+    /// Nodes that currently have a manager status. Caching the set avoids scanning all nodes. The cache stays
+    /// accurate because only the leader writes the manager status.
     listed: BTreeSet<NodeId>,
 }
 
@@ -22,7 +24,7 @@ pub struct Members {
     pub voters: BTreeSet<NodeId>,
     /// The members that respond to the leader.
     pub reachable: BTreeSet<NodeId>,
-    /// Whether most nodes cannot reach the leader even though it has quorum.
+    /// Whether the leader has quorum but is unreachable from most nodes.
     pub is_cut_off: bool,
 }
 
@@ -44,7 +46,8 @@ impl Membership {
         Self { own, listed: listed.map(|node| node.id.clone()).collect() }
     }
 
-    /// Returns the actions that align the membership with node roles, and node statuses with the membership.
+    /// Returns the actions that update the Raft membership to match the nodes' roles, and update the nodes'
+    /// manager status to match the membership.
     pub fn plan(&mut self, state: &State, members: &Members) -> Vec<Action> {
         let is_unwanted =
             |id: &&NodeId| state.node(id).is_none_or(|node| node.spec.role != NodeRole::Manager);

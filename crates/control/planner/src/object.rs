@@ -109,13 +109,13 @@ pub enum Object {
     Secret(Box<Secret>),
     /// A config.
     Config(Box<Config>),
-    /// The record of a job.
+    /// A job's scheduling state, such as its next run time.
     Job(Box<JobRecord>),
     /// A run of a job.
     Run(Box<Run>),
     /// An access control record.
     Right(Box<Entry>),
-    /// One of Gantry's own resources, of any kind.
+    /// A Gantry-specific resource, such as a quota or an application.
     Resource(Box<RawResource>),
 }
 
@@ -172,13 +172,13 @@ pub enum ObjectRef {
     Secret(SecretId),
     /// A config.
     Config(ConfigId),
-    /// The record of a job.
+    /// A job's scheduling state, by the job's service ID.
     Job(ServiceId),
     /// A run of a job.
     Run(RunId),
     /// An access control record, by key.
     Right(String),
-    /// One of Gantry's own resources.
+    /// A Gantry-specific resource, such as a quota or an application.
     Resource(ResourceKey),
 }
 

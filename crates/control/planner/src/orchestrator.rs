@@ -1,5 +1,5 @@
-//! Orchestrators, which create and stop a service's tasks. There is one per service mode, and all operate on
-//! slots.
+//! Orchestrators create and stop a service's tasks. Each service mode has its own orchestrator, and every
+//! orchestrator groups tasks into slots.
 
 mod evict;
 mod gate;

@@ -19,13 +19,13 @@ use gantry_resources::volume::Volume;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of not-yet-due jobs that one plan visits during a full scan.
+/// During a full scan, the maximum number of jobs that one plan visits in addition to the jobs that are due.
 const MAX_JOBS_PER_PLAN: usize = 5000;
 
-/// An incremental planner that skips unchanged services.
+/// An incremental planner that uses a cache to skip unchanged services.
 ///
-/// The cache only affects performance. A new planner makes the same decisions, although with very many jobs
-/// it needs several passes.
+/// The cache only affects performance. A planner with an empty cache makes the same decisions, but needs
+/// several passes if there are very many jobs.
 #[derive(Debug, Clone, Default)]
 pub struct Planner {
     memory: Option<PlanCache>,
@@ -43,19 +43,20 @@ struct IdleResult {
     wake_at: Option<Timestamp>,
 }
 
-/// A snapshot from the last planning pass. Later states share unchanged structure with it, which makes
-/// diffing cheap.
+/// A snapshot of the state at the last planning pass. Comparing a later state with the snapshot is cheap,
+/// because their unchanged parts share memory.
 #[derive(Debug, Clone)]
 struct PlanCache {
     groups: Table<TaskGroup>,
     nodes: Table<Node>,
     resources: Resources,
     networks_touched: u64,
-    /// Services to revisit because they are blocked, or were changed by a plan that may have been rejected.
+    /// Services that the next pass must visit again. Each service is either blocked or was changed by a plan
+    /// that may have been rejected.
     unfinished: BTreeSet<ServiceId>,
     /// Times at which to revisit services even if nothing changes.
     wakes: Wakes,
-    /// Jobs remaining in the full scan, with their next scheduled times, earliest last.
+    /// Jobs that the full scan has not visited yet, sorted by next scheduled time in descending order.
     unseen: Vec<(Timestamp, ServiceId)>,
 }
 
@@ -182,8 +183,9 @@ impl PlanCache {
         self.wakes.set(service, wake_at);
     }
 
-    /// Starts a full scan, including removed services that still have tasks, and returns the services to
-    /// visit immediately. Idle jobs are queued by scheduled time so that they cannot delay a job that is due.
+    /// Starts a full scan and returns the services to visit immediately. The scan also covers removed
+    /// services that still have tasks. Idle jobs are queued in order of their next scheduled time, so that
+    /// scanning idle jobs cannot delay a job that is due.
     fn begin_anew(&mut self, state: &State) -> BTreeSet<ServiceId> {
         self.unseen =
             state.jobs.iter().map(|job| (job.next.unwrap_or(Timestamp::MAX), job.id.clone())).collect();
@@ -193,7 +195,8 @@ impl PlanCache {
         others.chain(state.open_runs().map(|run| run.job_id.clone())).collect()
     }
 
-    /// Takes all due jobs from the scan queue, plus up to `MAX_JOBS_PER_PLAN` others.
+    /// Takes the next batch from the scan queue. The batch contains all jobs that are due and up to
+    /// `MAX_JOBS_PER_PLAN` jobs that are not due yet.
     fn portion(&mut self, now: Timestamp) -> impl Iterator<Item = ServiceId> {
         let later = self.unseen.partition_point(|(next, _)| *next > now);
         let portion = self.unseen.split_off(later.saturating_sub(MAX_JOBS_PER_PLAN));

@@ -21,7 +21,7 @@ pub struct Class {
 impl Resource for Class {
     const KIND: &'static str = "qos-class";
     const NOUN: &'static str = "class";
-    const DESCRIPTION: &'static str = "CPU, disk and network shares and limits that services can select";
+    const DESCRIPTION: &'static str = "Named sets of CPU, disk and network shares and limits for services";
     const RBAC: gantry_rbac::Kind = gantry_rbac::Kind::Setting;
     type Spec = gantry_resources::Settings;
     type Status = ();

@@ -18,7 +18,7 @@ pub struct Quota {
     pub weight: u32,
 }
 
-/// The quota of an owner that has none configured.
+/// Returns the unlimited quota that applies to owners without a configured quota.
 impl Default for Quota {
     fn default() -> Self {
         Self { limits: [None; 3], services: None, weight: 1 }
@@ -78,8 +78,10 @@ impl Quota {
         Amounts::by(|resource| self.limit(resource).map_or(UNLIMITED, |limit| limit - used[resource]))
     }
 
-    /// Returns the first resource and limit that replacing `old` with `new` would exceed. Only increases
-    /// count, so an owner that is over quota can still scale down.
+    /// Checks whether the quota allows usage to change from `old` to `new`. `others` is the usage of
+    /// everything else that belongs to the owner. Returns the first resource that would exceed its limit,
+    /// together with that limit. A decrease is always allowed, so an owner that is over quota can still scale
+    /// down.
     pub fn exceeded(&self, others: Amounts, old: Amounts, new: Amounts) -> Option<(Resource, i128)> {
         let mut limits =
             Resource::ALL.into_iter().filter_map(|resource| Some((resource, self.limit(resource)?)));

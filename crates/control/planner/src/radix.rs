@@ -171,7 +171,8 @@ impl<T> Clone for Side<'_, T> {
 impl<T> Copy for Side<'_, T> {}
 
 impl<T> Side<'_, T> {
-    /// Returns the child at `digit`. A shorter tree is treated as the first child of each missing level.
+    /// Returns the child at index `digit`. If this tree is shorter than `level`, the whole tree acts as child
+    /// 0, so that trees of different heights can be compared.
     fn below(self, level: u32, digit: usize) -> Self {
         let lower = self.height < level;
         match self.block {

@@ -15,7 +15,7 @@ pub struct Resources(Arc<BTreeMap<String, Table<StoredResource>>>);
 pub struct StoredResource {
     /// The unparsed resource.
     pub raw: RawResource,
-    /// A `Parsed<R>` for the type that implements the kind.
+    /// Cached parse result: a type-erased `Parsed<R>`, where `R` is the Rust type for this resource kind.
     parsed: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 

@@ -47,7 +47,8 @@ impl Schedule {
     }
 }
 
-/// A union of schedules. Coinciding occurrences count once.
+/// A set of schedules combined into one. If several schedules are due at the same instant, that counts as one
+/// occurrence.
 #[derive(Debug, Clone)]
 pub struct Timetable {
     entries: Vec<Entry>,
@@ -92,7 +93,8 @@ impl Timetable {
         self.entries.iter().filter_map(|entry| entry.next(after)).min()
     }
 
-    /// Returns the next `count` occurrences. If entries coincide, the first one provides the description.
+    /// Returns the next `count` occurrences. If several entries are due at the same instant, the occurrence
+    /// takes its description from the first of those entries.
     pub fn upcoming(&self, after: Timestamp, count: usize) -> Vec<UpcomingTime> {
         self.times(after).take(count).map(|due| due.entry.describe(due.since, due.at)).collect()
     }
@@ -105,8 +107,8 @@ impl Timetable {
         Some(last.duration_since(first).unsigned_abs() / gaps)
     }
 
-    /// Merges the entries' occurrences in order. Each entry advances lazily, because rare occurrences are
-    /// expensive to find.
+    /// Returns the occurrences of all entries in chronological order. An entry's next occurrence is computed
+    /// only when needed, because the search is expensive for an entry that is rarely due.
     fn times(&self, after: Timestamp) -> impl Iterator<Item = NextTime<'_>> {
         let mut heads: Vec<_> = self.entries.iter().map(|entry| NextTime::first(entry, after)).collect();
         std::iter::from_fn(move || {

@@ -91,7 +91,8 @@ pub fn schedule(draft: &mut Draft<'_>) {
     }
 }
 
-/// Removes the pinned tasks and up to `turn` others from `group`, and assigns each or marks it pending.
+/// Takes all pinned tasks and up to `turn` unpinned tasks out of `group`. Each task is either assigned to a
+/// node or marked as pending.
 fn serve(
     draft: &mut Draft<'_>,
     field: &mut NodeCache,
@@ -158,7 +159,8 @@ fn add(groups: &mut BTreeMap<(ServiceId, u64), Group>, key: (ServiceId, u64), ru
     }
 }
 
-/// Resolves a group's networks. The error explains what blocks address allocation.
+/// Resolves the networks that a group's tasks join. On failure, returns the reason that addresses cannot be
+/// allocated.
 fn joining(draft: &Draft<'_>, service: &ServiceId, first: &Task) -> Result<TaskNetworks, Unallocated> {
     match draft.blocked(service) {
         Some(reason) => Err(reason.clone()),
@@ -166,8 +168,8 @@ fn joining(draft: &Draft<'_>, service: &ServiceId, first: &Task) -> Result<TaskN
     }
 }
 
-/// Picks addresses for a task, or returns an empty list if it already has them. On failure, records the
-/// reason in the task's status and returns `None`.
+/// Picks network addresses for a task. If the task already has addresses, returns an empty list. If
+/// allocation fails, records the reason in the task's status and returns `None`.
 fn addressed(
     draft: &mut Draft<'_>,
     joining: &Result<TaskNetworks, Unallocated>,
@@ -373,7 +375,8 @@ fn place_free(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId,
     }
 }
 
-/// Returns the indexes of the nodes that suit a task's neighbors, least loaded first.
+/// Returns the indexes of the nodes that can run all services in `neighbors`. The least loaded nodes come
+/// first, and reserve nodes last.
 fn beside(field: &NodeCache, neighbors: &Neighbors) -> Vec<usize> {
     let mut places: Vec<usize> =
         (0..field.nodes.len()).filter(|place| neighbors.accept(&field.nodes[*place])).collect();
@@ -381,7 +384,7 @@ fn beside(field: &NodeCache, neighbors: &Neighbors) -> Vec<usize> {
     places
 }
 
-/// Records why the node that holds a task's data cannot run it.
+/// Records in a task's status why the task cannot run on the node that holds its data.
 fn wait_for_data(
     draft: &mut Draft<'_>,
     handle: Handle,
@@ -428,7 +431,8 @@ pub fn why_not(state: &State, task: &Task, node: &Node) -> Option<String> {
     Some(failures.explain())
 }
 
-/// Returns whether only a host port conflict with `holder` keeps a pending task off that task's node.
+/// Returns whether a host port conflict with task `holder` is the only reason that the pending `task` cannot
+/// run on the same node as `holder`. Ignores the per-node replica limit.
 pub fn waits_for_port(state: &State, task: &Task, holder: &Task) -> bool {
     let is_waiting = task.status.pending_cause == Some(PendingCause::NoNode) && task.spec.handover.is_empty();
     let Some(node) = state.node(&holder.node_id).filter(|_| is_waiting) else { return false };

@@ -48,7 +48,7 @@ pub struct State {
     pub(crate) indexes: Indexes,
 }
 
-/// Compares the objects and the log index. Secondary indexes are derived from them.
+/// Compares the objects and the log index. Secondary indexes are not compared, because they are derived data.
 impl PartialEq for State {
     fn eq(&self, other: &Self) -> bool {
         self.index == other.index
@@ -244,7 +244,7 @@ impl State {
         self.listed(self.indexes.by_service.get("").map(|group| &group.tasks))
     }
 
-    /// Resolves a set of task handles.
+    /// Returns the tasks that a set of handles refers to.
     pub(crate) fn listed<'s>(
         &'s self,
         handles: Option<&'s NumberSet>,
@@ -272,13 +272,13 @@ impl State {
         self.indexes.networks.get(network.as_str()).map(|network| &network.addresses)
     }
 
-    /// Applies a batch atomically. Each written object gets version `index` and update time `now`, which also
-    /// becomes its creation time if unset.
+    /// Applies a batch of changes atomically. Each written object gets `index` as its version and `now` as
+    /// its update time. An object without a creation time also gets `now` as its creation time.
     ///
     /// # Errors
     ///
-    /// Fails, leaving the state unchanged, if a precondition does not hold or a name or published port is
-    /// already in use.
+    /// Fails if a precondition does not hold, or if a name or published port is already in use. The state is
+    /// then left unchanged.
     pub fn apply(&mut self, index: u64, now: Timestamp, changes: &[Change]) -> Result<(), RejectedBatch> {
         let mut next = self.clone();
         let moment = LogStamp { index, now: now.into() };
@@ -290,8 +290,8 @@ impl State {
         Ok(())
     }
 
-    /// Returns the state that a batch would produce, for decisions that build on their own earlier changes.
-    /// Written objects get the current index as their version.
+    /// Returns the state that applying a batch would produce, so that a caller can base further changes on
+    /// it. Written objects get the current log index as their version.
     ///
     /// # Errors
     ///
@@ -390,8 +390,8 @@ impl State {
         }
     }
 
-    /// Rejects ports that were taken after the change was proposed. Ports that the service already publishes
-    /// are not rechecked.
+    /// Rejects a service change if another service took one of the requested ports after the change was
+    /// proposed. Ports that the changed service already publishes are not checked again.
     fn check_ports(&self, object: &Object) -> Result<(), ChangeError> {
         let Object::Service(new) = object else { return Ok(()) };
         let old = self.service(&new.id);
@@ -406,8 +406,9 @@ impl State {
         Ok(())
     }
 
-    /// Returns another service whose published port conflicts with `port`. Ingress ports are exclusive, but
-    /// host-mode ports can be shared because the scheduler keeps their tasks apart.
+    /// Returns a service other than `own` whose published port conflicts with `port`. An ingress port belongs
+    /// to a single service. Several services can publish the same host-mode port, because the scheduler
+    /// places their tasks on different nodes.
     pub(crate) fn holder_of(
         &self,
         port: &PortConfig,
@@ -483,7 +484,8 @@ impl State {
         self.insert(moment.index, object);
     }
 
-    /// Deduplicates a deserialized task's template by sharing that of the service's newest task.
+    /// If a deserialized task has the same template as the service's newest task, makes both tasks share one
+    /// copy of the template to save memory.
     fn share_template(&self, task: &mut Task) {
         let group = self.indexes.by_service.get(task.service_id.as_str());
         let newest = group.and_then(|group| self.tasks.at(group.tasks.last()?));
@@ -566,7 +568,8 @@ impl State {
         }
     }
 
-    /// Assigns a pending task to a node, along with addresses if it has none.
+    /// Assigns a pending task to a node. If the task has no network attachments yet, it also receives those
+    /// in `placement`.
     pub(crate) fn place(&mut self, index: u64, handle: Handle, placement: Placement<'_>) {
         let Some(task) = self.tasks.at_mut(handle) else { return };
         let task = Arc::make_mut(task);

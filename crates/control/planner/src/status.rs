@@ -13,7 +13,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Uptime after which a task is considered healthy, so a later failure does not extend an earlier crash loop.
+/// Uptime after which a task is considered healthy. If the task fails after this time, the failure does not
+/// count as part of an earlier crash loop.
 const HEALTHY_RUN: Duration = Duration::from_secs(10 * 60);
 
 /// Returns whether the managers consider a node responsive. Tasks on unresponsive nodes receive no requests.
@@ -95,8 +96,11 @@ pub fn finished_tasks<'s>(state: &'s State, service: &Service) -> Vec<&'s Task> 
     tasks
 }
 
-/// Returns whether any exit means that the service is down: it has a published port or route, and no other
-/// service waits for its completion.
+/// Returns whether a service is expected to keep running. Such a service counts as down even if it exits
+/// successfully.
+///
+/// A service is expected to keep running if it has a published port or an HTTP route, unless another service
+/// waits for it to complete.
 fn is_server(state: &State, Service { spec, .. }: &Service) -> bool {
     let awaited = format!("{}:service_completed_successfully", service_key(spec));
     let others = spec.labels.get(LABEL_STACK).into_iter().flat_map(|name| state.services_of_stack(name));
@@ -117,8 +121,8 @@ pub fn first_failure<'s>(state: &'s State, service: &Service, task: &Task) -> Op
     streak_start(slot.into_iter())
 }
 
-/// Returns the first task of the current failure streak, given a slot's tasks oldest first. A success, a long
-/// run or an update ends a streak.
+/// Returns the first task in a slot's current streak of failures. `slot` must yield the oldest task first. A
+/// streak ends when a task succeeds, a task runs for a long time, or the service is updated.
 pub(crate) fn streak_start<'s>(slot: impl DoubleEndedIterator<Item = &'s Arc<Task>>) -> Option<&'s Task> {
     let (mut first, mut version): (Option<&'s Task>, Option<u64>) = (None, None);
     for task in slot.rev() {
@@ -140,8 +144,9 @@ pub(crate) fn streak_start<'s>(slot: impl DoubleEndedIterator<Item = &'s Arc<Tas
 
 /// Returns whether a task matches its service's current spec.
 ///
-/// Templates are compared as well as versions, because an update that leaves the template unchanged keeps its
-/// tasks. Clients that poll this filter would otherwise wait forever.
+/// A task from an older spec version also matches if its template is the same, because an update does not
+/// replace such tasks. If only versions were compared, clients that poll for up-to-date tasks would wait
+/// forever.
 pub fn is_up_to_date(service: &Service, task: &Task) -> bool {
     service.spec_version == task.spec_version || *task.spec == *template_of(service)
 }

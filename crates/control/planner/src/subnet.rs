@@ -32,16 +32,16 @@ pub fn hosts(of: Subnet) -> (IpAddr, IpAddr) {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AddressSet {
     blocks: BTreeMap<u128, [u64; 4]>,
-    /// Number of additional holders per address. Within a batch, the new holder may be added before the old
-    /// one is removed.
+    /// For each address with more than one holder, the number of additional holders. An address can briefly
+    /// have two holders, because a batch may add the new holder before removing the old holder.
     shared: BTreeMap<u128, u32>,
     /// Most recently allocated IPv4 and IPv6 address.
     cursors: [u128; 2],
 }
 
 impl AddressSet {
-    /// Adds a holder and returns whether the address was free. The allocation cursor moves only in that case,
-    /// so rewriting an object does not rewind it.
+    /// Adds a reference to an address and returns whether the address was free. The allocation cursor moves
+    /// only if the address was free, so rewriting an existing object does not move the cursor back.
     pub fn insert(&mut self, address: IpAddr) -> bool {
         let (block, word, bit) = place(to_bits(address));
         let word = &mut self.blocks.entry(block).or_default()[word];
@@ -55,7 +55,7 @@ impl AddressSet {
         new
     }
 
-    /// Removes one holder and returns whether the address was in use.
+    /// Removes a reference to an address and returns whether the address was in use.
     pub fn remove(&mut self, address: IpAddr) -> bool {
         if let Some(others) = self.shared.get_mut(&to_bits(address)) {
             *others -= 1;

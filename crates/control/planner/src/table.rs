@@ -132,7 +132,7 @@ impl<T: Keyed> Table<T> {
         self.objects.get(handle)
     }
 
-    /// Resolves a set of handles.
+    /// Returns the objects that a set of handles refers to.
     pub(crate) fn listed<'t>(&'t self, handles: Option<&'t NumberSet>) -> impl Iterator<Item = &'t Arc<T>> {
         handles.into_iter().flat_map(NumberSet::iter).filter_map(|handle| self.at(handle))
     }
@@ -188,8 +188,8 @@ impl<T: Keyed> Table<T> {
         self.objects.is_same(&other.objects)
     }
 
-    /// Calls `call` for each handle whose object is not pointer-equal to that in `old`, an earlier clone of
-    /// this table.
+    /// Compares this table with `old`, which must be an earlier clone of this table. Calls `call` for each
+    /// handle at which the two tables differ. Objects are compared by pointer.
     pub(crate) fn differences<'t>(&'t self, old: &'t Self, call: &mut Differing<'_, 't, T>) {
         self.objects.differences(&old.objects, call);
     }
@@ -276,8 +276,8 @@ impl<T: Keyed> FromIterator<T> for Table<T> {
     }
 }
 
-/// Bulk builder for a table. It avoids the cache miss per bucket that inserts interleaved with other work
-/// would incur.
+/// Builds a table in bulk. Inserting the objects one at a time, between other work, would cause a CPU cache
+/// miss on each bucket access.
 pub(crate) struct TableBuilder<T>(Vec<(Hash, Arc<T>)>);
 
 impl<T> Default for TableBuilder<T> {
@@ -293,7 +293,8 @@ impl<T: Keyed> TableBuilder<T> {
         Handle::try_from(self.0.len() - 1).unwrap_or(Handle::MAX)
     }
 
-    /// Builds the table, and also returns the objects omitted because of duplicate keys.
+    /// Builds the table. Returns the table and the objects that were left out because an earlier object has
+    /// the same key.
     pub fn finish(self) -> (Table<T>, Vec<Arc<T>>) {
         let (mut table, mut repeated) = (Table::<T>::default(), Vec::new());
         while table.bucket_count as usize * MAX_LOAD_FACTOR < self.0.len() {
@@ -339,7 +340,7 @@ impl Hash {
         Self(hash.wrapping_mul(0xd6e8_feb8_6659_fd93))
     }
 
-    /// Selects one of `count` buckets, which must be a power of two.
+    /// Selects one of `count` buckets. `count` must be a power of two.
     fn bucket(self, count: u32) -> u32 {
         u32::try_from(self.0 >> 32).unwrap_or_default() & (count - 1)
     }

@@ -1,8 +1,9 @@
 //! Determines which images, volumes, networks, secrets and configs the cluster still needs. Used by garbage
 //! collection, `prune`, `rm` and `down`.
 //!
-//! A node sees only its own containers, not services without tasks, idle jobs or rollback targets. It
-//! therefore queries the managers with the names that it has, and the response covers only those names.
+//! A node sees only its own containers. It knows nothing about idle jobs, rollback targets or services that
+//! have no tasks. It therefore sends the names of its local objects to the managers, which report the ones
+//! that are still needed.
 
 use crate::acme::StoredCertificate;
 use crate::change::Change;
@@ -29,7 +30,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
-/// A map from each needed name to one of its users.
+/// Maps the name of each object that is still needed to one [`User`] of that object.
 pub type Users = BTreeMap<String, User>;
 
 /// The wire form of [`Users`], with descriptions such as `service web`.
@@ -46,7 +47,7 @@ pub enum User {
     Rollback(String),
     /// A move of the named volume.
     Move(String),
-    /// A service of a retained release.
+    /// A service in an application release that is retained for rollback.
     Release {
         /// The name of the release.
         name: String,
@@ -74,11 +75,15 @@ impl User {
         matches!(self, Self::Service(_) | Self::Job(_) | Self::Move(_))
     }
 
-    /// Returns whether this user blocks the removal of a network, secret or config, which cannot be forced.
+    /// Returns whether this reference blocks the removal of a network, secret or config. The removal cannot
+    /// be forced.
     ///
-    /// A previous spec does not, because Docker users rotate secrets with `service update` and `secret rm`.
-    /// Neither does a release of an application without services, because `docker stack rm` removes services
-    /// first and is unaware of releases.
+    /// Two kinds of references do not block it:
+    ///
+    /// - A service's previous spec, because rotating a secret in Docker means running `service update` and
+    ///   then `secret rm`.
+    /// - A release whose application has no services left, because `docker stack rm` removes the services
+    ///   first and is unaware of releases.
     pub fn prevents_removal(&self, state: &State) -> bool {
         match self {
             Self::Service(_) | Self::Job(_) | Self::Move(_) => true,
@@ -101,7 +106,8 @@ impl fmt::Display for User {
     }
 }
 
-/// Serializes as a string, which nodes only display and the previous release expects.
+/// Serializes as a plain string. Nodes only display the value, and the previous version of Gantry expects a
+/// string.
 impl Serialize for User {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
@@ -124,7 +130,8 @@ enum Source<'s> {
 }
 
 impl<'s> Referrer<'s> {
-    /// Returns the service, or `None` if only a rollback would run the spec.
+    /// If the spec is a service's current spec, returns that service. Returns `None` for a spec that is kept
+    /// only for rollbacks.
     fn service(self) -> Option<&'s Service> {
         match self.source {
             Source::Current(service) => Some(service),
@@ -147,7 +154,8 @@ impl<'s> Referrer<'s> {
     }
 }
 
-/// Returns all current, previous and released specs, in that order.
+/// Returns the services' current specs, then their previous specs, then the specs stored in application
+/// releases.
 fn referrers(state: &State) -> impl Iterator<Item = Referrer<'_>> {
     let services = || state.services().iter().map(|service| &**service);
     let current =
@@ -189,7 +197,8 @@ pub fn network(state: &State, network: &ClusterNetwork) -> impl Iterator<Item = 
     object_users(state, &network.spec.labels, network.created.parse().ok(), refers)
 }
 
-/// Returns the users of a secret, services and jobs first. For routes, see [`certificate`].
+/// Returns everything that uses a secret. Services and jobs are listed first. To find the HTTP routes that
+/// need a certificate secret, use [`certificate`].
 pub fn secret(state: &State, secret: &Secret) -> impl Iterator<Item = User> {
     let uses = move |container: &ContainerSpec| {
         container.secrets.iter().any(|used| {
@@ -211,8 +220,11 @@ pub fn config(state: &State, config: &Config) -> impl Iterator<Item = User> {
     object_users(state, &config.spec.labels, config.created_at, refers)
 }
 
-/// Returns the users of an object. Releases refer to objects by name, so they do not count for another
-/// application's object that took the name later.
+/// Returns everything that uses an object.
+///
+/// An application release refers to objects by name, but an unrelated object may later reuse the name. A
+/// release therefore counts as a user only if the object was created before the release or belongs to the
+/// release's application.
 fn object_users(
     state: &State,
     labels: &BTreeMap<String, String>,
@@ -229,10 +241,10 @@ fn object_users(
     referring.filter(has_claim).map(move |referrer| referrer.user(state))
 }
 
-/// Returns a service and hostname for which `secret` holds the only valid certificate.
+/// Returns a service and hostname that would be left without a valid certificate if `secret` were removed.
+/// Returns `None` for ACME certificates, because the cluster can order them again.
 ///
-/// The caller parses certificates and routes: `hosts` returns a service's TLS hostnames. ACME certificates
-/// have no users, because the cluster can order them again.
+/// `hosts` returns a service's TLS hostnames.
 pub fn certificate(
     state: &State,
     secret: &str,
@@ -281,7 +293,8 @@ pub enum Scope {
     /// All users, including rollback specs, scaled-down replicas, and services that use another node's
     /// volume.
     All,
-    /// Only services and jobs that mount this node's volume under their current spec, including stopped ones.
+    /// Counts only the services and jobs whose current spec mounts this node's volume. Stopped services and
+    /// jobs count too.
     Current,
 }
 
@@ -324,7 +337,8 @@ pub fn volumes(state: &State, node: &NodeId, names: &BTreeSet<String>, scope: Sc
     found
 }
 
-/// Returns the slot that exclusively owns a node's volume through a `VOLUME@SLOT` record, or 0 if none does.
+/// If the volume `name` on `node` belongs to a single replica slot, returns the slot number from the volume's
+/// `VOLUME@SLOT` record. If no slot has the volume to itself, returns 0.
 fn owning_slot(records: &RecordIndex<'_>, node: &NodeId, name: &str) -> u64 {
     let here = records.get(name).iter().filter(|record| record.spec.node_id == *node);
     here.map(|record| Volume::slot_of(&record.metadata.name).unwrap_or(0)).min().unwrap_or(0)
@@ -351,8 +365,8 @@ pub(crate) fn volume_record(state: &State, name: &str) -> Vec<User> {
     volumes(state, &record.spec.node_id, &names, Scope::Current).into_values().collect()
 }
 
-/// Determines which volumes a node may remove. Returns changes that delete the unused volumes' records, along
-/// with the users of the volumes still in use.
+/// Determines which volumes a node may remove. Returns a pair: the changes that delete the records of unused
+/// volumes, and the users of the volumes that are still needed.
 pub fn release_volumes(
     state: &State,
     node: &NodeId,
@@ -372,13 +386,14 @@ pub fn release_volumes(
     (changes, users)
 }
 
-/// Returns whether a record refers to this node's volume. The data ID also counts, because a machine that
-/// rejoins gets a new node ID.
+/// Returns whether a record refers to this node's volume. Matches on either the node ID or the volume's data
+/// ID, because a machine that rejoins the cluster gets a new node ID.
 fn is_on_node(state: &State, node: &NodeId, name: &str, bound: &Volume) -> bool {
     bound.node_id == *node || state.node(node).is_some_and(|node| has_recorded_data(node, name, bound))
 }
 
-/// Returns whether a record's data is missing from its node and no service needs it.
+/// Returns whether a volume record is abandoned. A record is abandoned if the recorded node no longer has the
+/// data and no service needs the record.
 fn is_abandoned(state: &State, record: Typed<'_, Volume>) -> bool {
     let (name, bound) = (Volume::name_of(&record.metadata.name), record.spec);
     let lacks_data = |node: &Arc<Node>| node.volumes.is_some() && !has_recorded_data(node, name, bound);
@@ -387,8 +402,9 @@ fn is_abandoned(state: &State, record: Typed<'_, Volume>) -> bool {
         && volume_record(state, &record.metadata.name).is_empty()
 }
 
-/// Returns whether another node has unrecorded data under `name`. If the record were removed, the next
-/// service would adopt that stale copy.
+/// Returns whether a node other than `node` has a stale copy of the volume. A stale copy is a volume called
+/// `name` that no record refers to. If the record `bound` were removed, the next service to mount `name`
+/// would adopt the stale copy.
 fn leaves_stale_copy(
     state: &State,
     records: &RecordIndex<'_>,
@@ -408,11 +424,14 @@ fn has_recorded_data(node: &Node, name: &str, bound: &Volume) -> bool {
     !bound.id.is_empty() && data_id(node, name) == Some(bound.id.as_str())
 }
 
-/// Returns the changes that carry the current volume records and moves into a restored state.
+/// Returns the changes that copy the current volume records and volume moves into a state restored from a
+/// backup.
 ///
-/// A restore moves no data, so an old record could point a service to a stale copy. The record of a volume
-/// removed since the backup is kept only if a restored service uses it, so that the service waits instead of
-/// starting empty.
+/// Restoring a backup does not move volume data, so a record from the backup could point a service to a stale
+/// copy.
+///
+/// If a volume was removed after the backup was taken, the backup's record is kept only if a restored service
+/// uses the volume. The record makes that service wait instead of starting with an empty volume.
 pub fn keep_records(restored: &State, present: &State) -> Vec<Change> {
     let kinds = [Volume::KIND, VolumeMove::KIND].map(|kind| present.resources().of_kind(kind));
     let records = kinds.into_iter().flat_map(|table| table.iter()).map(|stored| &stored.raw);

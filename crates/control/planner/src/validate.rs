@@ -39,7 +39,8 @@ fn check_dns_name(name: &str) -> Result<(), ValidationError> {
     Ok(())
 }
 
-/// Returns the reason an object cannot be removed if a release still uses it.
+/// If an application release still uses the object, returns a message that explains why the object cannot be
+/// removed.
 fn needed_by_releases(kind: &str, name: &str, users: &[User]) -> Option<String> {
     let releases = users.iter().filter_map(|user| match user {
         User::Release { name, .. } => Some(name.as_str()),
@@ -47,7 +48,7 @@ fn needed_by_releases(kind: &str, name: &str, users: &[User]) -> Option<String> 
     });
     let releases = Vec::from_iter(releases.collect::<BTreeSet<_>>()).join(" ");
     (!releases.is_empty()).then(|| {
-        format!("{kind} '{name}' is needed for a rollback: remove the releases first, with `gantry resource rm release {releases}`")
+        format!("{kind} '{name}' is needed for a rollback. To remove the {kind}, first remove the releases that refer to the {kind} by running `gantry resource rm release {releases}`")
     })
 }
 

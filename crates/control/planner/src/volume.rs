@@ -27,7 +27,8 @@ use gantry_resources::{RawResource, Resource};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// Limits for the anonymous volumes of a service. Images and nodes are not trusted.
+/// Maximum number of anonymous volumes per service. The limit is needed because their mount points come from
+/// images and nodes, which are not trusted.
 const MAX_ANONYMOUS_VOLUMES: usize = 64;
 const MAX_PATH_LEN: usize = 4096;
 
@@ -65,8 +66,9 @@ impl Location {
 pub enum Unavailable {
     /// The node was removed.
     #[error(
-        "volume {volume} is on node {node}, which is no longer in the cluster; to use a restored copy or \
-         an empty volume, run `gantry volume bind {volume} NODE`"
+        "volume {volume} is on node {node}, which is no longer in the cluster. To continue on another \
+         node, run `gantry volume bind {volume} NODE`. Unless you restore a copy on that node first, the \
+         volume will be empty"
     )]
     NodeRemoved {
         /// The name of the record.
@@ -76,8 +78,9 @@ pub enum Unavailable {
     },
     /// The volume is missing from its node, or was replaced by another with the same name.
     #[error(
-        "volume {volume} is missing on node {hostname}, or was replaced; restore its directory, or run \
-         `gantry volume bind {volume} {hostname}` to use a restored copy or an empty volume"
+        "volume {volume} is missing on node {hostname}, or was replaced by another volume with the same \
+         name. If you still have the original volume's directory, put the directory back. To use a restored \
+         copy or an empty volume instead, run `gantry volume bind {volume} {hostname}`"
     )]
     Missing {
         /// The name of the record.
@@ -86,20 +89,22 @@ pub enum Unavailable {
         hostname: String,
     },
     /// The volume has no record, and several nodes have data under its name.
-    #[error("volume {volume} exists on several nodes: {}; choose one with `gantry volume bind {volume} NODE`", .hostnames.join(", "))]
+    #[error("volume {volume} exists on several nodes: {}. To choose which node's copy to use, run `gantry volume bind {volume} NODE`", .hostnames.join(", "))]
     Ambiguous {
         /// The name of the volume.
         volume: String,
         /// Hostnames of the nodes that have data.
         hostnames: Vec<String>,
     },
-    /// Two volumes of the task are on different nodes.
-    #[error("its volumes are on different nodes: {} on {}, and {} on {}; move them to one node with `gantry volume move VOLUME NODE`", .0[0].0, .0[0].1, .0[1].0, .0[1].1)]
+    /// Two of the task's volumes are on different nodes. Holds both `(volume, node)` pairs.
+    #[error("the task's volumes are on different nodes: {} on {}, and {} on {}. Move the volumes to the same node with `gantry volume move VOLUME NODE`", .0[0].0, .0[0].1, .0[1].0, .0[1].1)]
     Split(Box<[(String, String); 2]>),
-    /// The volume has no record and may be on a node that runs the previous release.
+    /// The volume has no record. The volume may be on a node that runs the previous Gantry release and has
+    /// not reported its volumes.
     #[error(
-        "volume {volume} may be on node {hostname}, which has not reported its volumes; upgrade that node \
-         or run `gantry volume bind {volume} NODE`"
+        "volume {volume} may be on node {hostname}, which has not reported its volumes because the node \
+         runs an older release. Either upgrade that node, or specify the volume's node with `gantry volume \
+         bind {volume} NODE`"
     )]
     Unreported {
         /// The name of the volume.
@@ -108,13 +113,13 @@ pub enum Unavailable {
         hostname: String,
     },
     /// The node that holds a bind mount's source is unknown.
-    #[error("{} is not pinned to a node; run `gantry up` on the node that has it, or `gantry volume bind {record} NODE`", Volume::describe(.record))]
+    #[error("{} is not pinned to a node; run `gantry up` on the node that has the data, or run `gantry volume bind {record} NODE`", Volume::describe(.record))]
     Unpinned {
         /// The name of the missing record.
         record: String,
     },
-    /// This release cannot parse the record.
-    #[error("the record of volume {0} is invalid; replace it with `gantry volume bind {0} NODE`")]
+    /// This version of Gantry cannot parse the named volume record.
+    #[error("the record of volume {0} is invalid. To replace the record, run `gantry volume bind {0} NODE`")]
     Invalid(String),
     /// The volume is being moved, and its tasks are stopped until the move completes.
     #[error("volume {0} is moving to another node; see `gantry volume ls --cluster`")]
@@ -123,7 +128,8 @@ pub enum Unavailable {
 
 /// A volume or a host path that a task needs.
 struct Need {
-    /// Volume name on the node or, for a host path, the record name that the replicas share.
+    /// For a volume, the volume's name on the node. For a host path, the name of the path's record, which all
+    /// replicas share.
     name: String,
     /// The name of the volume record, which may not exist yet.
     record: String,
@@ -173,8 +179,8 @@ pub(crate) fn is_exclusive(service: &Service) -> bool {
         && (has_anonymous || exclusive_source(&service.spec).is_some())
 }
 
-/// Returns a volume or host path with a single writer. A source configured with several writing replicas is
-/// assumed to be safe to share.
+/// Returns a volume or host path that only one task may write to at a time. If the spec lets several replicas
+/// write to the same volume or host path, concurrent writes to it are assumed to be safe.
 pub(crate) fn exclusive_source(spec: &ServiceSpec) -> Option<&str> {
     let template = &spec.task_template;
     let is_shared = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. }) && !is_spread(spec);
@@ -195,7 +201,8 @@ fn excludes_siblings(template: &TaskSpec, ports: &[PortConfig]) -> bool {
     template.placement.max_replicas == 1 || ports.iter().any(is_fixed)
 }
 
-/// Returns a volume that all replicas write to, which confines them to one node.
+/// If all replicas of a service write to the same volume, returns that volume. The replicas must then run on
+/// the same node.
 pub(crate) fn shared_by_replicas(spec: &ServiceSpec) -> Option<&str> {
     let is_shared = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. }) && !is_spread(spec);
     let mut mounts =
@@ -210,7 +217,8 @@ pub(crate) fn has_own_copy(state: &State, service: &Service, volume: &str) -> bo
         .any(|task| needs(state, task).iter().any(|it| it.name == volume && it.record != volume))
 }
 
-/// Returns whether a service has node-bound data, so that its slots are not interchangeable.
+/// Returns whether a service has data that is stored on a specific node. If so, the service's slots are not
+/// interchangeable.
 pub(crate) fn has_bound_volumes(service: &Service) -> bool {
     let template = &service.spec.task_template;
     template.mounts().iter().any(|mount| mount.is_node_bound())
@@ -324,7 +332,7 @@ fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
     items.next().filter(|_| items.next().is_none())
 }
 
-/// Returns the nodes that meet a task's constraints, and are not reserved for another owner.
+/// Returns the nodes that meet a task's constraints and are not reserved for another owner.
 fn eligible<'s>(state: &'s State, task: &Task) -> impl Iterator<Item = &'s Arc<Node>> {
     let constraints = Constraints::parse(&task.spec.placement.constraints).ok();
     let is_eligible = move |node: &&Arc<Node>| {
@@ -333,7 +341,7 @@ fn eligible<'s>(state: &'s State, task: &Task) -> impl Iterator<Item = &'s Arc<N
     state.nodes().iter().filter(is_eligible)
 }
 
-/// Returns the node a pending task is restricted to, if any.
+/// Returns the node that a pending task is restricted to, or `None` if it is not tied to a single node.
 pub(crate) fn required_node(state: &State, task: &Task) -> Option<NodeId> {
     let own = Some(&task.node_id).filter(|node| !node.is_empty()).cloned();
     own.or_else(|| Some(locate(state, task).ok()??.node.id.clone()))
@@ -373,8 +381,8 @@ fn node_of<'s>(state: &'s State, task: &Task, need: &Need) -> Result<Option<&'s 
     Ok(Some(node))
 }
 
-/// Returns whether a provisional record can be ignored because its node has no such data and no task is about
-/// to create it.
+/// Returns whether a provisional volume record can be ignored. The record can be ignored if the recorded node
+/// has no data for the volume and no task is about to create the volume there.
 fn is_void(state: &State, need: &Need, bound: &Volume) -> bool {
     let Some(node) = state.node(&bound.node_id).filter(|node| bound.provisional && node.volumes.is_some())
     else {
@@ -392,7 +400,8 @@ fn is_void(state: &State, need: &Need, bound: &Volume) -> bool {
     }
 }
 
-/// Locates a volume that has no record because a user or an earlier release created or restored it.
+/// Locates a volume that has no record. Such a volume was created or restored by a user or by an earlier
+/// version of Gantry.
 fn unrecorded<'s>(state: &'s State, task: &Task, need: &Need) -> Result<Option<&'s Arc<Node>>, Unavailable> {
     let has_data = |node: &&Arc<Node>| {
         data_id(node, &need.name).is_some()
@@ -432,7 +441,8 @@ fn unrecorded<'s>(state: &'s State, task: &Task, need: &Need) -> Result<Option<&
     }
 }
 
-/// Returns the node on which a job's shard ran last. Jobs have no task between their runs.
+/// Returns the node on which a job's shard last ran. The node is looked up in the job's run history, because
+/// a job has no tasks between runs.
 fn last_node<'s>(state: &'s State, task: &Task) -> Option<&'s Arc<Node>> {
     let (shard, runs) = (usize::try_from(task.slot).ok()?.checked_sub(1)?, state.runs_of(&task.service_id));
     let mut attempts = runs.iter().filter_map(|run| run.shards.get(shard)).flat_map(|shard| &shard.attempts);
@@ -471,8 +481,8 @@ impl<'s> RecordIndex<'s> {
         self.by_name.get(name).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// Returns whether a node's volume is a spare copy, meaning that the name is bound to different data on
-    /// another node.
+    /// Returns whether the volume `name` on `node` is only a spare copy. A volume is a spare copy if the
+    /// record for `name` points to different data on another node.
     pub fn is_copy(&self, node: &Node, name: &str) -> bool {
         let Some(own) = data_id(node, name) else { return false };
         let bound = record(self.state, name).filter(|bound| bound.node_id != node.id);
@@ -486,7 +496,8 @@ impl<'s> RecordIndex<'s> {
     }
 }
 
-/// Returns a task using the volume on `node`, together with the node, provided the node is up.
+/// Returns a task that uses the volume on `node`, together with that node. Returns `None` if there is no such
+/// task or the node is not up.
 pub(crate) fn writer<'s>(state: &'s State, record: &str, node: &NodeId) -> Option<(&'s Task, &'s Node)> {
     let node = state.node(node).filter(|node| node.status.state == NodeState::Ready)?;
     let uses = |task: &&Arc<Task>| {
@@ -519,8 +530,11 @@ pub(crate) fn claim(draft: &mut Draft<'_>, handle: Handle, node: &Node) {
     draft.put_task(task);
 }
 
-/// Returns a restored task with its missing volume IDs filled in, or `None` if it lacks none. Without the
-/// IDs, a task assigned before its volume existed would accept an empty one.
+/// Returns a copy of a task restored from a backup, with its missing volume IDs filled in. Returns `None` if
+/// there is nothing to fill in.
+///
+/// A task lacks a volume's ID if the task was assigned before the volume existed. Without the ID, the task
+/// would accept an empty volume in place of its data.
 pub(crate) fn with_present_ids(restored: &State, present: &State, task: &Task) -> Option<Task> {
     if !holds_resources(task) {
         return None;
@@ -556,8 +570,8 @@ pub(crate) fn is_displaced(state: &State, task: &Task) -> bool {
     needs(state, task).iter().any(is_elsewhere)
 }
 
-/// Updates a service's volume records from task reports: anonymous mount points, data IDs, and the nodes of
-/// volumes unknown at scheduling time.
+/// Updates a service's volume records from its tasks' status reports. Fills in anonymous mount points, data
+/// IDs, and the location of any volume that was not known when the task was scheduled.
 pub(crate) fn observe(draft: &mut Draft<'_>, id: &ServiceId) {
     let Some(service) = draft.state.service(id).cloned() else { return };
     // The volumes of an earlier spec may have been removed since.

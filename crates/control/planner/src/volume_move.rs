@@ -57,17 +57,18 @@ use std::time::Duration;
 
 /// Finalizer that keeps a canceled move in the store until the leader has rolled it back.
 const FINALIZER: &str = "gantry.volume-move";
-/// Maximum time without progress while the services are still running, including image pulls.
+/// Maximum time that a move may go without progress while the services are still running on the source node.
+/// Time spent pulling images counts toward this limit.
 const COPY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Maximum time without progress in each phase during which the services are stopped.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// How long the source may take to remove its copies.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2 * 60);
-/// How long a service may be unhealthy on the target. After the timeout, its container keeps running but can
-/// be moved again.
+/// How long a move waits for an unhealthy service on the target node. After the timeout, the container keeps
+/// running, and its volumes can be moved again.
 const UNHEALTHY_TIMEOUT: Duration = Duration::from_secs(2 * 60);
-/// Number of task restarts on the target after which the move fails. With backoff, this gives a service at
-/// least a minute to wait for its database.
+/// If a task restarts this many times on the target node, the move fails. Because restarts back off, a
+/// service has at least a minute to wait for its database to start.
 const MAX_RESTARTS: u32 = 7;
 /// Retention for finished moves.
 const RETENTION: Duration = Duration::from_secs(60 * 60);
@@ -113,23 +114,24 @@ fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
     };
     if Volume::host_path(name).is_some() {
         return refuse(
-            "it is a host path; stop its services, copy it, name the new node in \
-             deploy.placement.constraints, and run `gantry up`",
+            "the name refers to a host path, which Gantry cannot move. To move the data by hand: (1) stop \
+             the services that use the path, (2) copy the data to the new node, (3) name that node in \
+             deploy.placement.constraints, (4) run `gantry up`",
         );
     }
     let is_ready = |node: &&Arc<Node>| node.status.state == NodeState::Ready;
     let Some(source) = state.node(&record.spec.node_id).filter(is_ready) else {
         return refuse(format!(
-            "its node, {}, is down; bring the node back online, or restore a backup and run `gantry volume \
-             bind {name} NODE`",
+            "the volume's node, {}, is down. If possible, bring the node back online. If the node is lost: \
+             (1) restore a backup on another node, (2) run `gantry volume bind {name} NODE`",
             hostname(state, &record.spec.node_id)
         ));
     };
     let group = Group::collect(state, source, std::slice::from_ref(name));
     if let Some(other) = group.records.iter().find_map(|record| active(state, record)) {
         return refuse(format!(
-            "it is already moving to node {}; wait for the move to finish or run `gantry volume move \
-             --cancel {}`",
+            "the volume is already moving to node {}. Wait for that move to finish, or run `gantry volume \
+             move --cancel {}`",
             hostname(state, &other.status.target),
             other.metadata.name
         ));
@@ -166,7 +168,7 @@ fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
     })
 }
 
-/// Checks that a volume can be moved and derives its data ID on the target.
+/// Checks that a volume can be moved, and computes the data ID that the volume will have on the target node.
 fn moved_volume(state: &State, source: &Node, name: &str, move_id: &str) -> Result<MovedVolume> {
     let host = &source.description.hostname;
     let expects_other = |id: &str| {
@@ -177,8 +179,8 @@ fn moved_volume(state: &State, source: &Node, name: &str, move_id: &str) -> Resu
         Some(LocalVolume::Data(id)) if !expects_other(id) => id.clone(),
         _ => {
             return refuse(format!(
-                "node {host} does not have the data of volume {name}; retry if its service is still \
-                 starting, or run `gantry volume bind {name} NODE` to continue without the data"
+                "node {host} does not have the data of volume {name}. If the volume's service is still \
+                 starting, retry later. To continue without the data, run `gantry volume bind {name} NODE`"
             ));
         }
     };
@@ -187,7 +189,8 @@ fn moved_volume(state: &State, source: &Node, name: &str, move_id: &str) -> Resu
     };
     if let Some(task) = state.tasks_of_node(&source.id).find(is_global_user) {
         return refuse(format!(
-            "global service {} uses volume {name} on node {host}; remove that mount first",
+            "global service {} uses volume {name} on node {host}. Remove the volume's mount from that \
+             service first",
             task.service_name
         ));
     }
@@ -210,13 +213,13 @@ fn check_vacant(state: &State, target: &Node, volumes: &[MovedVolume]) -> Result
                 .any(|other| other.status.volumes_on(&target.id).any(|other| other == name));
         if is_claimed {
             return refuse(format!(
-                "another replica has its own volume {name} on node {host}; choose another node"
+                "another replica has its own volume {name} on node {host}. Choose a different target node"
             ));
         }
         if reported(target, name).is_some_and(|found| *found != LocalVolume::Empty) {
             return refuse(format!(
-                "node {host} already has a volume {name}; if it is not needed, run `gantry --node {host} \
-                 volume rm --force {name}`"
+                "node {host} already has a volume {name}. If you do not need that existing volume, remove \
+                 it with `gantry --node {host} volume rm --force {name}`"
             ));
         }
     }
@@ -237,12 +240,16 @@ fn choose_target(state: &State, source: &Node, check: impl Fn(&Node) -> Result<(
     }
     refuse(first_refusal.map_or_else(
         || "no other node is active".to_owned(),
-        |refusal| format!("no other node is suitable; for example, {refusal}"),
+        |refusal| {
+            format!(
+                "no other node is suitable. The first node that was checked was rejected because {refusal}"
+            )
+        },
     ))
 }
 
-/// Returns the changes for a node's move report. The report is ignored unless it comes from the move's target
-/// and matches the current phase.
+/// Returns the state changes to apply when a node reports its progress on a volume move. The report is
+/// ignored if the node is not the move's target, or if the report does not match the move's current phase.
 pub fn report(state: &State, node: &NodeId, report: &MoveReport) -> Vec<Change> {
     let is_meant = |item: &Move<'_>| {
         item.status.id == report.id && item.status.target == *node && item.metadata.deleted_at.is_none()
@@ -270,7 +277,8 @@ pub fn report(state: &State, node: &NodeId, report: &MoveReport) -> Vec<Change> 
     written.into_iter().map(|resource| Change::replace(resource.into())).collect()
 }
 
-/// Rechecks that the target can run the services, since either may have changed.
+/// Checks again that the target node can run the services, because the node or the services may have changed
+/// since the move began.
 fn check_again(state: &State, item: Move<'_>) -> Result<()> {
     let status = item.status;
     let (Some(source), Some(target)) = (state.node(&status.source), state.node(&status.target)) else {
@@ -279,7 +287,10 @@ fn check_again(state: &State, item: Move<'_>) -> Result<()> {
     if status.phase == MovePhase::Syncing
         && let Some(task) = users(state, status).first()
     {
-        return refuse(format!("service {} has started again", task.service_name));
+        return refuse(format!(
+            "service {} was started again while the volume was being copied",
+            task.service_name
+        ));
     }
     // Exclude the move itself when checking whether the tasks can run.
     let mut without = state.clone();
@@ -299,8 +310,10 @@ fn users(state: &State, status: &VolumeMoveStatus) -> Vec<Arc<Task>> {
     state.tasks_of_node(&status.source).filter(is_user).cloned().collect()
 }
 
-/// Advances all moves. Running in the same plan as scheduling, and before it, ensures that a plan unaware of
-/// `Stopping` cannot be applied after that phase ends.
+/// Advances all volume moves.
+///
+/// Must run in the same plan as the scheduler, and before it. This ensures that a plan computed before a move
+/// entered `Stopping` cannot be applied after that phase has ended.
 pub(crate) fn reconcile(draft: &mut Draft<'_>) {
     let resources = draft.state.resources().clone();
     for item in resources.all::<VolumeMove>() {
@@ -344,7 +357,7 @@ fn next_phase(draft: &mut Draft<'_>, item: Move<'_>) -> Option<Next> {
         _ if item.metadata.deleted_at.is_some() => "it was canceled".to_owned(),
         Some(node) => format!("node {} is down", hostname(state, node)),
         None if is_late => {
-            format!("it made no progress for {} in phase {}", duration::format(timeout), status.phase)
+            format!("the move made no progress for {} in phase {}", duration::format(timeout), status.phase)
         }
         None if status.phase == MovePhase::Stopping => return stop_users(draft, status),
         None => return None,
@@ -372,7 +385,11 @@ fn stop_users(draft: &mut Draft<'_>, status: &VolumeMoveStatus) -> Option<Next> 
         return abort(
             state,
             status,
-            &format!("service {} had to restart while a job was still running", held.service_name),
+            &format!(
+                "service {} needed to restart while the move was still waiting for a job to finish using \
+                 the volume",
+                held.service_name
+            ),
         );
     }
     users.is_empty().then(|| (MovePhase::Syncing, String::new()))
@@ -388,8 +405,8 @@ fn is_published(state: &State, status: &VolumeMoveStatus) -> bool {
         && status.volumes.iter().all(|it| has_copy(state, &status.target, &it.name, &it.target_id))
 }
 
-/// Aborts a move whose tasks have not started on the target. Returns `None` if the target may hold the only
-/// copy.
+/// Aborts a move whose tasks have not yet started on the target node. If the target node may hold the only
+/// copy of the data, the move cannot be aborted, and this function returns `None`.
 fn abort(state: &State, status: &VolumeMoveStatus, reason: &str) -> Option<Next> {
     let is_intact = answers(state, &status.source)
         && status.volumes.iter().all(|it| has_copy(state, &status.source, &it.name, &it.source_id));
@@ -430,7 +447,9 @@ fn after_start(state: &State, item: Move<'_>, is_late: bool) -> Option<Next> {
     let source = hostname(state, &status.source);
     Some((
         MovePhase::Failed,
-        format!("{reason}. The data is now on node {target}, and node {source} keeps its old copy"),
+        format!(
+            "{reason}. The data is now on node {target}. The old copy of the data remains on node {source}"
+        ),
     ))
 }
 
@@ -442,7 +461,8 @@ fn after_cleanup(state: &State, status: &VolumeMoveStatus, is_late: bool) -> Opt
     }
     let (source, left) = (hostname(state, &status.source), left.join(" "));
     let message = format!(
-        "node {source} has not removed its old copy; run `gantry --node {source} volume rm --force {left}`"
+        "node {source} has not removed its old copy of the data. To remove the old copy, run `gantry \
+         --node {source} volume rm --force {left}`"
     );
     is_late.then_some((MovePhase::Succeeded, message))
 }

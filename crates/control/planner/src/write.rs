@@ -1,5 +1,5 @@
-//! The validation and write path for services. Client requests, deployments and dry runs share it, so a dry
-//! run fails whenever the real write would.
+//! Validates and writes services. Client requests, deployments and dry runs all use this code, so a dry run
+//! fails whenever the real write would fail.
 
 use crate::error::ValidationError;
 use crate::state::State;

@@ -164,7 +164,7 @@ fn is_alike(one: &Platform, other: &Platform) -> bool {
     (&one.os, &one.architecture) == (&other.os, &other.architecture)
 }
 
-/// Reports layer pull and push progress as transfers of a build step.
+/// Reports the progress of layer pulls and pushes to the client as part of a build step.
 pub(crate) struct TransferSink {
     reporter: Reporter,
     begun: Mutex<HashMap<String, Timestamp>>,

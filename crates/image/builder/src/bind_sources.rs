@@ -82,7 +82,8 @@ impl BindSource {
 
 /// Mounts the layers of `tree` as an overlay, with `draft` as the upper directory.
 ///
-/// `shift` is applied here because the engine ID-maps all mounts except overlays.
+/// The user namespace ID mapping `shift` must be applied here, because the engine does not apply it to
+/// overlay mounts.
 fn join(
     tree: &Tree,
     draft: Option<&Draft>,

@@ -43,12 +43,12 @@ pub(crate) struct BuildState {
     pub fetched: OnceMap<String, Fetched>,
     /// Remote caches, opened on the first local cache miss.
     pub caches: OnceCell<Vec<RemoteCache>>,
-    /// Whether the build has restarted. Its steps are then reported as new steps, because clients ignore
-    /// updates to completed ones.
+    /// Whether the build has restarted. After a restart, steps are reported under new IDs, because clients
+    /// ignore updates for a step ID that has already completed.
     pub is_repeated: AtomicBool,
     /// Cache keys of the completed steps.
     done: Mutex<Vec<Digest>>,
-    /// Protects layers that are not yet referenced from garbage collection.
+    /// Lease that prevents garbage collection of layers that nothing references yet.
     pub hold: Arc<BuildLease>,
 }
 
@@ -63,14 +63,16 @@ pub(crate) struct StageResult {
     pub definition: Definition,
     /// Cache keys of the steps that produced `layers`.
     pub steps: Vec<Digest>,
-    /// Inputs that those steps read from other stages.
+    /// Inputs from other stages that were read by `steps`.
     pub reads: StageReads,
 }
 
-/// The trees that a step reads.
+/// The file trees that a step reads. Each tree is keyed by its source, which is a stage, an image or a build
+/// context.
 pub(crate) type Trees = BTreeMap<Source, Arc<Tree>>;
 
-/// Pending results of the required stages that precede a stage in the Dockerfile.
+/// Futures for the results of the preceding Dockerfile stages. Stages that the build does not need are
+/// omitted.
 pub(crate) type EarlierStages = BTreeMap<StageId, Shared<BoxFuture<'static, Result<Arc<StageResult>>>>>;
 
 impl BuildState {

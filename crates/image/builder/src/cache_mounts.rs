@@ -1,8 +1,8 @@
-//! Cache mounts: the directories behind `RUN --mount=type=cache`, which persist across builds.
+//! Cache mounts, which are the directories that `RUN --mount=type=cache` keeps across builds.
 //!
-//! Each directory is named after the digest of the cache ID, with a numeric suffix for additional
-//! `sharing=private` instances. As in BuildKit, a different owner or mode selects a different cache. A `name`
-//! file next to the content stores the ID.
+//! Each directory is named after the digest of the cache ID. If `sharing=private` requires additional
+//! instances of a cache, their names get a numeric suffix. As in BuildKit, mounts that differ in owner or
+//! mode use different caches. A file called `name` next to the content stores the cache ID.
 
 use crate::error::{Result, blocking, io};
 use crate::files::digest::of_path;
@@ -85,7 +85,8 @@ impl Caches {
         Ok(Caches { dir, trash, making, users, freed })
     }
 
-    /// Acquires a cache, waiting if `sharing` requires it. A new cache is seeded from `first`, if given.
+    /// Acquires a cache mount, waiting for other steps to release it if the `sharing` mode requires that. A
+    /// new cache starts with the files in `first`, if given.
     pub async fn take(
         &self,
         id: &str,

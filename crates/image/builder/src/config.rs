@@ -38,8 +38,8 @@ pub struct BuiltImage {
     pub(crate) _hold: Arc<BuildLease>,
 }
 
-/// Returns the image configuration of a stage. Pass no layers to get the part that is known before the steps
-/// run.
+/// Returns a stage's image configuration. If `layers` is empty, the result contains only the settings that
+/// are known before any step runs.
 pub(crate) fn config(
     stage: &EvaluatedStage,
     platform: &Platform,

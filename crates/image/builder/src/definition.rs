@@ -3,8 +3,8 @@
 use gantry_images::catalog::LayerRef;
 use gantry_model::digest::Digest;
 
-/// A digest over a stage's base image, its steps, the files they read from contexts and images, and the
-/// definitions of the stages they read.
+/// A digest of a stage's inputs. It covers the base image, the steps, the files that the steps read from
+/// contexts and images, and the definitions of any other stages that the steps read from.
 ///
 /// Commands can be nondeterministic, so equal definitions do not imply equal output.
 #[derive(Debug, Clone, Copy, Default)]

@@ -57,8 +57,8 @@ pub enum Cause {
     },
     /// A `RUN` command targets a platform for which this node has no emulator.
     #[error(
-        "process \"{command}\" did not start: {reason}; this node cannot run {platform} executables: \
-         install an emulator (Debian: apt install qemu-user-static binfmt-support), or run the stage \
+        "process \"{command}\" did not start: {reason}. This node cannot run {platform} executables. \
+         Either install an emulator (Debian: apt install qemu-user-static binfmt-support), or run the stage \
          natively with FROM --platform=$BUILDPLATFORM"
     )]
     Foreign {
@@ -71,7 +71,8 @@ pub enum Cause {
     },
     /// A `RUN` command was killed for reaching the PID limit.
     #[error(
-        "process \"{command}\" was killed: it reached the limit of {most} processes and threads for one step"
+        "process \"{command}\" was killed because the build step reached the limit of {most} processes and \
+         threads"
     )]
     TooManyProcesses {
         /// The command line.
@@ -82,14 +83,14 @@ pub enum Cause {
     /// The files of a `COPY`, an `ADD` or a mount could not be read or copied.
     #[error(transparent)]
     Files(CopyError),
-    /// A source path is missing from the context and matches `.dockerignore`. The message starts with
-    /// BuildKit's wording.
+    /// A source path is missing from the build context, and a `.dockerignore` pattern matches the path. The
+    /// error message starts with BuildKit's wording.
     #[error("\"{}\": not found: .dockerignore excludes it", .0.display())]
     Ignored(PathBuf),
     /// The source files changed during a `COPY` or `ADD`.
     #[error(
-        "the build context changed while it was being copied; retry the build, and add frequently changing \
-         files to .dockerignore"
+        "the build context changed while it was being copied. Retry the build. If some files change \
+         frequently, add those files to .dockerignore"
     )]
     Changed,
     /// The source of a `RUN` bind mount could not be mounted.
@@ -141,16 +142,16 @@ pub enum Cause {
         source: std::io::Error,
     },
     /// The target depends on too many stages.
-    #[error("the target needs {needed} stages, but the maximum is {most}")]
+    #[error("the build target needs {needed} stages, but the maximum is {most}")]
     TooManyStages {
         /// Number of stages that the target requires.
         needed: usize,
         /// Maximum number of stages.
         most: usize,
     },
-    /// A remote cache listed a result but could not provide it. The build restarts and runs the stages it had
-    /// skipped.
-    #[error("a step result listed in the remote cache is missing")]
+    /// A remote cache listed a step's result but could not provide the result. The build then restarts and
+    /// runs the stages that were skipped because they appeared to be cached.
+    #[error("the remote cache lists a result for a build step, but the cache could not provide that result")]
     NotInCache,
     /// The build was canceled during the given operation.
     #[error("the build was canceled while {0}")]
@@ -218,7 +219,8 @@ pub(crate) fn io(operation: &'static str, path: impl Into<PathBuf>) -> impl FnOn
     move |source| Cause::Io { operation, path, source }.into()
 }
 
-/// Runs `work` on the blocking thread pool. `operation` describes it in the cancellation error.
+/// Runs `work` on the blocking thread pool. If the work is canceled, the error uses `operation` to say what
+/// was canceled.
 pub(crate) async fn blocking<T: Send + 'static>(
     operation: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,

@@ -1,6 +1,7 @@
 //! Fetches URLs and Git repositories for `ADD` and for remote build contexts.
 //!
-//! Fetched content is stored as an ordinary context, so it is cached and pruned like one.
+//! Fetched content is stored as a build context, so the content is cached and pruned in the same way as any
+//! other build context.
 
 mod git;
 mod remote;
@@ -40,7 +41,8 @@ impl Fetched {
         }
     }
 
-    /// Checks out a resolved commit. Other variants are returned unchanged.
+    /// If `self` is a `Commit`, checks out the commit's files and returns them. Any other variant is returned
+    /// unchanged.
     pub async fn whole(self, builder: &Builder) -> Result<Fetched> {
         match self {
             Fetched::Commit(commit) => Ok(Fetched::Files(commit.files(builder).await?)),
@@ -49,7 +51,7 @@ impl Fetched {
     }
 }
 
-/// Downloads the URLs and resolves the Git references of an operation, returning one result per item.
+/// Downloads the URLs and resolves the Git references in an `ADD` operation. Returns one result per source.
 pub(crate) async fn find(
     images: &Images,
     known: &OnceMap<String, Fetched>,

@@ -25,8 +25,8 @@ pub trait Inputs: Send + Sync + 'static {
         progress: &'a ProgressWriter,
     ) -> BoxFuture<'a, Result<Arc<Context>>>;
 
-    /// Returns the output of another build that serves as the named context, or `None` for other kinds of
-    /// context.
+    /// If the named context is the output of another build, returns that output. Returns `None` for other
+    /// kinds of context.
     fn result<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<Arc<BuiltImage>>> {
         let _ = name;
         Box::pin(async { None })
@@ -35,8 +35,8 @@ pub trait Inputs: Send + Sync + 'static {
     /// Returns the value of a secret, or `None` if the client does not provide it.
     fn secret<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<Vec<u8>>>>;
 
-    /// Returns a local socket that forwards to the client's SSH agent, if it offers one. The socket lives as
-    /// long as the build.
+    /// If the client offers the SSH agent `id`, returns the path of a local socket that forwards to the
+    /// agent. The socket exists until the build ends.
     fn agent<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<PathBuf>>>;
 
     /// Opens a build cache directory on the client.

@@ -105,8 +105,8 @@ const AGENTS_DIR: &str = "agents";
 /// Configuration of a [`Builder`].
 #[derive(Debug, Clone)]
 pub struct BuilderConfig {
-    /// State directory. Must be on the same file system as the image store, because the two share files
-    /// through hard links.
+    /// The builder's state directory. Must be on the same file system as the image store, because the builder
+    /// and the image store share files through hard links.
     pub dir: PathBuf,
     /// Registry connection settings.
     pub registries: Arc<Registries>,

@@ -1,6 +1,6 @@
 //! Materials: the external inputs of a build, as recorded in its provenance.
 
-/// An external input of a build, such as a base image, download or Git commit.
+/// An external input of a build, such as a base image, a downloaded file or a Git commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Material {
     /// Source URI, without credentials.

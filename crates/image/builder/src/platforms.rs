@@ -7,8 +7,8 @@ use gantry_model::platform::Platform;
 
 const BINFMT_MISC_DIR: &str = "/proc/sys/fs/binfmt_misc";
 
-/// Maps ELF header fields (`EI_CLASS` and `EI_DATA`, then `e_machine`, in hex) to an architecture and
-/// variant.
+/// The CPU architectures that can be recognized from an ELF header. Each entry is
+/// `(EI_CLASS and EI_DATA, e_machine, architecture, variant)`. The header fields are in hexadecimal.
 const ELF_MACHINES: [(&str, &str, &str, Option<&str>); 10] = [
     ("0201", "3e00", "amd64", None),
     ("0101", "0300", "386", None),
@@ -40,8 +40,9 @@ pub fn platforms() -> Vec<Platform> {
     all
 }
 
-/// Returns whether a `binfmt_misc` handler emulates this ELF type inside containers. Without the `F` flag,
-/// the kernel would look for the emulator in the image.
+/// Returns whether a `binfmt_misc` handler can run executables of the given ELF class and machine inside
+/// containers. The handler must have the `F` flag. Without the flag, the kernel looks for the emulator in the
+/// container's image instead of on the host.
 fn emulates(handler: &str, class: &str, machine: &str) -> bool {
     let field = |name: &str| handler.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
     let header = field("magic 7f454c46");

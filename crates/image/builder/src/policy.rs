@@ -8,8 +8,8 @@ use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
 use std::future::ready;
 
-/// Authorizes a build's use of the node. A method denies access by returning an error; the defaults allow
-/// everything.
+/// Decides what a build may do on the node. A method denies access by returning an error. The default
+/// implementations allow everything.
 pub trait BuildPolicy: Send + Sync {
     /// Returns the tenant that owns the build.
     fn tenant(&self) -> &Tenant;
@@ -34,8 +34,8 @@ pub trait BuildPolicy: Send + Sync {
         Ok(())
     }
 
-    /// Authorizes a `RUN` process, and may resolve names in `spec` to IDs. The mounts in `spec` are created
-    /// by the builder.
+    /// Checks whether the build may start the `RUN` process that `spec` describes. The policy may replace
+    /// names in `spec` with IDs. The builder itself creates the mounts listed in `spec`.
     fn run<'a>(&'a self, spec: &'a mut Spec) -> BoxFuture<'a, Result<()>> {
         let _ = spec;
         Box::pin(ready(Ok(())))
@@ -64,7 +64,8 @@ impl Tenant {
     /// The node's owner.
     pub const OWNER: &'static Tenant = &Tenant(None);
 
-    /// Returns the tenant with the given name, which is always distinct from the owner.
+    /// Returns the tenant with the given name. Whatever the name, the result differs from the default tenant,
+    /// which represents the node's owner.
     pub fn named(name: &str) -> Tenant {
         // Quoting ensures that no name is a prefix of another.
         Tenant(Some(format!("{name:?}")))
@@ -80,10 +81,11 @@ impl Tenant {
         self.0.as_ref().map_or_else(|| key.to_owned(), |name| format!("{name} {key}"))
     }
 
-    /// Converts a cache key to or from this tenant's namespace; the operation is its own inverse.
+    /// Converts a cache key to or from this tenant's namespace by XORing the key with a hash of the tenant's
+    /// name. Applying the mask twice restores the original key.
     ///
-    /// Remote caches store unmasked keys, so any tenant can use them. Forging another tenant's key requires a
-    /// hash preimage.
+    /// Remote caches store unmasked keys, so any tenant can use a remote cache. To forge another tenant's
+    /// key, an attacker would have to find a hash preimage.
     pub(crate) fn mask_key(&self, key: Digest) -> Digest {
         let Some(name) = &self.0 else { return key };
         let mask = Digest::from_content(name.as_bytes());
@@ -91,7 +93,7 @@ impl Tenant {
     }
 }
 
-/// A bare tenant isolates caches but imposes no restrictions.
+/// A build policy that isolates the tenant's caches from other tenants and imposes no other restrictions.
 impl BuildPolicy for Tenant {
     fn tenant(&self) -> &Tenant {
         self

@@ -70,8 +70,8 @@ impl Builder {
     }
 }
 
-/// Resolves base images and evaluates the stages. Iterates because `ONBUILD` triggers can require further
-/// images.
+/// Resolves the base images and evaluates the stages. Resolution repeats until no image is missing, because a
+/// base image's `ONBUILD` triggers can refer to further images.
 async fn evaluate(images: &Images) -> Result<(Plan, Vec<Arc<EvaluatedStage>>)> {
     let options = &images.request.options;
     let mut plan = Plan::new(Arc::clone(&images.request.file), options.clone())?;

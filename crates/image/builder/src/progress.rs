@@ -42,7 +42,7 @@ impl ProgressWriter {
         }));
     }
 
-    /// Announces a pending step. `identity` distinguishes steps with the same name.
+    /// Reports a step that has not started yet. `identity` distinguishes steps with the same name.
     pub fn announce(&self, name: &str, identity: &str) {
         self.report(Event::Step(step(name, identity, None)));
     }
@@ -86,7 +86,7 @@ impl StepProgress {
         self.end(None);
     }
 
-    /// Completes the step with `outcome` and returns it unchanged.
+    /// Reports the step as succeeded or failed according to `outcome`, and returns `outcome` unchanged.
     ///
     /// # Errors
     ///
@@ -136,7 +136,7 @@ impl Reporter {
     }
 }
 
-/// Minimum interval between transfer updates. Terminal output does not refresh faster.
+/// Minimum interval between transfer updates. More frequent updates would exceed the terminal's refresh rate.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A byte counter that periodically reports a transfer of unknown size.

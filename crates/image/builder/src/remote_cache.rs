@@ -25,7 +25,7 @@ use std::sync::Arc;
 pub struct CacheTarget {
     /// Registry reference or directory to export to.
     pub location: CacheLocation,
-    /// Whether to export the layers of all stages (`mode=max`) instead of only the image's.
+    /// Whether to export the layers of all stages (`mode=max`) instead of only the final image's layers.
     pub has_all_stages: bool,
     /// Whether the build succeeds even if the export fails.
     pub may_fail: bool,

@@ -19,7 +19,7 @@ pub struct Request {
     pub text: String,
     /// Options for evaluating the Dockerfile, such as the target platform.
     pub options: Options,
-    /// Platform recorded in the image, or `None` to use that of the target stage.
+    /// The platform to record in the image. If `None`, the target stage's platform is recorded.
     pub platform: Option<Platform>,
     /// Named build contexts that refer to images.
     pub images: BTreeMap<String, NamedImage>,
@@ -108,6 +108,7 @@ pub struct RunOptions {
     pub allows_host_network: bool,
     /// Whether `RUN --security=insecure` is allowed.
     pub allows_insecure: bool,
-    /// The suffix of each `--allow device` entitlement: empty, `=NAME` or `=NAME,alias=ALIAS`.
+    /// The devices that the user allowed, with one entry per `--allow device` flag. An entry is the text
+    /// after the word `device`, either `=NAME` or `=NAME,alias=ALIAS`. An empty entry allows all devices.
     pub allowed_devices: Vec<String>,
 }

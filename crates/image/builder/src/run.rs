@@ -23,12 +23,13 @@ use tokio::runtime::Handle;
 /// Default hostname, as in BuildKit.
 const HOSTNAME: &str = "buildkitsandbox";
 
-/// A step's PID limit as a percentage of the host's. Matches systemd's `DefaultTasksMax`.
+/// A step's PID limit, as a percentage of the host's PID limit. Matches systemd's `DefaultTasksMax`.
 const PIDS_LIMIT_PERCENT: i64 = 15;
-/// Interval between checks for a step having reached its PID limit.
+/// How often to check whether a step has reached its PID limit.
 const PIDS_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A process and the resources that must outlive it. Dropping it kills the process.
+/// A running process, together with the resources that must be kept until the process exits. Dropping this
+/// struct kills the process.
 struct RunningProcess {
     process: Option<Transient>,
     held: Option<(Draft, RunMounts)>,
@@ -112,7 +113,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Adds an installation hint to a start failure if the host has no emulator for `platform`.
+/// If a process failed to start and the host has no emulator for `platform`, adds a hint on installing an
+/// emulator to `error`.
 pub(crate) fn explain(error: Error, platform: &Platform) -> Error {
     let runs = || crate::platforms().iter().any(|here| here.architecture == platform.architecture);
     match error.cause() {
@@ -185,8 +187,8 @@ fn spec(work: &BuildState, run: &Run, around: &mut RunMounts) -> Result<Spec> {
     Ok(spec)
 }
 
-/// Removes the mount points that the runtime created from the layer. Keeps preexisting paths and files
-/// written by the command.
+/// Cleans up the layer by removing the mount points that the runtime created. Keeps preexisting paths and
+/// files written by the command.
 fn remove_mount_points(places: &[String], below: &[PathBuf], upper: &Path) -> Result<()> {
     if places.is_empty() {
         return Ok(());

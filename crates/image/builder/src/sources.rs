@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
-/// A map of lazily initialized values. Errors are cached too, so an unresponsive server causes only one
-/// timeout.
+/// A map of lazily initialized values. Initialization errors are cached too. If a server is unresponsive, the
+/// build therefore waits for one timeout instead of one timeout per lookup.
 pub(crate) struct OnceMap<K, V>(Mutex<BTreeMap<K, Arc<Cell<V>>>>);
 
 type Cell<V> = OnceCell<Result<Arc<V>>>;

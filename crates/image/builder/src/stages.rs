@@ -45,12 +45,14 @@ impl PreparedBuild {
         config(&self.target, self.platform(), Vec::new(), &[], self.work.epoch)
     }
 
-    /// Returns the image's platform, which can differ from the stage's with `FROM --platform=$BUILDPLATFORM`.
+    /// Returns the image's platform. It can differ from the target stage's platform if that stage uses
+    /// `FROM --platform=$BUILDPLATFORM`.
     fn platform(&self) -> &Platform {
         self.work.request.platform.as_ref().unwrap_or(&self.target.platform)
     }
 
-    /// Runs the build. The first failure cancels all other steps, as does dropping the future.
+    /// Runs the build. If a step fails, all other steps are canceled. Dropping the future also cancels all
+    /// steps.
     pub fn run(self) -> BoxFuture<'static, Result<BuiltImage>> {
         Box::pin(async move {
             if self.stages.len() > MAX_STAGES {
@@ -156,8 +158,8 @@ async fn work_on(
 }
 
 impl StageResult {
-    /// Performs a step and appends its result. If its source stages are skipped, `recalled` is the cached
-    /// digest of its inputs.
+    /// Runs a step and appends its result to the stage. If the step's input stages were skipped, `recalled`
+    /// holds the cached digest of those inputs.
     async fn add(
         &mut self,
         work: &BuildState,
@@ -212,7 +214,8 @@ async fn begin(work: &BuildState, stage: &EvaluatedStage, earlier: &EarlierStage
     })
 }
 
-/// Returns the implicit step that copies a file context used in `FROM` into the first layer.
+/// Returns the implicit first step of a stage whose `FROM` names a file context. The step copies all of the
+/// context's files into the first layer.
 fn all_files(stage: &EvaluatedStage) -> Step {
     let selection = Selection::Path("/".to_owned());
     let operation = Operation::Copy(Copy {

@@ -81,8 +81,8 @@ pub(crate) async fn perform(
     entry.done(made)
 }
 
-/// Returns the cached result of a step whose source stages were skipped. `files` is the digest of its inputs
-/// from them.
+/// Returns the cached result of a step whose source stages were skipped. `files` is the digest of the files
+/// that the step would have read from those stages.
 pub(crate) async fn take(
     work: &BuildState,
     below: StepBase<'_>,
@@ -93,7 +93,11 @@ pub(crate) async fn take(
     let entry = work.progress.begin(&step.title, &identity(work, below.stage, step));
     let _turn = work.builder.inner.steps.get(&key.digest).lock_owned().await;
     let Some(record) = known(work, below, step, &key, &entry).await else {
-        entry.output(true, b"the cached result is unavailable; running the skipped stages\n".to_vec());
+        entry.output(
+            true,
+            b"the cached result is unavailable, so the build will now run the stages that it had skipped\n"
+                .to_vec(),
+        );
         return Err(Cause::NotInCache.into());
     };
     entry.cached();
@@ -119,7 +123,8 @@ pub(crate) fn check(work: &BuildState, step: &Step) -> Result<()> {
     }
 }
 
-/// Looks up a step in the local and remote caches, unless its stage bypasses them.
+/// Looks up a step's result in the local cache and then in the remote caches. If caching is disabled for the
+/// step's stage, returns `None`.
 async fn known(
     work: &BuildState,
     below: StepBase<'_>,
@@ -158,7 +163,8 @@ async fn look_up(
     Ok(StepInputs { trees, fetched, key })
 }
 
-/// Replaces a "not found" error with a more specific one if `.dockerignore` excludes the path.
+/// If `error` says that a path was not found and `.dockerignore` excludes that path, returns an error that
+/// names `.dockerignore` as the cause. Any other error is returned unchanged.
 fn explain(error: Error, operation: &Operation, ignored: &Patterns) -> Error {
     match error.cause() {
         Cause::Files(CopyError::Tree(TreeError::NotFound(path)))
@@ -224,7 +230,8 @@ async fn make(
     Ok((record, key))
 }
 
-/// Creates a missing working directory owned by the command's user. The runtime would create it as root.
+/// If the command's working directory does not exist, creates the directory with the command's user as its
+/// owner. If the runtime created the directory instead, root would own it.
 async fn with_working_dir(run: &Run, below: &[PathBuf], draft: Draft) -> Result<Draft> {
     if run.user.is_empty() {
         return Ok(draft);
@@ -265,7 +272,7 @@ fn write(
     Ok(draft)
 }
 
-/// The source of an item, open for reading.
+/// An open source of a `COPY` or `ADD` instruction.
 enum OpenSource {
     Tree(Arc<Tree>),
     File(File, Option<FileTime>),

@@ -1,7 +1,8 @@
-//! Disk usage and pruning of the build cache: step results, cache mounts and contexts.
+//! Reports the disk usage of the build cache and prunes the cache. The build cache consists of step results,
+//! cache mounts and build contexts.
 //!
-//! Backs `docker system df` and `docker builder prune`. Pruning a step whose layers belong to an image
-//! removes only the cache record.
+//! This module implements `docker system df` and `docker builder prune` for the build cache. If a pruned
+//! step's layers belong to an image, only the step's cache record is removed.
 
 use crate::Builder;
 use crate::error::{Result, blocking, io};
@@ -32,7 +33,7 @@ pub struct CacheRecord {
     pub uses: u64,
     /// Whether a running build is using the entry.
     pub is_busy: bool,
-    /// Whether an image shares the files, in which case pruning frees no space.
+    /// Whether an image also uses this entry's files. If so, pruning the entry frees no disk space.
     pub is_shared: bool,
     /// IDs of the entries that this one builds on.
     pub parents: Vec<String>,
@@ -60,11 +61,13 @@ pub struct PruneRequest {
     pub unused_since: Option<Timestamp>,
     /// Whether to also prune entries that are shared with images.
     pub with_shared: bool,
-    /// Space within which the most recently used matching entries are kept.
+    /// Storage limits. The most recently used matching entries are kept as long as they fit within these
+    /// limits.
     pub limits: StorageLimits,
 }
 
-/// The storage limits of `buildx prune`. A value of 0 is unset; if all are unset, nothing is kept.
+/// The storage limits of `buildx prune`. A limit of 0 means that it is not set. If no limit is set, all
+/// matching entries are pruned.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StorageLimits {
     /// Bytes that may be kept regardless of the other limits.
@@ -76,8 +79,8 @@ pub struct StorageLimits {
 }
 
 impl StorageLimits {
-    /// Returns how many of the `used` bytes to keep, given `free` bytes of disk space, or `None` to keep
-    /// nothing.
+    /// Returns how many bytes of cache entries to keep. `used` is the current size of the entries, and `free`
+    /// is the free disk space. Returns `None` if no entries should be kept.
     fn bytes_to_keep(self, used: u64, free: u64) -> Option<u64> {
         let by_disk = used.saturating_sub(self.min_free.saturating_sub(free));
         let limits = [(self.max_used > 0).then_some(self.max_used), (self.min_free > 0).then_some(by_disk)];

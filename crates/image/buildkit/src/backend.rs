@@ -22,9 +22,10 @@ use std::sync::Arc;
 /// A build calls [`Backend::solve`] and then [`Backend::export`] with the same [`Build`]. When the client
 /// cancels or disconnects, [`Build::stopped`] fires, and calls still running 10 seconds later are dropped.
 pub trait Backend: Send + Sync + 'static {
-    /// The per-platform result of a solve, which may be planned, running or finished.
+    /// The result of [`Backend::solve`] for one platform. The build steps may still be pending or running.
     ///
-    /// It lives as long as its build or any dependent build, so dropping it may cancel outstanding work.
+    /// The server keeps the value as long as the build, or any build that depends on the result, is active.
+    /// An implementation may therefore cancel unfinished steps when the value is dropped.
     type Output: Send + Sync + 'static;
 
     /// Returns the builder's identity and supported platforms.
@@ -55,14 +56,14 @@ pub trait Backend: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Exported, Failure>> + Send;
 
     /// Opens a regular file in the result of a [`SolveTarget::Source`]. The error for a missing file must
-    /// contain "not found", which clients match.
+    /// contain "not found", because clients check for that text.
     fn open_file(
         &self,
         image: &Image<Self::Output>,
         path: &str,
     ) -> impl Future<Output = Result<File, Failure>> + Send {
         let _ = (image, path);
-        async { Err(Failure::unsupported("reading files of a result is not supported")) }
+        async { Err(Failure::unsupported("reading files from a build result is not supported")) }
     }
 
     /// Lists the build cache entries that match `filters`.
@@ -76,8 +77,9 @@ pub trait Backend: Send + Sync + 'static {
         let _ = (build, failure);
     }
 
-    /// Stores a history record. Called when a build starts, and again with its progress events when it
-    /// finishes. Not called for internal builds.
+    /// Stores a build's history record. The server calls this method when the build starts and again when the
+    /// build finishes. The second call includes the build's progress events. Internal builds are not
+    /// recorded.
     fn record(&self, record: Record, news: Vec<Event>) {
         let _ = (record, news);
     }
@@ -129,12 +131,12 @@ pub struct Request<O> {
     pub inputs: BTreeMap<String, Arc<Image<O>>>,
 }
 
-/// The subject of a solve request.
+/// What a solve request builds: a Dockerfile or a remote source.
 #[derive(Clone, PartialEq, Eq)]
 pub enum SolveTarget {
     /// A Dockerfile.
     Dockerfile,
-    /// A remote source whose files the client then reads, as in `buildx bake https://…`.
+    /// A remote source to fetch so that the client can read files from it, as in `buildx bake https://…`.
     Source(Source),
 }
 
@@ -146,7 +148,7 @@ pub enum SolveOutput<O> {
     Report(Report),
 }
 
-/// A solved image, whose steps may not have run yet.
+/// An image whose configuration has been computed by a solve, but whose steps might not have run yet.
 pub struct Image<O> {
     /// Target platform. Required in multi-platform builds.
     pub platform: Option<Platform>,

@@ -40,7 +40,8 @@ pub struct BuildRequest {
     pub cache_to: Vec<Cache>,
     /// Entitlements granted with `--allow`: `network.host`, `security.insecure` or `device=…`.
     pub entitlements: BTreeSet<String>,
-    /// Whether this is an internal query by the client, which is excluded from the build history.
+    /// Whether the client started this build for its own internal use. Such builds are excluded from the
+    /// build history.
     pub internal: bool,
 }
 
@@ -113,7 +114,8 @@ impl Build {
         self.0.archive.lock().take()
     }
 
-    /// Returns the session that serves `directory` according to `options`, defaulting to the build's session.
+    /// Returns the client session that provides `directory`. If `options` names no session for the directory,
+    /// returns the build's own session.
     ///
     /// # Errors
     ///

@@ -7,11 +7,13 @@ use std::collections::BTreeMap;
 /// A parsed `--output` option.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exporter {
-    /// Index among the build's exporters, which identifies it in the client's session.
+    /// Position of this exporter in the build's exporter list. The client's session uses it as the exporter's
+    /// ID.
     pub number: u32,
     /// Output destination.
     pub target: Target,
-    /// Whether each platform gets its own subdirectory. If `None`, only multi-platform builds are split.
+    /// Whether the output for each platform is written to a separate subdirectory. If `None`, subdirectories
+    /// are used only when the build has multiple platforms.
     pub splits_platforms: Option<bool>,
     /// Raw `--output` attributes.
     pub attributes: BTreeMap<String, String>,

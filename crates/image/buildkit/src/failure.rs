@@ -14,8 +14,9 @@ use std::fmt;
 use std::sync::Arc;
 use tonic::{Code, Status};
 
-/// Maximum size in bytes of the source text in an error. Larger text is omitted, because details are sent in
-/// headers, which clients limit to between 8 KiB and 1 MiB.
+/// Maximum size in bytes of the Dockerfile text attached to an error. A larger Dockerfile is not attached.
+/// The limit is needed because error details are sent in gRPC headers, and clients limit the header size to
+/// between 8 KiB and 1 MiB.
 const MAX_EXCERPT_SIZE: usize = 128 << 10;
 
 /// An error returned to a BuildKit client: a gRPC code, a message and structured details.
@@ -53,15 +54,17 @@ impl Failure {
         Failure { code: Code::Cancelled, ..Failure::new(CANCELED) }
     }
 
-    /// Creates a `NotFound` failure. Do not use it for build errors, because clients prefix the message with
-    /// the code.
+    /// Creates a failure with the gRPC code `NotFound`. Do not use this function for build errors, because
+    /// clients print the gRPC code in front of the message.
     pub fn not_found(message: impl Into<String>) -> Failure {
         Failure { code: Code::NotFound, ..Failure::new(message) }
     }
 
-    /// Creates an `Unimplemented` failure, which makes clients fall back where possible.
+    /// Creates a failure with the gRPC code `Unimplemented`. A client that receives this code uses a fallback
+    /// if it has one.
     ///
-    /// Do not use it for build errors, because clients prefix the message with the code.
+    /// Do not use this function for build errors, because clients print the gRPC code in front of the
+    /// message.
     pub fn unsupported(message: impl Into<String>) -> Failure {
         Failure { code: Code::Unimplemented, ..Failure::new(message) }
     }
@@ -89,14 +92,15 @@ impl Failure {
         self.with("gatewayapi.ExitMessage", &json!({ "Code": code }))
     }
 
-    /// Removes stack traces added by the client. They contain its full command line, which may include
-    /// passwords.
+    /// Removes stack traces added by the client. They contain the client's full command line, which may
+    /// include passwords.
     pub(crate) fn without_stacks(mut self) -> Failure {
         self.details.retain(|detail| !detail.type_url.contains("/stack.Stack"));
         self
     }
 
-    /// Appends a detail in BuildKit's encoding: JSON under a type URL that does not name a protobuf type.
+    /// Appends a gRPC error detail in BuildKit's encoding. The value is JSON, and the type URL does not refer
+    /// to a protobuf type.
     fn with(mut self, name: &str, value: &Value) -> Failure {
         let type_url = format!("github.com/moby/buildkit/{name}+json");
         self.details.push(Detail { type_url, value: value.to_string().into_bytes() });

@@ -33,7 +33,7 @@ pub struct Options {
     pub target: Option<String>,
     /// Target platforms (`--platform`). Empty selects the builder's native platform.
     pub platforms: Vec<Platform>,
-    /// Whether the result must be an index even for one platform.
+    /// Whether to produce an OCI image index even for a single-platform build.
     pub always_index: bool,
     /// Build arguments from `--build-arg` and the client's configuration.
     pub build_args: BTreeMap<String, String>,
@@ -66,13 +66,14 @@ pub struct Options {
     pub rewrites_times: bool,
     /// Requested attestations: `--attest` parameters keyed by type (`provenance` or `sbom`).
     pub attestations: BTreeMap<String, String>,
-    /// Session IDs by directory name, for directories not served by the build's own session.
+    /// Maps a directory name to the ID of the session that provides the directory. A directory that is not
+    /// listed is provided by the build's own session.
     pub sessions: BTreeMap<String, String>,
 }
 
 impl Options {
-    /// Replaces references to the frontend input `name` with `place`. The input `context` is the main
-    /// context.
+    /// Replaces every context that refers to the frontend input `name` with `place`. The name `context`
+    /// stands for the main build context.
     pub(crate) fn set_input(&mut self, name: &str, place: &Context) {
         if name == "context" {
             self.context = place.clone();

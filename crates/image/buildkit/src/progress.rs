@@ -26,19 +26,21 @@ const MAX_BATCH_BYTES: usize = 512 << 10;
 const BATCH_DELAY: Duration = Duration::from_millis(15);
 /// Estimated size of an event in bytes, excluding its payload.
 const EVENT_OVERHEAD: usize = 200;
-/// Number of queued events searched for an earlier update of the same transfer to replace.
+/// Number of queued events to search when a transfer's progress update is queued. If the search finds an
+/// earlier update for the same transfer, the new update replaces the earlier update.
 const COALESCE_WINDOW: usize = 64;
 
 /// Maximum number of watchers per build, which bounds queue memory.
 const MAX_READERS: usize = 8;
 
-/// Replaces output dropped from a full queue.
+/// Notice sent in place of output that was dropped from a full queue.
 const OUTPUT_DROPPED_NOTICE: &[u8] =
-    b"\n[output dropped: it was produced faster than the client could read it]\n";
-/// Replaces the oldest output in the history of a verbose build.
+    b"\n[output dropped: the build produced output faster than the client could read it]\n";
+/// Notice that replaces the oldest output in the build history when a build exceeds the output size limit.
 const OUTPUT_TRUNCATED_NOTICE: &[u8] = b"[earlier output of this build was truncated]\n";
 
-/// The error message of a canceled step. Clients print CANCELED instead of ERROR for errors with this suffix.
+/// The error message of a canceled step. If a step's error message ends with this text, clients print
+/// CANCELED instead of ERROR.
 pub const CANCELED: &str = "context canceled";
 
 /// The sink for one build's progress events.
@@ -59,7 +61,7 @@ struct State {
     steps: Vec<Step>,
     /// All events so far, for replay to new watchers.
     early: Queue,
-    /// Whether `early` grew too large and was discarded.
+    /// Whether the replay buffer (`early`) grew too large and was discarded.
     is_late: bool,
     readers: Vec<(u64, Queue)>,
     next_reader: u64,
@@ -73,7 +75,8 @@ struct Queue {
 }
 
 impl Progress {
-    /// Publishes an event without blocking. Send a step or transfer again whenever its state changes.
+    /// Publishes an event without blocking. Callers must send a new event whenever the state of a step or
+    /// transfer changes.
     pub fn send(&self, event: Event) {
         let mut state = self.0.lock();
         if let Event::Step(step) = &event {
@@ -147,7 +150,8 @@ impl Progress {
 }
 
 impl State {
-    /// Discards the replay buffer once it is large and at least one watcher has subscribed.
+    /// Discards the events that are buffered for replay to new watchers. Does nothing until the buffer
+    /// exceeds `BACKPRESSURE_BYTES` and at least one watcher has subscribed.
     fn forget(&mut self) {
         if self.early.cost > BACKPRESSURE_BYTES && self.next_reader > 0 {
             self.early = Queue::default();
@@ -263,7 +267,9 @@ impl Watcher {
         }
     }
 
-    /// Drains the stream and returns the final state of each step, followed by the most recent other events.
+    /// Reads the event stream to its end and returns the events to keep in the build history. The result
+    /// starts with the final state of each step. The most recent events of other kinds, such as process
+    /// output, follow.
     pub(crate) async fn summary(mut self) -> Vec<Event> {
         let (mut kept, mut size, mut lost) = (VecDeque::new(), 0, None);
         while let Some(events) = self.next().await {

@@ -1,4 +1,5 @@
-//! A map keyed by client-assigned IDs, whose lookups can wait for an entry to appear.
+//! A map keyed by IDs that clients assign. If an entry does not exist yet, a lookup can wait for the entry to
+//! be added.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ pub enum RegisterError {
     #[error("the ID is already in use")]
     InUse,
     /// The maximum number of entries is reached.
-    #[error("the limit of 4096 active entries is reached")]
+    #[error("the limit of 4096 active entries has been reached")]
     Full,
 }
 

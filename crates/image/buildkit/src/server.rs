@@ -1,9 +1,11 @@
-//! The gRPC server behind `/grpc`, which correlates the calls of each build and drives the backend.
+//! The gRPC server behind `/grpc`. The server matches each call to its build and invokes the backend.
 //!
-//! The calls of a build arrive independently and in any order; those that precede `Control/Solve` wait for it
-//! by build ID. `Control/Solve` owns the build: it waits for the client to return a result, exports it, and
-//! responds last. Aborting that call cancels the build. Backend work runs in separate tasks so that it can
-//! shut down gracefully.
+//! A build's calls arrive independently and in any order. If a call arrives before the `Control/Solve` call
+//! with the same build ID, the call waits for `Control/Solve`.
+//!
+//! The `Control/Solve` handler owns the build. The handler waits for the client to return a result, exports
+//! the result, and only then responds. If the client aborts `Control/Solve`, the build is canceled. Backend
+//! work runs in separate tasks so that the work can still shut down gracefully.
 
 mod bridge;
 mod control;
@@ -79,7 +81,8 @@ impl<B: Backend> Server<B> {
         Server::within(Arc::default(), backend)
     }
 
-    /// Creates a server in a shared namespace, which allows a separate backend per connection.
+    /// Creates a server that uses the existing namespace `space`. Each connection can then have its own
+    /// backend while sharing sessions and builds with other connections.
     pub fn within(space: Arc<Namespace<B::Output>>, backend: B) -> Server<B> {
         Server(Arc::new(Shared { backend, space }))
     }

@@ -143,8 +143,8 @@ impl Sessions {
         Ok(())
     }
 
-    /// Returns the session with this ID, waiting up to 5 seconds because it may connect after its build
-    /// starts.
+    /// Returns the session with this ID. Waits up to 5 seconds, because a client may start a build before its
+    /// session has connected.
     ///
     /// # Errors
     ///
@@ -172,7 +172,8 @@ impl Session {
         &self.0.offer.id
     }
 
-    /// Returns a key for caching the context, stable across builds of one directory on one machine.
+    /// Returns a key for caching the context. The key is the same for every build of the same directory on
+    /// the same client machine.
     pub fn shared_key(&self) -> &str {
         &self.0.offer.shared_key
     }

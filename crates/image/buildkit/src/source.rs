@@ -1,6 +1,8 @@
-//! Remote sources, which clients describe as a small LLB graph and then read or build from.
+//! Remote sources. A client describes a remote source as a small LLB graph. The client then either reads
+//! files from the source or builds from the source.
 //!
-//! buildx uses them to look for a policy next to a remote Dockerfile, and Bake to read a remote definition.
+//! buildx uses a remote source to look for a policy file next to a remote Dockerfile. Bake uses a remote
+//! source to read a remote Bake file.
 
 use crate::failure::Failure;
 use crate::proto::pb::{FileActionCopy, SourceOp};
@@ -38,12 +40,15 @@ impl Source {
             (Some(_), _) => {
                 Err(Failure::unsupported("a subdirectory of a remote archive cannot be used as a context"))
             }
-            (None, _) => Err(Failure::unsupported("a source must be a git repository or an HTTP URL")),
+            (None, _) => Err(Failure::unsupported(
+                "unsupported build source: expected a git repository or an HTTP URL",
+            )),
         }
     }
 }
 
-/// Builds the context URL of a Git source. Each copy selects a subdirectory.
+/// Converts an LLB Git source into a build context URL. Each operation in `copies` narrows the context to a
+/// subdirectory.
 fn repository(source: &SourceOp, copies: &[FileActionCopy]) -> String {
     let (bare, fragment) = source.identifier.split_once('#').unwrap_or((&source.identifier, ""));
     let remote = source.attrs.get("git.fullurl").map_or(bare, String::as_str);

@@ -23,7 +23,7 @@ pub struct Usage {
     pub mutable: bool,
     /// Whether a running build is using the entry.
     pub in_use: bool,
-    /// Whether an image shares the files, in which case pruning frees no space.
+    /// Whether an image also uses this entry's files. If so, pruning the entry frees no disk space.
     pub shared: bool,
     /// Number of times the entry was used.
     pub uses: u64,

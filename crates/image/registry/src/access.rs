@@ -1,8 +1,8 @@
 //! Registry authentication and authorization, including `WWW-Authenticate` challenges.
 //!
 //! A registry is either open, protected by passwords ([`Users`]) or protected by bearer tokens ([`Tokens`]).
-//! If an [`ExternalAuthorizer`] has users, it decides every request that these settings do not explicitly
-//! allow.
+//! If an [`ExternalAuthorizer`] is configured and has users, it decides on every request that the registry's
+//! own settings do not explicitly allow.
 
 use std::sync::Arc;
 
@@ -91,7 +91,8 @@ impl RequiredAccess {
 }
 
 impl Access {
-    /// Authenticates and authorizes a request. `knock.client` is ignored and derived from `authorization`.
+    /// Authenticates and authorizes a request. The client is identified from the `authorization` header. Any
+    /// value that the caller sets in `knock.client` is ignored.
     pub(crate) async fn admit(
         &self,
         wanted: &RequiredAccess,

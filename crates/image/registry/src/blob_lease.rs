@@ -1,8 +1,11 @@
-//! Leases that protect blobs from garbage collection until a manifest references them.
+//! Leases that protect blobs from garbage collection until a manifest references the blobs.
 //!
-//! A push acquires a lease when it uploads a blob or learns that the blob already exists. The lease ends when
-//! the manifest arrives, so content that is later replaced or deleted can be collected immediately. Leases
-//! are kept in memory; blobs written before a restart are protected by their modification time.
+//! A push acquires a lease when the client uploads a blob or learns that the blob already exists. The lease
+//! ends when the manifest arrives. If the manifest is later replaced or deleted, its blobs can therefore be
+//! collected immediately.
+//!
+//! Leases are kept in memory, so a restart loses them. A blob written before a restart is instead protected
+//! as long as its modification time is recent.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -25,7 +28,8 @@ pub(crate) struct BlobLeases {
 #[derive(Debug, Default)]
 struct State {
     leases: HashMap<Digest, BTreeMap<Name, Instant>>,
-    /// Digests newly referenced since the current garbage collection started; `None` between runs.
+    /// Digests that gained a reference during the current garbage collection run. `None` if no run is in
+    /// progress.
     referred: Option<HashSet<Digest>>,
 }
 
@@ -44,7 +48,7 @@ impl BlobLeases {
         self.state().leases.entry(*digest).or_default().insert(name.clone(), Instant::now());
     }
 
-    /// Releases the repository's leases on `digests`, which a manifest now references.
+    /// Releases the repository's leases on `digests`. Called once a manifest references these blobs.
     pub fn fulfil<'a>(&self, name: &Name, digests: impl Iterator<Item = &'a Digest>) {
         let mut state = self.state();
         for digest in digests {
@@ -65,7 +69,8 @@ impl BlobLeases {
         self.state().referred = Some(HashSet::new());
     }
 
-    /// Stops tracking references and drops leases older than `grace`, which belong to abandoned pushes.
+    /// Stops the reference tracking that `watch` started. Also drops each lease that is older than `grace`,
+    /// because the push that acquired the lease is considered abandoned.
     pub fn end_watch(&self, grace: Duration) {
         let mut state = self.state();
         state.referred = None;
@@ -75,8 +80,11 @@ impl BlobLeases {
         });
     }
 
-    /// Returns whether a push within the last `grace` depends on the blob. `touched` is the blob's
-    /// modification time.
+    /// Returns whether garbage collection must keep the blob, which is true in any of these cases:
+    ///
+    /// - It was leased less than `grace` ago.
+    /// - It gained a reference during the current garbage collection run.
+    /// - Its modification time, `touched`, is before the registry started but less than `grace` ago.
     pub fn holds(&self, digest: &Digest, touched: SystemTime, grace: Duration) -> bool {
         let state = self.state();
         let claimed =

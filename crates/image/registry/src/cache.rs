@@ -1,8 +1,8 @@
 //! Pull-through cache for an upstream registry.
 //!
-//! Content addressed by digest is fetched once, while tags are resolved upstream on every request. If the
-//! upstream fails or is slow, the cached copy is served. A manifest is stored before its blobs, which are
-//! fetched on demand.
+//! Content requested by digest is fetched from the upstream registry only once. A tag is resolved at the
+//! upstream registry on every request. If the upstream registry fails or is slow, the cached copy is served.
+//! A cached manifest may lack its blobs, because a blob is fetched only when a client requests it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,8 @@ impl Cache {
         Cache { link, keep, fills: Default::default() }
     }
 
-    /// Awaits the upstream request `asked`, falling back to the cached value `own` on error or timeout.
+    /// Waits for the response to the upstream request `asked`. If the request fails or times out and `own`
+    /// holds a cached value, returns the cached value.
     async fn or_own<T>(&self, asked: impl Future<Output = Result<T>>, own: Option<T>) -> Result<T> {
         let Some(own) = own else { return asked.await };
         let reason = match tokio::time::timeout(UPSTREAM_TIMEOUT, asked).await {
@@ -100,8 +101,8 @@ impl Cache {
         registry.find(name, selector).await
     }
 
-    /// Returns the sorted upstream tags, or `None` if the repository does not exist. Falls back to the cached
-    /// tags in `own`.
+    /// Returns a repository's tags from the upstream registry, sorted. If the repository does not exist,
+    /// returns `None`. If the upstream request fails or times out, returns the cached tags in `own`.
     pub async fn tags(&self, name: &Name, own: Option<Vec<String>>) -> Result<Option<Vec<String>>> {
         let asked =
             async { self.link.peer(name).await?.tags().await.map_err(|error| self.link.failed(error)) };

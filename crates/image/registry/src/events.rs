@@ -3,17 +3,17 @@
 use crate::Registry;
 use tokio::sync::broadcast;
 
-/// A subscriber that lags by more than this many events loses the oldest ones.
+/// Number of events buffered for subscribers. A subscriber that falls further behind loses the oldest events.
 pub(crate) const CHANNEL_CAPACITY: usize = 256;
 
 /// A change to the registry's content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RegistryEvent {
-    /// A manifest was pushed, as `REPOSITORY:TAG` or `REPOSITORY@DIGEST`.
+    /// A manifest was pushed. Contains its reference, `REPOSITORY:TAG` or `REPOSITORY@DIGEST`.
     Pushed(String),
     /// A tag or a manifest was deleted.
     Deleted(String),
-    /// Garbage collection freed this many bytes.
+    /// Garbage collection ran. Contains the number of bytes freed.
     Collected(u64),
 }
 

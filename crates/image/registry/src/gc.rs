@@ -22,8 +22,9 @@ type Result<T> = std::result::Result<T, Problem>;
 
 /// Retention policy for untagged manifests.
 ///
-/// A manifest is kept if it is younger than `age` or among the `newest` in its repository. The content it
-/// references and its referrers (signatures, attestations) are kept with it.
+/// A manifest is kept if it is younger than `age` or is one of the `newest` most recent untagged manifests in
+/// its repository. Keeping a manifest also keeps its referrers (signatures, attestations) and the content
+/// that it references.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
     /// How long a manifest is kept after losing its last tag.
@@ -47,7 +48,7 @@ pub struct GcReport {
     pub blobs: u64,
     /// Total size of the removed blobs in bytes.
     pub bytes: u64,
-    /// Number of unreferenced blobs kept for in-progress pushes.
+    /// Number of unreferenced blobs that were kept because a push in progress may need them.
     pub spared: u64,
     /// Number of empty repositories removed.
     pub repositories: u64,
@@ -86,7 +87,8 @@ impl Registry {
     pub fn collect_by(&self, grace: Duration, untagged: Option<Retention>) -> Result<GcReport> {
         if self.is_read_only {
             return Err(Problem::ReadOnly(
-                "it is read-only; run garbage collection on the registry that writes to the storage",
+                "the registry is read-only. Run garbage collection on the writable registry that uses the \
+                 same storage",
             ));
         }
         let _alone = self.collecting.lock();
@@ -126,8 +128,8 @@ impl Registry {
         Ok(waste)
     }
 
-    /// Returns the effective retention policy. In a cache, age counts from the last pull and tags do not
-    /// protect a manifest.
+    /// Returns the retention policy to apply. A normal registry uses `untagged`. In a pull-through cache,
+    /// every manifest expires a fixed time after it was last pulled, even if the manifest is tagged.
     fn retention(&self, untagged: Option<Retention>) -> Option<Retention> {
         self.cache.as_ref().map(|cache| Retention { age: cache.keep, newest: 0 }).or(untagged)
     }
@@ -166,7 +168,8 @@ impl Registry {
         Ok(done)
     }
 
-    /// Returns the references of each manifest in a repository. A corrupt manifest has no references.
+    /// Returns, for each manifest in a repository, the digests that it references. A corrupt manifest is
+    /// treated as referencing nothing.
     fn references_in(&self, name: &Name) -> Result<HashMap<Digest, References>> {
         let mut found = HashMap::new();
         for digest in self.repositories.manifests(name)? {
@@ -202,7 +205,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Returns the expired manifests with their tags. Tagged manifests expire only in a cache.
+    /// Returns the expired manifests with their tags. Tagged manifests expire only in a pull-through cache.
     fn unkept(
         &self,
         name: &Name,
@@ -232,7 +235,8 @@ impl Registry {
         Ok(unkept)
     }
 
-    /// Returns whether an untagged manifest must be skipped because it is recent, leased or already removed.
+    /// Returns whether garbage collection must skip an untagged manifest because the manifest is recent,
+    /// leased or already removed.
     fn stays(&self, name: &Name, digest: &Digest, retention: &Retention, grace: Duration) -> Result<bool> {
         let manifest = self.repositories.manifest(name, digest)?;
         Ok(manifest.is_none_or(|(_, time)| retention.is_young(time)) || self.is_leased(digest, grace)?)
@@ -276,8 +280,8 @@ enum SweepOutcome {
     Gone,
 }
 
-/// Returns the top-level untagged manifests: those that are neither in an index nor referrers of a stored
-/// manifest.
+/// Returns the standalone untagged manifests. A manifest is standalone if it is neither listed in an index
+/// nor a referrer of another stored manifest.
 fn untagged_tops(all: &HashMap<Digest, References>, tagged: &HashSet<Digest>) -> Vec<Digest> {
     let children: HashSet<&Digest> = all.values().flat_map(|found| &found.manifests).collect();
     let alone = |(digest, found): &(&Digest, &References)| {
@@ -287,7 +291,7 @@ fn untagged_tops(all: &HashMap<Digest, References>, tagged: &HashSet<Digest>) ->
     all.iter().filter(alone).map(|(digest, _)| *digest).collect()
 }
 
-/// Returns the transitive closure of `kept` over child manifests and referrers.
+/// Returns the manifests in `kept` together with their child manifests and referrers, recursively.
 fn reachable_from(all: &HashMap<Digest, References>, mut kept: HashSet<Digest>) -> HashSet<Digest> {
     let mut about: HashMap<Digest, Vec<Digest>> = HashMap::new();
     for (digest, found) in all {

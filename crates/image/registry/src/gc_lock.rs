@@ -1,14 +1,17 @@
-//! Per-key lock between the users of an object and the garbage collector.
+//! A per-key lock that prevents the garbage collector from removing an object while a request uses the
+//! object.
 //!
-//! The collector never waits, and users wait only while the object they need is being removed. Slow storage
-//! therefore slows down garbage collection without stalling other requests.
+//! The garbage collector never waits for the lock. A request waits only if it needs the very object that is
+//! being removed. Slow storage therefore slows down garbage collection but does not stall requests for other
+//! objects.
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::Arc;
 
-/// A lock with shared (`keep`) and exclusive (`take`) access per key.
+/// A per-key lock. Requests acquire shared access with `keep`, and the garbage collector acquires exclusive
+/// access with `take`.
 #[derive(Debug)]
 pub(crate) struct GcLock<K>(Arc<Shared<K>>);
 

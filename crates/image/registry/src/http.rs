@@ -35,7 +35,8 @@ const UPLOAD_ID: HeaderName = HeaderName::from_static("docker-upload-uuid");
 const SUBJECT: HeaderName = HeaderName::from_static("oci-subject");
 const FILTERS: HeaderName = HeaderName::from_static("oci-filters-applied");
 
-/// Maximum page size for listings. Larger requests are truncated and get a `Link` header for the next page.
+/// Maximum number of entries on one page of a listing. If a client asks for more entries, the response is
+/// truncated and includes a `Link` header that points to the next page.
 const MAX_PAGE: usize = 1000;
 
 pub(crate) fn router(registry: Arc<Registry>, access: Arc<Access>) -> axum::Router {
@@ -254,7 +255,9 @@ fn digest_of(text: Option<String>) -> Result<Digest> {
     Digest::parse(&text).map_err(|error| Problem::DigestInvalid(error.to_string()))
 }
 
-/// Returns a blob's size, its data source and whether it is already in storage.
+/// Looks up a blob. If this registry is a pull-through cache and lacks the blob, fetches the blob from the
+/// upstream registry. Returns the blob's size, a function that streams the content, and a flag that is `true`
+/// if the blob is already in local storage.
 async fn find_blob(
     registry: &Arc<Registry>,
     name: &Name,
@@ -402,7 +405,8 @@ async fn upload(
     }
 }
 
-/// Checks that `Content-Range`, if present, starts at the upload's offset and matches `Content-Length`.
+/// If the request has a `Content-Range` header, checks that the range starts at the upload's current offset
+/// and that the range's length equals `Content-Length`.
 fn check_chunk(request: &Request, open: &OpenUpload) -> Result<()> {
     let Some(range) = request.headers().get(CONTENT_RANGE) else { return Ok(()) };
     let malformed = || Problem::UploadInvalid("malformed Content-Range".to_owned());

@@ -86,10 +86,12 @@ use upload::Uploads;
 pub struct Options {
     /// Interval between garbage collection runs.
     pub collect_every: Duration,
-    /// How long an uploaded blob is kept before a manifest references it. This limits the duration of a push.
+    /// How long an uploaded blob is kept while no manifest references it. A push must finish within this
+    /// time.
     pub blob_grace: Duration,
-    /// Retention policy for untagged manifests; `None` keeps all of them. Services are pinned by digest, so
-    /// choose an age longer than any rollout.
+    /// Retention policy for untagged manifests. If `None`, all untagged manifests are kept. Services refer to
+    /// their images by digest, so a service may still need a manifest that has lost its tag. Choose a
+    /// retention age that is longer than any rollout.
     pub untagged: Option<Retention>,
     /// Whether blob downloads are redirected to a presigned URL of the bucket.
     pub redirect: bool,
@@ -114,7 +116,8 @@ pub enum Role {
         /// How long an image is kept after its last pull.
         keep: Duration,
     },
-    /// Serves pulls only. Any number of read-only registries can share a bucket with one writer.
+    /// Serves pulls only. Any number of read-only registries can share a bucket with a single writable
+    /// registry.
     ReadOnly,
 }
 
@@ -166,8 +169,8 @@ pub struct Registry {
     pub(crate) storage: Arc<dyn Storage>,
     pub(crate) repositories: Repositories,
     pub(crate) uploads: Uploads,
-    /// Protects blobs and manifests from garbage collection while references to them are validated and
-    /// written.
+    /// Prevents garbage collection from removing a blob or manifest while a request is validating or writing
+    /// a reference to that object.
     pub(crate) gc_lock: GcLock<Digest>,
     /// Leases on the blobs that in-progress pushes depend on.
     pub(crate) blob_leases: BlobLeases,
@@ -180,7 +183,8 @@ pub struct Registry {
     pub(crate) outboxes: Vec<Arc<Outbox>>,
     pub(crate) is_read_only: bool,
     events: tokio::sync::broadcast::Sender<RegistryEvent>,
-    /// Whether the storage may still contain outboxes of replicas that are no longer configured.
+    /// Whether the storage may still contain replication queues (outboxes) for replicas that are no longer
+    /// configured.
     has_former_outboxes: AtomicBool,
 }
 
@@ -226,7 +230,7 @@ impl Registry {
                 let enter = |()| if is_read_only { bucket.is_new().map(drop) } else { bucket.hold() };
                 match bucket.answers().and_then(enter) {
                     Err(problem) if problem.may_pass() => {
-                        tracing::warn!(%problem, "bucket is temporarily unavailable; starting the registry anyway")
+                        tracing::warn!(%problem, "the storage bucket is temporarily unavailable, but the registry is starting anyway")
                     }
                     other => other?,
                 }
@@ -253,8 +257,11 @@ impl Registry {
         }))
     }
 
-    /// Removes the outboxes of replicas that are no longer configured. Must run before the first change that
-    /// those outboxes would miss. Performs blocking I/O.
+    /// Removes the replication queues (outboxes) of replicas that are no longer configured. Performs blocking
+    /// I/O.
+    ///
+    /// Call this method before modifying the registry's content. New changes are not added to those queues,
+    /// so a queue that was left in place would be incomplete.
     pub(crate) fn forget_former_replicas(&self) -> Result<(), Problem> {
         if self.has_former_outboxes.load(Ordering::Relaxed) {
             outbox::forget_others(self.storage.as_ref(), &self.outboxes)?;

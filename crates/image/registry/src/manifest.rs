@@ -1,5 +1,5 @@
-//! Manifest validation and storage. Everything a pushed manifest references must already exist and is then
-//! protected from garbage collection.
+//! Manifest validation and storage. A pushed manifest is accepted only if the content that it references
+//! already exists. From then on, that content is protected from garbage collection.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::repository::Name;
 
 type Result<T> = std::result::Result<T, Problem>;
 
-/// A manifest reference within a repository.
+/// The tag or digest that identifies a manifest within a repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Selector {
     /// A tag, such as `latest`.
@@ -60,9 +60,9 @@ impl fmt::Display for Selector {
 /// The origin of a change, which determines whether it is replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeSource {
-    /// A client. The change is replicated.
+    /// The change came from a client and must be replicated.
     Client,
-    /// Another registry. The change is not replicated further.
+    /// The change came from another registry and is not replicated further.
     Registry,
 }
 
@@ -210,8 +210,8 @@ impl Registry {
         }
     }
 
-    /// Returns the references of a stored manifest, which are empty if it is missing or corrupt. Performs
-    /// blocking I/O.
+    /// Returns the digests that a stored manifest references. The result is empty if the manifest is missing
+    /// or corrupt. Performs blocking I/O.
     pub(crate) fn references_of(&self, digest: &Digest, media_type: &str) -> Result<References> {
         let content = self.read_if_sound(digest)?;
         Ok(content.and_then(|content| references(media_type, &content).ok()).unwrap_or_default())
@@ -262,7 +262,8 @@ impl Registry {
         Ok(StoredManifest { digest, subject: references.subject })
     }
 
-    /// Stores an upstream manifest without requiring the content it references. Performs blocking I/O.
+    /// Stores a manifest fetched from the upstream registry, even if the referenced content is not cached
+    /// yet. Performs blocking I/O.
     pub(crate) fn cache_manifest(
         &self,
         name: &Name,
@@ -317,7 +318,7 @@ impl Registry {
         }
     }
 
-    /// Records an upcoming change in every outbox.
+    /// Records a change in every replica's outbox before the change is applied.
     fn record_change(
         &self,
         name: &Name,
@@ -335,7 +336,8 @@ impl Registry {
             .collect()
     }
 
-    /// Deletes a tag, or a manifest with all its tags. Performs blocking I/O.
+    /// If `selector` is a tag, deletes only the tag. If `selector` is a digest, deletes the manifest and all
+    /// of its tags. Performs blocking I/O.
     ///
     /// # Errors
     ///

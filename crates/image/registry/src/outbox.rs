@@ -51,11 +51,12 @@ pub(crate) struct Outbox {
     pub wake: Notify,
     dir: String,
     storage: Arc<dyn Storage>,
-    /// Entries whose change is still being applied.
+    /// The outbox entries that must not be sent to the replica yet. Each entry describes a change that the
+    /// local registry is still applying.
     making: GcLock<String>,
 }
 
-/// A guard that delays sending an entry until it is dropped.
+/// A guard that prevents an outbox entry from being sent until the guard is dropped.
 #[derive(Debug)]
 pub(crate) struct PendingChange<'a> {
     pass: Option<GcGuard<String>>,
@@ -105,19 +106,20 @@ impl Outbox {
         self.storage.remove_record(&self.path(entry))
     }
 
-    /// Returns whether all content that predates the outbox has been queued.
+    /// Returns whether the replica's initial sync has been queued. The initial sync copies all content that
+    /// was stored before the replica was added.
     pub fn has_begun(&self) -> Result<bool> {
         Ok(self.storage.record(&self.path(STARTED_MARKER))?.is_some())
     }
 
-    /// Marks the preexisting content as queued.
+    /// Records that the initial sync of existing content has been queued.
     pub fn begin(&self) -> Result<()> {
         self.storage.put_record(&self.path(STARTED_MARKER), &self.link.remote.to_string())
     }
 }
 
-/// Removes the outboxes of replicas that are no longer configured. Such a replica misses later changes, so it
-/// needs a full sync if it is added again.
+/// Removes the outboxes of replicas that are no longer configured. Later changes are not recorded for a
+/// removed replica. If the replica is added again, the replica therefore needs a full sync.
 pub(crate) fn forget_others(storage: &dyn Storage, own: &[Arc<Outbox>]) -> Result<()> {
     let dirs = storage.list(DIR)?.into_iter().map(|name| format!("{DIR}/{name}"));
     for dir in dirs.filter(|dir| own.iter().all(|outbox| outbox.dir != *dir)) {

@@ -24,8 +24,11 @@ pub enum Problem {
     /// There is no such upload.
     #[error("blob upload unknown to registry")]
     UploadUnknown,
-    /// A chunk does not start where the last one ended.
-    #[error("blob upload: the chunk starts at offset {start}, expected {offset}")]
+    /// An uploaded chunk does not start at the offset where the previous chunk ended.
+    #[error(
+        "blob upload: the chunk starts at offset {start}, but the registry expected the next chunk to \
+         start at offset {offset}"
+    )]
     OutOfOrder {
         /// Byte offset at which the chunk starts.
         start: u64,
@@ -44,7 +47,7 @@ pub enum Problem {
     /// A manifest is not in the repository.
     #[error("manifest unknown: {0}")]
     ManifestUnknown(String),
-    /// A manifest is too large.
+    /// A manifest exceeds the size limit. Contains the limit in bytes.
     #[error("manifest is larger than {0} bytes")]
     ManifestTooLarge(u64),
     /// The repository name is invalid.
@@ -59,11 +62,11 @@ pub enum Problem {
     /// The resource does not support the HTTP method.
     #[error("the operation is unsupported")]
     Unsupported,
-    /// No resource has this path.
+    /// The request path does not match any registry endpoint.
     #[error("not found")]
     NotFound,
-    /// The requested range is outside of the blob.
-    #[error("requested range is outside of the blob's {0} bytes")]
+    /// The requested range is outside the blob. Contains the blob's size in bytes.
+    #[error("requested range is outside of the blob, which is {0} bytes long")]
     Range(u64),
     /// The credentials are missing or insufficient. Contains the `WWW-Authenticate` challenge.
     #[error("authentication required")]

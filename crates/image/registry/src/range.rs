@@ -1,6 +1,7 @@
 //! HTTP range requests for blobs (RFC 9110, section 14), including multipart responses.
 //!
-//! Clients that already have most of a zstd:chunked layer request hundreds of small ranges at once.
+//! Multipart responses are needed for zstd:chunked layers. If a client already has most of such a layer, the
+//! client asks for hundreds of small ranges in one request.
 
 use std::fs::File;
 use std::io;

@@ -1,4 +1,5 @@
-//! Connections to other registries: a cache's upstream and replicas.
+//! Connections to other registries: the upstream of a pull-through cache, and the replicas of an origin
+//! registry.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
@@ -17,7 +18,8 @@ use crate::repository::Name;
 
 type Result<T> = std::result::Result<T, Problem>;
 
-/// How long a repository's connections and token are reused. Changed credentials take effect after this time.
+/// How long the connections and the token for a remote repository are reused. If the credentials change, the
+/// new credentials take effect after this time.
 const PEER_TTL: Duration = Duration::from_secs(60);
 
 /// The host of another registry, with an optional repository path prefix.
@@ -81,7 +83,7 @@ impl RemoteConfig {
     }
 }
 
-/// The role of a remote relative to this registry.
+/// Whether a remote registry is this registry's upstream or one of its replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Relation {
     Upstream,

@@ -21,8 +21,8 @@ type Result<T> = std::result::Result<T, Problem>;
 
 /// Delay before the first retry. Doubles with each failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
-/// Maximum retry delay. Also the idle polling interval, because eventually consistent listings may reveal
-/// entries late.
+/// Maximum delay between retries. An idle sender also checks its outbox at this interval. The check is needed
+/// because storage listings can be eventually consistent, so an earlier listing may have missed a new entry.
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// The replication task for one replica.
@@ -33,7 +33,7 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    /// Sends changes until the future is dropped.
+    /// Sends queued changes to the replica until the future is dropped.
     pub async fn run(self) {
         let replica = &self.outbox.link.remote;
         let (mut pause, mut stuck) = (None, String::new());
@@ -62,8 +62,9 @@ impl Sender {
         self.registry.blocking(move |_| work(&outbox)).await
     }
 
-    /// Tries to send each entry once. A transient error ends the round, and the next round starts after the
-    /// failed entry in case that entry caused the error.
+    /// Tries once to send each outbox entry. If an entry fails with a transient error, stops at that entry.
+    /// The next call starts after the failed entry, so that one failing entry cannot block the rest of the
+    /// outbox.
     async fn round(&self, stuck: &mut String) -> Result<()> {
         let outbox = Arc::clone(&self.outbox);
         self.registry.blocking(move |registry| begin(registry, &outbox)).await?;
@@ -105,13 +106,13 @@ impl Sender {
     async fn delete(&self, peer: &Peer, name: &Name, selector: &Selector) -> Result<()> {
         let link = &self.outbox.link;
         if !peer.delete(&selector.to_string()).await.map_err(|error| link.failed(error))? {
-            tracing::warn!(replica = %link.remote, repository = name.as_str(), %selector, "replica does not support this deletion");
+            tracing::warn!(replica = %link.remote, repository = name.as_str(), %selector, "failed to replicate the deletion of a tag or manifest because the replica does not support deleting it");
         }
         Ok(())
     }
 
-    /// Pushes a manifest after everything it references. Uses an explicit stack because indexes can nest to
-    /// any depth.
+    /// Pushes all content that a manifest references, then the manifest itself. Uses an explicit stack
+    /// because indexes can nest to any depth.
     async fn push(&self, peer: &Peer, name: &Name, selector: &Selector, top: ServedManifest) -> Result<()> {
         let failed = |error| self.outbox.link.failed(error);
         let (mut open, mut entered) = (vec![(selector.clone(), top)], HashSet::new());

@@ -1,4 +1,5 @@
-//! Repository records: the manifests, tags and blobs of the shared storage that belong to each repository.
+//! Records that track which manifests, tags and blobs belong to each repository. The content itself is shared
+//! by all repositories.
 //!
 //! ```text
 //! repositories/<path>/_manifests/<digest>           media type of the manifest
@@ -159,7 +160,7 @@ impl Repositories {
         self.digests(&digest_path(name, "_referrers", subject))
     }
 
-    /// Removes the repository if it is empty, and returns whether it was.
+    /// Removes the repository if it is empty. Returns `true` if it was removed.
     pub fn remove_if_empty(&self, name: &Name) -> Result<bool> {
         for kind in ["_manifests", "_tags", "_blobs"] {
             if !self.0.list(&path(name, kind))?.is_empty() {
@@ -237,6 +238,6 @@ mod tests {
         fs::write(records.join("_format"), "2").expect("written");
         let refusal = Registry::open(dir.path()).expect_err("refused");
         let cause = std::error::Error::source(&refusal).expect("a cause").to_string();
-        assert_eq!(cause, "format 2 is newer than this release supports (up to 1)");
+        assert_eq!(cause, "storage format 2 is newer than this release supports (up to 1)");
     }
 }

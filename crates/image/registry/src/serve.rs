@@ -53,7 +53,7 @@ impl Registry {
         }
         tasks.shutdown().await;
         if let Err(problem) = self.blocking(Registry::close).await {
-            tracing::warn!(%problem, "failed to release the storage lease; the next registry must wait for it to expire");
+            tracing::warn!(%problem, "failed to release the storage lease; the next registry to use this storage must wait for the lease to expire");
         }
         Ok(())
     }

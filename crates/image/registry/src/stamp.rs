@@ -15,8 +15,8 @@ pub(crate) struct FileStamp {
 }
 
 impl FileStamp {
-    /// Reads a file's stamp. Call this before reading the file, so that a concurrent write is detected next
-    /// time.
+    /// Reads a file's stamp. Call this function before reading the file's content. If the file is modified
+    /// during the read, the next stamp then differs, so the modification is not missed.
     pub fn from_path(path: &Path) -> io::Result<FileStamp> {
         let meta = std::fs::metadata(path)?;
         Ok(FileStamp {

@@ -1,8 +1,8 @@
-//! Storage backends for blobs (keyed by digest) and small records (keyed by path): a directory or an S3
-//! bucket.
+//! Storage backends: a local directory or an S3 bucket. A backend stores blobs, keyed by digest, and small
+//! records, keyed by path.
 //!
-//! Both use the same layout, and the protocol tests run against both. Writes are atomic and are durable on
-//! return. Only one registry may write to a storage at a time.
+//! Both backends use the same layout, and the protocol tests run against both. Writes are atomic and are
+//! durable on return. Only one registry may write to a storage at a time.
 
 use std::fmt::Debug;
 use std::ops::Range;
@@ -60,8 +60,8 @@ pub(crate) trait Storage: Debug + Send + Sync {
     /// Returns a blob's size and modification time.
     fn stat(&self, digest: &Digest) -> Result<Option<Stat>>;
 
-    /// Returns whether a blob exists and is safe to reference, updating its modification time if the backend
-    /// can.
+    /// Updates the blob's modification time, if supported. Returns `false` if the blob is missing or pending
+    /// deletion.
     fn touch(&self, digest: &Digest) -> Result<bool>;
 
     /// Lists all blobs.
@@ -105,31 +105,32 @@ pub(crate) trait Storage: Debug + Send + Sync {
     }
 }
 
-/// A writer for a new blob. Dropping it discards the data. It remains usable after a
-/// [transient](Problem::may_pass) error.
+/// A writer for a new blob. Dropping the writer discards any uncommitted data. The writer can still be used
+/// after a [transient](Problem::may_pass) error.
 pub(crate) trait BlobWriter: Debug + Send {
     /// Returns the number of bytes written.
     fn length(&self) -> u64;
 
-    /// Announces the expected digest, which may avoid a copy.
+    /// Supplies the expected digest in advance, so that the backend can write to the final location instead
+    /// of copying the blob there later.
     fn hint_digest(&mut self, _digest: &Digest) {}
 
-    /// Appends `bytes`. On error, a prefix may have been written.
+    /// Appends `bytes` to the blob. After an error, some of the bytes may already have been written.
     fn append(&mut self, bytes: &[u8]) -> Result<()>;
 
-    /// Verifies the digest, and stores the blob.
+    /// Verifies that the written data matches `digest` and stores it as a blob.
     fn commit(&mut self, digest: &Digest) -> Result<()>;
 }
 
-/// Returns whether the format record must be written (version 0.1 had none). Rejects formats newer than this
-/// build supports.
+/// Checks the storage's format record. Returns `true` if the record is missing, as it is in storage written
+/// by version 0.1. Fails if the recorded format is too new for this build.
 fn lacks_format(found: Option<&str>) -> Result<bool> {
     match found.map(str::trim) {
         // Some file systems leave an empty file after a power loss.
         None | Some("") => Ok(true),
         Some(found) if found.parse::<u32>().is_ok_and(|found| found <= FORMAT) => Ok(false),
         Some(found) => Err(Problem::Storage(
-            format!("format {found} is newer than this release supports (up to {FORMAT})").into(),
+            format!("storage format {found} is newer than this release supports (up to {FORMAT})").into(),
         )),
     }
 }

@@ -141,7 +141,8 @@ struct LoadedCertificate {
     key: Arc<CertifiedKey>,
 }
 
-/// A resolver that reloads the certificate when its files change and keeps the last valid one on error.
+/// A TLS certificate resolver that reloads the certificate when its files change. If reloading fails, it
+/// keeps serving the previous certificate.
 #[derive(Debug)]
 struct ReloadingResolver {
     files: Files,
@@ -162,7 +163,8 @@ impl ResolvesServerCert for ReloadingResolver {
                 Err(error) => {
                     tracing::error!(
                         error = gantry_model::error::chain(&error),
-                        "failed to reload the registry's certificate; keeping the previous one"
+                        "failed to reload the registry's certificate; continuing to use the previous \
+                         certificate"
                     );
                 }
             }

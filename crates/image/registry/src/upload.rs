@@ -33,7 +33,7 @@ pub struct Uploads(Mutex<HashMap<String, Session>>);
 #[derive(Clone, Debug)]
 struct Session {
     name: Name,
-    /// `None` once the upload is finished or canceled.
+    /// Writer that receives the uploaded data. `None` once the upload is finished or canceled.
     blob_writer: Arc<tokio::sync::Mutex<Option<Box<dyn BlobWriter>>>>,
     used: Instant,
 }
@@ -78,7 +78,7 @@ impl Registry {
         let blob_writer = Arc::new(tokio::sync::Mutex::new(Some(self.storage.blob_writer()?)));
         let mut sessions = self.uploads.sessions();
         if sessions.len() >= MAX_OPEN_UPLOADS {
-            return Err(Problem::UploadInvalid("too many uploads are open".to_owned()));
+            return Err(Problem::UploadInvalid("too many uploads are in progress".to_owned()));
         }
         sessions.insert(id.clone(), Session { name: name.clone(), blob_writer, used: Instant::now() });
         Ok(id)
@@ -178,8 +178,8 @@ impl Registry {
         }
     }
 
-    /// Returns a blob's size if the repository contains it, and leases the blob so that a client can safely
-    /// skip uploading it.
+    /// If the repository contains the blob, leases the blob and returns its size. The lease protects the blob
+    /// from garbage collection, so the client can safely skip the upload.
     ///
     /// # Errors
     ///
@@ -194,8 +194,9 @@ impl Registry {
         Ok(size)
     }
 
-    /// Mounts a blob from repository `from` (default: `name`) into `name`. Returns `false` if the source
-    /// lacks the blob. Performs blocking I/O.
+    /// Mounts a blob from the repository `from` into the repository `name`. If `from` is `None`, `name` is
+    /// also the source repository. Returns `false` if the source repository does not contain the blob.
+    /// Performs blocking I/O.
     ///
     /// # Errors
     ///
@@ -216,8 +217,8 @@ impl Registry {
     }
 }
 
-/// Copies `body` to a blob writer on a blocking thread. Returns the writer with the outcome, or an outer
-/// error if the writer is no longer usable.
+/// Copies `body` to a blob writer on a blocking thread. Returns the writer together with the result of the
+/// copy. The outer `Result` is an error only if the writer is no longer usable.
 pub(crate) async fn receive(
     mut intake: Box<dyn BlobWriter>,
     digest: Option<Digest>,

@@ -9,10 +9,12 @@ use percent_encoding::percent_decode_str;
 
 /// S3's minimum size for every part but the last.
 const MIN_PART_SIZE: u64 = 5 << 20;
-/// Maximum initial part size. Parts grow up to 32-fold, and S3 limits them to 5 GiB.
+/// Maximum configurable size of an upload's first part, in bytes. Later parts can be 32 times as large and
+/// must stay within S3's 5 GiB limit.
 const MAX_PART_SIZE: u64 = 128 << 20;
 
-/// An invalid S3 URL. Messages omit the offending values, which could be misplaced secrets.
+/// An error from parsing an S3 URL. Messages omit the invalid value, in case it is a secret entered by
+/// mistake.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// The scheme or the bucket is missing.

@@ -23,7 +23,7 @@ pub struct Object {
     pub key: String,
     /// Size in bytes.
     pub size: u64,
-    /// Modification time by the server's clock, often rounded to whole seconds.
+    /// Modification time reported by the server, often rounded to whole seconds.
     pub modified: SystemTime,
     /// The `ETag`, which changes with the content.
     pub version: String,
@@ -40,7 +40,8 @@ pub struct Document {
     pub content: Vec<u8>,
 }
 
-/// A precondition for a write. The server responds with 412 or 409 if it fails, but some servers ignore it.
+/// A precondition for a write. If the precondition does not hold, the server responds with 412 or 409. Some
+/// servers ignore preconditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition<'a> {
     /// No precondition.
@@ -64,7 +65,8 @@ pub struct Listing {
 #[derive(Clone, Debug)]
 pub struct Bucket {
     pub(crate) transport: Arc<Transport>,
-    /// Keys with an unacknowledged delete request, mapped to the time that request expires.
+    /// The delete requests that got no response from the server. Maps each object key to the time at which
+    /// the request expires.
     pending_deletes: Arc<Mutex<HashMap<String, Instant>>>,
 }
 
@@ -156,8 +158,9 @@ impl Bucket {
         done.map(drop)
     }
 
-    /// Returns how much longer an unacknowledged delete of `key` could take effect. An object written during
-    /// that time may be lost.
+    /// If a request to delete `key` got no response, returns the time left until that request expires. Until
+    /// then, the server could still execute the request and delete a new object written to `key`. Returns
+    /// `None` if there is no such request.
     pub fn pending_delete(&self, key: &str) -> Option<Duration> {
         self.pending_deletes().get(key).map(|until| until.saturating_duration_since(Instant::now()))
     }

@@ -53,7 +53,7 @@ pub enum Cause {
     #[error("invalid S3 response: {0}")]
     Protocol(String),
     /// A part could not be buffered on disk.
-    #[error("failed to buffer a part in a temporary file")]
+    #[error("failed to buffer a part of the upload in a temporary file")]
     Spool(#[source] io::Error),
 }
 
@@ -93,7 +93,7 @@ impl Error {
     }
 }
 
-/// Maps a missing object to `None`. A missing bucket remains an error.
+/// Converts an error for a missing object into `Ok(None)`. A missing bucket remains an error.
 pub(crate) fn unless_missing<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.status() == Some(StatusCode::NOT_FOUND) && !error.has_code(&["NoSuchBucket"]) => {

@@ -42,7 +42,12 @@ impl Bucket {
             upload.request("write a part of", Method::Put).query("partNumber", number).payload(part);
         let answer = self.transport.call(&request).await.map_err(as_loss)?;
         let receipt = text(&answer.headers, ETAG).map(str::to_owned);
-        receipt.ok_or_else(|| self.failed(&request, Cause::Protocol("a part has no ETag".to_owned())))
+        receipt.ok_or_else(|| {
+            self.failed(
+                &request,
+                Cause::Protocol("the server returned no ETag for an uploaded part".to_owned()),
+            )
+        })
     }
 
     /// Completes the upload and verifies the size of the resulting object.
@@ -74,7 +79,10 @@ impl Bucket {
             return Ok(());
         }
         self.delete(request.key).await?;
-        let what = format!("the stored object was {} bytes, expected {size}", found.unwrap_or_default());
+        let what = format!(
+            "the stored object was {} bytes long, but {size} bytes were uploaded",
+            found.unwrap_or_default()
+        );
         Err(self.failed(request, Cause::Lost(what)))
     }
 
@@ -93,7 +101,7 @@ impl Bucket {
         if let Err(error) = self.abort(upload).await {
             tracing::warn!(
                 error = gantry_model::error::chain(&error),
-                "failed to abort a multipart upload; its parts remain in S3"
+                "failed to abort a multipart upload, so the parts that were already uploaded remain in S3"
             );
         }
     }
@@ -181,7 +189,8 @@ impl Bucket {
     }
 }
 
-/// Maps errors about an unknown part or upload, which the server had acknowledged, to [`Cause::Lost`].
+/// Converts `InvalidPart` and `NoSuchUpload` errors to [`Cause::Lost`]. The server confirmed the part or
+/// upload earlier, so these errors mean that the server has lost the data.
 fn as_loss(error: Error) -> Error {
     match ["InvalidPart", "NoSuchUpload"].into_iter().find(|code| error.has_code(&[code])) {
         Some(code) => Error { cause: Cause::Lost(code.to_owned()), ..error },

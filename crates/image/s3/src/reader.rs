@@ -13,8 +13,8 @@ use crate::error::{Cause, Result};
 use crate::transport::{Attempts, Request, next_chunk};
 
 impl Bucket {
-    /// Streams a byte range of an object. The stream yields the whole range from a single object version or
-    /// ends with an error.
+    /// Streams a byte range of an object. All bytes come from the same version of the object. If the whole
+    /// range cannot be read from that version, the stream ends with an error.
     pub fn read(&self, key: &str, range: Range<u64>) -> impl Stream<Item = Result<Bytes>> + Send + use<> {
         let reader =
             Reader { bucket: self.clone(), key: key.to_owned(), rest: range, version: None, body: None };
@@ -28,7 +28,8 @@ struct Reader {
     bucket: Bucket,
     key: String,
     rest: Range<u64>,
-    /// ETag of the first response.
+    /// The ETag of the first response. When an interrupted download resumes, the reader uses the ETag to
+    /// check that the object has not changed.
     version: Option<String>,
     body: Option<Incoming>,
 }
@@ -71,7 +72,9 @@ impl Reader {
             .await?;
         let range = text(answer.headers(), CONTENT_RANGE);
         if !range.map_or(start == 0, |range| range.starts_with(&format!("bytes {start}-"))) {
-            return Err(Cause::Protocol(format!("the body does not start at byte {start}")));
+            return Err(Cause::Protocol(format!(
+                "the response body does not start at byte {start}, where the requested range begins"
+            )));
         }
         let version = text(answer.headers(), ETAG).unwrap_or_default();
         if self.version.get_or_insert_with(|| version.to_owned()) != version {

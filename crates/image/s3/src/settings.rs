@@ -1,5 +1,5 @@
-//! Resolves connection settings from, in order of precedence, the S3 URL, AWS environment variables and the
-//! AWS profile.
+//! Resolves the connection settings. The S3 URL takes precedence over the AWS environment variables, which
+//! take precedence over the AWS profile.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -28,7 +28,8 @@ pub enum SettingsError {
     /// A settings file exists but is unreadable.
     #[error("failed to read the S3 settings in {}", .0.display())]
     File(PathBuf, #[source] io::Error),
-    /// The endpoint, or the host derived from the region and bucket, is invalid.
+    /// Either the configured endpoint is invalid, or the region and the bucket name do not form a valid
+    /// hostname.
     #[error("the S3 endpoint must be http://HOST[:PORT] or https://HOST[:PORT]")]
     Endpoint,
     /// The CA bundle is unreadable or invalid.
@@ -136,7 +137,8 @@ fn base(server: &Uri, bucket: &str, addressing: Addressing) -> String {
     }
 }
 
-/// Reads a profile's settings from an optional file. Nested settings are used only under `s3 =`.
+/// Reads a profile's settings from an AWS settings file, treating a missing file as empty. Service-specific
+/// settings are ignored unless they are nested under `s3 =`.
 fn section(path: &Path, profile: &str) -> Result<HashMap<String, String>, SettingsError> {
     let text = match std::fs::read_to_string(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),

@@ -27,13 +27,13 @@ use crate::xml;
 
 /// How long a signed request is valid. Equals the clock skew that S3 tolerates.
 pub const SIGNATURE_TTL: Duration = Duration::from_secs(15 * 60);
-/// Interval for reloading credentials, because temporary credentials are rotated in their file.
+/// How often the credentials are reloaded, so that rotated temporary credentials are picked up.
 const CREDENTIALS_TTL: Duration = Duration::from_secs(30);
 /// Number of bytes per read from a part file.
 const CHUNK_SIZE: u64 = 64 << 10;
 /// Maximum number of bytes that a connection buffers in each direction.
 const MAX_BUFFER_SIZE: usize = 256 << 10;
-/// Maximum number of concurrent part uploads. Each fills its connection's buffer.
+/// Maximum number of concurrent part uploads. Each upload occupies a full connection buffer in memory.
 const UPLOAD_CONCURRENCY: usize = 16;
 /// Maximum size of a buffered response. A listing page is at most about 1 MB.
 const MAX_RESPONSE_SIZE: usize = 16 << 20;
@@ -51,7 +51,7 @@ pub(crate) enum Payload {
 /// An unsigned request.
 #[derive(Debug)]
 pub(crate) struct Request<'a> {
-    /// Verb phrase for error messages.
+    /// Name of the operation in error messages, such as `read`.
     pub operation: &'static str,
     pub method: Method,
     /// Object key; empty for operations on the bucket itself.
@@ -59,7 +59,8 @@ pub(crate) struct Request<'a> {
     pub query: Vec<(&'static str, String)>,
     pub headers: Vec<(&'static str, String)>,
     pub payload: Option<Payload>,
-    /// Whether the server copies or assembles data before responding. Such requests can fail with status 200.
+    /// Whether this request makes the server copy or assemble data before responding. For such a request, the
+    /// server may respond with status 200 and still report an error in the body.
     pub is_work: bool,
 }
 
@@ -88,8 +89,8 @@ impl<'a> Request<'a> {
         self
     }
 
-    /// Sets the body and its `Content-MD5`. The signature covers only that checksum, which the server
-    /// verifies.
+    /// Sets the body and its `Content-MD5`. The signature covers that checksum rather than the body itself.
+    /// The server verifies the body against the checksum.
     pub fn payload(self, payload: Payload) -> Request<'a> {
         let md5 = match &payload {
             Payload::Bytes(bytes) => Md5::digest(bytes).into(),
@@ -146,7 +147,7 @@ impl Transport {
             match Settings::find(&self.address, variable) {
                 Ok(settings) => known.0 = settings.credentials,
                 Err(error) => {
-                    tracing::warn!(%error, "failed to reload the S3 credentials; keeping the previous ones")
+                    tracing::warn!(%error, "failed to reload the S3 credentials; continuing to use the previous credentials")
                 }
             }
             known.1 = Instant::now();
@@ -257,8 +258,8 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
-    /// Sleeps with exponential backoff (0.1 s to 5 s, plus jitter), or returns `error` if it must not be
-    /// retried.
+    /// Sleeps with exponential backoff (0.1 s to 5 s, plus jitter). Returns `error` instead if the request
+    /// must not be retried.
     pub async fn backoff(&mut self, transport: &Transport, error: Error) -> Result<()> {
         self.failed += 1;
         let is_silent = matches!(error.cause, Cause::Silent(_));
@@ -298,7 +299,8 @@ fn client(
     Ok(gantry_http_client::Transport::new(Endpoint { host, security: Security::Verified }, &config))
 }
 
-/// Returns the length and body for `payload`. A file body signals `progress` for each chunk sent.
+/// Builds the request body for `payload` and returns it with its length. When the payload is a file,
+/// `progress` is notified after each chunk is sent.
 fn body(payload: Option<Payload>, progress: watch::Sender<()>) -> (u64, Body) {
     let of =
         |bytes: Bytes| (bytes.len() as u64, Full::new(bytes).map_err(|never| match never {}).boxed_unsync());
@@ -330,7 +332,7 @@ async fn whole(mut body: Incoming, timeout: Duration) -> std::result::Result<Vec
     while let Some(piece) = next_chunk(&mut body, timeout).await? {
         content.extend_from_slice(&piece);
         if content.len() > MAX_RESPONSE_SIZE {
-            return Err(Cause::Protocol(format!("the body exceeds {MAX_RESPONSE_SIZE} bytes")));
+            return Err(Cause::Protocol(format!("the response body exceeds {MAX_RESPONSE_SIZE} bytes")));
         }
     }
     Ok(content)
@@ -347,7 +349,8 @@ fn connection(error: impl std::error::Error + Send + Sync + 'static) -> Cause {
     Cause::Connection(Box::new(error))
 }
 
-/// Extracts only the code and message from an error response; the rest may echo the signed request.
+/// Extracts the error code and message from an error response. The rest of the response body is discarded,
+/// because it may contain a copy of the signed request.
 fn response_error(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Cause {
     let clean = |text: Option<String>| -> String {
         text.unwrap_or_default().chars().filter(|c| !c.is_control()).take(300).collect()

@@ -1,8 +1,8 @@
-//! Uploads a stream of unknown length as one object that appears atomically.
+//! Uploads a stream of unknown length as one object. The object becomes visible only when it is complete.
 //!
-//! One part is filled while the previous one is uploaded. Both are anonymous temporary files, so they use no
-//! memory, can be resent and are cleaned up after a crash. A stream that fits in one part is sent in a single
-//! request.
+//! The writer fills one part while uploading the previous part. Each part is buffered in an anonymous
+//! temporary file. A part therefore uses no memory, can be sent again after a failure, and leaves no file
+//! behind after a crash. If the whole stream fits in one part, the writer sends a single request.
 
 use std::fs::File;
 use std::io;
@@ -56,11 +56,12 @@ impl Part {
 #[derive(Debug)]
 struct InFlightPart {
     part: Part,
-    /// The upload task; `None` after a failure.
+    /// The task that uploads this part, or `None` if the last attempt failed.
     sending: Option<AbortOnDropHandle<Result<String>>>,
 }
 
-/// Returns the size of the part that follows `before` parts.
+/// Returns the size of the next part, given the size of the first part (`first`) and the number of preceding
+/// parts (`before`).
 ///
 /// S3 allows 10,000 parts. The first 5,000 have equal size, as some servers require. Later parts grow, for a
 /// total capacity of 67,000 times `first`.
@@ -80,7 +81,7 @@ impl Writer {
         self.length
     }
 
-    /// Returns whether nothing has been sent yet, so that [`Writer::rename`] can still change the key.
+    /// Returns `true` until the first part is sent. Until then, [`Writer::rename`] can change the key.
     pub fn is_unsent(&self) -> bool {
         self.upload.is_none()
     }
@@ -97,7 +98,8 @@ impl Writer {
         }
     }
 
-    /// Writes a non-empty prefix of `bytes` and returns its length. File I/O runs on the calling thread.
+    /// Writes at least one byte from the start of `bytes` and returns the number of bytes written. File I/O
+    /// runs on the calling thread.
     ///
     /// # Errors
     ///
@@ -186,7 +188,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Aborts the upload and frees its parts. Dropping the writer does this in the background.
+    /// Aborts the upload, so that the server frees the uploaded parts. If the writer is dropped instead, the
+    /// upload is aborted in the background.
     pub async fn abort(mut self) {
         self.in_flight = None;
         if let Some(upload) = self.upload.take() {

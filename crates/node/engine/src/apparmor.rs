@@ -13,9 +13,13 @@ const UNCONFINED: &str = "unconfined";
 const PARSERS: [&str; 3] = ["/usr/sbin/apparmor_parser", "/sbin/apparmor_parser", "/usr/bin/apparmor_parser"];
 const LOADED_PROFILES_PATH: &str = "/sys/kernel/security/apparmor/profiles";
 
-/// Rules of the default profile. They allow file and network access. Regardless of capabilities, they deny
-/// mounts, access to processes under other profiles, and changes to the kernel through /proc and /sys. The
-/// container's own namespace and cgroup parameters stay writable.
+/// Rules of the default AppArmor profile. The rules allow file access and network access. Whatever
+/// capabilities the container has, the rules deny:
+///
+/// - Mounting file systems.
+/// - Accessing processes that run under other profiles.
+/// - Changing kernel settings through /proc and /sys, except for the settings of the container's own
+///   namespaces and cgroup.
 const RULES: &str = "
   file,
   capability,
@@ -68,7 +72,9 @@ pub fn profile(security: &Security) -> Result<String> {
     match name {
         _ if is_enabled() => Ok(name.to_owned()),
         DEFAULT_PROFILE | UNCONFINED => Ok(String::new()),
-        _ => Err(parameter(format!("apparmor={name}: AppArmor is not enabled on this host"))),
+        _ => Err(parameter(format!(
+            "cannot apply apparmor={name} because AppArmor is not enabled on this host"
+        ))),
     }
 }
 
@@ -77,8 +83,10 @@ pub(crate) fn for_runtime(profile: &str) -> Option<String> {
     (!matches!(profile, "" | UNCONFINED)).then(|| profile.to_owned())
 }
 
-/// Ensures that `profile` is loaded in the kernel. The default profile is reloaded on first use, to replace
-/// an older version, and whenever host tools have unloaded it. Blocking.
+/// Ensures that `profile` is loaded in the kernel. Performs blocking I/O.
+///
+/// The default profile is always loaded on first use, because the kernel may hold an older version. If a tool
+/// on the host later unloads the default profile, this function loads the profile again.
 pub(crate) fn ensure(profile: &str) -> Result<()> {
     static IS_CURRENT: Mutex<bool> = Mutex::new(false);
     let Some(parser) = parser().filter(|_| profile != UNCONFINED) else { return Ok(()) };
@@ -88,7 +96,8 @@ pub(crate) fn ensure(profile: &str) -> Result<()> {
         loaded.lines().any(|line| line.rsplit_once(" (").is_some_and(|(name, _)| name == profile));
     if profile != DEFAULT_PROFILE && !is_loaded {
         return Err(parameter(format!(
-            "apparmor={profile}: no such profile is loaded; load it with apparmor_parser"
+            "cannot apply apparmor={profile}: no such profile is loaded. Load the profile with \
+             apparmor_parser first"
         )));
     }
     if profile == DEFAULT_PROFILE && !(is_loaded && *is_current) {

@@ -21,8 +21,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// A CDI spec file. As in the reference library, an unknown key invalidates the file, because ignoring it
-/// could leave a device partly configured.
+/// A CDI spec file. As in the reference library, an unknown key invalidates the file, because ignoring the
+/// key could leave a device partly configured.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct File {
@@ -100,7 +100,7 @@ impl Devices {
         }
     }
 
-    /// Returns the devices without conflicting definitions, sorted by name.
+    /// Returns the defined devices sorted by name, omitting those with conflicting definitions.
     fn described(&self) -> impl Iterator<Item = (claims::Device, &DeviceEntry)> {
         let single = self.entries.iter().filter(|(_, place)| !place.is_double);
         single.map(|(name, place)| (place.device(name), place))
@@ -116,16 +116,16 @@ impl Devices {
         self.present().map(|device| device.name).collect()
     }
 
-    /// Returns an error message for each unusable spec file and each device with conflicting definitions.
+    /// Returns error messages for the problems in the CDI spec files. There is one message for each unusable
+    /// file, and one message for each device that is defined twice in the same directory.
     pub fn faults(&self) -> impl Iterator<Item = String> {
         let double = self.entries.iter().filter(|(_, place)| place.is_double);
-        self.faults
-            .iter()
-            .cloned()
-            .chain(double.map(|(name, _)| format!("{name} is defined twice in the same directory")))
+        self.faults.iter().cloned().chain(
+            double.map(|(name, _)| format!("device {name} is defined twice in the same CDI spec directory")),
+        )
     }
 
-    /// Returns one view per physical device, listing all of its names.
+    /// Lists each physical device once, with all of its CDI names and whether it is available.
     pub fn views(&self, claims: &[Claim]) -> Vec<DeviceView> {
         let mut all: Vec<(claims::Device, DeviceView)> = Vec::new();
         for (device, place) in self.described().filter(|(device, _)| !device.name.ends_with("=all")) {
@@ -205,10 +205,15 @@ impl Devices {
         Ok(devices)
     }
 
-    /// Builds the error for an unsatisfiable request, listing all possible causes.
+    /// Builds the error for a device request that cannot be satisfied. Appends likely causes to `reason`:
+    /// missing device nodes, invalid spec files and conflicting definitions.
     fn unresolved_error(&self, reason: &str) -> Error {
         let gone = self.described().filter_map(|(device, place)| {
-            Some(format!("{} is defined, but {} does not exist", device.name, place.edits().missing()?))
+            Some(format!(
+                "CDI device {} is defined, but its device node {} does not exist",
+                device.name,
+                place.edits().missing()?
+            ))
         });
         let causes: String = gone.chain(self.faults()).map(|cause| format!("; {cause}")).collect();
         parameter(format!("{reason}{causes}"))
@@ -229,7 +234,8 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
 enum FileError {
     #[error(transparent)]
     Read(std::io::Error),
-    /// Displays only the first line, since the rest is a source snippet.
+    /// The file could not be parsed. Only the first line of the parser's message is displayed, since the rest
+    /// is a source snippet.
     #[error("{}", .0.to_string().lines().next().unwrap_or_default())]
     Syntax(Box<serde_saphyr::Error>),
     #[error("invalid kind {0:?}: expected vendor.com/class")]

@@ -1,5 +1,6 @@
-//! Tracks the claims of running containers on node-wide resources such as devices. A claim is written to the
-//! run directory before the process starts, so it survives an engine restart.
+//! Tracks claims. A claim lists the node-wide resources, such as devices, that one running container holds.
+//! The engine writes the claim to the run directory before starting the container, so the claim survives an
+//! engine restart.
 
 use crate::error::{Result, io};
 use gantry_model::id::ContainerId;
@@ -20,8 +21,9 @@ pub(crate) struct Device {
 }
 
 impl Device {
-    /// Returns whether the devices are identical or one contains the other. Sharing a single node is not
-    /// enough: all AMD GPUs use /dev/kfd.
+    /// Returns whether two devices are identical or one device contains the other. Sharing a single device
+    /// node is not enough to overlap, because distinct devices can share a device node. For example, all AMD
+    /// GPUs use /dev/kfd.
     pub fn overlaps(&self, other: &Device) -> bool {
         let includes = |whole: &Device, part: &Device| {
             let is_all = whole.name.strip_suffix("=all").is_some_and(|kind| part.kind() == kind);
@@ -36,7 +38,7 @@ impl Device {
     }
 }
 
-/// The resources held by one run of a container.
+/// The node-wide resources that a container holds from start to exit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Claim {
@@ -59,8 +61,8 @@ impl Claims {
         self.0.lock()
     }
 
-    /// Updates a container's claim and saves it in the run directory `dir`. `decide` also receives all other
-    /// claims, which cannot change during the call.
+    /// Updates a container's claim and saves it in the run directory `dir`. `decide` receives the claim to
+    /// update and the claims of all other containers, which cannot change during the call.
     pub fn add<T>(
         &self,
         (id, name): (&ContainerId, &str),
@@ -79,8 +81,9 @@ impl Claims {
         Ok(decided)
     }
 
-    /// Restores a claim after an engine restart. A truncated file is ignored, since it means that the process
-    /// never started.
+    /// Restores a container's claim after an engine restart. A truncated claim file is ignored. The file is
+    /// written before the container starts, so a truncated file means that the container's process never
+    /// started.
     pub fn resume(&self, id: &ContainerId, dir: &Path) {
         let claim = std::fs::read(dir.join(FILE)).ok().and_then(|text| serde_json::from_slice(&text).ok());
         self.lock().extend(claim.map(|claim| (id.clone(), claim)));

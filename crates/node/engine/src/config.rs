@@ -47,8 +47,9 @@ pub struct EngineConfig {
     pub cgroup_parent: String,
     /// Default log driver of containers.
     pub default_log_driver: String,
-    /// Default options for the default log driver and for every driver's local cache. File rotation defaults
-    /// are separate fields.
+    /// Default log options for containers that use the default log driver. Among these options, those that
+    /// configure the local log cache also apply to containers that use another driver. Log rotation is
+    /// configured by separate fields.
     pub default_log_options: BTreeMap<String, String>,
     /// Default size in bytes after which a log is rotated; 0 means never.
     pub default_log_max_size: u64,
@@ -64,8 +65,9 @@ pub struct EngineConfig {
     pub default_ipc: IpcMode,
     /// Default cgroup namespace mode. `None` selects it based on the host's cgroup version.
     pub default_cgroup_namespace: Option<CgroupNamespace>,
-    /// Addresses of `host-gateway` in /etc/hosts, one per address family. If empty, the host's addresses on
-    /// the `bridge` network are used.
+    /// The addresses that replace the special value `host-gateway` in a container's /etc/hosts. The list has
+    /// one address per address family. If the list is empty, the host's addresses on the `bridge` network are
+    /// used.
     pub host_gateways: Vec<std::net::IpAddr>,
     /// Default DNS settings. If no servers are set, containers use the node's servers.
     pub default_dns: Dns,
@@ -85,7 +87,8 @@ pub struct EngineConfig {
     pub api_socket: Option<PathBuf>,
     /// The node's plugin registry.
     pub plugins: gantry_plugin::Plugins,
-    /// Whether to apply restart policies. If false, restarts are deferred until the engine is next opened.
+    /// Whether to apply restart policies. If false, container restarts are deferred until the next engine
+    /// startup.
     pub restarts: bool,
     /// Engine name reported in `daemon` events, usually the hostname.
     pub name: String,
@@ -137,5 +140,6 @@ impl EngineConfig {
 
 /// Name of the built-in runtime.
 pub const BUILTIN_RUNTIME: &str = "gantry-runtime";
-/// Names that select the built-in runtime. Docker's names are included for compatibility with existing files.
+/// Names that select the built-in runtime. Includes Docker's runtime names so that configurations written for
+/// Docker keep working.
 pub const BUILTIN_RUNTIME_NAMES: [&str; 3] = [BUILTIN_RUNTIME, "io.containerd.runc.v2", "runc"];

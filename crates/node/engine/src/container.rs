@@ -1,7 +1,9 @@
-//! In-memory state of a container: its record, current run and observable lifecycle state.
+//! The in-memory state of a container, which consists of its record, its current run and its observable
+//! lifecycle state.
 //!
-//! Every lifecycle transition (start, stop, exit, removal) holds the `operation` lock, but never while
-//! waiting for a process to exit. The record lock is held only to read or write fields.
+//! Every lifecycle transition (start, stop, exit, removal) holds the `operation` lock. A transition never
+//! holds that lock while waiting for a process to exit. The record lock is held only long enough to read or
+//! write fields.
 
 pub(crate) mod state;
 
@@ -19,7 +21,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// The container state that waiters can observe.
+/// The part of a container's state that wait operations watch for changes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LifecycleState {
     /// Number of times the container has exited.
@@ -87,12 +89,13 @@ impl Container {
         self.record.lock()
     }
 
-    /// Returns the current run, if any.
+    /// Returns a handle to the container's process, or `None` if the container is not running.
     pub fn run(&self) -> Option<Run> {
         self.run.lock().clone()
     }
 
-    /// Replaces the current run and cancels the tasks of the previous one.
+    /// Replaces the handle to the container's process and cancels the background tasks tied to the previous
+    /// process.
     pub fn set_run(&self, run: Option<Run>) {
         let old = std::mem::replace(&mut *self.run.lock(), run);
         if let Some(old) = old {

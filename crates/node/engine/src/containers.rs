@@ -90,7 +90,8 @@ impl std::fmt::Debug for Containers {
     }
 }
 
-/// A pending wait on a container. Observes every state change after its creation.
+/// A pending wait for a container to meet a condition. The wait observes every change in the container's
+/// state from the moment that the wait is created.
 #[derive(Debug)]
 pub struct Wait {
     life: watch::Receiver<LifecycleState>,
@@ -161,8 +162,9 @@ impl Containers {
         self.index.all().iter().find(has).map(|container| self.view(container))
     }
 
-    /// Returns the containers that match `filters`, newest first. `all` includes stopped containers. `limit`
-    /// caps the number of results and implies `all`.
+    /// Returns the containers that match `filters`, newest first. If `all` is `true`, stopped containers are
+    /// included. If `limit` is set, at most that many containers are returned, and stopped containers are
+    /// included regardless of `all`.
     ///
     /// # Errors
     ///
@@ -229,12 +231,13 @@ impl Containers {
         }
     }
 
-    /// Registers a wait to be awaited with [`Wait::done`]. State changes between the two calls are not
-    /// missed. Also works for recently auto-removed containers.
+    /// Starts watching a container for `condition`. To get the result, await [`Wait::done`]. A state change
+    /// that happens between the two calls is not missed. This method also accepts a container that was
+    /// recently auto-removed.
     ///
     /// # Errors
     ///
-    /// Fails if `reference` identifies neither an existing container nor a recently auto-removed one.
+    /// Fails if `reference` identifies neither an existing container nor a recently auto-removed container.
     pub fn wait(&self, reference: &str, condition: WaitCondition) -> Result<Wait> {
         let container = match self.index.find(reference) {
             Ok(container) => container,

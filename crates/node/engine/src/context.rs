@@ -30,16 +30,19 @@ pub(crate) struct Context {
     /// Canceled on shutdown to stop background tasks.
     pub closing: CancellationToken,
     pub trash: Trash,
-    /// Separate trash for run directories, which may be on a different file system.
+    /// Holds run directories that await background deletion. Separate from the data directory's trash, which
+    /// may be on a different file system.
     pub run_trash: Trash,
-    /// Read-only mount of the monitor executable, so that each monitor does not have to protect its binary on
-    /// startup.
+    /// A read-only mount of the monitor executable, which prevents containers from overwriting the
+    /// executable. All monitors share this mount, so a monitor does not have to set up its own protection
+    /// when it starts.
     _monitor: Option<OwnedFd>,
     /// Path used to spawn monitors.
     pub monitor_program: PathBuf,
 }
 
-/// Runs `work` on the blocking thread pool. `what` names the operation in the cancellation error.
+/// Runs `work` on the blocking thread pool. If the work is canceled, the error uses `what` to say which
+/// operation was canceled.
 pub(crate) async fn blocking<T: Send + 'static>(
     what: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,
@@ -96,7 +99,7 @@ impl Context {
         let (records, kept) = Records::open(&config.data_dir.join("engine.redb"))?;
         let monitor = gantry_linux::process::read_only_executable(&config.monitor)
             .inspect_err(|error| {
-                tracing::debug!(%error, "failed to mount the monitor read-only; it will protect its own executable");
+                tracing::debug!(%error, "failed to protect the monitor executable with a shared read-only mount, so each monitor process will protect its own executable");
             })
             .ok();
         let monitor_program = match &monitor {
@@ -157,7 +160,7 @@ impl Context {
     pub fn runtime_choice(&self, name: &str) -> Result<RuntimeChoice> {
         let entry = self.config.runtimes.get(name).ok_or_else(|| {
             Error::Parameter(format!(
-                "unknown or invalid runtime name: {name}; it was removed from the configuration"
+                "unknown or invalid runtime name: {name}. This runtime was removed from the configuration"
             ))
         })?;
         let root = self.runtime_root(name);

@@ -21,8 +21,8 @@ pub(crate) fn for_spec(spec: &Spec) -> Result<Vec<(oci::Device, String)>> {
 
 /// Returns the devices requested with `--device`.
 ///
-/// As in Docker, a privileged container tolerates a missing device that is mapped to the same path, since it
-/// gets all host devices at their original paths anyway.
+/// As in Docker, a missing device is not an error if the container is privileged and the host and container
+/// paths are equal. A privileged container gets all host devices at their original paths anyway.
 pub(crate) fn mapped(spec: &Spec) -> Result<Vec<(oci::Device, String)>> {
     let mut list = Vec::new();
     for mapping in &spec.resources.devices {
@@ -75,8 +75,8 @@ pub(crate) fn one(mapping: &DeviceMapping) -> Result<Vec<(oci::Device, String)>>
     Ok(vec![(device, access.to_owned())])
 }
 
-/// Builds an OCI device at `inside` from the host device node `path`. Returns `None` if `path` is not a
-/// device.
+/// Builds the OCI device entry that exposes the host device `path` at the container path `inside`. Returns
+/// `None` if `path` is not a device.
 pub(crate) fn device(path: &Path, inside: &str) -> Option<oci::Device> {
     let stat: Stat = rustix::fs::stat(path).ok()?;
     let kind = match FileType::from_raw_mode(stat.st_mode) {
@@ -105,7 +105,7 @@ pub(crate) fn elsewhere(wanted: &oci::Device) -> Option<PathBuf> {
     nodes_below(Path::new("/dev")).ok()?.into_iter().find(|path| is_it(path))
 }
 
-/// Returns all host devices for a privileged container, except the default devices of every container.
+/// Returns all host devices for a privileged container, except those that every container gets by default.
 fn all_devices() -> Result<Vec<(oci::Device, String)>> {
     const DEFAULT_DEVICES: [&str; 8] =
         ["null", "zero", "full", "random", "urandom", "tty", "console", "ptmx"];
@@ -154,7 +154,7 @@ pub(crate) fn find_cgroups() -> Result<()> {
     if hierarchies()?.iter().any(|hierarchy| hierarchy.mount.join("cgroup.procs").exists()) {
         return Ok(());
     }
-    let reason = "no hierarchy is visible (`ip netns exec` hides cgroups; start the engine with `nsenter --net=FILE` instead)";
+    let reason = "no cgroup hierarchy is visible. If you started the engine with `ip netns exec`, which hides cgroups, use `nsenter --net=FILE` instead";
     Err(io("find cgroups in", "/sys/fs/cgroup")(std::io::Error::other(reason)))
 }
 

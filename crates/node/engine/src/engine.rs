@@ -59,8 +59,8 @@ impl Engine {
         built_in.iter().map(|name| (*name).to_owned()).chain(self.config().plugins.names(kind)).collect()
     }
 
-    /// Returns the image to show in container lists: the name that the user specified if it still resolves to
-    /// the same image, otherwise the image ID.
+    /// Returns the image name to show in container lists. If the name that the user specified still refers to
+    /// the container's image, returns that name. If not, returns the image ID.
     pub fn image_name(&self, container: &crate::ContainerView) -> String {
         let named = &container.spec.image;
         match self.context.images.resolve(named) {
@@ -123,7 +123,8 @@ impl Engine {
         &self.context.config
     }
 
-    /// Extends the node's lease. Monitors kill leased containers once `until` has passed.
+    /// Extends the node's lease to `until`. If the lease expires, the monitors kill all containers that
+    /// depend on it.
     ///
     /// # Errors
     ///
@@ -159,7 +160,8 @@ impl Engine {
         Devices::read(&self.config().device_dirs).views(&self.context.claims.all())
     }
 
-    /// Lists the objects that depend on a plugin, such as `volume data`. `plugin` is the full plugin name.
+    /// Lists the objects that depend on a plugin. `plugin` is the plugin's full name. Each entry has the form
+    /// `TYPE NAME`. For example, a volume named `db` is listed as `volume db`.
     pub fn plugin_users(&self, plugin: &str) -> Vec<String> {
         let is_it = |name: &str| self.config().plugins.known_as(name).as_deref() == Some(plugin);
         let volumes = self.volumes.list(&Filters::new()).unwrap_or_default().into_iter();
@@ -200,8 +202,9 @@ impl Engine {
         self.context.run_trash.await_empty();
     }
 
-    /// Returns the canonical host paths used by bind mounts and volume `device` options. Such a path may be
-    /// inside a volume without counting as a reference to that volume. Blocking.
+    /// Returns the canonical host paths that bind mounts and the volume option `device` refer to. If one of
+    /// these paths is inside a volume, that volume is in use, even if no container mounts the volume by name.
+    /// Performs blocking I/O.
     pub fn bound_paths(&self) -> Vec<std::path::PathBuf> {
         let mounts = self.containers.list().into_iter().flat_map(|view| view.mounts);
         let binds = mounts.filter(|mount| mount.r#type == "bind").map(|mount| mount.source);

@@ -155,7 +155,7 @@ pub enum Error {
     /// A request parameter is invalid. The message names the parameter and the expected value.
     #[error("{0}")]
     Parameter(String),
-    /// A request parameter is invalid because of an underlying error.
+    /// A request parameter is invalid. The source error explains why.
     #[error("{what}")]
     Invalid {
         /// Message that identifies the parameter.
@@ -163,7 +163,7 @@ pub enum Error {
         /// The underlying error.
         source: Cause,
     },
-    /// A request parameter is invalid, and the wrapped error already identifies it.
+    /// A request parameter is invalid. The wrapped error names the parameter and is reported unchanged.
     #[error(transparent)]
     Rejected(Cause),
     /// The request conflicts with the current state of an object.
@@ -250,7 +250,7 @@ pub enum Error {
         /// Description of the protocol violation.
         reason: String,
     },
-    /// A client missed part of the output.
+    /// Some of the output could not be delivered to the client. Contains the reason.
     #[error("the output is incomplete: {0}")]
     Incomplete(&'static str),
     /// A background task stopped before completing.
@@ -344,8 +344,8 @@ impl Error {
     }
 }
 
-/// Returns whether a start failed because the command is not executable or the kernel rejected a requested
-/// value.
+/// Returns whether the client's request caused a start failure. This is the case if the command cannot be
+/// found or executed, or if the kernel rejected a value from the request.
 fn is_clients_fault(failure: &Failure) -> bool {
     matches!(failure.exit_code, 126 | 127)
         || failure.is_any(&[Errno::INVAL, Errno::RANGE, Errno::NAMETOOLONG, Errno::TOOBIG, Errno::OVERFLOW])
@@ -360,7 +360,7 @@ pub(crate) fn io(operation: &'static str, path: impl Into<PathBuf>) -> impl FnOn
     move |source| Error::Io { operation, path, source }
 }
 
-/// Shorthand for an invalid parameter.
+/// Creates an invalid-parameter error with the given message.
 pub(crate) fn parameter(text: impl Into<String>) -> Error {
     Error::Parameter(text.into())
 }

@@ -57,7 +57,8 @@ impl Event {
         self
     }
 
-    /// Returns whether the event matches at least one value of every filter key.
+    /// Returns whether the event matches all filters. A filter matches if the event matches at least one of
+    /// the filter's values.
     pub fn matches(&self, filters: &Filters) -> bool {
         filters
             .iter()
@@ -114,7 +115,7 @@ pub const FILTER_KEYS: [&str; 14] = [
 pub struct EventLog {
     kept: Mutex<History>,
     live: broadcast::Sender<Arc<Event>>,
-    /// `None` if events are kept only in memory.
+    /// Writer that persists events to disk. `None` if events are kept only in memory.
     journal: Mutex<Option<Journal>>,
 }
 
@@ -154,7 +155,7 @@ impl EventLog {
         let _ = self.live.send(event);
     }
 
-    /// Returns the retained events since `since` and a receiver for all later events.
+    /// Returns the stored events from the time `since` onward, and a receiver for all future events.
     fn snapshot(&self, since: Option<Timestamp>) -> (Vec<Event>, broadcast::Receiver<Arc<Event>>) {
         let kept = self.kept.lock();
         let past = match since {
@@ -192,8 +193,10 @@ impl EventLog {
     }
 }
 
-/// Receives the next live event, or `None` once `until` has passed or the engine has closed. Publishers never
-/// wait, so a subscriber that lags by 1,000 events loses the oldest ones.
+/// Waits for the next live event. Returns `None` if `until` has passed or the engine has closed.
+///
+/// Publishers never wait for subscribers. If a subscriber falls 1,000 events behind, the subscriber misses
+/// the oldest events.
 async fn next_live(
     live: &mut broadcast::Receiver<Arc<Event>>,
     until: Option<Timestamp>,

@@ -40,7 +40,8 @@ const MAX_FILTER_SIZE: usize = 16 << 20;
 /// The values of a `name` filter, compiled once per request.
 ///
 /// As in Docker (`filters.Args.Match`), each value is tried both as an exact name and as an unanchored
-/// regular expression. Values that are not valid regular expressions match only exactly.
+/// regular expression. If a value is not a valid regular expression, the value is tried only as an exact
+/// name.
 #[derive(Debug)]
 pub struct NameFilter<'a> {
     values: Vec<&'a str>,
@@ -52,8 +53,8 @@ impl<'a> NameFilter<'a> {
     ///
     /// # Errors
     ///
-    /// Returns an invalid parameter error if a compiled pattern exceeds 256 KiB or its equal share of the 16
-    /// MiB total.
+    /// Returns an invalid parameter error if a compiled pattern is larger than 256 KiB, or larger than 16 MiB
+    /// divided by the number of values.
     pub fn new(values: impl IntoIterator<Item = &'a str>) -> Result<Self> {
         let values: Vec<&str> = values.into_iter().collect();
         let limit = MAX_PATTERN_SIZE.min(MAX_FILTER_SIZE / values.len().max(1));
@@ -139,8 +140,9 @@ pub(crate) fn label_matches(labels: &std::collections::BTreeMap<String, String>,
     }
 }
 
-/// Filters a container list, preserving its order. `all` includes stopped containers and is implied by the
-/// `status` and `exited` filters. `ancestors` evaluates the `ancestor` filter.
+/// Returns the containers in `list` that match `filters`, in their original order. Stopped containers are
+/// included only if `all` is set or a `status` or `exited` filter is present. The `ancestors` callback tests
+/// a container against one `ancestor` filter value.
 pub(crate) fn containers(
     list: Vec<ContainerView>,
     filters: &Filters,
@@ -252,7 +254,7 @@ pub(crate) fn until(filters: &Filters, now: Timestamp) -> Result<Option<Timestam
     now.checked_sub(age).map(Some).map_err(|error| invalid(format!("invalid until filter '{text}'"), error))
 }
 
-/// Returns whether a volume matches the filters. `used` determines the result of the `dangling` filter.
+/// Returns whether a volume matches the filters. The volume counts as dangling if `used` is false.
 pub(crate) fn volume(v: &VolumeView, filters: &Filters, names: &NameFilter, used: bool) -> bool {
     filters.iter().all(|(key, values)| {
         values.is_empty()

@@ -1,7 +1,10 @@
-//! Host UID and GID ranges for containers with a user namespace (see subuid(5)).
+//! Host UID and GID ranges for containers that have a user namespace (see subuid(5)).
 //!
-//! Engine-managed files use ID-mapped mounts and never have these IDs on disk, so no host account is needed.
-//! Files in bind-mounted host directories do get them, so a container keeps its range until it is removed.
+//! The ranges need no host account. Containers access engine-managed files through ID-mapped mounts, so those
+//! files never have these IDs on disk.
+//!
+//! In contrast, a file that a container creates in a bind-mounted host directory is owned by one of these
+//! IDs. A container therefore keeps the same range until the container is removed.
 
 use crate::error::{Error, Result, io, parameter};
 pub use gantry_linux::userns::IdMap;
@@ -39,7 +42,7 @@ pub fn ranges_of(account: &str, (accounts, ranges): (&str, &str)) -> Result<Vec<
     if found.is_empty() {
         let name = names[0];
         return Err(parameter(format!(
-            "no subordinate IDs for {name}: {ranges} needs an entry such as {name}:100000:65536"
+            "no subordinate IDs for {name}. Add an entry such as {name}:100000:65536 to {ranges}"
         )));
     }
     Ok(found)
@@ -67,10 +70,12 @@ pub fn remap(setting: &str) -> Result<IdMap> {
     Ok(IdMap { uids, gids: stacked(ranges_of(group.unwrap_or(setting), groups)?) })
 }
 
-/// Returns the first ID of a block that is neither assigned to an account nor in `taken`.
+/// Picks a free block of host IDs for a container and returns the block's first ID. A block is free if it is
+/// neither assigned to an account nor listed in `taken`.
 ///
-/// The block for `userns-remap=default` is skipped because that setting may be enabled later. The choice is
-/// derived from the container ID to avoid immediately reusing a removed container's block.
+/// The block that `userns-remap=default` would use is never picked, because that setting may be enabled
+/// later. The container ID determines which free block is picked, so a new container is unlikely to get the
+/// block of a container that was just removed.
 pub(crate) fn unused(container: &str, taken: &BTreeSet<u32>) -> Result<u32> {
     let given = given()?;
     let free: Vec<u32> = spare(&given).skip(1).filter(|first| !taken.contains(first)).collect();

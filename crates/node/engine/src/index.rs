@@ -69,8 +69,9 @@ impl ContainerIndex {
         }
     }
 
-    /// Returns a container's hostname. As in Docker, it defaults to that of the host or container whose
-    /// network namespace is joined.
+    /// Returns a container's hostname. As in Docker, a container without a configured hostname inherits the
+    /// hostname if it joins an existing network namespace. The hostname comes from the host or container that
+    /// owns the namespace.
     pub fn hostname_of(&self, record: &Record) -> String {
         match &record.spec.network {
             _ if !record.spec.hostname.is_empty() => record.hostname(),
@@ -124,19 +125,22 @@ impl ContainerIndex {
         }
     }
 
-    /// Queues a record write for immediate commit without waiting for it. The writer logs errors.
+    /// Asks the database writer thread to save the container's record immediately. Does not wait for the
+    /// write to finish. If the write fails, the writer thread logs the error.
     pub fn save_soon(&self, container: &Container) {
         drop(self.write_record(container, CommitMode::Now));
     }
 
-    /// Queues a record write that may be delayed. Use this for starts and exits, which can be recovered from
-    /// the run directory.
+    /// Asks the database writer thread to save the container's record, possibly after a delay. Use this
+    /// method after a container starts or exits. If such a write is lost, the engine can recover the state
+    /// from the run directory.
     pub fn save_later(&self, container: &Container) {
         drop(self.write_record(container, CommitMode::WithNext));
     }
 
-    /// Queues a write while holding the record lock, so that the newest state is written last. Skips
-    /// containers that are being removed, since a write would recreate the record.
+    /// Queues a write of the container's record. The record lock is held while queuing, so that an older
+    /// state can never overwrite a newer state. If the container is being removed, does nothing, because the
+    /// write would recreate the deleted record.
     fn write_record(
         &self,
         container: &Container,

@@ -1,14 +1,16 @@
-//! Node-side ownership checks for the images, volumes and containers that a task references.
+//! Checks on the node that the images, volumes and containers that a task refers to belong to the task's
+//! owner.
 //!
-//! Names are resolved on the node, by which time they may refer to another owner's objects. If a user is
-//! restricted to objects with certain labels, the request carries those label keys and the node rejects any
-//! mismatch.
+//! The node must check ownership because a name may refer to another owner's object by the time the node
+//! resolves the name. If a user's access is restricted by labels, the user's request lists the label keys
+//! that identify the owner. The node accepts a referenced object only if the object and the request have the
+//! same value for each of those keys.
 
 use crate::error::{Conflict, Error, Result};
 use std::collections::BTreeMap;
 
-/// Label that holds a comma-separated list of label keys. Referenced volumes and containers must have the
-/// same values for these keys as the request.
+/// Label that lists the keys of a request's ownership labels, separated by commas. Every volume and container
+/// that the request references must have matching values for those labels.
 pub const LABEL_SAME: &str = "gantry.same";
 /// Like [`LABEL_SAME`], but for a container's images. Images without the listed labels are also accepted.
 pub const LABEL_SAME_IMAGE: &str = "gantry.same.image";

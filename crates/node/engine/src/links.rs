@@ -1,5 +1,6 @@
 //! Docker's legacy links on the default bridge network, which has no DNS resolver. The target's names are
-//! added to /etc/hosts, and its ports and variables to the environment.
+//! added to /etc/hosts, and its ports and environment variables are added to the linking container's
+//! environment.
 //!
 //! Links are stored as `ID:ALIAS` so that they survive renames. On other networks a link is a DNS alias (see
 //! `containers::endpoints::place_links`).

@@ -1,5 +1,5 @@
 //! Log driver selection and options. `json-file` and `local` write to a file, and `none` discards output. All
-//! other drivers forward it through `gantry_logging` and keep a local cache for `docker logs`.
+//! other drivers forward the output through `gantry_logging` and keep a local cache for `docker logs`.
 
 use crate::config::EngineConfig;
 use crate::error::{Result, invalid, parameter, rejected};
@@ -28,8 +28,9 @@ pub(crate) fn is_forwarded(log: &Log) -> bool {
     !LOCAL_DRIVERS.contains(&log.driver.as_str())
 }
 
-/// Applies the daemon's log defaults. Cache options apply to every forwarding driver, and other options only
-/// to the default driver.
+/// Applies the daemon's default log settings to `log`. Default options for the local log cache are applied if
+/// the container's driver forwards logs. All other default options are applied only if the container uses the
+/// default driver.
 pub(crate) fn complete(log: &mut Log, defaults: &EngineConfig) {
     if log.driver.is_empty() {
         log.driver.clone_from(&defaults.default_log_driver);
@@ -58,8 +59,8 @@ pub fn check_log_defaults(defaults: &EngineConfig) -> Result<()> {
     file(&defaults.default_log_options, CACHE_PREFIX, defaults).map(drop)
 }
 
-/// Validates log options independently of any node. Required options may be missing, since a node's defaults
-/// can supply them.
+/// Validates log options without knowing which node will run the container. A missing required option is not
+/// an error, because that node's defaults may supply the option.
 ///
 /// # Errors
 ///

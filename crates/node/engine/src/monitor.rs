@@ -21,9 +21,11 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-/// Maximum wait for a monitor report. Longer than any normal container creation.
+/// How long to wait for a startup status report from a monitor. Well above the time that creating a container
+/// normally takes.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
-/// Number of frames (up to 16 KiB each) buffered for a slow client before backpressure reaches the monitor.
+/// Number of output frames that the engine buffers for a slow client. Each frame holds up to 16 KiB. When the
+/// buffer is full, the engine stops reading from the monitor.
 const CLIENT_BUFFER_FRAMES: usize = 8;
 const INPUT_BUFFER: usize = 32 * 1024;
 
@@ -36,10 +38,12 @@ pub(crate) struct SpawnedMonitor {
     stdout: BufReader<ChildStdout>,
 }
 
-/// Spawns a monitor in the existing directory `dir`. The monitor waits for its configuration, so its startup
-/// overlaps with the engine's setup work. Dropping the handle before the start makes it exit.
+/// Spawns a monitor in the existing directory `dir`. The monitor initializes and then waits for its
+/// configuration, so the engine can do other setup work in the meantime. If the returned handle is dropped
+/// before the start command is sent, the monitor exits.
 ///
-/// Avoids `pre_exec` to get vfork semantics, so the cost is independent of the daemon's memory size.
+/// This function does not use `pre_exec`, so the process can be spawned with vfork. Unlike fork, vfork does
+/// not get slower as the daemon uses more memory.
 pub(crate) fn spawn(executable: &Path, id: &str, dir: &Path) -> Result<SpawnedMonitor> {
     spawn_with(executable, id, dir, &[])
 }
@@ -47,7 +51,8 @@ pub(crate) fn spawn(executable: &Path, id: &str, dir: &Path) -> Result<SpawnedMo
 /// A listening socket with its name.
 pub(crate) type NamedSocket = (String, Arc<OwnedFd>);
 
-/// Spawns a monitor that inherits `sockets`. Passing any sockets requires a full fork.
+/// Spawns a monitor that inherits `sockets`. If `sockets` is not empty, this uses fork instead of the cheaper
+/// vfork.
 pub(crate) fn spawn_with(
     executable: &Path,
     id: &str,
@@ -111,7 +116,7 @@ impl SpawnedMonitor {
         let read = tokio::time::timeout(REPORT_TIMEOUT, self.stdout.read_line(&mut line)).await;
         let failed = |reason: String| Error::Monitor { id: self.id.clone(), reason };
         match read {
-            Err(_) => Err(failed(format!("no report received within {}s", REPORT_TIMEOUT.as_secs()))),
+            Err(_) => Err(failed(format!("no status report received within {}s", REPORT_TIMEOUT.as_secs()))),
             Ok(Err(error)) => Err(failed(format!("failed to read report: {error}"))),
             Ok(Ok(0)) => Err(failed(format!("exited without a report{}", self.log_tail()))),
             Ok(Ok(_)) => {
@@ -182,8 +187,9 @@ async fn read_frame(
     Ok(Some((head.kind, payload)))
 }
 
-/// The engine's side of an attachment. Connected to the monitor either immediately or when the container
-/// starts.
+/// The engine's end of a client's attach session. If the container is running, the engine connects the
+/// session to the monitor immediately. If the container is not running, the engine connects the session when
+/// the container starts.
 pub(crate) struct Client {
     wanted: Subscription,
     output: mpsc::Sender<Result<Frame>>,
@@ -194,10 +200,11 @@ pub(crate) struct Client {
 pub(crate) struct JoinOptions {
     /// Called after the detach keys were pressed.
     pub detached: Box<dyn FnOnce() + Send>,
-    /// Resolves once the exit is recorded. The output stays open until then, because clients query the exit
-    /// code as soon as it closes.
+    /// A future that resolves when the engine has recorded the process's exit. The client's output stream
+    /// stays open until then, because clients ask for the exit code as soon as the stream ends.
     pub recorded: BoxFuture<'static, ()>,
-    /// Whether the client attached before the start. Such a client may apply backpressure indefinitely.
+    /// Whether the client attached before the process started. If such a client reads slowly, it may block
+    /// the process's output indefinitely.
     pub own: bool,
 }
 
@@ -208,7 +215,7 @@ struct Input {
     keys: Option<DetachKeys>,
 }
 
-/// Stream selection and input handling for an attachment.
+/// Selects the streams of an attach session and how its input is handled.
 pub(crate) struct ClientOptions {
     pub stdin: bool,
     pub stdout: bool,
@@ -218,14 +225,14 @@ pub(crate) struct ClientOptions {
     pub detach_keys: Option<Vec<u8>>,
 }
 
-/// The client's side of an attachment.
+/// The client's end of an attach session.
 pub(crate) struct ClientStreams {
     pub input: Option<Box<dyn AsyncWrite + Send + Unpin>>,
     pub output: ResultStream<Frame>,
 }
 
 impl Client {
-    /// Creates both sides of an attachment, with a bounded output buffer.
+    /// Creates the engine's and the client's end of an attach session, connected by a bounded output buffer.
     pub fn new(options: ClientOptions) -> (Client, ClientStreams) {
         let (output, frames) = mpsc::channel(CLIENT_BUFFER_FRAMES);
         let (input, source) = if options.stdin {
@@ -320,7 +327,7 @@ async fn pump_output(
     }
 }
 
-const TOO_SLOW: &str = "the client was disconnected because it did not read and was blocking the container";
+const TOO_SLOW: &str = "the client was disconnected because it stopped reading the container's output, which was blocking the container";
 const MONITOR_DIED: &str = "the container's monitor died";
 
 /// Copies input until EOF or the detach sequence. Returns true on detach.
@@ -352,7 +359,8 @@ async fn pump_input(to: &mut OwnedWriteHalf, mut input: Input) -> bool {
 /// Detects the detach sequence, even if it is split across reads.
 struct DetachKeys {
     keys: Vec<u8>,
-    /// Length of the sequence prefix matched so far. These bytes are not forwarded yet.
+    /// Number of bytes of the detach key sequence that the client has sent so far. These bytes are forwarded
+    /// to the process only if the following input does not complete the sequence.
     matched: usize,
 }
 
@@ -361,7 +369,8 @@ impl DetachKeys {
         Self { keys, matched: 0 }
     }
 
-    /// Returns the bytes to forward and whether the sequence is complete.
+    /// Scans client input for the detach sequence. Returns the bytes to forward to the process and whether
+    /// the full sequence was seen.
     fn scan(&mut self, bytes: &[u8]) -> (Vec<u8>, bool) {
         let mut out = Vec::with_capacity(bytes.len());
         for byte in bytes {

@@ -82,7 +82,8 @@ impl Entry {
 }
 
 impl ManagedPlugins {
-    /// Loads the plugin records. Reconnects to enabled plugins, or starts them in the background.
+    /// Loads the plugin records. If an enabled plugin is still running, reconnects to its process. If an
+    /// enabled plugin is not running, starts the plugin in the background.
     pub(crate) async fn open(context: Arc<Context>) -> Result<Self> {
         let this = Self { context, all: Arc::default() };
         for (dir, record) in PluginDirs::all(&this.context)? {
@@ -207,7 +208,7 @@ impl ManagedPlugins {
     fn free(&self, name: &Reference) -> Result<String> {
         if name.digest().is_some() {
             return Err(parameter(format!(
-                "a plugin name cannot contain a digest: specify an alias for {name}"
+                "a plugin name cannot contain a digest: use --alias to install {name} under another name"
             )));
         }
         let name = name.clone().with_default_tag().familiar();
@@ -303,8 +304,8 @@ impl ManagedPlugins {
         .await
     }
 
-    /// Starts a plugin and waits up to `timeout` for it to listen on its socket. It stays disabled on
-    /// failure.
+    /// Starts a plugin and waits up to `timeout` for the plugin to listen on its socket. If the start fails,
+    /// the plugin stays disabled.
     ///
     /// # Errors
     ///

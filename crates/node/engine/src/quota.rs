@@ -7,9 +7,11 @@ use std::fs::File;
 use std::os::fd::AsFd;
 use std::path::Path;
 
-/// Starts high to avoid the small project IDs that administrators typically assign.
+/// First quota project ID that the engine allocates. It is high to avoid the small IDs that administrators
+/// typically assign.
 const FIRST_PROJECT_ID: u32 = 1 << 24;
-/// Lowest project ID that may be free. Not persisted, since the file system tracks which IDs are in use.
+/// The project ID at which the search for a free ID starts. The value does not need to be persisted, because
+/// the file system tracks which IDs are in use.
 static NEXT_PROJECT_ID: Mutex<u32> = Mutex::new(FIRST_PROJECT_ID);
 
 /// Checks that the file system of `dir` enforces project quotas. `setting` names the option in error
@@ -20,14 +22,15 @@ pub(crate) fn check(setting: &str, dir: &Path) -> Result<()> {
     }
     if !quota::is_enforced(File::open(dir).map_err(io("open", dir))?.as_fd()) {
         return Err(parameter(format!(
-            "cannot set {setting}: the data directory does not enforce project quotas; it must be on XFS \
-             or ext4, mounted with prjquota"
+            "cannot set {setting}: the data directory does not enforce project quotas. The directory must \
+             be on an XFS or ext4 file system that is mounted with prjquota"
         )));
     }
     Ok(())
 }
 
-/// Applies one shared quota to newly created directories. Deleting them frees the project ID. Blocking.
+/// Limits the combined size of the newly created directories `first` and `more` to `bytes`. The quota's
+/// project ID becomes free again when the directories are deleted. Performs blocking I/O.
 pub(crate) fn limit(setting: &str, first: &Path, more: &[&Path], bytes: u64) -> Result<()> {
     check(setting, first)?;
     let failed = || io("set the quota of", first);

@@ -1,9 +1,12 @@
 //! Persistent engine records and their database.
 //!
 //! Records are JSON documents in a single redb file. A writer thread commits all pending records in one
-//! transaction so that many containers share an fsync. Creates, removals, renames, updates and manual stops
-//! are durable before the caller gets a response. Starts, exits and health changes are written
-//! asynchronously, and the monitors' run directories are authoritative until then.
+//! transaction, so that changes to many containers share one fsync.
+//!
+//! When a container is created, removed, renamed, updated or manually stopped, its record is on disk before
+//! the caller gets a response. When a container starts, exits or changes its health status, its record is
+//! written asynchronously. Until that write completes, the monitor's run directory holds the authoritative
+//! state.
 
 mod format;
 
@@ -39,7 +42,7 @@ pub(crate) struct Record {
     #[serde(default)]
     pub is_unnamed: bool,
     pub created: Timestamp,
-    /// `None` for a transient process.
+    /// ID of the container's image, or `None` for a transient process such as a build step.
     #[serde(with = "gantry_model::empty_as_none")]
     pub image_id: Option<ImageId>,
     pub platform: String,
@@ -62,7 +65,7 @@ pub(crate) struct Record {
     pub stopped_by_user: bool,
     #[serde(default)]
     pub has_run: bool,
-    /// If set, all starts are rejected with this reason.
+    /// If set, every attempt to start the container fails with this message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_refusal: Option<String>,
     /// Injected files as `(container path, host path)` pairs.
@@ -73,7 +76,8 @@ pub(crate) struct Record {
     pub addresses: BTreeMap<NetworkId, Vec<IpAddr>>,
     #[serde(default, skip_serializing_if = "Confinement::is_none")]
     pub confinement: Confinement,
-    /// Host UID of the container's root user if it has a private ID range. Allocated on first start.
+    /// If the container has a private UID and GID range, the host UID of the container's root user. The range
+    /// is allocated when the container first starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub private_root: Option<u32>,
 }
@@ -113,7 +117,7 @@ impl Record {
         self.image_id.map(|id| id.to_string()).unwrap_or_default()
     }
 
-    /// Returns the ID of the container's own or shared sandbox.
+    /// Returns the ID of the network sandbox that the container runs in, whether private or shared.
     pub fn sandbox_id(&self) -> SandboxId {
         self.spec
             .shared_sandbox
@@ -121,7 +125,8 @@ impl Record {
             .map_or_else(|| SandboxId::from(&self.id), |shared| shared.id.clone())
     }
 
-    /// Returns whether this is a transient process (a build step). Only those have no name.
+    /// Returns whether the record describes a transient process (a build step), which is recognized by its
+    /// empty name.
     pub fn is_transient(&self) -> bool {
         self.name.is_empty()
     }
@@ -132,7 +137,8 @@ impl Record {
     }
 }
 
-/// Deserializes address lists, also accepting the single addresses of older records.
+/// Deserializes each network's list of addresses. Older versions of Gantry stored a single address instead of
+/// a list, so that form is accepted too.
 fn lists<'de, D: Deserializer<'de>>(
     source: D,
 ) -> std::result::Result<BTreeMap<NetworkId, Vec<IpAddr>>, D::Error> {
@@ -164,8 +170,8 @@ pub(crate) enum LogChoice {
     JsonFile {
         max_size: u64,
         max_file: u32,
-        /// Whether to compress rotated files. False for containers from older versions, whose monitors cannot
-        /// rotate compressed files.
+        /// Whether to compress rotated log files. This is `false` for containers created by older versions of
+        /// Gantry, because their monitors cannot rotate compressed files.
         #[serde(default)]
         compress: bool,
     },
@@ -181,10 +187,11 @@ pub(crate) struct VolumeRecord {
     pub labels: BTreeMap<String, String>,
     pub options: BTreeMap<String, String>,
     pub anonymous: bool,
-    /// The container that the volume was created for and is removed with.
+    /// The container for which the volume was created. The volume is removed together with that container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<ContainerId>,
-    /// When the last container released the volume. Only set for volumes created for a container.
+    /// If the volume was created for a container, the time at which the last container stopped using the
+    /// volume. `None` for all other volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub released: Option<Timestamp>,
     /// Whether the volume's plugin has global scope.
@@ -200,7 +207,8 @@ impl VolumeRecord {
     }
 }
 
-/// In older records, `local` was the only driver.
+/// Returns the default driver name for older records, which date from when `local` was the only volume
+/// driver.
 fn local() -> String {
     "local".to_owned()
 }
@@ -238,7 +246,8 @@ impl Table {
     }
 }
 
-/// A transaction's result, shared by all of its changes.
+/// The result of a database transaction. One transaction can contain changes from several callers, and each
+/// of those callers receives the result.
 type CommitResult = std::result::Result<(), Arc<redb::Error>>;
 
 struct Change {
@@ -250,16 +259,17 @@ struct Change {
     done: oneshot::Sender<CommitResult>,
 }
 
-/// When a change is committed.
+/// Whether a change is committed immediately or may be deferred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CommitMode {
     /// Commit immediately.
     Now,
-    /// Commit with the next immediate change, or after [`LINGER`].
+    /// Defer the change until another change triggers a commit, but for at most [`LINGER`].
     WithNext,
 }
 
-/// Long enough for a short-lived container's start, exit and removal to share one commit.
+/// Maximum time that a deferred write waits before it is committed. The delay lets a single commit cover the
+/// start, the exit and the removal of a short-lived container.
 const LINGER: Duration = Duration::from_millis(10);
 
 /// The engine database.
@@ -380,7 +390,7 @@ fn prepare(database: &Database) -> std::result::Result<(), redb::Error> {
     })
 }
 
-/// Reads a document that has only ever had one format.
+/// Deserializes a record whose format has never changed and so needs no migration.
 fn plain<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> std::result::Result<T, FormatError> {
     Ok(serde_json::from_slice(bytes)?)
 }

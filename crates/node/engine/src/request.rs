@@ -26,12 +26,13 @@ pub struct CreateRequest {
     pub spec: Spec,
     /// Endpoint settings by network name or ID. The spec's primary network may be omitted.
     pub networks: BTreeMap<String, EndpointSpec>,
-    /// Pins the image by ID, in case the name in the spec now resolves to a different image.
+    /// If set, the ID of the image to use. The ID takes precedence over the image name in the spec, because
+    /// the name may now refer to a different image.
     pub image_id: Option<String>,
     /// Image platform as `os/arch[/variant]`. `None` selects the host platform.
     pub platform: Option<String>,
-    /// Stable names for anonymous volumes, including image-declared ones, so that a replacement container
-    /// reuses them.
+    /// Gives the container's anonymous volumes stable names, so that a replacement container reuses the same
+    /// volumes. Also applies to the volumes that the image declares.
     pub anonymous_volumes: Option<gantry_model::task_volume::AnonymousVolumes>,
     /// Files to inject from a tmpfs, such as swarm secrets and configs.
     pub files: Vec<InjectedFile>,
@@ -111,7 +112,7 @@ pub enum WaitCondition {
 /// A container's exit status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Exit {
-    /// Exit code; 128 + n for signal n.
+    /// Exit code of the process, or 128 plus the signal number if it was killed by a signal.
     pub code: i32,
     /// Error message if the container could not be started or removed.
     pub error: Option<String>,
@@ -124,7 +125,7 @@ pub struct RemoveOptions {
     pub force: bool,
     /// Whether to also remove the container's anonymous volumes.
     pub volumes: bool,
-    /// Whether to remove only a legacy link.
+    /// Whether to remove the named legacy link instead of the container (`docker rm --link`).
     pub link: bool,
 }
 
@@ -222,8 +223,8 @@ pub struct Frame {
 
 /// A connection to a process's stdio.
 ///
-/// Dropping `output` detaches. Shutting down `input` closes stdin for execs and for containers with
-/// `StdinOnce`.
+/// Dropping `output` detaches the client from the process. If the process is an exec or a container with
+/// `StdinOnce`, shutting down `input` closes the process's stdin.
 pub struct Attachment {
     /// Whether the process has a TTY, in which case the output is a single raw stream.
     pub tty: bool,
@@ -336,10 +337,10 @@ pub struct CommitRequest {
     pub author: String,
     /// Whether to pause the container while it is copied.
     pub pause: bool,
-    /// Dockerfile instructions (CMD, ENTRYPOINT, ENV, EXPOSE, LABEL, USER, VOLUME, WORKDIR, ONBUILD,
-    /// STOPSIGNAL, HEALTHCHECK).
+    /// Dockerfile instructions to apply to the new image. Supports CMD, ENTRYPOINT, ENV, EXPOSE, LABEL, USER,
+    /// VOLUME, WORKDIR, ONBUILD, STOPSIGNAL and HEALTHCHECK.
     pub changes: Vec<String>,
-    /// Labels to apply after `changes`, so that those cannot override them.
+    /// Image labels. They are applied last, so `changes` cannot override them.
     pub labels: BTreeMap<String, String>,
     /// Image configuration that overrides the container's settings.
     pub program: Option<ProcessConfig>,
@@ -417,11 +418,12 @@ pub struct VolumeView {
     pub options: BTreeMap<String, String>,
     /// Whether the volume was created without an explicit name.
     pub anonymous: bool,
-    /// When the last container released the volume. Only set for volumes created for a container.
+    /// If the volume was created for a container, the time at which the last container stopped using the
+    /// volume. `None` for all other volumes.
     pub released: Option<Timestamp>,
     /// Whether the volume has global scope, meaning that all nodes share it.
     pub is_global: bool,
-    /// Status reported by the plugin. Empty unless the plugin was queried.
+    /// Volume status reported by the driver plugin. Empty if the plugin was not queried for this snapshot.
     pub status: BTreeMap<String, serde_json::Value>,
 }
 

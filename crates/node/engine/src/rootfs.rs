@@ -1,5 +1,6 @@
-//! Access to container files, through the process's root while the container is running and through a private
-//! overlay mount otherwise. Path resolution can never escape the root.
+//! Access to a container's files. If the container is running, the engine uses the root directory of the
+//! container's process. If the container is stopped, the engine creates a private overlay mount of the
+//! container's layers. In both cases, a path can never resolve to a location outside the container's root.
 
 use crate::container::Container;
 use crate::error::{Error, Result, io};
@@ -29,7 +30,7 @@ pub(crate) enum Access {
     Write,
 }
 
-/// A container path, split into an open root and a path beneath it.
+/// A path inside a container, represented as an open root directory and a path relative to that directory.
 #[derive(Debug)]
 pub(crate) struct RootedPath {
     pub root: Root,
@@ -90,9 +91,11 @@ pub(crate) fn own_files(container: &Container) -> Result<Root> {
     }
 }
 
-/// Clones a running container's overlay mount. The contents of a second overlay would be undefined while the
-/// container writes (Documentation/filesystems/overlayfs.rst). Returns `None` if the container is stopped,
-/// uses remapped IDs or has changed its root.
+/// Clones a running container's overlay mount. The layers cannot be mounted a second time instead, because
+/// the second mount's contents would be undefined while the container writes
+/// (Documentation/filesystems/overlayfs.rst).
+///
+/// Returns `None` if the container is stopped, uses remapped IDs or has changed its root directory.
 fn mount_in_use(container: &Container) -> Result<Option<DetachedMount>> {
     let Some(RootedPath { namespace: Some(namespace), shift: None, .. }) = running_root(container)? else {
         return Ok(None);
@@ -135,8 +138,8 @@ fn running_root(container: &Container) -> Result<Option<RootedPath>> {
     }
 }
 
-/// Resolves a container path, including paths in the volumes and bind mounts of a stopped container. `remap`
-/// is the ID mapping that the container would run with.
+/// Resolves a path inside a container. A path inside a volume or bind mount is resolved even if the container
+/// is stopped. `remap` is the UID and GID mapping that a stopped container would use when running.
 pub(crate) fn resolve_path<V: Send + Sync + 'static>(
     container: &Container,
     path: &str,
@@ -171,7 +174,8 @@ pub(crate) fn resolve_path<V: Send + Sync + 'static>(
     Ok(RootedPath::new(mount(&rootfs, access)?, path, !read_only))
 }
 
-/// Resolves a path beneath a bind source, which may be a single file.
+/// Resolves the path `rest` relative to a bind mount's source on the host. If the source is a file instead of
+/// a directory, returns that file.
 fn resolve_host_path(source: &Path, rest: PathBuf, writable: bool) -> Result<RootedPath> {
     if source.is_dir() {
         return Ok(RootedPath::new(Root::open(source)?, rest, writable));
@@ -189,7 +193,8 @@ pub(crate) fn open_subpath(root: &Root, subpath: &str, base: String) -> Result<O
     })
 }
 
-/// Resolves a path beneath a volume's subpath, which may be a single file.
+/// Resolves the path `rest` relative to `subpath`, the mounted part of a volume. `subpath` may name a single
+/// file instead of a directory.
 fn resolve_volume_path(
     (name, volume): (&str, Root),
     subpath: &str,
@@ -205,7 +210,8 @@ fn resolve_volume_path(
     })
 }
 
-/// Finds the mount that lexically contains `path`, and returns it with the relative remainder.
+/// Finds the innermost mount that contains `path`, without following symlinks. Returns the mount and the path
+/// relative to its mount point.
 fn below_mount(
     container: &Container,
     path: &str,
@@ -222,7 +228,8 @@ fn below_mount(
     Some((mount, rest))
 }
 
-/// Resolves a user and groups from the layers of a container that has not started yet.
+/// Resolves user and group names to IDs using `/etc/passwd` and `/etc/group` in `rootfs`. Used before the
+/// container has started.
 pub(crate) fn identity(rootfs: &Rootfs, user: &str, groups: &[String]) -> Result<Identity> {
     let passwd = layered_text(rootfs, "etc/passwd")?;
     let group = layered_text(rootfs, "etc/group")?;
@@ -230,15 +237,16 @@ pub(crate) fn identity(rootfs: &Rootfs, user: &str, groups: &[String]) -> Result
         .map_err(|error| Error::Start(Failure::new(error.to_string(), 126)))
 }
 
-/// Resolves a user and groups in a running container.
+/// Resolves user and group names to IDs using a running container's `/etc/passwd` and `/etc/group`.
 pub(crate) fn identity_in(container: &Container, user: &str, groups: &[String]) -> Result<Identity> {
     let place = running_root(container)?.ok_or_else(|| Error::NotRunning(container.id.to_string()))?;
     user::resolve(&place.root, user, groups)
         .map_err(|error| Error::ExecStart(Failure::new(error.to_string(), 126)))
 }
 
-/// Reads a small text file from the layers, treating a missing file as empty. Mounts the layers only to
-/// follow symlinks, which may point into another layer, as in Nix images.
+/// Reads a small text file from a container's layers. If the file is missing, returns an empty string. The
+/// layers are mounted only if the path contains a symlink, because the symlink may point into another layer.
+/// Nix images contain such symlinks.
 fn layered_text(rootfs: &Rootfs, path: &str) -> Result<String> {
     let layers = std::iter::once(&rootfs.upper).chain(&rootfs.lower);
     let layers = layers.map(|layer| Ok(Root::open(layer)?)).collect::<Result<Vec<Root>>>()?;

@@ -56,7 +56,7 @@ impl Run {
         poll(&mut fds, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })).is_ok_and(|ready| ready > 0)
     }
 
-    /// Returns whether both handles refer to the same run.
+    /// Returns whether both handles refer to the same process.
     pub fn is(&self, other: &Run) -> bool {
         Arc::ptr_eq(&self.pidfd, &other.pidfd)
     }

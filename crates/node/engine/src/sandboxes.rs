@@ -1,7 +1,8 @@
-//! Sandboxes: network namespaces with their endpoints, ports and DNS names.
+//! Sandboxes. A sandbox is a network namespace with its endpoints, ports and DNS names.
 //!
-//! Most sandboxes last for a single run of one container. A standalone sandbox ([`Sandboxes::create`]) can
-//! hold several containers, outlives them and survives engine restarts.
+//! Most sandboxes exist only while one container runs. A standalone sandbox ([`Sandboxes::create`]) can hold
+//! several containers. A standalone sandbox continues to exist after its containers exit and after the engine
+//! restarts.
 
 use crate::context::{Context, blocking};
 use crate::error::{Cause, Conflict, Error, Result};
@@ -212,7 +213,7 @@ impl Sandboxes {
         &self.inner.networks
     }
 
-    /// Looks up any sandbox by ID.
+    /// Looks up a sandbox by ID, whether it is standalone or belongs to a container.
     pub(crate) fn find(&self, id: &SandboxId) -> Result<Sandbox> {
         self.inner.networks.sandbox(id).map_err(error)
     }
@@ -226,7 +227,7 @@ impl Sandboxes {
         .await
     }
 
-    /// Hands a sandbox over to the next container, updating its names.
+    /// Hands a sandbox over to a replacement container and updates the sandbox's names.
     pub(crate) async fn take_over(&self, spec: SandboxSpec) -> Result<Sandbox> {
         self.change("taking over a sandbox", move |networks| networks.take_over(spec)).await
     }
@@ -257,7 +258,8 @@ impl Sandboxes {
         .await
     }
 
-    /// Publishes a container's new name. Returns its sandbox, if it has one.
+    /// Registers a renamed container's new name on its networks. Returns the container's sandbox, if it has
+    /// one.
     pub(crate) async fn rename(&self, id: &SandboxId, name: &str) -> Result<Option<Sandbox>> {
         let (id, name) = (id.clone(), name.to_owned());
         self.change("renaming a sandbox", move |networks| {

@@ -1,5 +1,5 @@
-//! SELinux labels for containers and their files. All containers share one type and are isolated by a unique
-//! pair of MCS categories.
+//! SELinux labels for containers and their files. All containers have the same SELinux type. To isolate
+//! containers from each other, each container gets a unique pair of Multi-Category Security (MCS) categories.
 
 use crate::error::{Result, io, parameter};
 use gantry_linux::root::{Links, Root};
@@ -34,8 +34,9 @@ pub(crate) fn contexts() -> String {
     std::fs::read_to_string(format!("/etc/selinux/{policy}/contexts/lxc_contexts")).unwrap_or_default()
 }
 
-/// Allocates an MCS level that none of `labels` uses. Concurrent callers get distinct levels. The sequence
-/// starts at a random point, since other engines on the host also pick levels randomly.
+/// Allocates an SELinux MCS level that none of `labels` uses. Concurrent callers get different levels.
+/// Allocation starts at a random level to make collisions unlikely with other engines on the host, which also
+/// pick levels randomly.
 pub(crate) fn new_level(labels: &[String]) -> String {
     static SEED: std::sync::OnceLock<u32> = std::sync::OnceLock::new();
     static COUNTER: AtomicU32 = AtomicU32::new(0);
@@ -73,7 +74,8 @@ pub(crate) fn relabel(path: &Path, label: &str) -> Result<()> {
     let real = path.canonicalize().map_err(io("relabel", path))?;
     if PROTECTED_PATHS.split_whitespace().any(|kept| real == Path::new(kept)) {
         return Err(parameter(format!(
-            "cannot relabel {}: it is a protected system path; remove the z or Z option",
+            "cannot relabel {} because it is a protected system path. Remove the z or Z option from the \
+             mount",
             path.display()
         )));
     }

@@ -9,8 +9,8 @@ pub(crate) fn parse(text: &str) -> Result<i32> {
     gantry_linux::signal::parse(text).ok_or_else(|| parameter(format!("invalid signal: {text}")))
 }
 
-/// Parses a stop signal. As in Docker, any positive number is accepted. If Linux does not support it,
-/// stopping kills the container immediately.
+/// Parses a stop signal. As in Docker, any positive number is accepted. If the number is not a valid Linux
+/// signal, a stop request kills the container immediately.
 pub(crate) fn parse_stop(text: &str) -> Result<i32> {
     match text.parse::<i32>() {
         Ok(number) if number > 0 => Ok(number),

@@ -41,7 +41,8 @@ pub(crate) struct Environment {
     pub etc: Vec<(&'static str, PathBuf)>,
     /// Mounts with the host paths of their sources.
     pub mounts: Vec<(ContainerMount, PathBuf)>,
-    /// File descriptors that back mount source paths. Must stay open until the mounts exist.
+    /// The file descriptors that some mount source paths refer to. The descriptors must stay open until the
+    /// mounts have been created.
     pub _held: Vec<Arc<OwnedFd>>,
     /// Devices with their cgroup permissions (`rwm`).
     pub devices: Vec<(oci::Device, String)>,
@@ -157,16 +158,18 @@ fn process(
     })
 }
 
-/// Converts an identity to an OCI user. The primary group is also added to the supplementary groups, so that
-/// a process cannot drop it to access files denied to that group (CVE-2022-36109).
+/// Converts an identity to an OCI user. The primary group is also listed as a supplementary group. Without
+/// that entry, a process could leave its primary group and then access files that deny access to that group
+/// (CVE-2022-36109).
 pub(crate) fn user(identity: &Identity) -> oci::User {
     let others = identity.groups.iter().copied().filter(|gid| *gid != identity.gid);
     let additional_gids = std::iter::once(identity.gid).chain(others).collect();
     oci::User { uid: identity.uid, gid: identity.gid, umask: None, additional_gids }
 }
 
-/// Builds a process environment from the defaults and `own`. A name without `=` unsets the variable, since
-/// clients send that form for variables that are not set locally.
+/// Builds a process environment by applying the entries in `own` on top of the default variables. An entry
+/// without `=` unsets the variable. A client sends such an entry if the user passes `-e NAME` and `NAME` is
+/// not set in the client's environment.
 pub(crate) fn environment(own: &[String], tty: bool, hostname: &str, home: &str) -> Vec<String> {
     let key = |v: &str| v.split_once('=').map_or(v, |(k, _)| k).to_owned();
     let mut all = vec![DEFAULT_PATH.to_owned(), format!("HOSTNAME={hostname}")];
@@ -207,8 +210,9 @@ fn namespaces(spec: &Spec, around: &Environment) -> Vec<oci::Namespace> {
     list
 }
 
-/// Returns the user's sysctls merged with the defaults. In a private network namespace, the defaults allow
-/// unprivileged binding to ports below 1024 and `ping` without `CAP_NET_RAW`.
+/// Returns the user's sysctls merged with the default sysctls. If the container has its own network
+/// namespace, the defaults let unprivileged processes bind ports below 1024. The defaults then also let
+/// processes run `ping` without `CAP_NET_RAW`.
 fn kernel_parameters(spec: &Spec, around: &Environment) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
     let mut set = |name: &str, value: &str| drop(all.insert(name.to_owned(), value.to_owned()));
@@ -309,7 +313,7 @@ pub(crate) fn check(spec: &Spec) -> Result<()> {
     sysctls(spec)
 }
 
-/// Allows only sysctls that belong to one of the container's own namespaces.
+/// Rejects sysctls that would affect the host instead of one of the container's own namespaces.
 fn sysctls(spec: &Spec) -> Result<()> {
     const IPC: [&str; 9] = [
         "kernel.msgmax",

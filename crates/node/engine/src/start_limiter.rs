@@ -1,13 +1,14 @@
-//! Limits concurrent container starts. When hundreds of containers start at once, this reduces kernel
-//! contention and they all finish sooner.
+//! Limits how many containers start concurrently. When hundreds of containers must start, the limit reduces
+//! contention in the kernel, so all of the containers are running sooner.
 
 use std::future::Future;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Time after which a start releases its permit and continues without it, since it is probably waiting for a
-/// hook or a slow mount.
+/// Maximum time that a starting container counts toward the concurrency limit. A start that takes longer is
+/// probably waiting for a hook or a slow mount. Such a start continues, but releases its permit so that
+/// another container can start.
 const MAX_HOLD_TIME: Duration = Duration::from_millis(500);
 const PERMITS_PER_CPU: usize = 4;
 

@@ -69,7 +69,7 @@ impl MemoryStats {
     }
 }
 
-/// I/O on one block device.
+/// I/O counters for one block device.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BlkioEntry {
     /// Major number.

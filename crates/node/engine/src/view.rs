@@ -81,9 +81,11 @@ impl Confinement {
 /// A device defined in a CDI spec file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeviceView {
-    /// Fully qualified names, most stable first. Never empty.
+    /// Fully qualified names of the device, starting with the name that is least likely to change. Never
+    /// empty.
     pub names: Vec<String>,
-    /// Whether the device is present and no container uses it without a reservation.
+    /// Whether the device exists on the host and no container has shared access to it. A device that is
+    /// reserved exclusively still counts as free.
     pub is_free: bool,
 }
 
@@ -139,8 +141,8 @@ pub fn describe_oom(limit: i64) -> String {
 }
 
 impl StateView {
-    /// Describes the out-of-memory kill that ended the last run, if there was one. `limit` is the container's
-    /// memory limit in bytes, or 0.
+    /// If the container's last run ended with an out-of-memory kill, returns a description of the kill.
+    /// `limit` is the container's memory limit in bytes, or 0 if there is no limit.
     pub fn oom_reason(&self, limit: i64) -> Option<String> {
         // A container can survive the OOM kill of a child process and exit much later for an unrelated
         // reason.
@@ -152,14 +154,15 @@ impl StateView {
         self.started_at.max(self.finished_at)
     }
 
-    /// Returns whether the container is running or paused. Unlike Docker's `Running` field, this excludes
-    /// restarting.
+    /// Returns whether the container is running or paused. Unlike Docker's `Running` field, this is false
+    /// while the container waits to restart.
     pub fn alive(&self) -> bool {
         matches!(self.status, ContainerStatus::Running | ContainerStatus::Paused)
     }
 
-    /// Returns the state to report externally. A paused container runs no health checks and is shown as
-    /// unhealthy. The stored status is unchanged so that a healthy task is not replaced after unpausing.
+    /// Returns the state to show to clients. A paused container is shown as unhealthy, because its health
+    /// checks cannot run. The stored health status is not changed, because a stored unhealthy status would
+    /// cause the container's task to be replaced after the container is unpaused.
     pub(crate) fn shown(mut self) -> Self {
         if let (ContainerStatus::Paused, Some(health)) = (self.status, &mut self.health) {
             health.status = HealthStatus::Unhealthy;
@@ -248,14 +251,14 @@ pub struct NetworkView {
     pub sandbox_id: SandboxId,
     /// Path of the network namespace. Empty if the container is not running.
     pub sandbox_key: PathBuf,
-    /// Current host bindings by container port. Ports that are only exposed have none.
+    /// Current host bindings by container port. A port that is exposed but not published has an empty list.
     pub ports: BTreeMap<Port, Vec<BoundAddress>>,
     /// Network memberships by network name.
     pub networks: Memberships,
 }
 
 impl ContainerView {
-    /// Returns the latest of the creation, start and exit times.
+    /// Returns when the container was last active: its creation, start or exit time, whichever is latest.
     pub fn last_use(&self) -> Timestamp {
         self.state.last_change().map_or(self.created, |time| time.max(self.created))
     }

@@ -60,7 +60,8 @@ struct Inner {
     known: Mutex<HashMap<String, VolumeRecord>>,
     /// Containers that reference each volume, including containers still being created.
     users: Mutex<Users>,
-    /// Active mounts as `(volume, user)` pairs.
+    /// The active volume mounts, as `(volume name, holder ID)` pairs. The holder is the container or
+    /// operation that mounted the volume.
     mounted: Mutex<BTreeSet<(String, String)>>,
     /// Volume names from each plugin's most recent listing.
     listed: Mutex<BTreeMap<String, BTreeSet<String>>>,
@@ -102,7 +103,8 @@ impl Volumes {
         self.inner.drivers.read().get(name).cloned()
     }
 
-    /// Returns the named driver. Any name that is not built in refers to a plugin, which may not exist.
+    /// Returns the volume driver called `name`. If no built-in driver has that name, the name is assumed to
+    /// refer to a plugin. This function does not check that the plugin exists.
     fn driver(&self, name: &str) -> Arc<dyn VolumeDriver> {
         self.built_in(name).unwrap_or_else(|| Arc::new(self.plugin(name)))
     }
@@ -144,8 +146,9 @@ impl Volumes {
     ///
     /// # Errors
     ///
-    /// Fails if the name, driver or options are invalid, an existing volume has a different driver, options
-    /// or owner, a move has reserved the name, or the volume cannot be stored.
+    /// Fails if the name, driver or options are invalid, or the volume cannot be stored. Also fails if the
+    /// name is reserved for a move between nodes, or belongs to a volume with a different driver, options or
+    /// owner.
     pub async fn create(&self, mut request: VolumeRequest) -> Result<VolumeView> {
         self.check(&mut request)?;
         let (this, name) = (self.clone(), named(&request)?);
@@ -218,7 +221,7 @@ impl Volumes {
         Ok(record)
     }
 
-    /// Creates the volume in its plugin if it is missing there.
+    /// Asks the volume's plugin to create the volume if the plugin does not have it.
     async fn provide(&self, record: &VolumeRecord) -> Result<()> {
         match self.external(&record.driver) {
             Some(external) if external.get(&record.name).await?.is_none() => self.make(record).await,
@@ -305,7 +308,7 @@ impl Volumes {
                 tracing::warn!(
                     volume = name,
                     error = crate::error::whole(&error),
-                    "plugin failed to remove the volume; deleting only its record"
+                    "plugin failed to remove the volume; removing the volume from the engine database anyway"
                 );
                 self.inner.context.records.remove(Table::Volumes, name).await?;
                 self.inner.known.lock().remove(name);
@@ -337,7 +340,8 @@ impl Volumes {
                 tracing::error!(
                     volume = name,
                     error,
-                    "failed to roll back volume removal; the volume will be restored on the next start"
+                    "failed to put a volume's data back after an unsuccessful removal. The volume will be \
+                     restored when the daemon restarts"
                 );
             }
             return Err(error);
@@ -348,8 +352,8 @@ impl Volumes {
         Ok(())
     }
 
-    /// Removes unused anonymous volumes, and named ones too with the filter `all=true`. Plugin volumes are
-    /// kept because other nodes may use them.
+    /// Removes unused anonymous volumes. With the filter `all=true`, also removes unused named volumes.
+    /// Plugin volumes are kept because other nodes may use them.
     ///
     /// # Errors
     ///
@@ -416,8 +420,8 @@ impl Volumes {
         Ok(pruned)
     }
 
-    /// Returns the size of a plain local volume in bytes. Returns `None` for other volumes, where measuring
-    /// could block on a remote server.
+    /// Returns the size in bytes of a plain local volume. Returns `None` for any other volume, because
+    /// measuring such a volume could block while waiting for a remote server.
     pub async fn plain_size(&self, name: &str) -> Option<u64> {
         let volume = self.get(name).ok().filter(|_| self.is_plain(name))?;
         volume_size(&volume).await.ok()
@@ -449,7 +453,11 @@ impl Volumes {
         let driver = self.driver(LOCAL);
         let is_known = |name: &str| self.known(name).is_some() || unreadable.contains(name);
         for DiscoveredVolume { name, created } in driver.found(&is_known)? {
-            tracing::warn!(volume = name, "adopting a volume directory that has no record");
+            tracing::warn!(
+                volume = name,
+                "found a volume on disk that is missing from the engine database; adding the volume to the \
+                 database"
+            );
             // Anonymous volume names have the same format as container IDs.
             let anonymous = ContainerId::parse(&name).is_ok();
             let record = VolumeRecord { anonymous, ..VolumeRecord::bare(name, LOCAL.to_owned(), created) };
@@ -459,8 +467,9 @@ impl Volumes {
         Ok(())
     }
 
-    /// Releases stale mounts and removes anonymous volumes orphaned by an interrupted container removal or
-    /// creation. All containers must already be loaded.
+    /// Releases stale volume mounts. Also removes anonymous volumes that were left behind when the creation
+    /// or removal of a container was interrupted. Call this method only after all containers have been
+    /// loaded.
     pub(crate) async fn release_orphans(
         &self,
         is_container: impl Fn(&ContainerId) -> bool,
@@ -495,7 +504,8 @@ impl Volumes {
     }
 }
 
-/// Runs `work` in its own task. Otherwise cancellation could release the volume lock during a driver call.
+/// Runs `work` in a separate task, so that `work` finishes even if the caller is canceled. If `work` were
+/// canceled, the volume's lock could be released while a driver call is still running.
 async fn run_to_completion<T: Send + 'static>(
     operation: &'static str,
     work: impl Future<Output = Result<T>> + Send + 'static,

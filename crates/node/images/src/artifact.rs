@@ -95,7 +95,8 @@ impl Artifact {
         let mut left = MAX_TOTAL_SIZE;
         let mut documents = Vec::new();
         for layer in manifest.layers {
-            let too_large = || wrong(format!("the artifact's documents exceed {MAX_TOTAL_SIZE} bytes"));
+            let too_large =
+                || wrong(format!("the total size of the artifact's layers exceeds {MAX_TOTAL_SIZE} bytes"));
             left = left.checked_sub(layer.size).ok_or_else(too_large)?;
             documents.push(Document {
                 content: client.small_blob(&layer.digest, layer.size).await?,

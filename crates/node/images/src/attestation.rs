@@ -1,8 +1,8 @@
 //! Image attestations: build provenance and SBOMs.
 //!
 //! Predicates are stored without a subject, because the image name and manifest digest depend on the
-//! destination. On export, each becomes an in-toto statement: a referrer of the manifest in a registry, or a
-//! layer of a BuildKit-style attestation manifest in an archive.
+//! destination. On export, each predicate becomes an in-toto statement. In a registry, the statement is a
+//! referrer of the image manifest. In an archive, it is a layer of a BuildKit-style attestation manifest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,8 +39,8 @@ pub struct Statement {
 pub struct Statements {
     /// The attestations, at most one per predicate type.
     pub all: Vec<Statement>,
-    /// Whether they were explicitly requested. If not, they are stored only if the image has no attestations
-    /// yet.
+    /// Whether the user explicitly requested the attestations. If `false`, the attestations are stored only
+    /// if the image has no attestations yet.
     pub are_asked: bool,
 }
 
@@ -123,7 +123,8 @@ impl Store {
         record.statements.iter().flatten().filter_map(read).collect()
     }
 
-    /// Pushes the attestations of an image whose manifest is already in the repository of `name`.
+    /// Pushes an image's attestations to the repository of `name`. The image's manifest must already have
+    /// been pushed to that repository.
     pub(crate) async fn push_statements(
         &self,
         client: &Client,

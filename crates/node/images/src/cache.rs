@@ -25,7 +25,7 @@ use crate::progress::ProgressSink;
 use crate::store::Store;
 use crate::store::lease::Lease;
 
-/// A blob directory outside this node.
+/// A directory of blobs outside this node, used to export and import the build cache.
 pub trait BlobDir: Send + Sync {
     /// Opens a blob for reading. The content is untrusted; the caller verifies its digest.
     fn read<'a>(&'a self, blob: &'a Digest) -> BoxFuture<'a, io::Result<Box<dyn AsyncRead + Send + Unpin>>>;
@@ -87,7 +87,8 @@ impl PackedCache {
 }
 
 impl Store {
-    /// Returns the steps among `keys` that produced one of `layers`, in layer order.
+    /// Returns the cached build steps that produced the layers in `layers`, in layer order. Only steps whose
+    /// cache key is in `keys` are considered.
     pub fn steps_in(&self, layers: &[LayerRef], keys: &[Digest]) -> Vec<CachedStep> {
         let diff_ids: Vec<Digest> = layers.iter().map(|layer| layer.diff_id).collect();
         let places: BTreeMap<Digest, usize> =
@@ -102,8 +103,9 @@ impl Store {
         steps.into_values().collect()
     }
 
-    /// Packs the results of the steps `keys` for export, skipping any that have been pruned. `outside` maps a
-    /// local key to its key in the exported cache. Performs blocking I/O.
+    /// Packs cached build results for export. `keys` lists the build steps to include. Steps that have been
+    /// pruned are skipped. `outside` converts a local cache key to the key used in the exported cache.
+    /// Performs blocking I/O.
     ///
     /// # Errors
     ///

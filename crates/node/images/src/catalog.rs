@@ -1,11 +1,11 @@
 //! The catalog records which images, names and layers exist, and which containers use them.
 //!
 //! The state is kept in memory and written through to redb. Each change is an atomic batch of puts and
-//! removals. Files are created before their records and deleted after them, so a recorded file always exists
-//! and an unrecorded file is garbage.
+//! removals. A file is created before its record is added, and is deleted after its record is removed. As a
+//! result, every record refers to an existing file, and a file without a record is garbage.
 //!
-//! Most changes are durable before they become visible. Records of newly written files start out
-//! [`unsynced`], because flushing those files can take seconds.
+//! Most changes are durable before they become visible. Records of newly written files are the exception.
+//! Flushing those files can take seconds, so their records start out [`unsynced`].
 
 mod disk;
 mod flusher;
@@ -93,9 +93,9 @@ fn database<E: Into<redb::Error>>(operation: &'static str) -> impl FnOnce(E) -> 
 pub struct State {
     /// Images by ID.
     pub images: BTreeMap<Digest, ImageRecord>,
-    /// The default image of each `name:tag` reference.
+    /// The image that each `name:tag` reference resolves to when no platform is specified.
     pub tags: BTreeMap<Reference, ImageId>,
-    /// The default image of each `name@digest` reference.
+    /// The image that each `name@digest` reference resolves to when no platform is specified.
     pub pins: BTreeMap<Reference, PinRecord>,
     /// Additional platform variants of each reference, excluding its default image.
     pub others: BTreeMap<Reference, Vec<ImageId>>,
@@ -230,10 +230,10 @@ impl Catalog {
         self.state.read()
     }
 
-    /// Atomically and durably applies the changes that `decide` computes from the current state.
+    /// Calls `decide` with the current state, then applies the returned changes atomically and durably.
     ///
-    /// To preserve ordering, a change that may depend on unsynced records is also unsynced, and triggers a
-    /// background flush.
+    /// If the changes may depend on records that are not yet synced to disk, the changes must not reach the
+    /// disk first. In that case, they are queued behind those records and flushed in the background.
     ///
     /// # Errors
     ///
@@ -253,7 +253,8 @@ impl Catalog {
         })
     }
 
-    /// Applies changes like [`Catalog::change`], but flushes them in the background after at most `within`.
+    /// Applies changes like [`Catalog::change`], but does not wait for them to reach the disk. `within` is
+    /// the maximum delay before a background flush starts.
     ///
     /// # Errors
     ///
@@ -305,8 +306,8 @@ impl Catalog {
                 || chain.iter().any(|layer| loose.has(&layer_key(layer))))
     }
 
-    /// Returns whether an unsynced image may have been committed from this container, judging by its parent
-    /// image.
+    /// Returns whether an image committed from this container might not be on disk yet. The check is
+    /// conservative and matches every unsynced image whose parent is the container's image.
     pub fn has_unsynced_child(&self, container: &str) -> bool {
         let loose = &self.disk.unsynced;
         if loose.is_empty() {
@@ -338,7 +339,8 @@ impl Catalog {
     }
 }
 
-/// Writes the format version to a new database, or rejects an existing one that is too new.
+/// If the database is new, writes the format version. If the database already has a format version, fails
+/// when that version is newer than this release supports.
 fn prepare(db: &Database) -> Result<()> {
     db.write(|transaction| {
         let mut table = transaction.open_table(RECORDS).map_err(database("open"))?;

@@ -122,7 +122,8 @@ fn is_same(below: &Stat, above: &Stat) -> bool {
     face(below) == face(above) && (is_dir || below.st_size == above.st_size)
 }
 
-/// Finds `path` in the merged view of `lowers` and returns the layer that provides it and its metadata.
+/// Finds `path` in the merged view of the layers in `lowers`. Returns the layer that contains the file,
+/// together with the file's metadata.
 pub fn look_up<'a>(lowers: &'a [Root], path: &Path) -> Option<(&'a Root, Stat)> {
     for lower in lowers {
         match look_up_in(lower, path) {

@@ -100,8 +100,8 @@ impl Client {
         })
     }
 
-    /// Creates a client for a mirror. It is anonymous because the credentials belong to the upstream
-    /// registry.
+    /// Creates a client for a mirror. The client is anonymous, because the user's credentials are meant only
+    /// for the upstream registry.
     pub async fn at_mirror(
         mirror: Endpoint,
         reference: &Reference,
@@ -159,8 +159,9 @@ impl Client {
         origin(url).is_some_and(|found| Some(found) == origin(&self.base))
     }
 
-    /// Sends a request and handles one authentication challenge, without following redirects. Other origins
-    /// never receive credentials.
+    /// Sends a request without following redirects. If the registry responds with an authentication
+    /// challenge, authenticates and retries once. If the URL is outside the registry's origin, the request is
+    /// sent without credentials.
     async fn once(&self, request: &Request<'_>) -> Result<HttpResponse> {
         if !self.is_own(&request.url) {
             return self.send(request, None).await;
@@ -287,7 +288,10 @@ impl Client {
             match next {
                 Some(next) if !empty && tags.len() < MAX_TAGS => url = next,
                 Some(_) => {
-                    return Err(wrong(format!("the tag list does not terminate or exceeds {MAX_TAGS} tags")));
+                    return Err(wrong(format!(
+                        "cannot read the complete tag list: either the tag list exceeds {MAX_TAGS} tags, \
+                         or the registry returned an empty page that links to further pages"
+                    )));
                 }
                 None => return Ok(tags),
             }
@@ -338,8 +342,8 @@ impl Client {
         Err(ClientError::Protocol { url: shown(&url), what: "too many redirects".to_owned() })
     }
 
-    /// Requests a blob from `offset`. Returns the response and the offset at which its body starts, which is
-    /// 0 if the server ignored the range.
+    /// Requests a blob starting at byte `offset`. Returns the response and the blob offset at which the
+    /// response body starts. If the server ignored the `Range` header, the returned offset is 0.
     pub async fn blob(&self, digest: &Digest, offset: u64) -> Result<(HttpResponse, u64)> {
         let mut url = self.url(&format!("blobs/{digest}"));
         for _ in 0..MAX_REDIRECTS {
@@ -355,7 +359,10 @@ impl Client {
                     return Ok((answer, offset));
                 }
                 StatusCode::RANGE_NOT_SATISFIABLE if offset > 0 => {
-                    let what = "the blob is shorter than the data already downloaded".to_owned();
+                    let what =
+                        "cannot resume the download: the registry reports that the blob is shorter than \
+                         the data already downloaded"
+                            .to_owned();
                     return Err(ClientError::Protocol { url: shown(&url), what });
                 }
                 StatusCode::NOT_FOUND => {
@@ -368,8 +375,9 @@ impl Client {
         Err(ClientError::Protocol { url: shown(&url), what: "too many redirects".to_owned() })
     }
 
-    /// Requests a layer like [`Client::blob`], falling back to the descriptor's external URLs. Those servers
-    /// receive no credentials, and their content is verified as usual.
+    /// Requests a layer like [`Client::blob`]. If the registry returns a permanent error, tries the external
+    /// URLs in the layer's descriptor. External servers receive no credentials. The downloaded content is
+    /// verified as usual.
     pub async fn layer(&self, layer: &Descriptor, offset: u64) -> Result<(HttpResponse, u64)> {
         let mut refused = match self.blob(&layer.digest, offset).await {
             Err(error) if !layer.urls.is_empty() && !error.is_transient() => error,
@@ -432,7 +440,8 @@ impl Client {
         }
     }
 
-    /// Starts an upload and returns its URL, or `None` if the blob was mounted from the repository `source`.
+    /// Starts a blob upload and returns the upload URL. Returns `None` if no upload is needed because the
+    /// registry mounted the blob from the repository `source`.
     pub async fn start_upload(&self, digest: &Digest, source: Option<&str>) -> Result<Option<String>> {
         let mut url = self.url("blobs/uploads/");
         if let Some(source) = source {
@@ -491,18 +500,20 @@ impl Client {
         self.absolute(text, base)
     }
 
-    /// Resolves a server-provided URL against `base`, rejecting unsafe plain HTTP targets.
+    /// Resolves a server-provided URL against `base`. If the registry uses verified HTTPS, plain HTTP URLs
+    /// are rejected. If the node has tenants and the registry is on a loopback address, plain HTTP URLs that
+    /// point to another server are also rejected.
     fn absolute(&self, text: &str, base: &str) -> Result<String> {
         let url = resolve_url(text, base)?;
         if self.security == Security::Verified && url.starts_with("http://") {
-            let what = "redirect from https to http".to_owned();
+            let what = "refusing to follow a redirect from https to http".to_owned();
             return Err(ClientError::Protocol { url: shown(base), what });
         }
         // Prevent SSRF: any tenant can publish a loopback port and redirect the daemon to services that only
         // the host can reach.
         let is_local = origin(&self.base).is_some_and(|(_, host, _)| is_loopback(&host));
         if self.has_tenants() && is_local && url.starts_with("http://") && !self.is_own(&url) {
-            let what = "a registry on loopback redirects to another server without TLS, which is not allowed on a node with users or scoped sockets";
+            let what = "refusing to follow a redirect from a loopback registry to another server without TLS. This node has users or scoped sockets, so the redirect must use https";
             return Err(ClientError::Protocol { url: shown(base), what: what.to_owned() });
         }
         Ok(url)
@@ -513,7 +524,7 @@ impl Client {
     }
 }
 
-/// A page of the tags of a repository.
+/// One page of a repository's tag list.
 #[derive(serde::Deserialize)]
 struct TagList {
     #[serde(default, deserialize_with = "gantry_model::nullable")]
@@ -527,7 +538,8 @@ fn next_page(headers: &HeaderMap) -> Option<String> {
     parameters.replace('"', "").contains("rel=next").then(|| address.to_owned())
 }
 
-/// Returns a URL's origin (TLS, host, port), which determines whether it receives credentials.
+/// Returns a URL's origin as `(uses TLS, host, port)`. Origins are compared to decide whether a request may
+/// carry credentials.
 fn origin(url: &str) -> Option<(bool, String, u16)> {
     let uri: Uri = url.parse().ok()?;
     let tls = uri.scheme_str()? == "https";

@@ -1,8 +1,9 @@
-//! Content-addressed blob storage. A blob is either complete, verified and durable, or absent.
+//! Content-addressed blob storage. A blob appears in the store only after it has been fully written, verified
+//! and synced to disk.
 //!
-//! A blob is hashed while it is written to a temporary file, then synced and renamed to its digest. The
-//! rename is the commit point: a crash before it leaves only a temporary file, which is removed when the
-//! store is next opened.
+//! A blob is hashed while it is written to a temporary file. The file is then synced and renamed to the
+//! blob's digest. A crash before the rename leaves only the temporary file, which is removed when the store
+//! is next opened.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -29,7 +30,7 @@ pub enum ContentError {
         actual: Digest,
     },
     /// The content does not have the expected length.
-    #[error("content does not match its length: expected {expected} bytes, got {actual}")]
+    #[error("content does not have the declared length: expected {expected} bytes, got {actual}")]
     WrongLength {
         /// The declared length in bytes.
         expected: u64,
@@ -37,7 +38,9 @@ pub enum ContentError {
         actual: u64,
     },
     /// The blob is too large to read into memory.
-    #[error("blob {digest} is {size} bytes, which exceeds the in-memory limit of {limit}")]
+    #[error(
+        "cannot read blob {digest} into memory: the blob is {size} bytes, and the limit is {limit} bytes"
+    )]
     TooLarge {
         /// Digest of the blob.
         digest: Digest,
@@ -156,8 +159,8 @@ impl ContentStore {
         })
     }
 
-    /// Reads a small blob into memory. The digest is verified again because manifests and configs determine
-    /// all other content.
+    /// Reads a small blob, such as a manifest or config, into memory. The digest is verified on every read,
+    /// because manifests and configs hold the digests that are used to verify all other content.
     ///
     /// # Errors
     ///
@@ -177,7 +180,8 @@ impl ContentStore {
         Ok(content)
     }
 
-    /// Durably stores an in-memory blob and returns its digest. An existing blob is only touched.
+    /// Durably stores an in-memory blob and returns its digest. If the blob already exists, only its
+    /// modification time is updated.
     ///
     /// # Errors
     ///
@@ -218,9 +222,10 @@ impl ContentStore {
         Ok(Ingest::new(self.clone(), file, path, PartialPolicy::Remove))
     }
 
-    /// Starts or resumes a partial blob that outlives its [`Ingest`].
+    /// Starts or resumes writing the partial blob `name`, which must be a plain file name. The file remains
+    /// on disk when the returned [`Ingest`] is dropped.
     ///
-    /// Existing data is hashed and passed to `seen`. `name` must be a plain file name.
+    /// If the file already contains data, that data is hashed and passed to the callback `seen`.
     ///
     /// # Errors
     ///
@@ -458,7 +463,7 @@ impl Drop for Ingest {
         if self.leftover == PartialPolicy::Remove
             && let Err(error) = remove_if_there(&self.path)
         {
-            tracing::warn!(%error, "failed to remove a temporary blob; it will be removed at the next startup");
+            tracing::warn!(%error, "failed to remove a temporary blob; the blob will be removed at the next startup");
         }
     }
 }

@@ -46,7 +46,8 @@ pub enum LayerSource {
 pub(crate) enum DigestPolicy {
     /// An image config references the diff ID, so it must not change.
     Named,
-    /// The diff ID may change, so the layer is repacked if other engines could not read it.
+    /// The layer does not have to keep its original diff ID. If other engines would be unable to read the
+    /// layer's tar, the store may repack the tar.
     Free,
 }
 
@@ -157,7 +158,7 @@ impl Store {
         self.create(image)
     }
 
-    /// Unpacks and records a new layer on top of the diff IDs `below`.
+    /// Unpacks and records a new layer. `below` lists the diff IDs of the layers beneath it.
     pub(crate) fn create_layer(
         &self,
         source: LayerSource,
@@ -209,7 +210,7 @@ impl Store {
         Ok(LayerRef { blob, diff_id: layer.diff_id })
     }
 
-    /// Unpacks the tar stream that `write` produces concurrently.
+    /// Unpacks a tar stream while `write` is still producing it.
     fn take_packed(
         &self,
         diff: &Path,
@@ -221,10 +222,11 @@ impl Store {
         Ok((layer, blob))
     }
 
-    /// Unpacks a tarball in any supported compression.
+    /// Unpacks a tarball in any supported compression format.
     ///
-    /// Gzip and zstd input is stored as is. For other input, only tar-split metadata is kept, or a gzip copy
-    /// with [`DigestPolicy::Named`].
+    /// Gzip and zstd input is also stored unchanged as the layer blob. For other formats,
+    /// [`DigestPolicy::Named`] stores a gzip-compressed copy, and [`DigestPolicy::Free`] stores only the
+    /// tar-split metadata needed to rebuild the tar.
     fn take_any(
         &self,
         mut reader: Box<dyn Read + Send>,
@@ -260,7 +262,8 @@ impl Store {
         Ok((layer, Descriptor::new(OCI_LAYER_GZIP, stored.digest, stored.size)))
     }
 
-    /// Moves tar-split metadata to an identical existing layer that has none.
+    /// If the stored layer `chain` has no tar-split metadata, gives that layer the metadata of `from`. `from`
+    /// is the directory of an identical layer.
     fn take_tar_split(&self, from: &Path, chain: &Digest) -> Result<()> {
         let (from, to) = (tar_split::path_of(from), tar_split::path_of(&self.layer_diff(chain)));
         if to.exists() {
@@ -274,7 +277,7 @@ impl Store {
         }
     }
 
-    /// Recomputes an unpacked layer's diff ID from the tar that packing its directory produces.
+    /// Packs an unpacked layer's directory into a new tar and recomputes the layer's diff ID from that tar.
     fn describe_anew(&self, layer: UnpackedLayer, diff: &Path) -> Result<(UnpackedLayer, Descriptor)> {
         // Holes in sparse files expand to zeros, so a small archive can grow to terabytes.
         if self.limits.is_bomb(crate::changes::tree_size(diff)?, layer.tar_size) {
@@ -336,8 +339,8 @@ impl Store {
         Ok(Descriptor::new(OCI_MANIFEST, self.content.put(&text)?, text.len() as u64))
     }
 
-    /// Records and optionally tags an image, preserving existing metadata. The record is flushed in the
-    /// background.
+    /// Adds an image to the catalog and, if `name` is given, tags the image. If the image is already in the
+    /// catalog, its existing metadata is preserved. The record is flushed to disk in the background.
     pub(crate) fn put_image(&self, id: ImageId, record: ImageRecord, name: Option<Reference>) -> Result<()> {
         self.complete_layers(&record.chain())?;
         self.catalog.change_unsynced(FLUSH_IMMEDIATELY, |state| {

@@ -131,8 +131,8 @@ pub enum Error {
     /// Both the blob and the directory of a layer are missing.
     #[error("layer {0} of image {1} is missing on disk; pull the image again")]
     LayerMissing(Digest, ImageId),
-    /// A layer that exists only as a directory was modified on disk.
-    #[error("layer {} was changed on disk, in {}", .0, .1.display())]
+    /// An unpacked layer was modified on disk, and its original blob is not in the store.
+    #[error("layer {} was changed on disk (directory {})", .0, .1.display())]
     LayerChanged(Digest, PathBuf),
     /// A layer of an image was removed before the image was recorded.
     #[error("layer {0} was removed by a concurrent operation")]
@@ -174,10 +174,10 @@ pub enum ErrorKind {
     Conflict,
     /// The request is invalid (400).
     Invalid,
-    /// The registry rejected the credentials. For pulls, Docker's API returns 500 instead of 401, and clients
-    /// parse the message.
+    /// The registry rejected the credentials. Docker's API reports this failure of a pull with status 500
+    /// rather than 401, so clients recognize the failure by its error message.
     Unauthorized,
-    /// The registry can't be reached (500; clients read the message).
+    /// The registry is unreachable. The API returns 500, so clients identify this case by the error message.
     Unavailable,
     /// Anything else (500).
     Internal,

@@ -1,10 +1,11 @@
 //! Evicts unused images and build cache entries while the store is in use.
 //!
-//! The caller chooses victims from [`Store::inventory`]. Anything used or leased since then is kept (see
-//! [`crate::store::lease`]). Records are removed before files, so a crash leaves only garbage.
+//! The caller gets a list from [`Store::inventory`] and chooses the entries to evict. If an entry has been
+//! used or leased since the list was created, the entry is kept (see [`crate::store::lease`]). Records are
+//! removed before files, so a crash leaves only unreferenced files.
 //!
-//! An image's last use is stored as the modification time of its config blob, which avoids a catalog write
-//! per container.
+//! An image's last-used time is stored as the modification time of its config blob. This avoids writing to
+//! the catalog each time a container uses the image.
 
 use parking_lot::MutexGuard;
 use std::collections::HashSet;
@@ -27,8 +28,8 @@ pub use crate::store::SpaceReclaimer;
 const LEASE_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Polling interval while waiting for store-wide leases.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Estimated ratio of unpacked to compressed layer size. Manifests omit it; typical images range from 2.3
-/// to 3.
+/// Estimated ratio of unpacked to compressed layer size. Manifests do not record the unpacked size. For
+/// typical images, the ratio ranges from 2.3 to 3.
 const EXPANSION_FACTOR: u64 = 3;
 
 /// The digest and size in bytes of a layer or blob that images and build steps may share.
@@ -47,7 +48,8 @@ pub struct ImageUsage {
     pub containers: Vec<String>,
     /// Whether a pull, push or build is using the image.
     pub is_busy: bool,
-    /// Whether this is a non-default platform variant, which is evicted after the default image.
+    /// Whether the image is a non-default platform variant of a multi-platform image. Such a variant is
+    /// evicted after the default platform's image.
     pub is_sibling: bool,
 }
 
@@ -76,7 +78,8 @@ pub struct StoreInventory {
 pub struct Victim {
     /// The image ID or cache key.
     pub key: Digest,
-    /// The last use known to the caller. The victim is kept if it has been used since.
+    /// The last-used time of the image or cache entry when the caller selected it for eviction. If a later
+    /// use has been recorded, the eviction is skipped.
     pub used: Timestamp,
 }
 
@@ -97,12 +100,14 @@ impl Store {
         self.leases.lock().pending_bytes()
     }
 
-    /// Blocks eviction, for example while a peer relies on a list of this store's content.
+    /// Prevents eviction until the returned guard is dropped. For example, a node that has sent a list of its
+    /// content to a peer holds the guard to keep the listed content available.
     pub fn block_eviction(self: &Arc<Self>) -> EvictionGuard {
         EvictionGuard { _lease: self.lease() }
     }
 
-    /// Leases a pull's layers and waits until space has been reclaimed for the missing ones.
+    /// Prepares the store to pull `layers`. Adds the layers to `lease`, then waits until disk space has been
+    /// freed for the layers that are not stored yet.
     pub(crate) async fn reserve_space(&self, lease: &Lease, layers: &[LayerRef]) {
         lease.claim(parts_of(layers));
         let needed = |(chain, layer): (Digest, &LayerRef)| {
@@ -117,8 +122,8 @@ impl Store {
         }
     }
 
-    /// Records that an image was in use at `time`. Errors are ignored because they only make the image look
-    /// older.
+    /// Records that an image was in use at `time`. Errors are ignored, because the only consequence is an
+    /// outdated last-used time.
     pub fn record_image_use(&self, image: &ImageId, time: Timestamp) {
         // Hold the lock so that a concurrent eviction either sees the new time or has already finished.
         let _leases = self.leases.lock();
@@ -183,8 +188,8 @@ impl Store {
         digests.into_iter().map(|digest| (digest, size(&digest))).collect()
     }
 
-    /// Removes the victims that are still unused, along with their unshared layers and blobs, and returns
-    /// their keys. Performs blocking I/O.
+    /// Evicts the given images and build cache entries if they are still unused, and deletes the layers and
+    /// blobs that nothing else needs. Returns the evicted keys. Performs blocking I/O.
     ///
     /// # Errors
     ///
@@ -222,7 +227,8 @@ impl Store {
         Ok(evicted)
     }
 
-    /// Locks the lease table once no store-wide lease is held. Returns `None` on timeout.
+    /// Waits until no operation holds a store-wide lease, then locks the lease table. Returns `None` on
+    /// timeout.
     fn when_only_claims_count(&self) -> Option<MutexGuard<'_, Leases>> {
         let start = Instant::now();
         while start.elapsed() < LEASE_WAIT_TIMEOUT {
@@ -234,8 +240,9 @@ impl Store {
         None
     }
 
-    /// Deletes orphaned layers and blobs. Leased ones stay queued for the next eviction, in case the
-    /// operation using them fails.
+    /// Deletes the layers and blobs that eviction has left unreferenced. If an operation holds a lease on a
+    /// layer or blob, the deletion is skipped. That operation may still fail, so the next eviction checks the
+    /// skipped content again.
     fn remove_orphans(&self) -> Result<()> {
         let Some(mut leases) = self.when_only_claims_count() else { return Ok(()) };
         let free: Vec<Digest> = leases.orphans.iter().filter(|part| !leases.claim(part)).copied().collect();
@@ -263,8 +270,8 @@ impl Store {
         Ok(())
     }
 
-    /// Removes data that failed pulls and builds left behind before `before`. Does nothing while any lease is
-    /// held. Performs blocking I/O.
+    /// Removes the leftovers of failed pulls and builds if they are older than `before`. Does nothing while
+    /// any lease is held. Performs blocking I/O.
     ///
     /// # Errors
     ///

@@ -19,9 +19,9 @@ use crate::store::{Store, forget_image};
 pub struct Image {
     /// The image ID, which is the digest of its config.
     pub id: ImageId,
-    /// `name:tag` references in their familiar form.
+    /// `name:tag` references in Docker's short form, such as `alpine:latest`.
     pub repo_tags: Vec<String>,
-    /// `name@digest` references in their familiar form.
+    /// `name@digest` references in Docker's short form (without `docker.io/library/`).
     pub repo_digests: Vec<String>,
     /// The parsed image config.
     pub config: ImageConfig,
@@ -59,9 +59,9 @@ pub struct Summary {
     pub id: ImageId,
     /// The parent of a committed image, if it still exists.
     pub parent: Option<ImageId>,
-    /// `name:tag` references in their familiar form.
+    /// `name:tag` references in Docker's short form, such as `alpine:latest`.
     pub repo_tags: Vec<String>,
-    /// `name@digest` references in their familiar form.
+    /// `name@digest` references in Docker's short form (without `docker.io/library/`).
     pub repo_digests: Vec<String>,
     /// Creation time in Unix seconds; 0 if unknown.
     pub created: i64,
@@ -69,7 +69,8 @@ pub struct Summary {
     pub size: u64,
     /// Labels from the image config.
     pub labels: BTreeMap<String, String>,
-    /// Whether the image is only a non-default platform variant of its names.
+    /// Whether the image is a non-default platform variant. Unless a platform is specified, each name of such
+    /// an image resolves to a different image.
     pub is_other: bool,
 }
 
@@ -131,7 +132,7 @@ pub enum Removed {
 pub struct Pruned {
     /// The removed references, images and layers.
     pub removed: Vec<Removed>,
-    /// Bytes that were freed, in unpacked layers and interrupted downloads.
+    /// Bytes freed by deleting unpacked layers and interrupted downloads.
     pub reclaimed: u64,
 }
 
@@ -291,8 +292,9 @@ impl Store {
         })
     }
 
-    /// Assigns the tags and digest references that an image has in another engine, and blocks until they are
-    /// durable. The digests are not verified, because their manifests are not available locally.
+    /// Assigns `names` to an image and blocks until the change is on disk. `names` are the tags and digest
+    /// references that the image has in another engine. Digest references are not verified, because the
+    /// manifests they identify are not available locally.
     ///
     /// # Errors
     ///
@@ -311,8 +313,8 @@ impl Store {
         self.flush()
     }
 
-    /// Removes a reference, and deletes the image if that was its last one (`docker rmi`). Follows Docker's
-    /// rules for images that containers use. Performs blocking I/O.
+    /// Removes a reference, and deletes the image if that was its last reference (`docker rmi`). Follows
+    /// Docker's rules for images that containers use. Performs blocking I/O.
     ///
     /// # Errors
     ///
@@ -410,7 +412,8 @@ fn size_of(state: &State, record: &ImageRecord) -> u64 {
     record.chain().iter().filter_map(|chain| state.layers.get(chain)).map(|layer| layer.size).sum()
 }
 
-/// Iterates over an image's references, including those for which it is a non-default platform variant.
+/// Iterates over all references to an image. A multi-platform reference is included even if the image is not
+/// the reference's default variant.
 fn whole_names<'a>(state: &'a State, id: &'a ImageId) -> impl Iterator<Item = &'a Reference> {
     let tags = state.tags.iter().filter(move |(_, image)| *image == id).map(|(name, _)| name);
     let pins = state.pins.iter().filter(move |(_, pin)| pin.image == *id).map(|(name, _)| name);
@@ -474,7 +477,8 @@ impl Removal {
         self.deletes = true;
     }
 
-    /// Deletes platform variants that lost their last name. Variants used by a container are kept untagged.
+    /// Deletes the platform variants whose last name has been removed. If a container uses a variant, the
+    /// variant is kept as an untagged image.
     fn delete_others(&mut self, state: &State) {
         let gone = std::mem::take(&mut self.untagged);
         let others = gone.iter().filter_map(|name| state.others.get(name)).flatten().copied();
@@ -502,8 +506,9 @@ impl Removal {
     }
 }
 
-/// Adds the containers missing from `users`: a new container has a root file system before the caller knows
-/// about it.
+/// Returns the containers in `users` plus all other containers whose root file system uses `image`. `users`
+/// may be incomplete, because a new container gets its root file system before the caller learns about the
+/// container.
 fn with_newcomers(state: &State, image: ImageId, users: &[ContainerUse]) -> Vec<ContainerUse> {
     let roots = state.containers.iter().filter(|(_, root)| root.uses(&image));
     let newcomers = roots
@@ -513,8 +518,8 @@ fn with_newcomers(state: &State, image: ImageId, users: &[ContainerUse]) -> Vec<
     users.iter().cloned().chain(newcomers).collect()
 }
 
-/// Plans a removal by Docker's rules: remove the given name, and delete the image with its last name unless
-/// it is in use.
+/// Plans a removal by Docker's rules: remove the given name, and delete the image if that was its last name
+/// and the image is not in use.
 fn plan_removal(
     state: &State,
     name: &str,
@@ -582,7 +587,7 @@ fn plan_removal(
     Ok(plan)
 }
 
-/// Returns whether `names` spans at most one repository and one tag.
+/// Returns whether all `names` belong to the same repository and include at most one tag.
 fn is_single(names: &BTreeSet<Reference>) -> bool {
     let repositories: BTreeSet<String> = names.iter().map(Reference::name).collect();
     repositories.len() <= 1 && names.iter().filter(|name| name.digest().is_none()).count() <= 1

@@ -1,8 +1,9 @@
-//! Inherits the owner, mode, times and xattrs of implied directories from lower layers.
+//! Copies the owner, mode, times and xattrs of a layer's implied directories from the lower layers.
 //!
-//! A directory is implied if a layer has files in it but no entry for it. Layers are unpacked in any order,
-//! so these directories are listed in `layers/<chain id>/implied` until all lower layers exist. An image is
-//! recorded only after this step, which is repeated after a crash.
+//! A directory is implied if the layer's tar contains files inside the directory but no entry for the
+//! directory itself. Layers are unpacked in any order, so the lower layers may not exist yet. Until they do,
+//! the implied directories are listed in `layers/<chain id>/implied`. An image is added to the catalog only
+//! after the attributes have been copied. If a crash interrupts the copying, the copying is repeated.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -57,7 +58,9 @@ fn copy_attributes(from: &Root, to: &Root, path: &Path) -> std::result::Result<(
 }
 
 impl Store {
-    /// Resolves the implied directories of every layer in `chain`, base layer first. All layers must exist.
+    /// Sets the attributes of directories that had no entry in their layer's tar. The attributes are copied
+    /// from the lower layers. Processes each layer in `chain`, starting with the base layer. All layers must
+    /// already exist.
     pub(crate) fn complete_layers(&self, chain: &[Digest]) -> Result<()> {
         for (index, id) in chain.iter().enumerate() {
             let dir = self.layer_dir(id);

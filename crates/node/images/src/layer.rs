@@ -1,9 +1,9 @@
 //! Single-pass layer unpacking. One thread reads, hashes, stores and decompresses the blob, while another
 //! hashes and extracts the tar.
 //!
-//! Decompression is the bottleneck; for uncompressed input, the first thread hashes the tar instead. The
-//! threads share a bounded channel with recycled buffers, so a layer of any size needs only a few megabytes
-//! of memory.
+//! The work is split this way because decompression is the bottleneck. If the input is uncompressed, the
+//! first thread also takes over hashing the tar. The threads share a bounded channel with recycled buffers,
+//! so a layer of any size needs only a few megabytes of memory.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -36,7 +36,7 @@ pub enum LayerError {
     #[error("failed to store layer")]
     Content(#[source] ContentError),
     /// The uncompressed tar does not match the diff ID in the image config.
-    #[error("layer does not match its configuration: expected diff id {expected}, got {actual}")]
+    #[error("layer does not match the image configuration: expected diff id {expected}, got {actual}")]
     WrongDiffId {
         /// The diff ID in the image config.
         expected: Digest,
@@ -121,7 +121,8 @@ pub(crate) fn take_plain(
     run(source, None, target, limits, Some(tar_split_for(target)?)).map(|(layer, _)| layer)
 }
 
-/// Unpacks like [`take_plain`] while `write` produces the tar. The outer error comes from `write`.
+/// Calls `write` to produce an uncompressed tar and concurrently unpacks that tar like [`take_plain`]. The
+/// outer `Result` reports errors from `write`. The inner `Result` reports unpacking errors.
 pub(crate) fn take_written<E>(
     target: &Path,
     limits: &Limits,
@@ -208,8 +209,8 @@ fn run<S: Read + Send>(
     }
 }
 
-/// Extracts, on a separate thread, the tar that `feed` writes. `compression` is the format that `feed`
-/// decodes.
+/// Runs `feed` to produce a tar stream, and extracts the stream concurrently on another thread. `compression`
+/// is the format of the input that `feed` decompresses.
 fn unpack_beside<T>(
     root: Root,
     limits: &Limits,
@@ -279,7 +280,8 @@ fn expand<S: Read>(
     }
 }
 
-/// A reader that copies its data into an ingest, skipping the prefix that is already stored.
+/// A reader that copies the data it reads to the blob store. If the beginning of the blob is already stored,
+/// those bytes are not written again.
 struct Tee<S> {
     source: S,
     ingest: Option<Ingest>,

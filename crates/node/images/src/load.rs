@@ -31,10 +31,10 @@ use crate::tarball::{Kind, TarReader};
 mod legacy;
 
 const OPERATION: &str = "load images from the archive";
-/// Maximum number of files per archive. The legacy format has three per layer.
+/// Maximum number of files in an image archive. Docker's legacy format uses three files per layer.
 const MAX_FILES: usize = 200_000;
 
-/// The annotations that indexes use to name images.
+/// Annotation in which containerd stores the full image name of an index entry.
 const CONTAINERD_NAME: &str = "io.containerd.image.name";
 const OCI_NAME: &str = "org.opencontainers.image.ref.name";
 
@@ -43,7 +43,7 @@ const OCI_NAME: &str = "org.opencontainers.image.ref.name";
 pub struct LoadedImage {
     /// ID of the loaded image.
     pub image: ImageId,
-    /// The assigned tags in their familiar form.
+    /// The tags assigned to the image, in Docker's short form (such as `alpine:latest`).
     pub names: Vec<String>,
 }
 
@@ -81,7 +81,10 @@ impl Store {
                 self.load_list(&files, &list, &manifests, platform)
             }
             None if manifests.is_empty() => self.load_old(&files)?.ok_or_else(|| {
-                Error::archive(OPERATION, "it contains no manifest.json or index.json that lists images")
+                Error::archive(
+                    OPERATION,
+                    "the archive contains no manifest.json or index.json that lists images",
+                )
             }),
             None => self.load_layout(&manifests, platform),
         }?;
@@ -136,7 +139,10 @@ impl Store {
             complete.extend(self.complete(entry)?);
         }
         if complete.is_empty() {
-            return Err(Error::archive(OPERATION, "no image has all its layers in the archive"));
+            return Err(Error::archive(
+                OPERATION,
+                "the archive contains no complete image because layers are missing",
+            ));
         }
         let others = complete.iter().map(|image| image.platform.to_string()).collect();
         if let Some(wanted) = platform {
@@ -267,8 +273,8 @@ impl Store {
         }
     }
 
-    /// Returns the image if all its blobs are present. Returns `None` for attestations and for platforms
-    /// whose layers were omitted.
+    /// Returns the image that `entry` describes, provided that all of the image's blobs are present. Returns
+    /// `None` if the entry is an attestation or if the archive omits the layers for the entry's platform.
     fn complete<'a>(&self, entry: &'a IndexEntry) -> Result<Option<CompleteImage<'a>>> {
         let manifest = &entry.manifest;
         if manifest.check_is_image().is_err() {
@@ -371,8 +377,9 @@ impl Store {
         })
     }
 
-    /// Unpacks a layer. An uncompressed tar is stored compressed, unless `keep` indicates that a manifest
-    /// references the blob.
+    /// Unpacks a layer from an archive. By default, an uncompressed layer is compressed for storage. If
+    /// `keep` is set, the original blob is stored unchanged. The caller sets `keep` when a manifest
+    /// references the original blob.
     fn load_layer(
         &self,
         blob: &Descriptor,
@@ -513,7 +520,7 @@ impl Files {
     }
 }
 
-/// Normalizes an archive path for use as a map key. It is never used as a host path.
+/// Normalizes an archive path for use as a map key. The result is never used to access files on the host.
 fn clean(path: &[u8]) -> String {
     let text = String::from_utf8_lossy(path);
     let mut parts: Vec<&str> = Vec::new();

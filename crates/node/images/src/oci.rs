@@ -1,8 +1,8 @@
 //! OCI and Docker schema 2 document types: descriptor, manifest, index and image config.
 //!
-//! A document is identified by its exact bytes, so these types are serialized only for new images.
-//! Third-party tools are usually tested only against Go implementations, so [`read`] is as lenient as Go's
-//! JSON decoder.
+//! Serializing an existing document again could change its digest, so these types are serialized only for new
+//! images. [`read`] is as lenient as Go's JSON decoder, because the third-party tools that write these
+//! documents are usually tested only against Go implementations.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ pub const DOCKER_LAYER_GZIP: &str = "application/vnd.docker.image.rootfs.diff.ta
 
 /// Maximum size of a manifest or index. The distribution specification requires registries to accept 4 MiB.
 pub const MAX_MANIFEST: u64 = 4 * 1024 * 1024;
-/// The largest accepted image configuration.
+/// Maximum size of an image config in bytes.
 pub const MAX_CONFIG: u64 = 8 * 1024 * 1024;
 /// Maximum number of layers per image, which is overlayfs's limit.
 pub const MAX_LAYERS: usize = 500;
@@ -128,7 +128,7 @@ impl From<&Platform> for IndexPlatform {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Manifest {
-    /// Always 2, or 0 if the field was omitted.
+    /// Manifest schema version, or 0 if the document omits the field. The specification requires version 2.
     #[serde(default)]
     pub schema_version: u32,
     /// Media type of this document.
@@ -153,8 +153,8 @@ pub struct Manifest {
 /// The reason a manifest does not describe a runnable image.
 #[derive(Debug, thiserror::Error)]
 pub enum NotAnImage {
-    /// The config has the given non-image media type.
-    #[error("it describes an artifact, not an image: its configuration is {0:?}")]
+    /// The config is not an image config. Contains its media type.
+    #[error("the manifest describes an artifact, not an image (its config media type is {0:?})")]
     Artifact(String),
     /// A layer is encrypted.
     #[error("layers.{number}: {media_type:?} is encrypted")]
@@ -206,7 +206,7 @@ impl Manifest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Index {
-    /// Always 2, or 0 if the field was omitted.
+    /// Index schema version, or 0 if the document omits the field. The specification requires version 2.
     #[serde(default)]
     pub schema_version: u32,
     /// Media type of this document.
@@ -276,8 +276,8 @@ pub struct ImageConfig {
     pub reads: StageReads,
 }
 
-/// Content digests of files that build steps read from other stages, keyed by a hash of the file selection
-/// and the stage definitions.
+/// Records the files that build steps read from other stages. Each key is a hash of the file selection and
+/// the stage definitions. Each value is the content digest of the selected files.
 pub type StageReads = BTreeMap<Digest, Digest>;
 
 /// A build cache entry for one of an image's layers.
@@ -342,7 +342,8 @@ pub struct History {
     pub empty_layer: Option<bool>,
 }
 
-/// An image's container defaults: the subset of Docker's container config that images store.
+/// The default settings for containers created from an image. The fields are a subset of Docker's container
+/// config.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RunConfig {
@@ -390,11 +391,12 @@ pub struct RunConfig {
     pub args_escaped: Option<bool>,
 }
 
-/// Docker's health check; durations in nanoseconds.
+/// A health check definition (Docker extension). Durations are in nanoseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Healthcheck {
-    /// `["NONE"]`, `["CMD", …]` or `["CMD-SHELL", line]`.
+    /// The command to run: `["CMD", …]` to execute it directly, `["CMD-SHELL", line]` to use a shell, or
+    /// `["NONE"]` to disable the check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub test: Option<Vec<String>>,
     /// Time between checks in nanoseconds.

@@ -152,7 +152,7 @@ pub struct Branch<'a> {
     pub root: &'a Root,
     /// Destination directory in the archive; empty for the top level.
     pub dir: PathBuf,
-    /// Modification time for all entries in Unix seconds; `None` keeps their own.
+    /// Modification time to set on all entries, in Unix seconds. `None` preserves the original times.
     pub time: Option<i64>,
 }
 
@@ -174,9 +174,10 @@ pub fn pack_branches(branches: &[Branch<'_>], out: &mut dyn Write) -> Result<()>
     out.write_all(&END_OF_ARCHIVE).map_err(PackError::Write)
 }
 
-/// Two empty blocks end an archive.
+/// End-of-archive marker: two 512-byte blocks of zeros.
 const END_OF_ARCHIVE: [u8; 1024] = [0; 1024];
-/// Number of files per batch. Only batches up to [`MAX_BATCH_BYTES`] are packed in parallel.
+/// Maximum number of files per batch. A batch is packed in parallel with other batches only if its size is at
+/// most [`MAX_BATCH_BYTES`].
 const MAX_BATCH_FILES: usize = 256;
 const MAX_BATCH_BYTES: i64 = 4 << 20;
 
@@ -186,8 +187,11 @@ pub(crate) fn pack_layer(root: &Root, out: &mut dyn Write) -> Result<u64> {
     pack_found(root, &walk(root)?, out)
 }
 
-/// Packs a new layer after normalizing its directory, which all layers with the same tar will share. Removes
-/// sockets, and gives regular files named like whiteouts a nonzero modification time to distinguish them.
+/// Normalizes a new layer's directory, then packs the directory into a tar.
+///
+/// Layers with identical tars share one directory, so the directory must match its tar exactly. Normalization
+/// therefore removes sockets. It also sets a nonzero modification time on regular files named `.wh.*`, so
+/// that these files are not mistaken for whiteouts.
 pub(crate) fn pack_new_layer(root: &Root, out: &mut dyn Write) -> Result<u64> {
     let mut all = walk(root)?;
     let set_time = |path: &Path, seconds| {

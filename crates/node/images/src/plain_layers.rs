@@ -2,9 +2,11 @@
 //!
 //! Compression would dominate the time of `docker commit`, `docker import` and build steps, and most images
 //! never leave their node. The manifest therefore describes the uncompressed tar, whose digest is the diff
-//! ID. The tar is generated on save and compressed on push; an imported tar is reproduced with
-//! [`crate::tar_split`]. Packing is deterministic, so a digest mismatch means that the directory was modified
-//! and is an error.
+//! ID. The tar is generated when the image is saved, and is compressed only when the image is pushed. For an
+//! imported layer, [`crate::tar_split`] reproduces the original tar.
+//!
+//! Packing is deterministic. If the generated tar has the wrong digest, the directory must have been
+//! modified, and the operation fails.
 
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -30,7 +32,7 @@ use crate::store::Store;
 /// count.
 const CHUNK_SIZE: usize = 1 << 20;
 
-/// The digest and sizes of a plain layer.
+/// The digest and sizes of a layer that is stored only as a directory, without a blob.
 pub(crate) struct PlainLayerInfo {
     /// Digest of the tar generated from the directory.
     pub diff_id: Digest,
@@ -46,7 +48,7 @@ pub(crate) fn describe(diff: &Path) -> Result<PlainLayerInfo> {
     Ok(PlainLayerInfo { diff_id, size, bytes })
 }
 
-/// Runs `pack` and returns the digest and size of its output, along with its result.
+/// Calls `pack` to write a tar. Returns the tar's digest and size together with the result of `pack`.
 pub(crate) fn write<T>(
     diff: &Path,
     out: &mut dyn Write,
@@ -68,7 +70,7 @@ impl Store {
         layer.blob.digest == layer.diff_id && !self.content.has(&layer.diff_id)
     }
 
-    /// Writes the tar of a plain layer.
+    /// Generates the tar of a layer that is stored only as a directory, and writes it to `out`.
     pub(crate) fn write_plain(&self, chain: &Digest, layer: &LayerRef, out: &mut dyn Write) -> Result<()> {
         let diff = self.layer_diff(chain);
         let (found, ..) = write(&diff, out, |root, out| match write_tar(&diff, root, out)? {
@@ -78,7 +80,8 @@ impl Store {
         if found == layer.diff_id { Ok(()) } else { Err(Error::LayerChanged(layer.diff_id, diff)) }
     }
 
-    /// Compresses an image's plain layers and records the updated manifest. Performs blocking I/O.
+    /// Creates a compressed blob for each of the image's layers that exists only as a directory. Then stores
+    /// an updated manifest that references the new blobs. Performs blocking I/O.
     pub(crate) fn pack_layers(&self, id: ImageId) -> Result<ImageRecord> {
         let record = self.catalog.read().images.get(&id.digest()).cloned();
         let mut record = record.ok_or_else(|| Error::NoSuchImage(id.to_string()))?;
@@ -104,12 +107,14 @@ impl Store {
         Ok(record)
     }
 
-    /// Returns the compressed blob of a plain layer, creating it if necessary. Performs blocking I/O.
+    /// Returns a compressed blob for a layer that is stored as a directory, creating the blob if necessary.
+    /// Performs blocking I/O.
     pub(crate) fn packed_blob(&self, chain: &Digest, layer: &LayerRef) -> Result<Descriptor> {
         self.known_blob(layer).map_or_else(|| self.compress(chain, layer), Ok)
     }
 
-    /// Finds an existing blob with the same diff ID in another image or build step.
+    /// Searches all images and build steps for a layer with the same diff ID as `layer`. If the matching
+    /// layer has a stored blob, returns that blob's descriptor.
     fn known_blob(&self, layer: &LayerRef) -> Option<Descriptor> {
         let state = self.catalog.read();
         let of_steps = state.steps.values().flat_map(|step| &step.layers);

@@ -1,8 +1,9 @@
 //! Multi-platform images.
 //!
-//! A name resolves to one default image, preferably for the host's platform. The catalog also records the
-//! other platform variants from the same index. Variants are attached to the name rather than the image,
-//! because an unchanged image can appear in a later index with different variants.
+//! A name resolves to one default image, preferably the image for the host's platform. The catalog also
+//! records the other platform variants from the same index. The same image can appear in several indexes,
+//! each with different variants. The catalog therefore stores the list of variants per name rather than per
+//! image.
 
 use std::sync::Arc;
 

@@ -38,8 +38,8 @@ pub use plugin::{PluginPackage, RemotePlugin};
 pub use verify::VerifiedImage;
 pub(crate) use verify::admit;
 
-/// Number of layers pulled concurrently. A second one keeps another core busy, while a third only slows both
-/// down.
+/// Number of layers pulled concurrently. Two downloads make use of a second CPU core, but a third brings no
+/// further speedup.
 const LAYER_CONCURRENCY: usize = 2;
 
 /// Options for [`Store::pull`].
@@ -123,7 +123,8 @@ impl Store {
         Ok(pulled)
     }
 
-    /// Lists the tags from the first mirror that has any, falling back to the registry.
+    /// Lists a repository's tags. Uses the first mirror that returns at least one tag, falling back to the
+    /// registry itself.
     async fn tags_from_any(&self, repository: &Reference, options: &PullOptions) -> Result<Vec<String>> {
         let some = |tags: Vec<String>| match tags.is_empty() {
             true => Err(Error::NoTags(repository.familiar())),
@@ -142,7 +143,8 @@ impl Store {
         some(client.tags().await?)
     }
 
-    /// Pulls from the first mirror that provides the whole image, or from the registry itself.
+    /// Tries to pull the whole image from each mirror in turn. If no mirror succeeds, pulls from the upstream
+    /// registry.
     async fn pull_from_any(
         self: &Arc<Self>,
         reference: &Reference,
@@ -209,8 +211,8 @@ impl Store {
         .await
     }
 
-    /// Resolves a reference in its registry without pulling it, for `docker manifest` and for pinning
-    /// services by digest.
+    /// Looks up an image in its registry without pulling the image. Used by `docker manifest` and to pin a
+    /// service's image to a digest.
     ///
     /// # Errors
     ///
@@ -381,7 +383,8 @@ impl Store {
     }
 }
 
-/// Selects the manifest for `platform`: `top` itself, or its best match if `top` is an index.
+/// Selects the manifest for `platform`. If `top` is an index, returns the listed manifest that best matches
+/// the platform. If `top` is already a manifest, returns `top`.
 async fn choose<F: Future<Output = Result<FetchedManifest>>>(
     read: impl Fn(Digest) -> F,
     reference: &Reference,
@@ -451,7 +454,9 @@ pub(crate) async fn blocking<T: Send + 'static>(
     gantry_task::spawn_blocking(work).await.map_err(|_| Error::Interrupted(what))?
 }
 
-/// Returns whether to try the next source after a mirror error. A platform mismatch would only recur.
+/// Returns whether to try the next source after a mirror fails with `error`. The next source is another
+/// mirror or the upstream registry. A platform mismatch returns `false`, because every source would report
+/// the same mismatch.
 fn next_may_do_better(error: &Error) -> bool {
     !matches!(error, Error::NoMatchingPlatform { .. } | Error::OtherPlatform { .. })
 }
@@ -491,7 +496,8 @@ struct ManifestProbe {
     layers: Option<json::Value>,
 }
 
-/// Determines a document's media type from its `mediaType`, else the `Content-Type`, else its fields.
+/// Determines a document's media type. Uses its `mediaType` field first, then the `Content-Type` header, and
+/// finally infers the type from the fields that are present.
 fn media_type_of(document: &FetchedManifest, reference: &Reference) -> Result<String> {
     let head: ManifestProbe = parse(&document.content, "manifest", reference)?;
     let wrong = |what: &str| Error::Document {
@@ -500,7 +506,9 @@ fn media_type_of(document: &FetchedManifest, reference: &Reference) -> Result<St
         what: what.to_owned(),
     };
     if head.schema_version == 1 {
-        return Err(wrong("it has schema version 1, which is no longer supported; push the image again"));
+        return Err(wrong(
+            "the manifest has schema version 1, which is no longer supported; push the image again",
+        ));
     }
     if !matches!(head.schema_version, 0 | 2) {
         return Err(wrong(&format!("schemaVersion: {} is not supported", head.schema_version)));
@@ -508,7 +516,7 @@ fn media_type_of(document: &FetchedManifest, reference: &Reference) -> Result<St
     let (index, manifest) = (head.manifests.is_some(), head.config.is_some() || head.layers.is_some());
     if index && manifest {
         // Different clients could interpret an ambiguous document differently (CVE-2021-41190).
-        return Err(wrong("it is both an index and a manifest"));
+        return Err(wrong("the document is ambiguous because it is both an index and a manifest"));
     }
     let known = |text: &str| [OCI_INDEX, DOCKER_INDEX, OCI_MANIFEST, DOCKER_MANIFEST].contains(&text);
     let fits = |text: &str| known(text) && (!index && !manifest || is_index(text) == index);
@@ -518,12 +526,13 @@ fn media_type_of(document: &FetchedManifest, reference: &Reference) -> Result<St
         (_, sent) if fits(sent) => Ok(sent.to_owned()),
         _ if index => Ok(OCI_INDEX.to_owned()),
         _ if manifest => Ok(OCI_MANIFEST.to_owned()),
-        ("", _) => Err(wrong("it is neither an index nor a manifest")),
+        ("", _) => Err(wrong("the document is neither an index nor a manifest")),
         (own, _) => Err(wrong(&format!("mediaType: {own:?} is neither an index nor a manifest type"))),
     }
 }
 
-/// Returns the index entry that best matches `platform`. Attestations use `unknown/unknown` and do not match.
+/// Returns the index entry that best matches `platform`. Attestation entries do not match, because their
+/// platform is `unknown/unknown`.
 fn best_fit<'a>(index: &'a Index, platform: &Platform) -> Option<&'a Descriptor> {
     let ranked = index.manifests.iter().enumerate().filter_map(|(position, entry)| {
         let rank = match &entry.platform {
@@ -563,7 +572,9 @@ fn check_layers(reference: &Reference, manifest: &Manifest, config: &ImageConfig
         )));
     }
     if layers > MAX_LAYERS {
-        return Err(wrong(format!("it has {layers} layers, more than the {MAX_LAYERS} that can be mounted")));
+        return Err(wrong(format!(
+            "the image has {layers} layers, but at most {MAX_LAYERS} layers can be mounted"
+        )));
     }
     Ok(())
 }

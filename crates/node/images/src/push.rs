@@ -38,8 +38,8 @@ pub struct PushOutcome {
 }
 
 impl Store {
-    /// Pushes all platform variants of `reference` as an index, or only the one for `platform`. A reference
-    /// without a tag means `latest`.
+    /// Pushes the image `reference`. If `platform` is set, pushes only the variant for that platform. If
+    /// `platform` is `None`, pushes all variants as an index. The tag defaults to `latest`.
     ///
     /// # Errors
     ///

@@ -73,7 +73,8 @@ fn entries(list: &[u8], subject: &Digest) -> Result<Vec<Descriptor>> {
     Ok(index.manifests)
 }
 
-/// Adds a referrer to the fallback tag's index, for registries without the referrers API.
+/// Adds a referrer to the index tagged `sha256-DIGEST`, which serves as the referrers list on registries
+/// without the referrers API.
 async fn list(client: &Client, subject: &Digest, entry: Descriptor) -> Result<()> {
     let mut manifests = tagged(client, subject).await?;
     manifests.retain(|known| known.digest != entry.digest);

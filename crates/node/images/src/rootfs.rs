@@ -70,8 +70,8 @@ impl Store {
         kept.map(|()| rootfs)
     }
 
-    /// Calls [`Store::whole_chain`] and flushes the layers, so that a durable record can safely reference
-    /// them.
+    /// Returns an image's chain IDs like [`Store::whole_chain`], and also flushes the layers to disk. The
+    /// caller can then reference the layers from a record that survives a host crash.
     fn durable_chain(&self, image: &ImageId) -> Result<Vec<Digest>> {
         let chain = self.whole_chain(image)?;
         if self.catalog.is_unsynced(image, &chain) {
@@ -98,8 +98,8 @@ impl Store {
         Ok(chain)
     }
 
-    /// Protects the layers of an image that a container mounts, until the container's root file system is
-    /// removed. Performs blocking I/O.
+    /// Protects the layers of `image` from deletion because `container` mounts that image. The protection
+    /// ends when the container's root file system is removed. Performs blocking I/O.
     ///
     /// # Errors
     ///
@@ -122,8 +122,8 @@ impl Store {
 
     /// Returns the layer directories of an image held by [`Store::hold_image`], topmost first.
     ///
-    /// An empty directory is prepended, which provides the second lower directory that overlayfs requires and
-    /// gives `/` the same attributes as in a container.
+    /// The list starts with an empty directory. This satisfies overlayfs, which requires at least two lower
+    /// directories, and gives `/` the same attributes as in a container.
     ///
     /// # Errors
     ///
@@ -155,8 +155,8 @@ impl Store {
         Rootfs { lower: self.lowers(chain), upper: dir.join("upper"), work: dir.join("work") }
     }
 
-    /// Returns a chain's layer directories, topmost first. An empty chain yields an empty directory, because
-    /// overlayfs needs a lower layer.
+    /// Returns the directories of the layers in `chain`, topmost first. If `chain` is empty, returns one
+    /// empty directory, because overlayfs requires a lower layer.
     pub(crate) fn lowers(&self, chain: &[Digest]) -> Vec<PathBuf> {
         if chain.is_empty() {
             return vec![self.dir().join("empty")];
@@ -202,8 +202,8 @@ impl Store {
         found.ok_or_else(|| Error::NoRootfs(container.to_owned()))
     }
 
-    /// Moves a container's root file system, if any, to the trash for background deletion. It must be
-    /// unmounted.
+    /// Moves a container's root file system, if any, to the trash for background deletion. The file system
+    /// must already be unmounted.
     ///
     /// # Errors
     ///

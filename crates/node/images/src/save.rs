@@ -33,7 +33,9 @@ type Group = Vec<SelectedImage>;
 impl Store {
     /// Writes images to an archive. Performs blocking I/O.
     ///
-    /// A tag saves that tag, a repository name saves all its tags, and an ID saves the image untagged.
+    /// Each entry in `names` is a tag, a repository name or an image ID. For a tag, the image is saved with
+    /// that tag. For a repository name, all tags in the repository are saved. For an ID, the image is saved
+    /// without tags.
     ///
     /// # Errors
     ///
@@ -63,8 +65,8 @@ impl Store {
         Ok(self.stream(chosen, BTreeSet::new(), lease))
     }
 
-    /// Streams an archive that contains `images` as the platform variants of one image called `names`. Layers
-    /// whose chain IDs are in `known` are omitted.
+    /// Streams an archive that contains one multi-platform image. `images` lists the platform variants, and
+    /// `names` lists the tags. If a layer's chain ID is in `known`, the layer is left out of the archive.
     ///
     /// # Errors
     ///

@@ -55,39 +55,39 @@ struct Signature {
     chain: Vec<CertificateDer<'static>>,
 }
 
-/// The signing tool's conventions. The tools differ in RSA padding and ECDSA encoding.
+/// The tool whose signing conventions apply. cosign and Notation differ in RSA padding and ECDSA encoding.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Family {
     Cosign,
     Notation,
 }
 
-/// The reason a signature is unusable for any signer.
+/// A defect that makes a signature unusable, regardless of the signer.
 #[derive(Debug, thiserror::Error)]
 enum Rejection {
     #[error("failed to list the signatures")]
     List(#[source] crate::error::Error),
     #[error("failed to fetch a signature")]
     Fetch(#[source] ClientError),
-    #[error("only {0} signatures were read")]
+    #[error("the image has too many signatures, so only the first {0} were read")]
     TooMany(usize),
     #[error("{document} is not valid")]
     Json { document: &'static str, source: serde_json::Error },
-    #[error("a signature is for a different image ({0})")]
+    #[error("found a signature for a different image ({0})")]
     OtherImage(String),
     #[error("a cosign signature has a missing or malformed field")]
     MissingPart,
-    #[error("a payload is not an image signature")]
+    #[error("a signed payload is not an image signature")]
     PayloadType,
     #[error("a signature has an invalid certificate")]
     Certificate(#[source] pem::Error),
-    #[error("a bundle is an attestation, not a signature")]
+    #[error("a Sigstore bundle is an attestation, not a signature")]
     Attestation,
     #[error("a JWS envelope is not valid")]
     Jws(#[source] base64::DecodeError),
     #[error("a COSE envelope is not valid")]
     Cose,
-    #[error("a signature has the unknown type {content_type} or scheme {scheme}")]
+    #[error("a signature uses an unknown type or signing scheme (type {content_type}, scheme {scheme})")]
     UnknownType { content_type: String, scheme: String },
     #[error("a signature has the unsupported critical header {0}")]
     CriticalHeader(String),
@@ -99,7 +99,8 @@ enum Rejection {
 type ParsedSignature = Result<Signature, Rejection>;
 
 impl Rule {
-    /// Returns the signatures that satisfy the rule. A signature on any of `digests` covers the whole image.
+    /// Returns the signatures that satisfy the rule. `digests` lists the digests that identify the image. A
+    /// signer needs to have signed only one of these digests.
     pub(crate) async fn check(
         &self,
         client: &Client,
@@ -133,8 +134,8 @@ impl Rule {
                         .push((key, AcceptedSignature { signer: name.clone(), format, digest: *digest }));
                     // Reported only if this signer ends up without a signature.
                     format!(
-                        "a signature ({format}) matches {name}, but its key is already counted for another \
-                         signer"
+                        "a signature ({format}) matches {name}, but the signing key is already counted for \
+                         another signer. Each signer needs a distinct key"
                     )
                 }
                 Err(reason) => {
@@ -179,7 +180,8 @@ fn parse<'a, T: serde::Deserialize<'a>>(document: &'static str, text: &'a [u8]) 
     serde_json::from_slice(text).map_err(|source| Rejection::Json { document, source })
 }
 
-/// Checks that a signature covers `digest`, because anyone can attach another image's signature.
+/// Checks that the signed digest equals `digest`. Without this check, a valid signature copied from another
+/// image would be accepted.
 fn is_about(signed: &str, digest: &Digest) -> Result<(), Rejection> {
     if signed == digest.to_string() { Ok(()) } else { Err(Rejection::OtherImage(signed.to_owned())) }
 }

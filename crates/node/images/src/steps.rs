@@ -1,10 +1,10 @@
-//! The local build cache: layers produced by build steps.
+//! The local build cache, which holds the layers produced by build steps.
 //!
-//! A step writes to a draft, an overlayfs upper directory that becomes a layer without copying when the step
-//! succeeds. Drafts left by a crash are removed when the store is next opened.
+//! Each step writes to an overlayfs upper directory, called a draft. When the step succeeds, the draft
+//! becomes a layer without being copied. Drafts left by a crash are removed when the store is next opened.
 //!
-//! Syncing after each step would take longer than most steps, so records are flushed every second and at the
-//! end of a build. A process crash loses nothing; a host crash loses the most recent steps and images.
+//! Syncing to disk takes longer than most steps do. Records are therefore flushed only once per second and at
+//! the end of a build. A process crash loses nothing. A host crash loses the most recent steps and images.
 
 use std::fs;
 use std::path::PathBuf;
@@ -22,8 +22,8 @@ use crate::plain_layers;
 use crate::store::lease::{Lease, LeaseScope};
 use crate::store::{Store, set_plain_mode};
 
-/// A guard that suspends garbage collection while a build uses unrecorded layers. Dropping it starts a
-/// background flush.
+/// A guard that suspends garbage collection while a build uses layers that are not in the catalog yet.
+/// Dropping the guard starts a background flush.
 #[derive(Debug)]
 pub struct BuildLease {
     store: Arc<Store>,

@@ -12,8 +12,8 @@
 //! ```
 //!
 //! Files are written before their record, so only complete objects are visible. An object survives a process
-//! crash immediately, and a host crash after the next flush ([`Store::flush`]). Unrecorded files left by a
-//! crash are removed, except for resumable downloads.
+//! crash as soon as it is recorded, but survives a host crash only after the next flush ([`Store::flush`]).
+//! Unrecorded files left by a crash are removed, except for resumable downloads.
 
 pub(crate) mod lease;
 
@@ -40,7 +40,8 @@ use crate::unpack::Limits;
 
 /// How long an interrupted download is kept for resumption.
 const PARTIAL_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Name of the file that lists a layer's implied directories, separated by NUL bytes.
+/// Name of the file that lists a layer's implied directories (those without their own tar entry), separated
+/// by NUL bytes.
 pub(crate) const IMPLIED_DIRS_FILE: &str = "implied";
 
 /// A node's images, layers, build cache and container root file systems.
@@ -55,8 +56,8 @@ pub struct Store {
     pub(crate) reclaimer: OnceLock<Arc<dyn SpaceReclaimer>>,
     /// Per-blob locks, held for the duration of a download.
     downloads: Locks<tokio::sync::Mutex<()>>,
-    /// Per-layer locks, held while unpacking. Tokio's mutex would panic if locked synchronously on a runtime
-    /// thread.
+    /// Per-layer locks, held while unpacking. These are blocking mutexes, because Tokio's mutex would panic
+    /// if locked synchronously on a runtime thread.
     chains: Locks<Mutex<()>>,
     /// The file lock that keeps other processes out of the store.
     _lock: File,
@@ -64,8 +65,8 @@ pub struct Store {
 
 /// A hook that frees disk space before a pull.
 pub trait SpaceReclaimer: std::fmt::Debug + Send + Sync {
-    /// Frees space for a pull, which waits for completion before writing. Its size is included in
-    /// [`Store::pending_bytes`].
+    /// Frees disk space for a pull. The pull writes no data until the returned future completes. When this
+    /// method is called, [`Store::pending_bytes`] already includes the space that the pull needs.
     fn reclaim(&self) -> BoxFuture<'static, ()>;
 }
 
@@ -176,7 +177,8 @@ impl Store {
         Lease::new(self, LeaseScope::All)
     }
 
-    /// Blocks garbage collection, but protects only explicitly claimed content from eviction.
+    /// Acquires a lease that blocks garbage collection. Eviction can still run, but skips the content that
+    /// the lease holder passes to [`Lease::claim`].
     pub(crate) fn narrow_lease(self: &Arc<Self>) -> Lease {
         Lease::new(self, LeaseScope::Claimed)
     }
@@ -229,8 +231,8 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the reason an image is unusable, if any. A missing layer directory is recoverable if its blob
-    /// exists.
+    /// If an image is unusable, returns the reason. A missing layer directory does not make the image
+    /// unusable if the layer can be unpacked again from its blob.
     fn damage(
         &self,
         state: &State,
@@ -250,10 +252,11 @@ impl Store {
                 || whole(&layer.blob.digest, layer.blob.size)
         };
         let all = record.chain().into_iter().zip(&record.layers).all(usable);
-        (!all).then_some("both the blob and the directory of a layer are missing")
+        (!all).then_some("a layer is missing: neither its blob nor its unpacked directory exists")
     }
 
-    /// Discards directories without a record, which a crash during creation or removal leaves behind.
+    /// Discards directories that have no catalog record. Such directories are left by a crash during creation
+    /// or removal.
     fn discard_unknown(&self) -> Result<()> {
         let state = self.catalog.read();
         let layers = self.dir.join("layers");
@@ -273,7 +276,8 @@ impl Store {
 
     /// Removes unreferenced layers and blobs, and returns the number of blob bytes freed.
     ///
-    /// While any lease is held, returns 0 and defers garbage collection until the last one is released.
+    /// If any lease is held, removes nothing and returns 0. Garbage collection then runs when the last lease
+    /// is released.
     ///
     /// # Errors
     ///
@@ -346,16 +350,16 @@ impl Store {
         Ok(freed)
     }
 
-    /// Returns whether a local image already pairs this blob with this diff ID, in which case the pair has
-    /// been verified.
+    /// Returns whether a local image has a layer with the same blob digest and diff ID. If so, the blob is
+    /// already known to decompress to that diff ID.
     pub(crate) fn knows_pair(&self, layer: &LayerRef) -> bool {
         let same =
             |known: &LayerRef| known.blob.digest == layer.blob.digest && known.diff_id == layer.diff_id;
         self.catalog.read().images.values().any(|image| image.layers.iter().any(same))
     }
 
-    /// Creates and records a layer unless it exists. `make` populates its directory. The caller must hold the
-    /// chain lock. Performs blocking I/O.
+    /// Creates the layer `chain` and adds it to the catalog, unless the layer already exists. The callback
+    /// `make` fills the new layer's directory. The caller must hold the chain lock. Performs blocking I/O.
     pub(crate) fn make_layer(
         &self,
         chain: &Digest,
@@ -439,7 +443,7 @@ impl Store {
     }
 }
 
-/// Writes a new layer's list of implied directories.
+/// Saves the list of a new layer's implied directories (those without their own tar entry).
 fn write_implied_dirs(layer: &Path, implied: &BTreeSet<PathBuf>) -> Result<()> {
     if implied.is_empty() {
         return Ok(());
@@ -476,7 +480,8 @@ fn names(dir: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Sets mode 755 regardless of the umask, because containers see it as the mode of `/`.
+/// Sets a directory's mode to 755 regardless of the umask, because this mode becomes the mode of `/` in
+/// containers.
 pub(crate) fn set_plain_mode(path: &Path) -> Result<()> {
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).map_err(Error::io("change mode of", path))
 }

@@ -113,7 +113,8 @@ pub struct TarReader<R> {
     count: u64,
     old_kinds: bool,
     tar_split: Option<Recorder>,
-    /// Whether the current data is recorded in the tar-split metadata as a file reference.
+    /// Whether the current entry's data is being extracted to a file. If so, the tar-split metadata stores
+    /// the file's path instead of the data.
     is_in_file: bool,
 }
 
@@ -251,8 +252,8 @@ impl<R: BufRead> TarReader<R> {
         })
     }
 
-    /// Returns the next chunk of the current entry's data, which is empty at its end. Call
-    /// [`TarReader::consume`] with the number of bytes used.
+    /// Returns the next chunk of the current entry's data. Returns an empty slice at the end of the entry.
+    /// Afterward, call [`TarReader::consume`] with the number of bytes used.
     ///
     /// # Errors
     ///
@@ -288,7 +289,8 @@ impl<R: BufRead> TarReader<R> {
         self.source.consume(count);
     }
 
-    /// Consumes any trailing bytes, which are part of the digest, and returns the source.
+    /// Reads the source to its end and returns the source. Any bytes after the last entry must be read
+    /// because the archive's digest includes them.
     ///
     /// # Errors
     ///
@@ -377,7 +379,8 @@ impl<R: BufRead> TarReader<R> {
         Ok(record)
     }
 
-    /// Reads an old GNU sparse map: four segments in the header, then extension blocks of 21.
+    /// Reads a sparse map in the old GNU format, which stores four segments in the header and 21 in each
+    /// extension block.
     fn gnu_sparse(&mut self, header: &Header<'_>) -> Result<(Vec<Segment>, u64)> {
         let real = header.number(483, 12)?;
         let mut map = Vec::new();
@@ -433,8 +436,8 @@ impl Header<'_> {
         u64::try_from(self.signed(at, length)?).map_err(|_| self.wrong(HeaderError::NegativeNumber))
     }
 
-    /// Parses a numeric field: padded octal, or GNU base-256 (big-endian two's complement) if the top bit is
-    /// set.
+    /// Parses a numeric header field. If the top bit of the first byte is set, the field uses GNU base-256
+    /// encoding (big-endian two's complement). If the bit is clear, the field contains padded octal digits.
     fn signed(&self, at: usize, length: usize) -> Result<i64> {
         let field = &self.block[at..at + length];
         if field[0] & 0x80 != 0 {

@@ -78,7 +78,7 @@ impl Trash {
     }
 }
 
-/// Nice value of the deletion thread, which still gets about a tenth of a busy CPU.
+/// Nice value of the deletion thread. It leaves the thread about 10% of a fully loaded CPU.
 const NICE: i32 = 10;
 
 fn empty(orders: &Receiver<TrashRequest>) {
@@ -89,7 +89,7 @@ fn empty(orders: &Receiver<TrashRequest>) {
             TrashRequest::Notify(waiting) => drop(waiting.send(())),
             TrashRequest::Delete(path) => {
                 if let Err(error) = delete(&path) {
-                    tracing::warn!(%error, path = %path.display(), "failed to delete from the trash; will retry at the next startup");
+                    tracing::warn!(%error, path = %path.display(), "failed to delete an entry in the image store's trash directory; will retry at the next startup");
                 }
             }
         }

@@ -1,8 +1,8 @@
 //! Extracts an untrusted tarball, confined to a root directory.
 //!
-//! The kernel resolves parent directories within the root ([`gantry_linux::root`]), and the final component
-//! is always created, never followed. No sequence of links and files can therefore write outside the root.
-//! Callers unpack into a new directory and rename it when done.
+//! The kernel resolves each entry's parent directory within the root ([`gantry_linux::root`]). If the last
+//! path component is an existing symlink, the symlink is never followed. As a result, an archive cannot use
+//! links to write outside the root. Callers unpack into a new directory and rename that directory when done.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsStr;
@@ -49,7 +49,8 @@ impl Limits {
 }
 
 impl Default for Limits {
-    /// Returns limits above any known real image: 5 million entries, 512 GiB and a ratio of 250.
+    /// Returns the default limits, which are 5 million entries, 512 GiB and a compression ratio of 250. All
+    /// known real-world images are within these limits.
     fn default() -> Limits {
         Limits { entries: 5_000_000, bytes: 512 << 30, ratio: 250 }
     }
@@ -58,9 +59,9 @@ impl Default for Limits {
 /// How to treat entries with the whiteout prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whiteouts {
-    /// Convert them to or from overlayfs whiteouts (character device 0:0 and the opaque xattr).
+    /// Convert between `.wh.` entries and overlayfs whiteouts (character device 0:0 and the opaque xattr).
     Overlay,
-    /// Treat them as ordinary files.
+    /// Treat `.wh.` entries as ordinary files.
     Literal,
 }
 
@@ -97,8 +98,8 @@ pub struct Unpacked {
     pub bytes: u64,
     /// Parent directories that have no entry of their own. They inherit their attributes from lower layers.
     pub implied: BTreeSet<PathBuf>,
-    /// Whether other engines would reject the archive as a layer because of sparse files, duplicate paths, a
-    /// hard link before its target, or obsolete entry types.
+    /// Whether other engines would reject the archive as a layer. Set if the archive contains a sparse file,
+    /// a duplicate path, an obsolete entry type, or a hard link that precedes its target.
     pub peculiar: bool,
 }
 
@@ -221,7 +222,8 @@ pub fn unpack_with<R: BufRead>(
 
 /// Size of the directory file descriptor cache. Archives usually group entries by directory.
 const MAX_OPEN_DIRS: usize = 128;
-/// Maximum length of a chain of deferred hard links; a longer one is treated as a cycle.
+/// Maximum number of links to follow when a deferred hard link points to other deferred hard links. A longer
+/// chain is treated as a cycle.
 const MAX_LINK_CHAIN: usize = 16;
 
 struct Unpacker<'a> {
@@ -232,7 +234,8 @@ struct Unpacker<'a> {
     dirs: HashMap<PathBuf, Rc<OwnedFd>>,
     /// Directory timestamps, applied last because creating entries modifies them.
     times: BTreeMap<PathBuf, FileTime>,
-    /// Deferred hard links, mapped to targets that had not been extracted yet.
+    /// Hard links that precede their targets in the archive and must be created later. Maps each link path to
+    /// its target path.
     early_links: HashMap<PathBuf, PathBuf>,
     done: Unpacked,
 }
@@ -326,7 +329,8 @@ impl Unpacker<'_> {
         self.whiteouts == Whiteouts::Overlay && at.stat().is_ok_and(|stat| is_overlay_whiteout(&stat))
     }
 
-    /// Removes the existing object so that the later entry wins, unless both are directories.
+    /// Removes whatever exists at a new entry's path, so that the new entry replaces it. An existing
+    /// directory is kept if the new entry is also a directory.
     fn make_way(&mut self, at: Destination<'_>, new: Kind) -> Result<ExistingEntry> {
         let stat = at.stat().map_err(refused("stat", at.path))?;
         let directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
@@ -350,7 +354,8 @@ impl Unpacker<'_> {
         Ok(if whiteout { ExistingEntry::Whiteout } else { ExistingEntry::Removed })
     }
 
-    /// Runs `create`, removing the existing object and retrying if the name is taken.
+    /// Calls `create` to create a file system entry. If the path already exists, removes the existing entry
+    /// and calls `create` again.
     fn create<T>(
         &mut self,
         at: Destination<'_>,
@@ -391,8 +396,9 @@ impl Unpacker<'_> {
         Ok(())
     }
 
-    /// Applies a `./` entry. Layers ignore its owner and mode, because the author may have packed a private
-    /// directory such as one from `mktemp -d`.
+    /// Applies the attributes of a `./` entry to the root directory. If the archive is a layer, the entry's
+    /// owner and mode are ignored. The image author may have packed a private directory, such as one created
+    /// by `mktemp -d`, whose permissions are unsuitable for `/`.
     fn describe_root(&mut self, entry: &Entry) -> Result<()> {
         if self.whiteouts == Whiteouts::Literal {
             let fd = self.root.open_dir("")?;
@@ -511,8 +517,8 @@ impl Unpacker<'_> {
         self.describe_by_name(at, entry)
     }
 
-    /// Sets the attributes of a symlink or special file, which must not be opened for I/O. Access by name is
-    /// safe because no other process writes to the tree.
+    /// Sets the attributes of a symlink or special file. Such a file must not be opened for I/O, so it is
+    /// looked up by name. The lookup is safe because no other process writes to the tree.
     fn describe_by_name(&self, at: Destination<'_>, entry: &Entry) -> Result<()> {
         let fd = at.open(OFlags::PATH).map_err(refused("open", at.path))?;
         let owner = Owner { uid: Some(entry.uid), gid: Some(entry.gid) };
@@ -629,7 +635,8 @@ fn copy<R: BufRead>(
     Ok(())
 }
 
-/// Sets the owner, then xattrs and mode, because chown clears `security.capability` and the setuid bit.
+/// Applies an entry's owner, xattrs and mode to an open file. The owner is set first, because chown clears
+/// `security.capability` and the setuid bit.
 fn describe(fd: BorrowedFd<'_>, entry: &Entry, path: &Path) -> Result<()> {
     let (uid, gid) = (rustix::fs::Uid::from_raw(entry.uid), rustix::fs::Gid::from_raw(entry.gid));
     rustix::fs::fchown(fd, Some(uid), Some(gid)).map_err(|error| match error {
@@ -644,13 +651,14 @@ fn describe(fd: BorrowedFd<'_>, entry: &Entry, path: &Path) -> Result<()> {
     rustix::fs::fchmod(fd, Mode::from_raw_mode(entry.mode)).map_err(refused("change mode of", path))
 }
 
-/// Returns whether an xattr may be extracted. overlayfs xattrs could redirect or hide the content of other
-/// layers.
+/// Returns whether an xattr may be extracted. The xattrs of overlayfs are excluded, because they could
+/// redirect or hide the content of other layers.
 pub(crate) fn wanted(name: &[u8]) -> bool {
     !name.starts_with(b"trusted.overlay.") && !name.starts_with(b"user.overlay.")
 }
 
-/// Ignores errors for xattrs that the file system or file type does not support, as other tools do.
+/// Checks the result of setting an xattr. If the file system or file type does not support the xattr, logs a
+/// warning and succeeds. Other tools also skip unsupported xattrs.
 fn tolerate(result: io::Result<()>, name: &[u8], path: &Path) -> Result<()> {
     match result.map_err(|error| (error.raw_os_error(), error)) {
         Err((Some(code), _))

@@ -7,7 +7,7 @@ use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::oci::Descriptor;
 
-/// Media type of the placeholder config for artifacts that have none.
+/// Media type of the empty placeholder used by artifacts that have no config.
 pub(crate) const EMPTY_TYPE: &str = "application/vnd.oci.empty.v1+json";
 pub(crate) const EMPTY: &[u8] = b"{}";
 

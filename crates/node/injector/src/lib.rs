@@ -213,7 +213,7 @@ impl InjectRequest {
     fn cgroup(&self) -> Result<Cgroup> {
         let path = self.container.as_ref().and_then(|container| container.cgroup.as_deref());
         let path = path.ok_or(Error::Unsuitable(
-            "this fault requires cgroups, but none are delegated to the user running the daemon",
+            "this fault requires cgroups, but no cgroups are delegated to the user running the daemon",
         ))?;
         let found = Hierarchies::detect().and_then(|hierarchies| Cgroup::at(&hierarchies, path));
         found.map_err(failed(format!("find cgroup {path}")))

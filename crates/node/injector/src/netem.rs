@@ -16,8 +16,12 @@ pub struct Netem {
 }
 
 impl Netem {
-    /// Adds the qdiscs. Returns `None` if netem cannot be used: the kernel lacks it, the fault targets only
-    /// some packets, or a link is not a veth or already has a qdisc.
+    /// Adds a netem qdisc for each of the container's interfaces. Returns `None` in any of these cases:
+    ///
+    /// - The kernel does not support netem.
+    /// - The fault targets only specific peers or ports.
+    /// - An interface is not a veth.
+    /// - An interface already has a qdisc.
     pub fn begin(network: &NetNs, policy: &Policy, handle: u16) -> Option<Self> {
         let Effect::Latency { delay, jitter } = policy.effect else { return None };
         if policy.peer.is_some() || !policy.ports.is_empty() {
@@ -34,7 +38,8 @@ impl Netem {
         Some(this)
     }
 
-    /// Finds the host ends of the container's links. The list is empty unless every link has one.
+    /// Finds the host-side veth peer of each of the container's interfaces. If any interface has no such
+    /// peer, the resulting list is empty.
     fn find(network: &NetNs, handle: u16) -> Result<Self> {
         let operation = "list the container's links";
         let inner = network

@@ -1,12 +1,12 @@
 //! Packet faults. Netfilter diverts packets to a queue, and the injector decides whether and when to release
-//! each one.
+//! each packet.
 //!
-//! The packets stay in the kernel. The rules and queues are owned by this process's sockets, so they are
-//! removed when it exits.
+//! The packets stay in the kernel. The injector's sockets own the rules and queues, so the kernel removes
+//! both when the injector exits.
 //!
 //! Latency is applied to incoming packets. A queued outgoing packet still counts against its socket's send
-//! buffer, so a long delay would throttle the sender. That backpressure is only desirable for bandwidth
-//! limits.
+//! buffer, so delaying outgoing packets would also throttle the sender. Only a bandwidth limit is supposed to
+//! throttle the sender.
 
 mod decision;
 mod dns;
@@ -28,14 +28,14 @@ use std::time::Instant;
 
 /// Maximum number of queued packets per direction. Excess packets are dropped.
 pub const MAX_QUEUED_PACKETS: u32 = 100_000;
-/// Maximum number of new packets to read before releasing those that are due.
+/// Maximum number of packets to read in a row before checking for delayed packets that are due for release.
 const BATCH: usize = 64;
 
 /// The packet queues and rules for one container or node.
 pub struct DelayLine {
     rules: Rules,
     ways: Vec<PacketQueue>,
-    /// An epoll instance that is readable when any queue is.
+    /// An epoll instance that becomes readable when any of the queues is readable.
     any: OwnedFd,
 }
 
@@ -131,7 +131,8 @@ impl PacketQueue {
         Ok(())
     }
 
-    /// Releases the packets that are due by `until`, or all packets if it is `None`.
+    /// Releases the delayed packets whose release time is at or before `until`. If `until` is `None`,
+    /// releases all delayed packets.
     fn pass(&mut self, until: Option<Instant>) -> Result<()> {
         while let Some(first) =
             self.waiting.first_entry().filter(|first| until.is_none_or(|until| first.key().0 <= until))
@@ -147,7 +148,8 @@ impl PacketQueue {
     }
 }
 
-/// Delivers a duplicate of an IP packet through the loopback interface, which the rules exempt.
+/// Sends a duplicate of an IP packet through the loopback interface, so that the fault's nftables rules do
+/// not intercept the copy.
 fn repeat(packet: &[u8]) -> Option<()> {
     let (family, to) = match packet.first()? >> 4 {
         4 => (AddressFamily::INET, IpAddr::from(*packet.get(16..)?.first_chunk::<4>()?)),

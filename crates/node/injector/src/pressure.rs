@@ -33,7 +33,8 @@ impl Load {
                 let memory = order.cgroup()?.stats().memory;
                 if memory.limit == 0 || memory.limit >= V1_UNLIMITED {
                     return Err(Error::Unsuitable(
-                        "the container has no memory limit: specify a size instead of a percentage",
+                        "cannot use a percentage because the container has no memory limit. Specify a size \
+                         instead",
                     ));
                 }
                 // Exclude inactive page cache, which the kernel reclaims first.

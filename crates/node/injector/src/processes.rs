@@ -28,7 +28,7 @@ pub trait TraceEffect {
     /// Name of the injection mechanism, for the fault history.
     const MECHANISM: &'static str;
 
-    /// Applies the effect to a process whose threads have been interrupted. Returns `false` if the call must
+    /// Applies the effect to a process whose threads ptrace has interrupted. Returns `false` if the call must
     /// be retried.
     fn adopt(&mut self, _pid: i32) -> Result<bool> {
         Ok(true)
@@ -37,7 +37,8 @@ pub trait TraceEffect {
     /// Handles a ptrace stop. Returns how to resume the thread, or `None` to leave it stopped.
     fn stopped(&mut self, thread: i32, stop: Stop) -> Option<ResumeUntil>;
 
-    /// Makes subsequent `adopt` calls revert the effect. Returns whether any thread still needs handling.
+    /// Switches to cleanup mode, in which `adopt` reverts the effect instead of applying it. Returns whether
+    /// any thread still needs cleanup.
     fn wind_down(&mut self) -> bool {
         false
     }
@@ -80,7 +81,8 @@ impl<T: TraceEffect> Tracer<T> {
         Ok(this)
     }
 
-    /// Adopts new processes, continuing past errors. Returns `true` if there were no new processes.
+    /// Starts tracing the processes that have joined the cgroup since the last scan. If one process cannot be
+    /// traced, the remaining processes are still attempted. Returns `true` if there were no new processes.
     fn search(&mut self) -> Result<bool> {
         let listed: BTreeSet<i32> = self.cgroup.processes().into_iter().collect();
         self.adopted.retain(|pid| listed.contains(pid));

@@ -30,7 +30,8 @@ pub struct Container {
     pub cgroup: Option<String>,
 }
 
-/// A request to inject a fault. After the first request, only `peers` and `lease` are used.
+/// A request to inject a fault. The first request starts the fault. In later requests, the injector reads
+/// only `peers` and `lease`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct InjectRequest {
@@ -44,11 +45,13 @@ pub struct InjectRequest {
     pub tasks: Vec<Process>,
     /// Duration of the fault.
     pub lasts: Duration,
-    /// Maximum time to wait for the next request before ending the fault early.
+    /// How long the injector waits for the next request. If no request arrives within this time, the injector
+    /// ends the fault early.
     pub lease: Option<Duration>,
     /// The handle that identifies this fault's qdisc.
     pub handle: u16,
-    /// Whether to clean up after a previous injector that ran the same request, instead of injecting.
+    /// If `true`, no fault is injected. Instead, the injector reverts the effects left by an earlier injector
+    /// that ran the same request.
     pub undo: bool,
 }
 
@@ -57,7 +60,8 @@ pub struct InjectRequest {
 pub enum Reply {
     /// The fault is active, using the named mechanism.
     Began(String),
-    /// Final reply: a signal was sent, and there is nothing to revert.
+    /// The signal was sent. A fault that only sends a signal has nothing to revert, so no further replies
+    /// follow.
     Sent,
     /// Final reply: the fault ended for the given reason.
     Ended(String),

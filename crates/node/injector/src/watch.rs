@@ -48,7 +48,7 @@ impl Watch {
         self.container = Some(pidfd);
     }
 
-    /// Returns whether the followed process has exited.
+    /// Returns whether the process passed to [`Self::follow`] has exited.
     pub fn has_gone(&self) -> bool {
         self.container.as_ref().is_some_and(|pidfd| wait(&[pidfd.as_fd()], Duration::ZERO)[0])
     }
@@ -110,7 +110,8 @@ impl Watch {
     }
 }
 
-/// Waits up to `limit` for a file descriptor to become readable, and returns the readiness of each.
+/// Waits until at least one of `fds` is readable, for at most `limit`. Returns one flag per file descriptor,
+/// which is `true` if that descriptor is ready.
 fn wait(fds: &[BorrowedFd<'_>], limit: Duration) -> Vec<bool> {
     let mut polled: Vec<PollFd<'_>> = fds.iter().map(|fd| PollFd::new(fd, PollFlags::IN)).collect();
     // Timer slack can add 0.1% to the timeout, so long waits are split in two.

@@ -19,7 +19,7 @@ pub(crate) struct Metadata<'a> {
 pub(crate) struct Driver {
     pub format: Box<dyn Format>,
     pub route: Route,
-    /// Whether the receiver must be reachable for the container to start. `None` requires this only in
-    /// blocking mode.
+    /// Whether the log receiver must be reachable for the container to start. If `None`, the receiver must be
+    /// reachable only when the log mode is `blocking`.
     pub needs_receiver: Option<bool>,
 }

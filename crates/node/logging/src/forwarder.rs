@@ -25,9 +25,11 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Size at which a batch is closed. Splunk accepts at most 1 MB.
+/// Once a batch reaches this many bytes, no more lines are added. The value is well below Splunk's 1 MB
+/// request limit.
 const MAX_BATCH_BYTES: usize = 256 << 10;
-/// Bounds of the retry delay, which is a quarter of the time since the first failure.
+/// Minimum and maximum retry delay. Within these bounds, the delay is a quarter of the time since the first
+/// failure.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(15));
 
 /// A change in the delivery status of a container's logs.
@@ -37,7 +39,7 @@ pub enum Report {
     Failed(String),
     /// Delivery resumed after a failure.
     Resumed,
-    /// This many lines were permanently dropped.
+    /// Log lines were permanently dropped. Contains the number of lines.
     Dropped(u64),
 }
 
@@ -56,7 +58,7 @@ pub(crate) struct Shared {
 /// The container state last reported by the engine.
 pub(crate) struct ContainerState {
     pub origin: Arc<Origin>,
-    /// `None` while the container is running.
+    /// Retention state of the queue after the container has exited. `None` while the container is running.
     pub ended: Option<EndedQueue>,
 }
 
@@ -219,7 +221,8 @@ impl Forwarder {
         Ok(())
     }
 
-    /// Reports the first of consecutive failures and waits before retrying. Returns false on shutdown.
+    /// Waits before retrying a failed delivery. If the previous attempt also failed, the error is not
+    /// reported again. Returns `false` if the daemon shuts down during the wait.
     async fn backoff_after(&mut self, error: &Error) -> bool {
         self.node.stalls.record(&self.origin, chain(error));
         if self.failing_since.is_none() {
@@ -265,10 +268,12 @@ fn number(text: &[u8]) -> u64 {
     String::from_utf8_lossy(text).parse().unwrap_or(0)
 }
 
-/// Adds a notice about dropped lines to the batch and returns their number.
+/// Adds a notice about dropped lines to the batch. Returns how many lines were dropped.
 fn report_dropped(header: Header, text: &[u8], format: &mut dyn Format, batch: &mut Batch) -> u64 {
-    let note =
-        format!("gantry: {} line(s) dropped because the buffer for this receiver was full", number(text));
+    let note = format!(
+        "gantry: {} line(s) dropped because the buffer for this log destination was full",
+        number(text)
+    );
     format.encode(
         &Line { stream: Stream::Stderr, time: time(header), text: note.as_bytes(), piece: None },
         batch,

@@ -1,7 +1,8 @@
-//! Manages the node's log queues. Each has a directory named after the container ID and one forwarder task.
+//! Manages the node's log queues. Each queue has one forwarder task and a directory named after the container
+//! ID.
 //!
-//! A queue is created when its container starts. It is removed once the container has stopped and all lines
-//! are delivered, which may be after container removal or a daemon restart.
+//! A queue is created when its container starts. The queue is removed once the container has stopped and all
+//! lines are delivered. A queue can therefore outlive its container and survive a daemon restart.
 
 use crate::driver::Driver;
 use crate::error::{Result, in_queue};
@@ -31,7 +32,8 @@ use tokio_util::task::TaskTracker;
 const ORIGIN_FILE: &str = "origin.json";
 /// How long undelivered lines are kept after a container exits.
 const QUEUE_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
-/// Minimum retention after a daemon restart, since the receiver may have become reachable.
+/// Minimum time to keep undelivered lines after a daemon restart. The receiver may have recovered while the
+/// daemon was down, so the forwarder gets another chance to deliver the lines.
 const MIN_RETENTION_AFTER_RESTART: Duration = Duration::from_secs(60);
 /// Empty file whose mtime records when the container exited.
 const ENDED_MARKER: &str = "ended";
@@ -67,8 +69,8 @@ impl Forwarders {
         }
     }
 
-    /// Resumes existing queues after a daemon restart. Containers that satisfy `may_run` are treated as
-    /// running until [`Forwarders::end`] is called.
+    /// Resumes forwarding from the existing queues after a daemon restart. If `may_run` returns `true` for a
+    /// container, the container is treated as running until [`Forwarders::end`] is called.
     pub fn resume(&self, may_run: impl Fn(&str) -> bool) {
         for entry in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
             let origin =
@@ -149,7 +151,8 @@ impl Forwarders {
         self.node.stalls.warnings()
     }
 
-    /// Flushes briefly and stops all forwarders. Remaining lines are delivered after the daemon restarts.
+    /// Gives the forwarders a short time to deliver queued lines, then stops them. Remaining lines are
+    /// delivered after the daemon restarts.
     pub async fn close(&self) {
         self.node.closing.cancel();
         self.tasks.close();
@@ -205,8 +208,8 @@ async fn ended_long_ago(subject: &mut watch::Receiver<ContainerState>) {
     }
 }
 
-/// Evicts the oldest queues of exited containers until the rest fit in `room` bytes, so that an unreachable
-/// receiver cannot fill the disk.
+/// Limits the total size of the queues of exited containers to `room` bytes by evicting the oldest queues.
+/// Without this limit, undelivered logs could fill the disk while a receiver is unreachable.
 fn evict_oldest(subjects: &HashMap<String, watch::Sender<ContainerState>>, room: u64) {
     let mut all: Vec<_> =
         subjects.values().filter_map(|subject| Some((subject.borrow().ended?, subject))).collect();
@@ -237,8 +240,8 @@ fn prepare(dir: &Path, origin: &Origin) -> io::Result<()> {
     fs::rename(half, dir.join(ORIGIN_FILE))
 }
 
-/// Deletes a queue, origin file first. Otherwise a crash could leave segments without a cursor, and they
-/// would be resent.
+/// Deletes a queue. The origin file is deleted first, because a queue without that file is never resumed. A
+/// daemon crash during the deletion therefore cannot cause lines to be sent again.
 fn remove(dir: &Path) {
     let _none = fs::remove_file(dir.join(ORIGIN_FILE));
     if let Err(error) = fs::remove_dir_all(dir) {

@@ -16,7 +16,8 @@ const MAX_DATAGRAM_BYTES: usize = 1420;
 const CHUNK_HEADER_LEN: usize = 12;
 const CHUNK_MAGIC: [u8; 2] = [0x1e, 0x0f];
 const MAX_CHUNKS: u8 = 128;
-/// Longer commands are truncated because the command is sent with every line.
+/// Maximum length of the container's command in a message, in bytes. Longer commands are truncated because
+/// the command is sent with every line.
 const MAX_COMMAND_BYTES: usize = 16 << 10;
 
 #[derive(Clone, Copy)]

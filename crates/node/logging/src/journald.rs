@@ -34,8 +34,8 @@ pub(crate) fn driver(_: &mut Options<'_>, about: &Metadata<'_>) -> Result<Driver
     Ok(Driver { format, route: Route::Plain(Address::Unixgram(SOCKET.into())), needs_receiver: None })
 }
 
-/// Converts a key to a journal field name: uppercase letters, digits and underscores. Leading underscores are
-/// reserved for the journal.
+/// Converts a key to a journal field name, which may contain only uppercase letters, digits and underscores.
+/// Leading underscores are stripped, because journald reserves names that start with an underscore.
 fn field_name(key: &str) -> String {
     let plain = |one: char| if one.is_ascii_alphanumeric() { one.to_ascii_uppercase() } else { '_' };
     key.chars().map(plain).skip_while(|one| *one == '_').collect()

@@ -82,8 +82,8 @@ impl Batch {
     }
 }
 
-/// Returns random bytes for an ID. They need not be secret, so this falls back to the clock if `getrandom`
-/// fails.
+/// Returns random bytes for an ID. The bytes need not be secret, so this falls back to the clock if
+/// `getrandom` fails.
 pub(crate) fn unique<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     if getrandom::fill(&mut bytes).is_err() {

@@ -64,7 +64,8 @@ pub(crate) struct Tls {
     /// Server name to verify, if different from the hostname.
     pub name: Option<String>,
     pub takes_any: bool,
-    /// Held while reading the files, so that retries on a hung file system block only one thread.
+    /// Lock that is held while reading the certificate files. If the file system hangs, retries wait for this
+    /// lock instead of each blocking another thread.
     pub reading: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -82,8 +83,8 @@ impl Tls {
         told.await.map_err(io::Error::other)?
     }
 
-    /// Rejects oversized files, and FIFOs or devices that could be read forever. Missing files are reported
-    /// later.
+    /// Checks that the TLS files are regular files within the size limit. Reading a FIFO or device might
+    /// never finish. A missing file passes this check and causes an error when it is loaded.
     fn check_files(&self) -> io::Result<()> {
         let mut paths =
             self.authority.iter().chain(self.own.iter().flat_map(|(certificate, key)| [certificate, key]));
@@ -206,7 +207,8 @@ impl Link {
     }
 }
 
-/// Returns 1 if the datagram was too large and 0 if it was sent.
+/// Returns the number of messages that a send call lost. The number is 0 if the datagram was sent, and 1 if
+/// the datagram was too large. Any other send error is returned as an error.
 fn lost(sent: io::Result<usize>) -> io::Result<u64> {
     match sent {
         Err(error) if Errno::from_io_error(&error) == Some(Errno::MSGSIZE) => Ok(1),
@@ -241,8 +243,9 @@ impl Socket for TlsStream<TcpStream> {
 pub(crate) struct Stream(pub Box<dyn Socket>);
 
 impl Stream {
-    /// Sends bytes and waits until the peer has acknowledged them all, since data in the send buffer is lost
-    /// with the connection. Has no timeout, because resending to a slow receiver would duplicate lines.
+    /// Sends `bytes` and waits until the peer has acknowledged all of the data. Data that is still in the
+    /// send buffer would be lost if the connection broke. The wait has no timeout, because a retry would send
+    /// duplicate lines to a receiver that is merely slow.
     async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.watch(Duration::ZERO).await?;
         self.0.write_all(bytes).await?;

@@ -1,4 +1,5 @@
-//! Parses `--log-opt` values. Each option is consumed once, and any left over are reported as unknown.
+//! Parses `--log-opt` values. Reading an option removes the option from the set. Any options that remain at
+//! the end are reported as unknown.
 
 use crate::error::{Error, Result, invalid};
 use flate2::Compression;
@@ -14,7 +15,7 @@ impl<'a> Options<'a> {
         Self(all.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect())
     }
 
-    /// Consumes an option, including an empty value.
+    /// Consumes an option and returns its value, even if the value is empty.
     pub fn raw(&mut self, key: &str) -> Option<&'a str> {
         self.0.remove(key)
     }
@@ -32,8 +33,8 @@ impl<'a> Options<'a> {
         self.text(key).map(PathBuf::from)
     }
 
-    /// Consumes an option and parses it with `meaning`. `expected` describes valid values in the error
-    /// message.
+    /// Consumes the option `key` and parses its value with the callback `meaning`. If the value is invalid,
+    /// the error message uses `expected` to describe the valid values.
     pub fn read<T>(
         &mut self,
         key: &'static str,

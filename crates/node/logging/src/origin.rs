@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// The tag and attributes are limited in size because they are sent with every line.
+/// Maximum tag size in bytes. The tag and attributes are limited because they are sent with every line.
 const MAX_TAG_BYTES: usize = 4 << 10;
 const MAX_ATTRIBUTES_BYTES: usize = 64 << 10;
 /// Size limit of a compiled regular expression.
@@ -75,7 +75,9 @@ impl Origin {
         Ok(all)
     }
 
-    /// Returns a predicate for names that are in the `list` option or match the `pattern` option.
+    /// Returns a predicate that selects label or variable names. `list` is the key of a log option that holds
+    /// comma-separated names. `pattern` is the key of a log option that holds a regular expression. A name is
+    /// selected if it matches either option.
     fn choice(&self, list: &str, pattern: &'static str) -> Result<impl Fn(&str) -> bool> {
         let compile = |text: &str| regex::RegexBuilder::new(text).size_limit(MAX_REGEX_BYTES).build();
         let regex = self.option(pattern).map(compile).transpose();
@@ -132,7 +134,7 @@ impl Origin {
     }
 }
 
-/// Truncates an ID to 12 characters. As in Docker, this includes the `sha256:` prefix of an image ID.
+/// Truncates an ID to 12 characters. As in Docker, the `sha256:` prefix of an image ID counts toward the 12.
 pub(crate) fn short(id: &str) -> &str {
     id.get(..12).unwrap_or(id)
 }

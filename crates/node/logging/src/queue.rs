@@ -14,8 +14,8 @@ const CURSOR_FILE: &str = "cursor";
 /// Read size in bytes. Large enough for any record.
 const CHUNK_SIZE: usize = 128 << 10;
 
-/// Reads queue records. Keeps no files open between calls, because thousands of queues may be stalled on one
-/// receiver.
+/// Reads the records of a queue. The reader keeps no files open between calls. Thousands of queues may be
+/// waiting for the same receiver, and each would otherwise hold a file descriptor.
 pub(crate) struct Reader {
     dir: PathBuf,
     /// Segment number and offset of the next record.
@@ -23,7 +23,7 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// Opens a queue at the saved cursor, or at the oldest record if there is none.
+    /// Opens a queue at the saved cursor, or at the oldest record if no cursor was saved.
     pub fn open(dir: &Path) -> Reader {
         let saved = fs::read(dir.join(CURSOR_FILE)).unwrap_or_default();
         let position = match saved.as_chunks::<8>().0 {
@@ -37,9 +37,10 @@ impl Reader {
         Reader { dir: dir.to_owned(), position }
     }
 
-    /// Passes records to `take` until it returns false. Returns false if no records are available.
+    /// Passes records to `take` until it returns `false`. Returns whether any records were available.
     ///
-    /// Records from earlier calls must be fully processed, because their segments are deleted.
+    /// The caller must have finished processing the records from earlier calls, because this call may delete
+    /// their segment files.
     pub fn read(&mut self, mut take: impl FnMut(Header, &[u8]) -> bool) -> io::Result<bool> {
         loop {
             // List segments before reading: EOF is final only if a later segment already existed.
@@ -92,8 +93,9 @@ impl Reader {
     }
 }
 
-/// Waits until the monitor has written to the wakeup FIFO since the last call. The FIFO is only open while
-/// waiting, so a busy monitor causes no extra wakeups.
+/// Waits until the monitor signals new records through the wakeup FIFO. Returns immediately if the monitor
+/// has signaled since the last call. The daemon keeps the FIFO open only during this wait, so signals at
+/// other times do not wake the daemon.
 pub(crate) async fn wait_for_wakeup(dir: &Path) -> io::Result<()> {
     let bell = pipe::OpenOptions::new().read_write(true).open_receiver(dir.join(WAKEUP_FIFO))?;
     bell.readable().await?;

@@ -55,8 +55,9 @@ impl Route {
         Duration::from_millis(if matches!(self, Route::Collector(_)) { 250 } else { 10 })
     }
 
-    /// Checks the route before a container starts, and returns the connection if one was opened. Always fails
-    /// on permanent errors, and with `needs_receiver` also if the receiver is unreachable.
+    /// Checks the route to the log receiver before a container starts. If the check opens a connection,
+    /// returns that connection. A permanent error always fails the check. If the receiver is merely
+    /// unreachable, the check fails only when `needs_receiver` is set.
     pub async fn begin(&self, plugins: &Plugins, needs_receiver: bool) -> Result<Option<Connection>> {
         if let Some(Address::Tls(_, tls)) = self.address() {
             within(CONNECT_TIMEOUT, tls.config()).await.map_err(self.failed("set up TLS for"))?;

@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 /// Default queue size in bytes. Larger than Docker's 1 MB because the queue is on disk.
 const DEFAULT_BUFFER: u64 = 64 << 20;
 
-/// Options that are read elsewhere: by [`Origin`], and by the engine for the cache.
+/// Options that drivers accept but do not parse themselves. They are handled by [`Origin`] or configure the
+/// engine's local log cache.
 const COMMON_OPTIONS: [&str; 9] = [
     "tag",
     "labels",

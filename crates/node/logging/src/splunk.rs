@@ -16,7 +16,7 @@ enum Style {
     Inline,
     /// Like `Inline`, but a line that is valid JSON is embedded as is.
     Json,
-    /// The event is a string: tag, attributes, line.
+    /// The event is a single string made up of the tag, the attributes and the line.
     Raw,
 }
 

@@ -1,5 +1,5 @@
-//! Tracks containers whose log delivery is failing. The failure event fires only once, so this state is kept
-//! for later queries.
+//! Tracks the containers whose log delivery is failing. An event is emitted only when delivery first fails,
+//! so this module keeps the current failures available for later queries.
 
 use crate::origin::Origin;
 use jiff::Timestamp;
@@ -7,7 +7,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Maximum number of warnings, since every container may have a different receiver.
+/// Maximum number of delivery warnings to report. Without a limit, there could be one per container.
 const MAX_REASONS: usize = 10;
 
 struct Stall {

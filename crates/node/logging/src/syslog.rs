@@ -32,7 +32,11 @@ pub(crate) fn driver(options: &mut Options<'_>, about: &Metadata<'_>) -> Result<
     let expected = "udp://, tcp:// or tcp+tls:// with host[:port], or unix:// or unixgram:// with a path";
     let address =
         options.read("syslog-address", expected, |text| address(text, tls))?.unwrap_or(Address::Local);
-    let facility = options.read("syslog-facility", "a facility such as local0, or 0 to 23", facility)?;
+    let facility = options.read(
+        "syslog-facility",
+        "a facility name such as local0, or a number from 0 to 23",
+        facility,
+    )?;
     let styles =
         [("rfc3164", Style::Rfc3164), ("rfc5424", Style::Rfc5424), ("rfc5424micro", Style::Rfc5424Micro)];
     let style = options.word("syslog-format", &styles)?.unwrap_or(Style::Local);

@@ -1,9 +1,11 @@
 //! Sandbox lifecycle: creation, connecting to and disconnecting from networks, and removal.
 //!
-//! Creation is planned under the lock, where names, addresses and ports are allocated and recorded. The plan
-//! is then applied without the lock, and rolled back in reverse order if a step fails. Removal does not
-//! delete veth pairs individually, because that takes the kernel 20 ms each. They are destroyed in the
-//! background along with the namespace.
+//! Creation has two phases. The planning phase holds the lock while it allocates and records names, addresses
+//! and ports. The second phase applies the plan without the lock. If a step fails, the completed steps are
+//! undone in reverse order.
+//!
+//! Removal does not delete veth pairs individually, because the kernel takes 20 ms per pair. Instead, the
+//! kernel destroys the pairs in the background along with the namespace.
 
 use crate::dns::{Connectivity, InheritedSockets, SandboxSockets};
 use crate::drivers::Wiring;
@@ -163,8 +165,8 @@ impl Networks {
         self.update_sandbox(id)
     }
 
-    /// Updates the published ports in nftables and deletes the conntrack entries of UDP flows that predate
-    /// them.
+    /// Updates the published ports in nftables and deletes the conntrack entries of UDP flows that began
+    /// before the change.
     fn publish(&self, change: &PortChange) -> Result<()> {
         if change.gone.is_empty() && change.new.is_empty() {
             return Ok(());
@@ -188,8 +190,8 @@ impl Networks {
         });
     }
 
-    /// Sends a sandbox's current DNS names to the resolver. Sandboxes under construction are skipped, because
-    /// their names are sent on completion.
+    /// Sends a sandbox's current DNS names to the resolver. Does nothing if the sandbox is still being
+    /// created, because the names are sent when creation finishes.
     pub(crate) fn send_names(&self, id: &SandboxId) -> Result<()> {
         self.send_names_with(id, &mut InheritedSockets::new())
     }
@@ -219,7 +221,8 @@ impl Networks {
         })
     }
 
-    /// Creates an overlay network's bridge and tunnel for its first container on this node.
+    /// Creates an overlay network's bridge and tunnel when the first container on this node joins the
+    /// network.
     fn ensure_overlay(&self, plan: &PlannedEndpoint) -> Result<()> {
         let Wiring::Veth { bridge, .. } = &plan.wiring else { return Ok(()) };
         if self.overlay.network(plan.record.endpoint.network_id.as_str()).is_none()
@@ -231,8 +234,8 @@ impl Networks {
         self.follow_table()
     }
 
-    /// Creates an endpoint's interface, and adds a default route for each address family in which the
-    /// endpoint has precedence.
+    /// Creates an endpoint's network interface. If the endpoint provides the sandbox's default gateway for
+    /// IPv4 or IPv6, also adds the corresponding default route.
     fn plug(
         &self,
         netns: &NetNs,
@@ -300,8 +303,9 @@ impl Networks {
         Ok(())
     }
 
-    /// Returns whether a sandbox uses the embedded resolver. As in Docker, all do except those attached only
-    /// to the default bridge network.
+    /// Returns whether a sandbox uses the embedded DNS resolver. Returns `false` if the resolver is disabled.
+    /// As in Docker, also returns `false` if the sandbox is connected only to the predefined `bridge` or
+    /// `none` network.
     pub(crate) fn needs_resolver(&self, record: &SandboxRecord) -> bool {
         self.dns.enabled()
             && record.endpoints.iter().any(|e| !matches!(e.endpoint.network_name.as_str(), "bridge" | "none"))
@@ -581,8 +585,9 @@ impl Networks {
         failure.map_or(Ok(()), Err)
     }
 
-    /// Detaches a container from its networks. Other containers' processes or orphaned connections can keep
-    /// its namespace alive, and it would otherwise respond on addresses that have since been reassigned.
+    /// Detaches a container's network namespace from its networks. Processes of other containers or orphaned
+    /// connections can keep the namespace alive after the container is gone. If the namespace stayed
+    /// attached, it could respond on addresses that have been reassigned.
     fn unplug(&self, record: &SandboxRecord) -> Result<()> {
         let (ports, inner): (Vec<_>, Vec<_>) = record.endpoints.iter().partition(|e| !e.link.is_empty());
         self.host.route("bridge ports", |socket| {
@@ -673,9 +678,9 @@ fn check_is_new(inner: &Inner, id: &SandboxId) -> Result<()> {
     }
 }
 
-/// Switches strict reverse path filtering, which is inherited from the initial namespace, to loose mode. In a
-/// container with several networks, routing mesh traffic may arrive on an interface other than the default
-/// route's, and strict mode would drop it.
+/// If reverse path filtering is in strict mode, switches to loose mode. A new namespace inherits the mode
+/// from the host. In a container with several networks, routing mesh traffic may arrive on an interface that
+/// does not have the default route. Strict mode would drop that traffic.
 fn loosen_source_check() -> Result<()> {
     if sysctl::read("net/ipv4/conf/all/rp_filter")? == "1" {
         sysctl::write("net/ipv4/conf/all/rp_filter", "2")?;

@@ -15,12 +15,12 @@ pub struct AddressPool {
     pub size: u8,
 }
 
-/// Settings for the default `bridge` network. If the network already exists, all settings except its subnets
-/// are updated.
+/// Settings for the default `bridge` network. If the network already exists, it keeps its current subnets,
+/// and only the other settings are applied.
 #[derive(Debug, Clone)]
 pub struct DefaultBridge {
-    /// Whether the default bridge is disabled. If so, it behaves like the `none` network and releases its
-    /// interface and subnets.
+    /// Whether the default `bridge` network is disabled. When disabled, the network behaves like `none` and
+    /// has no bridge interface or subnets.
     pub is_off: bool,
     /// Name of the bridge interface.
     pub link: String,
@@ -35,7 +35,8 @@ pub struct DefaultBridge {
     pub options: BTreeMap<String, String>,
 }
 
-/// A dedicated network namespace for a node whose daemon is not permitted to modify the host's.
+/// Settings for running the node's networks in a dedicated network namespace. Used when the daemon is not
+/// permitted to modify the host's network namespace.
 #[derive(Debug, Clone)]
 pub struct IsolatedNetns {
     /// The path of the namespace.
@@ -44,7 +45,7 @@ pub struct IsolatedNetns {
     pub forwarder: Vec<OsString>,
 }
 
-/// The capacity of the node's link in each direction.
+/// The bandwidth of the node's network interface, which applies separately to each direction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LinkRate {
     /// The interface name, or `None` for the uplink.
@@ -60,7 +61,8 @@ pub struct NetworkConfig {
     pub state_dir: PathBuf,
     /// Directory for runtime state (namespaces, sandboxes and the resolver's socket), ideally on a tmpfs.
     pub run_dir: PathBuf,
-    /// This node's address as seen by other nodes. Determines the uplink.
+    /// This node's address as seen by other nodes. Used to select the uplink, the interface that carries
+    /// external traffic.
     pub node_address: Option<IpAddr>,
     /// Settings for the default `bridge` network.
     pub default_bridge: DefaultBridge,

@@ -43,7 +43,7 @@ pub fn check_new(spec: &NetworkSpec) -> Result<()> {
     }
     if spec.config_only && (spec.internal || spec.attachable) {
         return Err(NetworkError::Refused(
-            "a configuration-only network only defines subnets and options; set --internal and --attachable on the networks created from it".into(),
+            "cannot use --internal or --attachable on a configuration-only network. Instead, set these flags when you create a network from it with --config-from".into(),
         ));
     }
     if spec.config_only && spec.config_from.as_ref().is_some_and(|from| !from.network.is_empty()) {
@@ -98,7 +98,8 @@ pub fn complete_families(spec: &mut NetworkSpec) -> Result<()> {
 pub fn check_supported(spec: &NetworkSpec) -> Result<()> {
     if spec.ipam.driver == NULL_IPAM && !spec.config_only && drivers::find(&spec.driver).is_ok() {
         return Err(invalid(format!(
-            "{} networks require IP addresses: the null IPAM driver can only be used with network plugins",
+            "{} networks require IP addresses, so they cannot use the null IPAM driver. That driver can \
+             only be used with network plugins",
             spec.driver
         )));
     }

@@ -42,11 +42,15 @@ pub struct SandboxSockets {
 pub(crate) type InheritedSockets = BTreeMap<(u64, u64), SandboxSockets>;
 
 impl SandboxSockets {
-    /// Opens the sockets in the calling thread's namespace, whose loopback interface must be up.
+    /// Opens the resolver's sockets in the calling thread's network namespace. The loopback interface must
+    /// already be up.
     ///
-    /// The sockets bind ephemeral ports and nftables redirects port 53 to them, which leaves the container
-    /// free to bind port 53 on all addresses. Without nftables, they bind port 53 directly. `netfilter` must
-    /// belong to the same namespace, and `before` indicates whether an earlier redirect may exist.
+    /// The sockets bind ephemeral ports, and an nftables rule redirects port 53 to those ports. The container
+    /// can therefore still bind port 53 on all addresses. If nftables is unavailable, the sockets bind port
+    /// 53 directly.
+    ///
+    /// `netfilter` must belong to the same namespace. `before` indicates whether the namespace may already
+    /// contain a redirect rule.
     ///
     /// # Errors
     ///
@@ -70,8 +74,9 @@ impl SandboxSockets {
         }
     }
 
-    /// Duplicates a running resolver's sockets, which buffer incoming queries until its successor reads them.
-    /// Uses pidfd_getfd(2) because older resolver versions cannot hand their sockets over.
+    /// Duplicates the sockets of a resolver that is about to be replaced. While the duplicates are open, the
+    /// kernel buffers incoming queries for the new resolver. Uses pidfd_getfd(2) because older resolver
+    /// versions cannot hand over their sockets.
     fn of_resolver(pid: u32) -> io::Result<InheritedSockets> {
         let id = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::InvalidInput)?;
         let process = pidfd_open(id, PidfdFlags::empty())?;
@@ -119,7 +124,7 @@ impl SandboxSockets {
                 entry.original.destination == IpAddr::from(RESOLVER) && entry.original.destination_port == 53
             };
             if let Err(error) = socket.delete_connections(is_old) {
-                tracing::debug!(%error, "failed to delete conntrack entries for the previous resolver");
+                tracing::debug!(%error, "failed to delete the conntrack entries that point to the previous DNS resolver");
             }
         }
         Ok(())
@@ -141,11 +146,11 @@ type ClusterNetworks = BTreeMap<NetworkId, Shared<OverlayNetwork>>;
 /// The daemon's connection to the resolver.
 #[derive(Debug)]
 pub struct Dns {
-    /// `None` if the node has no resolver.
+    /// Supervisor of the resolver process. `None` if the node has no resolver.
     resolver: Option<Arc<Supervisor>>,
     state: Mutex<State>,
-    /// The networks last sent to the resolver, or `None` if nothing was sent or the resolver's state is
-    /// unknown. The lock is held while sending, so that updates cannot be reordered.
+    /// The networks last sent to the resolver, or `None` if the next update must send all of them. The lock
+    /// is held while sending, so that updates cannot be reordered.
     sent: Mutex<Option<ClusterNetworks>>,
 }
 
@@ -153,8 +158,8 @@ pub struct Dns {
 struct State {
     served: BTreeSet<SandboxId>,
     cluster: ClusterNetworks,
-    /// Whether the resolver has been started or reattached. Until then, updates are deferred to the initial
-    /// full sync.
+    /// Whether the daemon has started the resolver or reconnected to it. While this is `false`, individual
+    /// updates are not sent, because the initial full sync will include them.
     begun: bool,
 }
 
@@ -210,7 +215,9 @@ impl Dns {
         self.lock().begun = true;
     }
 
-    /// Resends the cluster's DNS names and unregisters any `served` sandbox that is missing from `records`.
+    /// Resends the cluster's DNS names to the resolver and unregisters stale sandboxes. `served` lists the
+    /// sandboxes that are registered with the resolver. A registered sandbox is stale if it has no entry in
+    /// `records`.
     pub(crate) fn resync(&self, served: &[SandboxId], records: &[SandboxRecord]) -> Result<()> {
         self.lock().served = served.iter().cloned().collect();
         self.forget_sent();
@@ -237,7 +244,8 @@ impl Dns {
         *self.sent.lock() = None;
     }
 
-    /// Sends the cluster's names to the resolver, as a delta if it has an earlier version.
+    /// Sends the cluster's DNS names to the resolver. If the resolver already has an earlier set of names,
+    /// only the changes are sent.
     fn send_cluster(&self) -> Result<()> {
         let mut told = self.sent.lock();
         let cluster = self.lock().cluster.clone();
@@ -304,9 +312,10 @@ impl Dns {
         }
     }
 
-    /// Returns the upstream servers for a sandbox. The resolver forwards queries from the node's namespace,
-    /// so an internal sandbox may only use servers on its own bridges. Otherwise it could exfiltrate data
-    /// through DNS (as in Docker's CVE-2024-29018).
+    /// Returns the upstream DNS servers for a sandbox. If the sandbox is only on internal networks, the
+    /// result is limited to servers on the sandbox's own bridges. The resolver forwards queries from the
+    /// node's namespace, so allowing other servers would let the sandbox exfiltrate data through DNS (as in
+    /// Docker's CVE-2024-29018).
     fn servers(&self, record: &SandboxRecord, reach: Connectivity) -> Vec<IpAddr> {
         let own = &record.spec.dns.servers;
         let mut servers = if own.is_empty() { self.node_conf().servers } else { own.clone() };
@@ -318,7 +327,7 @@ impl Dns {
         servers
     }
 
-    /// Unregisters a sandbox. Otherwise the resolver's sockets would keep its namespace alive.
+    /// Unregisters a sandbox so that the resolver's sockets do not keep its namespace alive.
     pub(crate) fn remove(&self, id: &SandboxId) {
         if self.lock().served.remove(id)
             && let Err(error) = self.send(&Request::Remove(id.clone()), &[])
@@ -338,7 +347,10 @@ impl Dns {
             state.begun
         };
         if begun && let Err(error) = self.send_cluster() {
-            tracing::warn!(cause = crate::chain(&error), "failed to send cluster names to the DNS resolver");
+            tracing::warn!(
+                cause = crate::chain(&error),
+                "failed to send the cluster's DNS records to the DNS resolver"
+            );
         }
     }
 
@@ -382,8 +394,8 @@ fn zone_changes(old: &ClusterNetworks, new: &ClusterNetworks) -> BTreeMap<Networ
     changed.chain(gone).collect()
 }
 
-/// Returns whether container names resolve on a network. As in Docker, they do not on the predefined
-/// networks.
+/// Returns whether container names resolve on a network. As in Docker, container names do not resolve on the
+/// predefined networks.
 fn is_named(network: &str) -> bool {
     !matches!(network, "bridge" | "none" | "host")
 }

@@ -209,7 +209,8 @@ fn nftables(netfilter: &mut Socket) -> Vec<Finding> {
         (
             "nftables IPv6 nat",
             Level::Fail,
-            "published ports do not work, because IPv4 and IPv6 share one table",
+            "published ports do not work. IPv4 ports are also affected, because IPv4 and IPv6 rules share \
+             one nftables table",
             Box::new(move |t| {
                 nat(Hook::Output)(t);
                 t.rule("c", &Rule::new().daddr(Ipv6Addr::LOCALHOST).dnat_to(Ipv6Addr::LOCALHOST, 1));
@@ -227,7 +228,7 @@ fn nftables(netfilter: &mut Socket) -> Vec<Finding> {
         (
             "nftables numgen",
             Level::Fail,
-            "virtual IPs and the routing mesh cannot balance across multiple tasks",
+            "virtual IPs and the routing mesh cannot balance connections across multiple tasks",
             Box::new(move |t| {
                 nat(Hook::Output)(t);
                 t.rule("c", &Rule::new().daddr(ip).dnat_random(&[ip, IpAddr::from([127, 0, 0, 2])]));
@@ -245,7 +246,7 @@ fn nftables(netfilter: &mut Socket) -> Vec<Finding> {
         (
             "nftables reject",
             Level::Warn,
-            "connections to a virtual IP with no tasks time out instead of being rejected",
+            "if a service has no tasks, connections to its virtual IP time out instead of being rejected",
             Box::new(|t| {
                 t.base_chain("c", ChainKind::Filter, Hook::Output, 0)
                     .rule("c", &Rule::new().with(Expr::Reject(Unreachable::Host)));
@@ -262,8 +263,8 @@ fn nftables(netfilter: &mut Socket) -> Vec<Finding> {
             tried,
             level,
             cost,
-            "use a kernel with CONFIG_NF_TABLES and its NFT_ modules (the Debian 12 kernel includes them \
-             all)",
+            "use a kernel built with CONFIG_NF_TABLES and the related NFT_ modules, such as the Debian 12 \
+             kernel",
         ));
     }
     findings
@@ -280,8 +281,8 @@ fn forwarding() -> Finding {
             "forwarding",
             Level::Warn,
             format!("net.ipv4.ip_forward is {}", other.unwrap_or("unreadable")),
-            "containers cannot reach external networks until the daemon enables forwarding, or if it is \
-             disabled again",
+            "containers cannot reach external networks while IP forwarding is disabled. The daemon enables \
+             forwarding, but another program may disable the setting again",
             "run sysctl -w net.ipv4.ip_forward=1 and persist the setting in /etc/sysctl.d",
         ),
     }
@@ -293,8 +294,8 @@ fn rp_filter() -> Finding {
             "rp_filter",
             Level::Warn,
             "net.ipv4.conf.all.rp_filter is 1 (strict)",
-            "the daemon sets its own interfaces to loose mode; if they are reset, routing mesh replies are \
-             silently dropped",
+            "the daemon sets reverse path filtering to loose mode on Gantry's interfaces. If the \
+             interfaces are switched back to strict mode, routing mesh replies are silently dropped",
             "sysctl -w net.ipv4.conf.all.rp_filter=2",
         ),
         Some(other) => Finding::ok("rp_filter", format!("net.ipv4.conf.all.rp_filter is {other}")),
@@ -306,18 +307,18 @@ fn br_netfilter() -> Finding {
     match setting("net/bridge/bridge-nf-call-iptables").as_deref() {
         Some("1") => Finding::ok(
             "br_netfilter",
-            "bridged packets traverse netfilter, so the host's forward rules also apply between containers \
-             on the same network",
+            "bridged packets traverse netfilter, so the host's forwarding rules also apply to traffic \
+             between containers on the same network",
         ),
         Some(_) | None => Finding::ok(
             "br_netfilter",
-            "bridged packets bypass netfilter; Gantry does not require br_netfilter",
+            "bridged packets bypass netfilter, which is fine because Gantry does not require br_netfilter",
         ),
     }
 }
 
-/// Lists third-party forward chains with a drop policy. An accept verdict in Gantry's table cannot override
-/// them.
+/// Lists the nftables forward chains whose default policy is `drop`. These chains belong to other software.
+/// They can drop a container's packets even if Gantry's own table accepts the packets.
 pub(crate) fn dropping_chains(socket: &mut Socket) -> Result<Vec<String>, Error> {
     let chains = nft::base_chains(socket)?;
     let drops = |chain: &&nft::BaseChain| {
@@ -336,7 +337,8 @@ fn host_firewall() -> Finding {
             name,
             Level::Warn,
             format!("forwarded packets are dropped by default in chain {}", chains.join(", ")),
-            "outbound container traffic and published ports only work where the host's rules allow them",
+            "outbound container traffic and published ports are blocked unless a rule in the host's \
+             firewall allows them",
             "allow forwarding to and from Gantry's interfaces in that chain (for example: iifname \
              \"gantry0\" accept; ct status dnat accept; ct state established,related accept)",
         ),
@@ -351,7 +353,7 @@ fn conntrack() -> Finding {
             "conntrack",
             Level::Warn,
             format!("{count} of {max} entries are used"),
-            "when the table is full, new connections are dropped",
+            "when the connection tracking table is full, new connections are dropped",
             "raise net.netfilter.nf_conntrack_max",
         ),
         (Some(count), Some(max)) => Finding::ok("conntrack", format!("{count} of {max} entries are used")),
@@ -395,9 +397,10 @@ fn mtu(scope: &Scope) -> Finding {
             "the overlay network MTU is below 1230 bytes, which is too small for IPv6",
             "raise the MTU of the network between the nodes",
         ),
-        Ok(Some((link, mtu))) => {
-            Finding::ok("MTU", format!("{link} has an MTU of {mtu}; overlay networks use {}", mtu - 50))
-        }
+        Ok(Some((link, mtu))) => Finding::ok(
+            "MTU",
+            format!("{link} has an MTU of {mtu}, so overlay networks use an MTU of {}", mtu - 50),
+        ),
         Ok(None) => Finding::bad(
             "MTU",
             Level::Warn,
@@ -445,7 +448,7 @@ fn probe_port(scope: &Scope) -> Finding {
             &name,
             Level::Warn,
             format!("cannot be bound: {error}"),
-            "blocked paths between nodes are not detected",
+            "connectivity problems between nodes cannot be detected",
             "check the node's address",
         ),
     }

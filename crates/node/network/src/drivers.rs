@@ -23,28 +23,31 @@ pub(crate) trait NetworkDriver: Sync {
     /// Returns the options that the driver supports.
     fn options(&self) -> &'static [&'static str];
 
-    /// Parses a complete spec. `default_link` names the network's interface if the spec does not.
+    /// Parses a spec whose defaults have been filled in. `default_link` is the interface name to use if the
+    /// spec does not set a name.
     fn read(&self, spec: &NetworkSpec, default_link: &str) -> Result<Arc<dyn LocalNetwork>>;
 
-    /// Returns whether containers get IP addresses. A driver without addresses has only its predefined
-    /// network, since any other would be identical.
+    /// Returns whether this driver assigns IP addresses to containers. Users cannot create networks with a
+    /// driver that assigns no addresses, because every such network would be identical to the driver's
+    /// predefined network.
     fn has_addresses(&self) -> bool {
         true
     }
 
-    /// Returns whether the network needs a gateway. In a point-to-point subnet (RFC 3021), a gateway would
-    /// use one of the two addresses.
+    /// Returns whether the network needs a gateway address. This matters for point-to-point subnets (RFC
+    /// 3021), which have only two addresses to allocate.
     fn needs_gateway(&self, _spec: &NetworkSpec) -> bool {
         true
     }
 
-    /// Returns whether a network's subnets may overlap with the node's own.
+    /// Returns whether a network's subnets may overlap with the subnets that the node itself uses.
     fn shares_subnets(&self) -> bool {
         false
     }
 }
 
-/// A driver's view of a network. Only [`Self::check`] and [`Self::ensure_links`] have side effects.
+/// A network as configured by its driver on this node. Only [`Self::check`] and [`Self::ensure_links`] have
+/// side effects.
 pub(crate) trait LocalNetwork: Debug + Send + Sync {
     /// Returns the subnet layouts, one per address family.
     fn layouts(&self) -> &[Layout] {
@@ -76,7 +79,8 @@ pub(crate) trait LocalNetwork: Debug + Send + Sync {
         Ok(())
     }
 
-    /// Returns how to attach a container. `publishes` indicates whether it has published ports.
+    /// Returns the kind of interface that connects a container to this network. Set `publishes` if the
+    /// container has published ports.
     fn wiring(&self, publishes: bool) -> Result<Wiring>;
 
     /// Returns the network's firewall settings, if it needs any.
@@ -95,7 +99,7 @@ pub(crate) trait LocalNetwork: Debug + Send + Sync {
 pub(crate) struct LinkDefaults<'a> {
     /// The interface alias that marks a link as owned by the network.
     pub alias: &'a str,
-    /// Provider of the MTU for networks that do not set one.
+    /// A callback that returns the default MTU, used if the network does not specify an MTU.
     pub mtu: &'a dyn Fn() -> Result<u32>,
 }
 
@@ -108,7 +112,7 @@ impl LinkDefaults<'_> {
 /// How an endpoint is connected.
 #[derive(Debug, Clone)]
 pub(crate) enum Wiring {
-    /// A veth pair with one end on a bridge. The MTU defaults to the bridge's.
+    /// A veth pair with one end attached to a bridge. If `mtu` is `None`, the pair uses the bridge's MTU.
     Veth { bridge: String, mtu: Option<u32>, port: Port },
     /// A macvlan or ipvlan interface on a parent interface of the node.
     Sublink { parent: String, kind: Sublink, mtu: Option<u32> },
@@ -144,12 +148,14 @@ pub(crate) fn find(name: &str) -> Result<&'static dyn NetworkDriver> {
     found.map(|(_, driver)| driver).ok_or_else(|| NetworkError::UnknownDriver(name.to_owned()))
 }
 
-/// Returns the driver for `name`. Unknown names are treated as plugins, which may not be installed.
+/// Returns the network driver called `name`. If no built-in driver has that name, returns the plugin driver
+/// without checking that the plugin is installed.
 pub(crate) fn named(name: &str) -> &'static dyn NetworkDriver {
     find(name).unwrap_or(&external::Driver)
 }
 
-/// Parses a complete spec with its driver.
+/// Parses a network spec with the driver named in `spec.driver`. The caller must already have filled in the
+/// spec's defaults.
 pub(crate) fn read(spec: &NetworkSpec, default_link: &str) -> Result<Arc<dyn LocalNetwork>> {
     if spec.config_only {
         return Ok(Arc::new(Template { name: spec.name.clone() }));

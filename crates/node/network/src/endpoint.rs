@@ -60,8 +60,9 @@ impl Networks {
         Ok(())
     }
 
-    /// Retargets published ports to the container's current gateway network. If it has no network with
-    /// external connectivity, the ports are released until it joins one.
+    /// Updates a container's published ports to forward through the network that currently provides the
+    /// container's gateway. If none of the container's networks has external connectivity, the host ports are
+    /// released. The ports are published again when the container joins a network with external connectivity.
     pub(crate) fn settle_ports(&self, inner: &mut Inner, record: &mut SandboxRecord) -> Result<PortChange> {
         let old = port_rules(record);
         let way = publish_target(inner, record);
@@ -185,7 +186,8 @@ impl Networks {
     }
 }
 
-/// Rejects ports published on a host IP if the container has no address in that family.
+/// Checks the ports that are published on a specific host IP. An IPv4 host IP requires the container to have
+/// an IPv4 address. An IPv6 host IP requires the container to have an IPv6 address.
 pub(crate) fn check_published(inner: &Inner, record: &SandboxRecord) -> Result<()> {
     let Some(way) = publish_target(inner, record) else { return Ok(()) };
     let asked = record.spec.publish.iter().filter_map(|port| Some((port, port.host_ip?)));
@@ -235,8 +237,10 @@ pub(crate) fn by_precedence(endpoints: &[EndpointRecord]) -> Vec<&EndpointRecord
     ordered
 }
 
-/// Selects the target of published ports: for each address family, the first network with such an address and
-/// external connectivity. This matches the default route, which determines the source address of UDP replies.
+/// Selects the container addresses that published ports forward to, one for IPv4 and one for IPv6. Each
+/// address comes from the first externally connected network on which the container has an address of that
+/// family. That network also provides the default route, so the container sends its UDP replies from the
+/// selected address.
 fn publish_target(inner: &Inner, record: &SandboxRecord) -> Option<PublishTarget> {
     let mut way: Option<PublishTarget> = None;
     for e in by_precedence(&record.endpoints) {
@@ -266,8 +270,8 @@ fn finish_plan(endpoint: Endpoint, wiring: Wiring, wanted: &Attachment) -> Plann
     PlannedEndpoint { record, wiring, wanted: wanted.clone(), routes: Vec::new() }
 }
 
-/// Returns the requested interface name, or else the next name that is neither in use nor requested by
-/// another endpoint.
+/// Chooses an endpoint's interface name. If no name was requested, returns the first `{prefix}N` (such as
+/// `eth1`) that no other endpoint uses or has requested.
 pub(crate) fn interface(record: &SandboxRecord, wanted: &Attachment, prefix: &str) -> Result<String> {
     let taken = |name: &str| record.endpoints.iter().any(|e| e.endpoint.interface == name);
     if let Some(name) = &wanted.interface {
@@ -297,8 +301,9 @@ pub(crate) fn dns_names(container: &SandboxSpec, wanted: &Attachment) -> Vec<Str
     names
 }
 
-/// Allocates one address per family, skipping `without` unless it is the network's only family. On error,
-/// `endpoint` holds the addresses allocated so far.
+/// Allocates an address for the endpoint in each of the network's address families. `without` names a family
+/// to skip. If that family is the only one on the network, `without` is ignored. On error, `endpoint` holds
+/// the addresses allocated so far.
 fn take_addresses(
     inner: &mut Inner,
     local: &LocalNetworkState,
@@ -337,8 +342,8 @@ fn take_addresses(
     Ok(())
 }
 
-/// Allocates the requested address, or else the container's previous address or any free one. Returns `None`
-/// if the pool is exhausted.
+/// Allocates the requested address. If no address was requested, prefers the container's previous address and
+/// falls back to any free address. Returns `None` if the pool is exhausted.
 fn take_address(pool: &mut Addresses, wanted: &Attachment, network: &str) -> Result<Option<IpAddr>> {
     let own = |ips: &[IpAddr]| ips.iter().copied().find(|ip| pool.subnet().contains(*ip));
     let last = own(&wanted.last).filter(|last| !wanted.kept.fixed.contains(last));
@@ -358,8 +363,8 @@ fn mac(wanted: &Attachment, address: Option<IpAddr>, wiring: &Wiring) -> Result<
     match wanted.mac.as_deref().filter(|text| !text.is_empty()) {
         None if shares_parents || matches!(wiring, Wiring::Plugin { .. }) => Ok(String::new()),
         Some(text) if shares_parents => Err(NetworkError::Invalid(format!(
-            "invalid MAC address {text}: containers on an ipvlan network share the parent interface's MAC \
-             address"
+            "invalid MAC address {text}: the address cannot be set because containers on an ipvlan network \
+             share the parent interface's MAC address"
         ))),
         None => Ok(address.map(|ip| Mac::of_ip(ip).to_string()).unwrap_or_default()),
         Some(text) => match Mac::parse(text) {

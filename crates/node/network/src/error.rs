@@ -25,7 +25,7 @@ pub enum NetworkError {
     /// The network does not exist.
     #[error("network {0} not found")]
     NotFound(String),
-    /// The prefix matches several networks.
+    /// The ID prefix matches more than one network.
     #[error("network {0} is ambiguous ({1} matches found based on ID prefix)")]
     Ambiguous(String, usize),
     /// The sandbox does not exist.
@@ -57,7 +57,7 @@ pub enum NetworkError {
     /// A plugin is unavailable or returned an error.
     #[error(transparent)]
     Plugin(#[from] gantry_plugin::Error),
-    /// The subnet overlaps with another.
+    /// The requested subnet overlaps an existing subnet.
     #[error(
         "invalid pool request: Pool overlaps with other one on this address space: {subnet} overlaps with \
          {other}"
@@ -65,7 +65,7 @@ pub enum NetworkError {
     Overlap {
         /// The requested subnet.
         subnet: String,
-        /// The subnet that it overlaps with.
+        /// The existing subnet that the requested subnet overlaps.
         other: String,
     },
     /// No address pool has a free subnet.
@@ -100,7 +100,7 @@ pub enum NetworkError {
     NotConnected {
         /// The container name.
         container: String,
-        /// The network name or ID, as requested.
+        /// The network name or ID that the client specified.
         network: String,
     },
     /// The operation is not allowed, such as connecting a running container to `host`.
@@ -124,7 +124,7 @@ pub enum NetworkError {
         source: io::Error,
     },
     /// The bridge was deleted externally.
-    #[error("bridge {0} does not exist: restart the daemon to recreate it")]
+    #[error("bridge {0} does not exist. To recreate the bridge, restart the daemon")]
     NoBridge(String),
     /// A netlink request for the named object failed.
     #[error("network operation failed ({0})")]

@@ -51,7 +51,7 @@ impl ResolvConf {
         text
     }
 
-    /// Overrides the node's settings with any that the container specifies.
+    /// Overrides the node's DNS settings with the settings that the container specifies.
     fn with(mut self, settings: &DnsSettings) -> Self {
         if !settings.servers.is_empty() {
             self.servers.clone_from(&settings.servers);

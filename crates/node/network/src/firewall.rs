@@ -49,31 +49,38 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Name of the chain for user-defined rules.
 pub const USER_CHAIN: &str = "gantry-user";
-/// Ports that are published on all addresses.
+/// Names of the IPv4 and IPv6 maps for ports published on all host addresses.
 const PORTS: [&str; 2] = ["ports", "ports6"];
-/// Ports that are published on one address.
+/// Names of the IPv4 and IPv6 maps for ports published on a specific host address.
 const PORTS_AT: [&str; 2] = ["ports-at", "ports-at6"];
-/// Published IPv6 ports to reject on `::1` when that address cannot be translated.
+/// Name of the set of published ports that reject connections to `::1`. Used when the kernel cannot forward
+/// such connections to a container.
 const LOOPBACK: &str = "loopback6";
 const LINKS: &str = "links";
 /// The address families, in the same order as the per-family set names.
 pub(crate) const FAMILIES: [Family; 2] = [Family::Ip, Family::Ip6];
-/// Ports published through the routing mesh.
+/// Name of the set of ports published through the routing mesh.
 const MESH_PORTS: &str = "mesh-ports";
 /// Mesh ports that are published only on the addresses in [`MESH_AT`].
 const MESH_LIMITED: &str = "mesh-limited";
-/// Address, protocol and port of the ports in [`MESH_LIMITED`].
+/// Names of the IPv4 and IPv6 sets that list the host addresses on which the ports in [`MESH_LIMITED`] accept
+/// connections. Each element is an (address, protocol, port) tuple.
 const MESH_AT: [&str; 2] = ["mesh-at", "mesh-at6"];
-/// Maps protocol, port and slot to the target of connections that enter at this node.
+/// Names of the IPv4 and IPv6 maps for connections that enter the mesh at this node. Each maps (protocol,
+/// port, load-balancing slot) to a target.
 const MESH_ENTRY: [&str; 2] = ["mesh-entry", "mesh-entry6"];
-/// Maps protocol, port and slot to the target of connections that entered at another node.
+/// Names of the IPv4 and IPv6 maps for connections that entered the mesh at another node. Each maps
+/// (protocol, port, load-balancing slot) to a target.
 const MESH_LOCAL: [&str; 2] = ["mesh-local", "mesh-local6"];
-/// Mesh ports whose connections are held until a task starts.
+/// Name of the set of mesh ports whose service has scaled to zero. Connections to these ports wait until a
+/// task starts.
 const WAKE_PORTS: &str = "wake-ports";
-/// Pairs of link and virtual IP whose connections are held until a task starts. The virtual IPs must not be
-/// reachable from other links.
+/// Names of the IPv4 and IPv6 sets that hold the virtual IPs of services that can scale to zero. While such a
+/// service has no tasks, connections wait for a task to start. Each element is a (link, virtual IP) pair,
+/// because a virtual IP must be reachable only from its own network's link.
 const WAKE_AT: [&str; 2] = ["wake-at", "wake-at6"];
-/// Upper 16 bits of a mesh connection's mark. The lower 16 bits hold the entry node's index.
+/// The fixed upper 16 bits of the mark on routing mesh connections. The lower 16 bits of the mark hold the
+/// index of the node that the client connected to.
 pub const MESH_MARK: u32 = 0x6779_0000;
 const MESH_MARK_MASK: u32 = 0xffff_0000;
 /// Protocol numbers.
@@ -117,7 +124,8 @@ pub struct BridgeRules {
     pub sources: Vec<IpAddr>,
     /// Whether the bridge is isolated from external networks.
     pub internal: bool,
-    /// Virtual IPs whose connections are held on this node while their service has no tasks.
+    /// Virtual IPs of services that can scale to zero. While such a service has no tasks, this node keeps
+    /// incoming connections waiting.
     pub wakes: Vec<IpAddr>,
 }
 
@@ -139,9 +147,11 @@ pub struct PortRule {
 pub struct MeshRules {
     /// Name of the tunnel link.
     pub link: String,
-    /// One pair per entry node: the local mesh address used for that node, and that node's index.
+    /// This node's mesh addresses, as (address, node index) pairs. Each entry node forwards connections to a
+    /// different address, so the destination address of a connection identifies the entry node.
     pub entries: Vec<(IpAddr, u16)>,
-    /// Each peer node's address, paired with its mesh subnet of the same IP family.
+    /// One (node address, mesh subnet) pair for each address of a peer node. The address and the subnet in a
+    /// pair are either both IPv4 or both IPv6.
     pub others: Vec<(IpAddr, Subnet)>,
     /// The ports published through the mesh.
     pub ports: Vec<MeshPortRules>,
@@ -156,16 +166,17 @@ pub struct MeshPortRules {
     pub published: u16,
     /// The host IP on which the port accepts connections, or `None` for all addresses.
     pub host_ip: Option<IpAddr>,
-    /// Targets for connections that enter at this node, one per task: a mesh address or local container
-    /// address, and a port.
+    /// Targets for connections that enter the mesh at this node, as one (address, port) pair per task. The
+    /// address is a mesh address or the address of a local container.
     pub entry: Vec<(IpAddr, u16)>,
-    /// Targets for connections that entered at another node, normally local containers. If none is accepting
-    /// requests, the entry node's state is stale, so this lists other nodes or a container that is still
+    /// Targets for connections that another node has forwarded to this node. The targets are normally the
+    /// local containers that accept requests. A node with stale state may forward connections even when no
+    /// such container exists. In that case, the targets are other nodes or a local container that is still
     /// running.
     pub local: Vec<(IpAddr, u16)>,
     /// Draining tasks, which keep their established connections but receive no new ones.
     pub leaving: Vec<(IpAddr, u16)>,
-    /// Whether this node's reverse proxy holds connections while the service has no tasks.
+    /// Whether this node's reverse proxy keeps connections waiting while the service is scaled to zero.
     pub wakes: bool,
 }
 
@@ -250,8 +261,9 @@ impl MeshPortRules {
     }
 }
 
-/// Builds an incremental update from `old` to `new`, or returns `None` if anything other than mesh ports
-/// differs. Container ports are ignored, since [`add_ports`] and [`delete_ports`] update them.
+/// Builds a transaction that updates the rules incrementally from `old` to `new`. Returns `None` if anything
+/// other than mesh ports has changed. Differences in container ports are ignored, because [`add_ports`] and
+/// [`delete_ports`] apply those changes.
 pub fn follow(name: &str, old: &NodeRules, new: &NodeRules) -> Option<Transaction> {
     let mut t = Transaction::new(Family::Inet, name);
     let (was, is) = match (&old.mesh, &new.mesh) {
@@ -294,7 +306,8 @@ pub fn follow(name: &str, old: &NodeRules, new: &NodeRules) -> Option<Transactio
 pub enum TableInit {
     /// Keep the table and the user's chain, and replace everything else.
     Keep,
-    /// First delete the given sets and chains, which another Gantry version created. The user chain is kept.
+    /// Deletes the listed sets and chains before writing the table. Used when a different Gantry version
+    /// created them. The user chain is kept.
     Other(Contents),
     /// Delete the whole table first.
     Fresh,
@@ -370,7 +383,9 @@ fn mesh_sets(t: &mut Transaction, mesh: Option<&MeshRules>) {
     }
 }
 
-/// Returns the distinct target counts in [`MESH_ENTRY`] and [`MESH_LOCAL`] for one address family.
+/// Returns the distinct target counts among the mesh ports, counting only targets in `family`. The first
+/// result is for [`MESH_ENTRY`] and the second is for [`MESH_LOCAL`]. Ports with the same number of targets
+/// share one load-balancing rule.
 fn mesh_counts(mesh: &MeshRules, family: Family) -> [load_balance::Counts; 2] {
     [
         load_balance::counts(mesh.ports.iter().map(|port| targets_for_family(family, &port.entry).count())),

@@ -1,9 +1,9 @@
-//! The port forwarder: a process that relays published ports into a node's isolated network namespace, even
-//! while the daemon is down.
+//! The port forwarder, a process that relays published ports into a node's isolated network namespace. The
+//! forwarder keeps running while the daemon is down.
 //!
-//! Packets sent to the host never reach the rules in that namespace. The daemon therefore binds each port on
-//! the host and passes the socket to the forwarder, which runs inside. pasta cannot do this, because its
-//! ports are fixed at startup.
+//! Packets sent to the host never reach the nftables rules in the isolated namespace. The daemon therefore
+//! binds each port on the host and passes the socket to the forwarder, which runs inside the namespace. The
+//! `pasta` tool cannot replace the forwarder, because `pasta` cannot add ports after startup.
 
 mod relay;
 
@@ -32,7 +32,8 @@ pub(crate) struct Forward {
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Request {
-    /// Close all ports except these. The reply lists the ones that are not being served yet.
+    /// Tells the forwarder which ports should be open. The forwarder closes all other ports and replies with
+    /// the ports for which it still needs a socket.
     Keep(Vec<Forward>),
     /// Serve a port on the socket attached to the request.
     Add(Forward),
@@ -78,7 +79,8 @@ impl Forwarder {
         Ok(())
     }
 
-    /// Reconciles the forwarder's ports with `wanted`. Both closures are called with the lock held.
+    /// Makes the forwarder serve exactly the ports that `wanted` returns. `socket_for` supplies the socket
+    /// for each new port. Both closures are called with the `is_ready` lock held.
     pub fn sync(
         &self,
         wanted: impl FnOnce() -> Vec<Forward>,

@@ -78,7 +78,8 @@ impl Sublink {
 }
 
 impl Host {
-    /// Opens netlink sockets in the calling thread's namespace, which becomes the node's.
+    /// Opens netlink sockets in the calling thread's network namespace, which is treated as the node's
+    /// namespace from then on.
     ///
     /// # Errors
     ///
@@ -104,7 +105,8 @@ impl Host {
         &self.table
     }
 
-    /// Runs `f` in the node's namespace, directly on the calling thread if it is already in that namespace.
+    /// Runs `f` in the node's network namespace. If the calling thread is already in that namespace, `f` runs
+    /// directly on it.
     ///
     /// # Errors
     ///
@@ -147,8 +149,8 @@ impl Host {
         self.run(Socket::netfilter)?.map_err(kernel("host"))
     }
 
-    /// Writes the node's nftables table, replacing any incompatible sets or chains from another Gantry
-    /// version. The user chain is preserved unless its rules reference something that is replaced.
+    /// Writes the node's nftables table. If a different Gantry version left incompatible sets or chains, they
+    /// are replaced. The user chain is preserved unless one of its rules references a replaced set or chain.
     ///
     /// # Errors
     ///
@@ -160,7 +162,7 @@ impl Host {
                 tracing::info!(table = self.table, %error, "the nftables table has an incompatible layout; rebuilding it");
                 let there = nft::contents(socket, nft::Family::Inet, &self.table)?;
                 if let Err(error) = firewall::table(&self.table, rules, TableInit::Other(there)).commit(socket) {
-                    tracing::error!(table = self.table, %error, "replacing the nftables table; custom rules in it are lost and must be added again");
+                    tracing::error!(table = self.table, %error, "replacing the nftables table. If you added custom rules to the table, they are lost and you must add them again");
                     firewall::table(&self.table, rules, TableInit::Fresh).commit(socket)?;
                 }
             }
@@ -176,7 +178,8 @@ impl Host {
         }
         tracing::warn!(
             table = self.table,
-            "removing the nftables table of an earlier version, with its user chain"
+            "removing the nftables table that an earlier Gantry version created. Any user-defined rules in \
+             that table are also removed"
         );
         nft::remove_table(socket, nft::Family::Ip, &self.table)
     }
@@ -281,9 +284,10 @@ impl Host {
         Ok(())
     }
 
-    /// Adds a route to `::1` on `link`. Requests to `::1` are translated and leave through the link, and the
-    /// kernel needs this route to accept the replies. Packets that carry `::1` on the wire are still dropped
-    /// earlier (RFC 4291, section 2.5.3).
+    /// Adds a route to `::1` on `link`. A request to a port published on `::1` is translated and sent to the
+    /// container through the link. Without this route, the kernel would reject the container's reply. Packets
+    /// that arrive with `::1` as their untranslated address are still dropped before routing (RFC 4291,
+    /// section 2.5.3).
     fn admit_loopback(&self, link: &Link) -> Result<()> {
         let route = Route {
             local: true,
@@ -295,11 +299,12 @@ impl Host {
         self.route(&link.name, |socket| socket.request(route.add()))
     }
 
-    /// Returns the named bridge, creating it if necessary.
+    /// Returns the bridge called `name`, creating the bridge if necessary.
     ///
-    /// A new bridge is created under a temporary name, then renamed and given its ownership alias atomically.
-    /// A crash therefore leaves at most the link that [`Host::remove_draft`] removes. A bridge without the
-    /// alias belongs to the user.
+    /// Gantry marks its own bridges with a link alias and assumes that a bridge without the alias belongs to
+    /// the user. A new bridge is created under a temporary name. The final name and the alias are then set in
+    /// one atomic step. If a crash occurs before that step, [`Host::remove_draft`] removes the temporary
+    /// link.
     ///
     /// # Errors
     ///
@@ -361,8 +366,8 @@ impl Host {
         })?;
         let lacks = || {
             format!(
-                "cannot create parent link {name}: this node's kernel does not support VLANs; load the \
-                 module (modprobe 8021q)"
+                "cannot create parent link {name} because this node's kernel does not support VLANs. Load \
+                 the VLAN module with `modprobe 8021q`"
             )
         };
         if made { Ok(true) } else { Err(NetworkError::Refused(lacks())) }
@@ -378,7 +383,8 @@ impl Host {
         self.own_name("new")
     }
 
-    /// Returns a link name unique to this engine. `ending` must be at most three characters.
+    /// Returns a link name of the form `<nftables table name>-<ending>`, which is unique to this engine.
+    /// `ending` must be at most three characters.
     pub(crate) fn own_name(&self, ending: &str) -> String {
         let own: String = self.table.chars().filter(char::is_ascii_alphanumeric).take(11).collect();
         format!("{own}-{ending}")
@@ -393,10 +399,10 @@ impl Host {
         self.delete_links(&[self.draft()])
     }
 
-    /// Checks that the kernel supports a subinterface type.
+    /// Checks that the kernel supports a subinterface type (macvlan or ipvlan).
     ///
-    /// Requests an invalid link (on loopback, in a private namespace), which fails with `EOPNOTSUPP` only if
-    /// the type is unknown.
+    /// The check tries to create a subinterface of the loopback interface in a private namespace. That
+    /// request is always invalid, but the kernel returns `EOPNOTSUPP` only if it does not support the type.
     ///
     /// # Errors
     ///
@@ -410,8 +416,8 @@ impl Host {
         match socket.request(NewLink::new("trial", kind.on(1)).message()) {
             Err(error) if error.errno() == Some(rustix::io::Errno::OPNOTSUPP) => {
                 Err(NetworkError::Refused(format!(
-                    "this node's kernel does not support {name} links: load the module (modprobe {name}) \
-                     or use a kernel with CONFIG_{}",
+                    "this node's kernel does not support {name} links. Either load the module (modprobe \
+                     {name}) or use a kernel built with CONFIG_{}",
                     name.to_uppercase()
                 )))
             }
@@ -461,10 +467,11 @@ impl Host {
         })?
     }
 
-    /// Enables IPv6 forwarding. Called once a network needs it.
+    /// Enables IPv6 forwarding. Called when a network first needs IPv6 forwarding.
     ///
-    /// A forwarding host ignores router advertisements (RFC 4861, section 6.2.2) unless `accept_ra` is 2, so
-    /// that value is set on links with a learned default route.
+    /// With forwarding enabled, the host ignores router advertisements (RFC 4861, section 6.2.2) and would
+    /// lose any default route learned from them. To prevent that, this method sets `accept_ra` to 2 on each
+    /// link that has such a route.
     ///
     /// # Errors
     ///
@@ -473,7 +480,7 @@ impl Host {
         const FORWARDING: &str = "net/ipv6/conf/all/forwarding";
         let forwards = self.run(|| sysctl::read(FORWARDING))?.map_err(|_| {
             NetworkError::Refused(
-                "this node's kernel does not support IPv6: load the ipv6 module or boot without ipv6.disable=1".into(),
+                "this node's kernel does not support IPv6. Either load the ipv6 module or remove ipv6.disable=1 from the kernel command line".into(),
             )
         })?;
         if forwards == "1" {
@@ -495,14 +502,15 @@ impl Host {
         })?
     }
 
-    /// Returns whether bridged IPv6 packets traverse netfilter (br_netfilter). Assumes they do if the node's
-    /// namespace cannot be entered.
+    /// Returns whether bridged IPv6 packets pass through netfilter (br_netfilter). If the node's namespace
+    /// cannot be entered to read the setting, returns `true`.
     pub fn filters_bridged_ipv6(&self) -> bool {
         let read = || sysctl::read("net/bridge/bridge-nf-call-ip6tables").is_ok_and(|value| value == "1");
         self.run(read).unwrap_or(true)
     }
 
-    /// Applies the sysctls that [`Host::ensure_bridge`] sets on bridges to a tunnel link.
+    /// Enables `route_localnet` and disables strict reverse path filtering on a tunnel link, as
+    /// [`Host::ensure_bridge`] does on bridges.
     ///
     /// # Errors
     ///
@@ -618,8 +626,8 @@ pub fn allow_ipv6(link: &str) -> Result<()> {
 
 /// Disables IPv6 on a link in the calling thread's namespace.
 ///
-/// Otherwise the link would autoconfigure an address, accept router advertisements from any neighbor, and
-/// keep sending router solicitations that the bridge floods to all ports.
+/// With IPv6 enabled, the link would autoconfigure an address, accept router advertisements from any
+/// neighbor, and keep sending router solicitations that the bridge floods to all ports.
 ///
 /// # Errors
 ///
@@ -632,8 +640,8 @@ pub fn forbid_ipv6(link: &str) -> Result<()> {
     }
 }
 
-/// Makes a link in the calling thread's namespace send gratuitous ARP and neighbor advertisements when it
-/// comes up, since a switch may still associate its addresses with another node.
+/// Configures a link in the calling thread's namespace to send gratuitous ARP and neighbor advertisements
+/// when the link comes up. This updates switches that still associate the link's addresses with another node.
 ///
 /// # Errors
 ///
@@ -654,9 +662,10 @@ pub fn first(refused: Vec<gantry_linux::netlink::Error>) -> Result<(), gantry_li
     refused.into_iter().next().map_or(Ok(()), Err)
 }
 
-/// Enables `route_localnet` (for `127.0.0.1:PORT`) and disables strict reverse path filtering, because mesh
-/// replies arrive on links with no route back to their source. `rp_filter` is set to 2 (loose) if the host
-/// uses filtering, and to 0 otherwise.
+/// Relaxes the kernel's address checks on a link. Enables `route_localnet` so that published ports work on
+/// `127.0.0.1`. Disables strict reverse path filtering, because mesh replies arrive on links that have no
+/// route back to the sender. If the host uses reverse path filtering, `rp_filter` is set to 2 (loose). If
+/// not, `rp_filter` is set to 0.
 fn relax(link: &str) -> Result<()> {
     let all = sysctl::read("net/ipv4/conf/all/rp_filter")?;
     sysctl::write(&format!("net/ipv4/conf/{link}/rp_filter"), if all == "0" { "0" } else { "2" })?;
@@ -724,11 +733,12 @@ pub fn forget_addresses(host: &Host, gone: Vec<IpAddr>) {
     std::thread::spawn(move || forget_connections(socket, is_stale));
 }
 
-/// Deletes UDP conntrack entries that bypass newly published ports.
+/// Deletes the UDP conntrack entries that would keep traffic from reaching newly published ports.
 ///
-/// A flow that started before its port was published is tracked as untranslated, and every datagram refreshes
-/// the entry. This runs synchronously, because a deferred cleanup could delete the flows of the port's next
-/// target.
+/// If a flow started before its port was published, the flow's conntrack entry has no address translation.
+/// Every datagram refreshes the entry, so an active flow would never reach the container. The deletion is
+/// synchronous, because a delayed deletion could remove the flows of the next container that publishes the
+/// port.
 pub fn forget_untranslated(host: &Host, published: &[PortRule]) {
     let published: Vec<&PortRule> = published.iter().filter(|port| port.protocol == UDP).collect();
     if published.is_empty() {

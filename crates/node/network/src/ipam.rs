@@ -25,7 +25,7 @@ pub struct Addresses {
 pub struct ReservedAddresses {
     /// Other containers' static addresses, which are never allocated automatically.
     pub fixed: BTreeSet<IpAddr>,
-    /// Addresses last used by other containers, which are allocated only if no others are free.
+    /// Addresses last used by other containers. They are allocated only if no other address is free.
     pub last: BTreeSet<IpAddr>,
 }
 
@@ -70,8 +70,9 @@ impl Addresses {
         if self.used.insert(address) { Ok(()) } else { Err(AllocationError::Taken) }
     }
 
-    /// Allocates the next free address, or returns `None` if there is none. Allocation is round-robin,
-    /// because a just-released address may belong to a namespace that the kernel has not destroyed yet.
+    /// Allocates the next free address, or returns `None` if no address is free. Allocation is round-robin to
+    /// delay the reuse of addresses. A recently released address may still belong to a namespace that the
+    /// kernel has not destroyed yet.
     pub fn give(&mut self, kept: &ReservedAddresses) -> Option<IpAddr> {
         let unclaimed = |address: &IpAddr| !kept.fixed.contains(address) && !kept.last.contains(address);
         self.next_free(unclaimed).or_else(|| self.next_free(|address| !kept.fixed.contains(address)))

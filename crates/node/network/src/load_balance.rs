@@ -1,15 +1,17 @@
 //! nftables maps for load balancing, designed so that adding a target only adds map elements. Performs no
 //! I/O.
 //!
-//! The conventional rule picks one of *n* targets from an inline map and must be rewritten on every change.
-//! Here, all services share one map whose key ends in a *slot*: the target count *n* in the upper 16 bits and
-//! an index below *n* in the lower 16. There is one rule per distinct *n*, which picks a random slot for that
-//! *n* and looks it up. For services with a different count, the lookup misses and the next rule is tried.
-//! The rules therefore only change when the set of distinct counts does.
+//! A conventional rule picks one of *n* targets from an inline map, so the rule must be rewritten on every
+//! change. Here, all services share one map whose key ends in a *slot*. The upper 16 bits of a slot hold the
+//! service's target count *n*. The lower 16 bits hold a target index from 0 to *n* - 1.
 //!
-//! Transactions are not atomic from a packet's point of view: it may be evaluated against the old rules but
-//! the new elements, miss every slot, and be rejected. As a fallback, every service also has the slot for *n*
-//! = 1, whose rule comes last.
+//! There is one rule for each target count in use. The rule picks a random index and looks up the resulting
+//! slot. If the service has a different target count, the lookup finds nothing and the next rule is tried.
+//! The rules therefore change only when a target count comes into use or goes out of use.
+//!
+//! During an update, a packet may be evaluated against the old rules and the new map elements. Such a packet
+//! could match no slot and be rejected. To prevent that, every service also has a fallback slot with *n* = 1,
+//! which the last rule looks up.
 
 use gantry_linux::nft::{Data, Element, Expr};
 use std::cmp::Reverse;
@@ -38,10 +40,12 @@ pub fn elements(key: &[u8], targets: &[Vec<u8>]) -> Vec<Element> {
     counts.into_iter().flat_map(|Reverse(count)| (0..count).map(move |index| element(count, index))).collect()
 }
 
-/// The distinct target counts, one per rule, in rule order.
+/// The set of target counts in use, in descending order. All services with the same number of targets share
+/// one load-balancing rule.
 pub type Counts = BTreeSet<Reverse<usize>>;
 
-/// Returns the counts that need a rule, given each service's number of targets.
+/// Returns the target counts that need a load-balancing rule. `targets` yields the number of targets of each
+/// service. If any service has a target, the result also includes 1 for the fallback rule.
 pub fn counts(targets: impl Iterator<Item = usize>) -> Counts {
     targets.filter(|count| *count > 0).flat_map(|count| [count.min(MAX_TARGETS), 1]).map(Reverse).collect()
 }

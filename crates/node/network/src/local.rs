@@ -44,16 +44,16 @@ impl Networks {
         definition::check_new(&spec)?;
         if let Some(template) = spec.contradicted_template() {
             return Err(NetworkError::Invalid(format!(
-                "network {} takes subnet and options from {template}: user specified configurations are \
-                 not supported",
+                "network {} inherits its subnet and options from network {template}, so user specified \
+                 configurations are not supported",
                 spec.name
             )));
         }
         self.make(NetworkId::local_from_random(random_bytes()?), now(), spec, &self.host.used_subnets()?)
     }
 
-    /// Imports a network from another engine, preserving its ID. Overlaps with host routes are allowed, since
-    /// the network already coexisted with them.
+    /// Imports a network from another engine and preserves the network's ID. The network's subnets may
+    /// overlap host routes, because the network was already in use alongside those routes.
     ///
     /// # Errors
     ///
@@ -63,8 +63,9 @@ impl Networks {
         self.make(network.id.clone(), network.created.clone(), network.spec.clone(), &[]).map(drop)
     }
 
-    /// Creates this node's instance of a swarm-scoped, node-local network from the configuration-only network
-    /// that it references. Does nothing if it already exists.
+    /// Creates this node's instance of a swarm-scoped network that uses a local driver, such as macvlan. The
+    /// settings come from the configuration-only network that `network` references. Does nothing if the
+    /// instance already exists.
     ///
     /// # Errors
     ///
@@ -96,7 +97,8 @@ impl Networks {
         }
     }
 
-    /// Removes adopted cluster networks, except those in `keep` and those still used by a container.
+    /// Removes the networks created by [`Self::adopt`], except those in `keep` and those that a container
+    /// still uses.
     pub fn retain_adopted(&self, keep: &[Network]) {
         let adopted = |local: &&LocalNetworkState| {
             local.network.spec.scope == "swarm" && !keep.iter().any(|kept| kept.id == local.network.id)
@@ -108,13 +110,14 @@ impl Networks {
                 tracing::debug!(
                     network = %id,
                     cause = crate::chain(&error),
-                    "cannot remove the cluster network yet"
+                    "failed to remove a cluster network that this node no longer needs"
                 );
             }
         }
     }
 
-    /// Creates a network that avoids the host subnets in `used`, releasing plugin resources on failure.
+    /// Creates a network whose subnets do not overlap the host subnets in `used`. On failure, releases any
+    /// resources obtained from plugins.
     fn make(&self, id: NetworkId, created: String, spec: NetworkSpec, used: &[Subnet]) -> Result<Network> {
         let made = self.make_with_plugins(Network { id: id.clone(), created, spec }, used);
         if made.is_err() && !self.lock().networks.contains_key(&id) {
@@ -171,7 +174,8 @@ impl Networks {
         Ok(local)
     }
 
-    /// Replaces the default network's subnets in the address families covered by `subnets`.
+    /// Changes the subnets of the default `bridge` network. Each entry in `subnets` replaces the existing
+    /// subnet of the same address family.
     ///
     /// # Errors
     ///
@@ -207,8 +211,8 @@ impl Networks {
         self.refresh_table()
     }
 
-    /// Returns the name prefixes of the interfaces that forward traffic for the default network and cluster
-    /// networks.
+    /// Returns the interface name prefixes of the default bridge, the overlay bridges and tunnels, and the
+    /// mesh link.
     pub fn link_prefixes(&self) -> Vec<String> {
         use crate::overlay::{BRIDGE_PREFIX, MESH_LINK, TUNNEL_PREFIX};
         [&self.config.default_bridge.link, BRIDGE_PREFIX, TUNNEL_PREFIX, MESH_LINK]
@@ -216,7 +220,7 @@ impl Networks {
             .to_vec()
     }
 
-    /// Lists all local networks by name, with the predefined networks first.
+    /// Lists all local networks sorted by name, with the predefined networks first.
     pub fn list(&self) -> Vec<Network> {
         let mut all: Vec<Network> =
             self.lock().networks.values().map(|local| local.network.clone()).collect();
@@ -289,7 +293,7 @@ impl Networks {
             && link.alias == format!("{}:{}", self.config.table, local.network.id)
             && let Err(error) = self.host.delete_links(&[own.to_owned()])
         {
-            tracing::warn!(link = own, %error, "failed to delete a removed network's link; it will be deleted when the daemon restarts");
+            tracing::warn!(link = own, %error, "failed to delete the interface of a removed network; will retry when the daemon restarts");
         }
         let is_used =
             |name| self.lock().networks.values().any(|other| other.driven.parent_link() == Some(name));
@@ -298,7 +302,7 @@ impl Networks {
             && link.alias == self.host.vlan_alias()
             && let Err(error) = self.host.delete_links(&[link.name])
         {
-            tracing::warn!(link = parent, %error, "failed to delete a removed network's VLAN interface");
+            tracing::warn!(link = parent, %error, "failed to delete the VLAN interface of a network that was removed");
         }
     }
 
@@ -332,8 +336,8 @@ impl Networks {
         self.keep_networks()
     }
 
-    /// Applies the daemon configuration to the default bridge on every start. Existing subnets are kept,
-    /// because containers have addresses in them.
+    /// Applies the daemon configuration to the default `bridge` network. Called each time the daemon starts.
+    /// The network's existing subnets are kept, because containers have addresses in those subnets.
     pub(crate) fn configure_default_bridge(&self, id: &NetworkId, spec: &mut NetworkSpec) -> Result<()> {
         let wanted = &self.config.default_bridge;
         if wanted.is_off && self.may_switch_off(id)? {
@@ -384,15 +388,17 @@ impl Networks {
                     wanted = %address,
                     %subnet,
                     gateway,
-                    "keeping the default network's original subnet and gateway because containers use them"
+                    "ignoring the configured address for the default network because containers still use \
+                     the network's original subnet and gateway"
                 );
             }
         }
         Ok(())
     }
 
-    /// Returns whether the default bridge can be disabled. Containers outlive the daemon, so this is deferred
-    /// to a later start while any are still attached.
+    /// Returns whether the default bridge can be disabled now. Containers keep running across daemon
+    /// restarts, so some may still be attached to the bridge. In that case, the bridge stays enabled until a
+    /// later daemon start.
     fn may_switch_off(&self, id: &NetworkId) -> Result<bool> {
         let is_connected =
             |sandbox: &SandboxRecord| addresses_of(sandbox).any(|endpoint| endpoint.network == id);
@@ -400,13 +406,14 @@ impl Networks {
         let running = sandboxes.filter(|sandbox| NetNs::open(&self.store.netns(&sandbox.spec.id)).is_ok());
         let names: Vec<String> = running.map(|sandbox| sandbox.spec.name).collect();
         if !names.is_empty() {
-            tracing::warn!(containers = ?names, "bridge=none has no effect yet: stop these containers and restart the daemon");
+            tracing::warn!(containers = ?names, "bridge=none has no effect yet because containers still use the default network. To apply the setting, stop those containers and restart the daemon");
         }
         Ok(names.is_empty())
     }
 
-    /// Returns the host's subnets, excluding the default bridge's. If the state files were lost, the bridge
-    /// still exists and must not conflict with itself.
+    /// Returns the subnets in use on the host, except the default bridge's subnets. If the state files are
+    /// lost, the bridge interface may still exist. Excluding its subnets prevents the bridge from conflicting
+    /// with itself.
     fn used_by_others(&self) -> Result<Vec<Subnet>> {
         let mut used = self.host.used_subnets()?;
         used.retain(|subnet| !self.link_has(&self.config.default_bridge.link, *subnet));
@@ -419,7 +426,7 @@ impl Networks {
         local.map(|layout| layout.subnet).chain(self.overlay.subnets()).collect()
     }
 
-    /// Allocates a subnet to the default bridge for each enabled address family that lacks one.
+    /// Allocates a subnet to the default bridge for each enabled address family that has no subnet yet.
     fn add_subnets(&self, id: &NetworkId, spec: &mut NetworkSpec) -> Result<()> {
         let wanted = &self.config.default_bridge;
         for family in spec.families() {
@@ -491,8 +498,9 @@ impl Networks {
         Ok(())
     }
 
-    /// Returns the address pools for `family`. IPv6 defaults to a per-node unique local prefix derived from
-    /// the default network's ID, which is random and stable.
+    /// Returns the address pools for `family`. The default IPv6 pool is a unique local address (ULA) prefix
+    /// specific to this node. The prefix is derived from the default network's ID, which is random and
+    /// stable.
     fn pools(&self, inner: &Inner, id: &NetworkId, family: IpFamily) -> Vec<AddressPool> {
         let mut pools = self.config.pools.clone();
         pools.retain(|pool| pool.base.family() == family);
@@ -553,8 +561,8 @@ fn check_unused(inner: &Inner, local: &LocalNetworkState) -> Result<()> {
     Ok(())
 }
 
-/// Builds an IPAM config from a CIDR address. The address becomes the gateway unless it is the network
-/// address.
+/// Builds an IPAM config from an address in CIDR notation. If the address has host bits set, as in
+/// `10.0.0.1/24`, the address also becomes the gateway.
 fn own_address(address: Subnet) -> IpamConfig {
     let subnet = address.network();
     let gateway = if address == subnet { String::new() } else { address.address().to_string() };

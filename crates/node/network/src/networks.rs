@@ -42,8 +42,8 @@ pub struct Networks {
     pub(crate) probes: crate::probe::Probes,
     pub(crate) shaping: Shaping,
     inner: Mutex<Inner>,
-    /// The rules last written to the node's nftables table. The lock is held while deriving and writing them,
-    /// so stale state never overwrites newer state.
+    /// The rules last written to the node's nftables table. A thread holds this lock while it computes and
+    /// writes new rules, so that stale rules never overwrite newer rules.
     table: Mutex<Option<NodeRules>>,
     /// Locks that serialize updates to each sandbox's rules and DNS names.
     pub(crate) locks: SandboxLocks,
@@ -58,8 +58,8 @@ pub(crate) struct Inner {
     pub networks: BTreeMap<NetworkId, LocalNetworkState>,
     /// Sandboxes, keyed by container ID.
     pub sandboxes: HashMap<SandboxId, SandboxRecord>,
-    /// Sandboxes under construction. Other threads skip them, and the creating thread applies the latest
-    /// state when it finishes.
+    /// IDs of the sandboxes that are still being created. Updates from other threads skip these sandboxes.
+    /// The creating thread applies the latest state once the sandbox is complete.
     pub building: HashSet<SandboxId>,
     /// Reserved host ports.
     pub ports: Ports,
@@ -68,9 +68,9 @@ pub(crate) struct Inner {
 /// A local network.
 #[derive(Debug, Clone)]
 pub(crate) struct LocalNetworkState {
-    /// The network as clients see it.
+    /// The network as reported by the API.
     pub network: Network,
-    /// The driver's view of the network.
+    /// The driver-specific implementation, built from the network's spec.
     pub driven: Arc<dyn LocalNetwork>,
     /// One address allocator per subnet.
     pub addresses: Vec<Addresses>,
@@ -98,7 +98,8 @@ pub fn bridge_link(id: &NetworkId) -> String {
 }
 
 impl Networks {
-    /// Opens the network layer in the configured isolated namespace, or else in the calling thread's.
+    /// Opens the network layer in the configured isolated network namespace. If no such namespace is
+    /// configured, uses the calling thread's namespace.
     ///
     /// Loads the stored networks and sandboxes, reconciles the kernel with them, and removes orphaned
     /// resources. Recovery is idempotent.
@@ -148,8 +149,8 @@ impl Networks {
         self.shaping.reservable()
     }
 
-    /// Returns the total bandwidth guaranteed to sandboxes, in bits per second, for whichever direction is
-    /// higher.
+    /// Returns the bandwidth currently guaranteed to sandboxes, in bits per second. Ingress and egress
+    /// guarantees are summed separately, and the larger sum is returned.
     pub fn guaranteed_rate(&self) -> u64 {
         let add = |(inward, outward): (u64, u64), record: &SandboxRecord| {
             let rates = record.spec.rates;
@@ -251,7 +252,7 @@ impl Networks {
         if let Err(error) = self.apply_known(None, self.overlay.state().as_deref()) {
             tracing::error!(
                 cause = crate::chain(&error),
-                "failed to restore cluster networks; retrying on the next state update"
+                "failed to restore cluster networks; will retry when this node receives the next state update"
             );
         }
         let sandboxes: Vec<SandboxRecord> = self.lock().sandboxes.values().cloned().collect();
@@ -263,7 +264,7 @@ impl Networks {
         ) {
             tracing::error!(
                 cause = crate::chain(&error),
-                "failed to apply --network-rate; this node cannot guarantee bandwidth"
+                "failed to apply --network-rate, so this node cannot guarantee bandwidth"
             );
         }
         self.refresh_table()?;
@@ -277,8 +278,8 @@ impl Networks {
             Ok(chains) if chains.is_empty() => {}
             Ok(chains) => tracing::warn!(
                 chains = chains.join(", "),
-                "the host's firewall drops forwarded packets by default; containers are only reachable \
-                 where its rules allow"
+                "the host's firewall drops forwarded packets by default, so containers are reachable only \
+                 if a firewall rule allows the traffic"
             ),
             Err(error) => {
                 tracing::debug!(cause = crate::chain(&error), "failed to list the host's nftables chains")
@@ -313,9 +314,9 @@ impl Networks {
                     tracing::warn!(
                         container = %id,
                         cause = crate::chain(&error),
-                        "discarding a container's sandbox because its network namespace is not mounted; \
-                         check whether the daemon runs in a private mount namespace (PrivateTmp=, \
-                         PrivateMounts=)"
+                        "discarding a container's sandbox because its network namespace is not mounted. \
+                         Check whether the daemon runs in a private mount namespace, for example because \
+                         its systemd unit sets PrivateTmp= or PrivateMounts="
                     );
                     netns::delete(&self.store.netns(&id))?;
                     self.store.forget_sandbox(&id)?;
@@ -348,7 +349,8 @@ impl Networks {
         Ok(())
     }
 
-    /// Removes bridges left by a crash during network removal, and the default bridge if it is disabled.
+    /// Removes bridges left behind by a crash during network removal. Also removes the default bridge if it
+    /// is disabled.
     fn remove_stale_bridges(&self, locals: &[LocalNetworkState]) -> Result<()> {
         let prefix = format!("{}:", self.config.table);
         let links = self.host.route("links", |socket| socket.links())?;
@@ -420,7 +422,7 @@ impl Networks {
         match done {
             Ok(()) => Ok(()),
             Err(error) => {
-                tracing::debug!(%error, "incremental port update failed; rewriting the nftables table");
+                tracing::debug!(%error, "failed to update individual port rules; rewriting the whole nftables table instead");
                 self.refresh_table()
             }
         }

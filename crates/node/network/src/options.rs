@@ -34,8 +34,8 @@ const INTERFACE_SYSCTLS: &str = "com.docker.network.endpoint.sysctls";
 /// Placeholder for the interface name in endpoint sysctls.
 const PLACEHOLDER: &str = "IFNAME";
 
-/// Unsupported options that affect reachability, each with the values that are accepted because they select
-/// the default behavior.
+/// Unsupported driver options that affect reachability, as (option, accepted values) pairs. The accepted
+/// values only select the default behavior. All other values are rejected.
 const UNSUPPORTED: [(&str, &[&str]); 4] = [
     ("com.docker.network.bridge.gateway_mode_ipv4", &["nat"]),
     ("com.docker.network.bridge.gateway_mode_ipv6", &["nat"]),
@@ -46,7 +46,7 @@ const UNSUPPORTED: [(&str, &[&str]); 4] = [
 /// Options accepted by every driver.
 const COMMON: [&str; 2] = [ENABLE_IPV4, ENABLE_IPV6];
 
-/// Rejects options that cannot safely be ignored.
+/// Rejects unsupported options unless they have their default values.
 ///
 /// # Errors
 ///
@@ -62,7 +62,7 @@ pub fn check(spec: &NetworkSpec) -> Result<()> {
             && !harmless.contains(&value.as_str())
         {
             return Err(NetworkError::Invalid(format!(
-                "option {option}={value} is not supported: create the network without it"
+                "option {option}={value} is not supported. Create the network without this option"
             )));
         }
     }
@@ -176,7 +176,8 @@ pub fn turns_ipv6_off<'a>(sysctls: impl Iterator<Item = (String, &'a String)>, i
     of(interface).or_else(|| of("all")).is_some_and(|value| value.trim() != "0")
 }
 
-/// Returns whether a sysctl applies to a specific interface, which must be created before it can be set.
+/// Returns whether a sysctl applies to a specific interface. Such a sysctl can only be set after the
+/// interface has been created.
 pub fn is_of_interface(sysctl: &str) -> bool {
     let separator = if sysctl.contains('/') { '/' } else { '.' };
     let parts: Vec<&str> = sysctl.split(separator).collect();

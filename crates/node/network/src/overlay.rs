@@ -54,14 +54,14 @@ pub fn tunnel_link(vni: u32) -> String {
     format!("{TUNNEL_PREFIX}{vni}")
 }
 
-/// The known state of the cluster networks.
+/// This node's copy of the cluster network state, and a record of the parts already applied to the kernel.
 #[derive(Debug)]
 pub struct Overlay {
     port: u16,
     table: String,
     node_address: Option<IpAddr>,
     known: Mutex<OverlayCache>,
-    /// The links as last applied. The lock is held while links are modified.
+    /// The link configuration most recently applied to the kernel. The lock is held while links are modified.
     applying: Mutex<Option<Links>>,
     /// The last fully applied state. The lock is held during reconciliation.
     following: Mutex<Option<Arc<OverlayState>>>,
@@ -71,9 +71,11 @@ pub struct Overlay {
 struct OverlayCache {
     state: Option<Arc<OverlayState>>,
     underlay_mtu: Option<u32>,
-    /// The services on each network. The `Arc` is reused as long as they are unchanged.
+    /// The services on each network. If a cluster update leaves a network's services unchanged, the existing
+    /// `Arc` is kept.
     services: HashMap<NetworkId, Arc<Services>>,
-    /// Each sandbox's table. An entry is removed while its table is being written.
+    /// The contents of each sandbox's nftables table. A sandbox has no entry while its table is being
+    /// written.
     tables: HashMap<SandboxId, SandboxTable>,
     /// Addresses of local draining tasks that are now being stopped.
     closed: BTreeSet<IpAddr>,

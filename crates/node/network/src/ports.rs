@@ -1,9 +1,9 @@
 //! Host port reservations.
 //!
-//! While the daemon runs, each published port is reserved by a bound socket, which detects conflicts
-//! immediately and keeps host processes from taking the port. The sockets carry no traffic, because nftables
-//! translates packets first. The exception is a node in an isolated namespace, where [`crate::forwarder`]
-//! serves them.
+//! The daemon reserves each published port by binding a socket to the port. Binding detects conflicts
+//! immediately and keeps host processes from taking the port while the daemon runs. The sockets normally
+//! carry no traffic, because nftables redirects packets before they reach a socket. If the node uses an
+//! isolated namespace, [`crate::forwarder`] receives the traffic on these sockets instead.
 
 use crate::error::{NetworkError, Result};
 use crate::sandbox::{BoundPort, PortSpec};
@@ -76,8 +76,9 @@ impl Ports {
         Ok(taken)
     }
 
-    /// Reserves a port again after a restart. The port stays published even if a host process has bound it in
-    /// the meantime, because DNAT takes precedence.
+    /// Reserves a published port again after a daemon restart. A host process may have bound the port while
+    /// the daemon was down. The container still receives the port's traffic in that case, because DNAT takes
+    /// precedence over local sockets.
     pub fn retake(&mut self, port: &BoundPort) {
         let socket = hold(port.host_ip, port.host_port, port.protocol).ok().and_then(|(socket, _)| socket);
         self.held.insert((port.protocol, port.host_port, port.host_ip), socket);
@@ -98,7 +99,7 @@ impl Ports {
             }
             let all = places(*host_ip);
             if all.iter().any(|ip| self.collides(*ip, *port, *protocol)) {
-                tracing::warn!(port, %protocol, "a container on this node publishes a routing mesh port and takes precedence over the mesh");
+                tracing::warn!(port, %protocol, "a container on this node publishes the same port as the routing mesh. On this node, the container takes precedence over the mesh");
             }
             let held = all.into_iter().filter_map(|ip| match hold(ip, *port, *protocol) {
                 Ok((socket, _)) => socket,
@@ -107,7 +108,7 @@ impl Ports {
                 // The address belongs to another node.
                 Err(Errno::ADDRNOTAVAIL) => None,
                 Err(error) => {
-                    tracing::warn!(port, %protocol, %error, "failed to reserve a routing mesh port; the mesh still serves it");
+                    tracing::warn!(port, %protocol, %error, "failed to reserve a host port for the routing mesh. The mesh serves traffic on that port even without the reservation");
                     None
                 }
             });
@@ -150,8 +151,8 @@ impl Ports {
         self.ingress.keys().flat_map(all)
     }
 
-    /// Duplicates the socket that reserves a port, or binds a new one if the port was busy when the daemon
-    /// restarted.
+    /// Returns a duplicate of the socket that reserves a port. If another process was using the port when the
+    /// daemon restarted, no such socket exists, and a new socket is bound instead.
     pub(crate) fn socket(&self, protocol: Transport, at: SocketAddr) -> std::io::Result<OwnedFd> {
         let is_it = |socket: &&OwnedFd| rustix::net::getsockname(socket).is_ok_and(|name| name == at.into());
         let meshed = self.ingress.iter().filter(|(key, _)| key.0 == protocol).flat_map(|(_, all)| all);
@@ -175,7 +176,8 @@ impl Ports {
         };
         let (socket, got) = hold(ip, port, protocol).map_err(|errno| match errno {
             Errno::ACCESS => NetworkError::Refused(format!(
-                "cannot publish {}: ports below the host's net.ipv4.ip_unprivileged_port_start require root",
+                "cannot publish {}: only root can bind a port that is lower than the host's \
+                 net.ipv4.ip_unprivileged_port_start setting",
                 address()
             )),
             _ => fail(errno),

@@ -31,7 +31,8 @@ use std::time::{Duration, Instant};
 
 /// Interval between probe rounds.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// A gap between rounds longer than this means that the probe thread stalled and may have missed packets.
+/// Longest expected gap between probe rounds. A longer gap means that the probe thread stalled and may have
+/// missed packets.
 const STALL_THRESHOLD: Duration = Duration::from_millis(1500);
 const MAGIC: &[u8; 4] = b"GtyP";
 /// Size of the IP and UDP headers.
@@ -42,8 +43,9 @@ const HEADERS_LEN: u32 = 28;
 enum Packet {
     /// A probe sent through the tunnel. `size` includes the IP header.
     Tunnel { from: NodeId, size: u32 },
-    /// A status packet sent outside the tunnel. It holds the sender's tunnel MTU, how long it has been
-    /// listening, and the size and age of each probe it received. Times are in milliseconds.
+    /// A status packet sent outside the tunnel. `full` is the sender's tunnel MTU. `listening` is how long
+    /// the sender has been listening for probes. `heard` lists the size and age of each probe that the sender
+    /// received. Times are in milliseconds.
     Control {
         from: NodeId,
         full: u32,
@@ -53,7 +55,8 @@ enum Packet {
     },
 }
 
-/// Returns the default for `listening`, which older versions do not send.
+/// Returns the default for the `listening` field, which older peers do not send. The value `u64::MAX` means
+/// that the peer has always been listening.
 fn for_ever() -> u64 {
     u64::MAX
 }
@@ -120,8 +123,8 @@ impl Probes {
 struct Sockets {
     tunnel: UdpSocket,
     control: UdpSocket,
-    /// The ICMP socket, or `None` if raw sockets are not permitted, in which case no node is reported as
-    /// silent.
+    /// The socket for ICMP echo requests, or `None` if raw sockets are not permitted. Without this socket,
+    /// unresponsive nodes are never reported as silent.
     echoes: Option<EchoSocket>,
     addresses: (IpAddr, IpAddr),
 }
@@ -273,7 +276,7 @@ fn open(addresses: (IpAddr, IpAddr), port: u16) -> io::Result<Sockets> {
     }
     let echoes = EchoSocket::open(IpFamily::from_address(addresses.1));
     if let Err(error) = &echoes {
-        tracing::info!(%error, "failed to open an ICMP socket; node failures are detected only by missed heartbeats");
+        tracing::info!(%error, "failed to open an ICMP socket for pinging other nodes, so node failures will be detected only by missed heartbeats");
     }
     Ok(Sockets { tunnel, control, echoes: echoes.ok(), addresses })
 }

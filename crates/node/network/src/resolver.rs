@@ -25,7 +25,7 @@ pub enum StartError {
     /// The command-line arguments are invalid.
     #[error("usage: resolver --dir DIR")]
     Usage,
-    /// The runtime could not be started.
+    /// The async runtime could not be started.
     #[error("failed to start the async runtime")]
     Runtime(#[source] std::io::Error),
     /// The control socket could not be opened.

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 pub struct SandboxSpec {
     /// The sandbox ID.
     pub id: SandboxId,
-    /// The container's name, for messages and the network's list of containers.
+    /// The container's name, shown in error messages and in the network's container list.
     pub name: String,
     /// The container's hostname. If empty, the short ID is used.
     pub hostname: String,
@@ -38,7 +38,8 @@ pub struct SandboxSpec {
     /// Bandwidth settings from the container's QoS class.
     #[serde(skip_serializing_if = "has_no_class")]
     pub rates: NetworkQos,
-    /// Path of the owning user namespace, or `None` for the node's. Only used during creation.
+    /// Path of the user namespace that owns the network namespace, or `None` to use the node's user
+    /// namespace. Only used during creation.
     #[serde(skip)]
     pub owner: Option<PathBuf>,
 }
@@ -65,8 +66,8 @@ pub struct Attachment {
     pub links: BTreeMap<String, String>,
     /// Gateway priority. The network with the highest value provides the default route.
     pub priority: i64,
-    /// Addresses last used by this container or a previous one with the same name. They are reused if free,
-    /// because clients may have cached them.
+    /// Addresses last used by a container with this name. Reused if free, because clients may have cached
+    /// them.
     #[serde(with = "one_or_many")]
     pub last: Vec<IpAddr>,
     /// Addresses on the network that are reserved for other containers.
@@ -84,22 +85,23 @@ pub struct Attachment {
 }
 
 impl Attachment {
-    /// Returns a copy for the sandbox record. `kept` is dropped because it is only needed for allocation and
-    /// grows with the number of containers.
+    /// Returns a copy of this attachment to store in the sandbox record. The copy omits the list of reserved
+    /// addresses (`kept`). That list is needed only during allocation, and it grows with the number of
+    /// containers.
     pub(crate) fn recorded(&self) -> Attachment {
         Attachment { kept: ReservedAddresses::default(), ..self.clone() }
     }
 }
 
-/// Settings of `--dns`, `--dns-search`, `--dns-option`.
+/// A container's DNS overrides, from `--dns`, `--dns-search` and `--dns-option`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DnsSettings {
-    /// Servers to use instead of the node's.
+    /// DNS servers that replace the servers in the node's `resolv.conf`.
     pub servers: Vec<IpAddr>,
     /// Search domains to use instead of the node's (`.` means none).
     pub search: Vec<String>,
-    /// Options to use instead of the node's.
+    /// Resolver options that replace the options in the node's `resolv.conf`.
     pub options: Vec<String>,
 }
 

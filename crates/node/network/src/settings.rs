@@ -11,8 +11,9 @@ use std::net::IpAddr;
 pub struct Layout {
     /// The network's subnet.
     pub subnet: Subnet,
-    /// The gateway address, which is never assigned to a container. `None` if no gateway is needed or
-    /// requested. The unspecified address selects an on-link default route.
+    /// The gateway address, or `None` if no gateway is needed or requested. The gateway address is never
+    /// assigned to a container. If the address is `0.0.0.0` or `::`, containers get a default route that has
+    /// no next hop.
     pub gateway: Option<IpAddr>,
     /// The part of the subnet from which addresses are assigned.
     pub range: Option<Subnet>,
@@ -131,7 +132,8 @@ pub fn layout(config: &IpamConfig) -> Result<Layout> {
     Ok(Layout { subnet, gateway: Some(gateway), range, reserved })
 }
 
-/// Parses the layout of each enabled address family. `default` supplies the gateway if the spec has none.
+/// Parses the subnet layout of each enabled address family. If the spec sets no gateway for a subnet, the
+/// callback `default` chooses the gateway.
 pub(crate) fn layouts(
     spec: &NetworkSpec,
     default: impl Fn(&Layout) -> Option<IpAddr>,
@@ -149,7 +151,7 @@ pub(crate) fn layouts(
     spec.families().into_iter().map(one).collect()
 }
 
-/// Checks the name of a link.
+/// Validates a network interface name and returns an owned copy.
 pub(crate) fn link_name(name: &str) -> Result<String> {
     if options::is_link_name(name) {
         Ok(name.to_owned())

@@ -6,8 +6,8 @@
 //! each packet with its container's index:
 //!
 //! ```text
-//! out:  container ─► veth: tag n ─► bridge, tunnel, NAT ─► link: HTB, class n
-//! in:   link: tag OUTSIDE ─► NAT, tunnel, bridge ─► veth: OUTSIDE becomes n ─► ifb: HTB, class n ─► container
+//! out: container ─► veth: tag n ─► bridge, tunnel, NAT ─► link: HTB, class n
+//! in:  link: tag OUTSIDE ─► NAT, tunnel, bridge ─► veth: OUTSIDE becomes n ─► ifb: HTB, class n ─► container
 //! ```
 //!
 //! Incoming packets are shaped at the veth because their container is not known any earlier. TCP congestion
@@ -34,12 +34,14 @@ const QDISC: Handle = Handle::new(QDISC_MAJOR, 0);
 const ROOT_CLASS: Handle = Handle::new(QDISC_MAJOR, 1);
 /// Minor number of the class for index 0. Other indexes follow consecutively.
 const FIRST_CLASS: u16 = 16;
-/// Reserved indexes for the node's own traffic, incoming external traffic, and containers with no QoS class.
+/// HTB class index for the node's own traffic. Index 1 is reserved for incoming external traffic. Index 2 is
+/// reserved for containers without a QoS class.
 const NODE_INDEX: u16 = 0;
 const EXTERNAL_INDEX: u16 = 1;
 const UNCLASSIFIED_INDEX: u16 = 2;
-/// The node and unclassified containers are each guaranteed the link rate divided by this, so that heartbeats
-/// always get through.
+/// Divisor that determines the reserved share of the link rate. One share (1/20) is reserved for the node's
+/// own traffic, so that heartbeats always get through. A second share is reserved for containers without a
+/// QoS class.
 const RESERVED_SHARE_DIVISOR: u64 = 20;
 
 /// Traffic shaping state for the node's link.
@@ -63,7 +65,8 @@ fn place(link: u32, parent: Handle) -> AttachPoint {
     AttachPoint { link, parent, priority: QDISC_MAJOR }
 }
 
-/// Returns the bytes transferred in `millis` at `rate` bits per second, clamped between `least` and 256 MiB.
+/// Returns the number of bytes that a link transfers in `millis` milliseconds at `rate` bits per second. The
+/// result is clamped to the range from `least` bytes to 256 MiB.
 fn bytes(rate: u64, millis: u64, least: u32) -> u32 {
     (rate / 8000 * millis).clamp(least.into(), 256 << 20) as u32
 }
@@ -104,8 +107,8 @@ impl ShapingState {
         self.links.into_iter().zip([rates.outward, rates.inward]).flat_map(add).collect()
     }
 
-    /// Returns a sandbox's class index, allocating one on first use if it has a guarantee or a non-default
-    /// priority.
+    /// Returns a sandbox's HTB class index. A sandbox with a bandwidth guarantee or a non-default priority is
+    /// allocated its own index on first use. All other sandboxes share `UNCLASSIFIED_INDEX`.
     fn index(&mut self, host: &Host, id: &SandboxId, rates: NetworkQos) -> Result<u16> {
         if (rates.inward.promised, rates.outward.promised, rates.priority) == (0, 0, Priority::Normal) {
             return Ok(UNCLASSIFIED_INDEX);
@@ -161,7 +164,9 @@ impl Shaping {
                 .link(name)?
                 .ok_or_else(|| NetworkError::Invalid(format!("link {name} does not exist")))?,
             None => host.uplink(address)?.ok_or_else(|| {
-                NetworkError::Invalid("this node has no default route: specify the link name".to_owned())
+                NetworkError::Invalid(
+                    "cannot choose a link for --network-rate because this node has no default route. Specify the link name in --network-rate".to_owned(),
+                )
             })?,
         };
         let built = build(host, &link, wanted.rate, sandboxes);
@@ -217,8 +222,8 @@ impl Shaping {
         else {
             let network = &endpoint.endpoint.network_name;
             let reason = format!(
-                "cannot apply QoS class bandwidth settings on network {network}: a bridge or an overlay \
-                 network is required"
+                "cannot apply the bandwidth settings of the QoS class on network {network}. These settings \
+                 only work on a bridge or an overlay network"
             );
             return if has_numbers { Err(NetworkError::Refused(reason)) } else { Ok(()) };
         };
@@ -236,13 +241,13 @@ impl Shaping {
             Some(shared) => shared.lead(host, id, rates, veth.index),
             None if rates.inward.promised + rates.outward.promised == 0 => Ok(()),
             None => Err(NetworkError::Refused(
-                "this node cannot guarantee bandwidth: its daemon was started without --network-rate"
+                "this node cannot guarantee bandwidth because its daemon was started without --network-rate"
                     .to_owned(),
             )),
         }
     }
 
-    /// Removes the classes of a sandbox.
+    /// Removes a sandbox's HTB traffic classes.
     pub fn forget(&self, host: &Host, id: &SandboxId) -> Result<()> {
         let mut shared = self.lock();
         let Some(shared) = &mut *shared else { return Ok(()) };

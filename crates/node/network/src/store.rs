@@ -1,4 +1,4 @@
-//! On-disk records of networks, which persist across reboots, and sandboxes, which do not.
+//! On-disk records of networks and sandboxes. Network records survive a reboot, but sandbox records do not.
 
 mod overlay;
 
@@ -31,7 +31,7 @@ struct NetworksFile {
     networks: Vec<Network>,
 }
 
-/// The record of a sandbox while its container runs.
+/// The persisted network state of a running container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SandboxRecord {
     /// The requested configuration.
@@ -42,23 +42,24 @@ pub struct SandboxRecord {
     pub ports: Vec<PortRecord>,
 }
 
-/// An endpoint with data that only this crate needs.
+/// The persisted form of an endpoint: its public data plus internal bookkeeping.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointRecord {
     /// The publicly visible endpoint data.
     pub endpoint: Endpoint,
     /// Name of the host end of the veth pair. Empty if the endpoint has no veth, as with macvlan.
     pub link: String,
-    /// The original name of a plugin's link, restored when it is moved back to the node. Empty for built-in
-    /// drivers.
+    /// If a plugin created the endpoint's link, the link's original name. The name is restored when the link
+    /// is moved back to the node's namespace. Empty for built-in drivers.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub lent: String,
-    /// Whether a disconnect is in progress. Only set on disk, for crash recovery.
+    /// Whether the endpoint is being disconnected. The flag is set only in the on-disk record, so that the
+    /// daemon can detect an interrupted disconnect after a crash.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leaving: bool,
 }
 
-/// One published port with the container's address.
+/// A published host port and the container address that it forwards to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortRecord {
     /// The host port binding.
@@ -175,8 +176,8 @@ impl Store {
         Ok(records)
     }
 
-    /// Saves a sandbox record. The file is not synced, because the namespace does not survive a reboot
-    /// either.
+    /// Saves a sandbox record without syncing the file to disk. The record does not need to survive a reboot,
+    /// because a reboot destroys the sandbox's namespace.
     ///
     /// # Errors
     ///

@@ -14,7 +14,8 @@ use tokio::net::{TcpStream, UnixStream};
 pub(crate) enum Address {
     /// A Unix socket on the host.
     Unix(PathBuf),
-    /// A Unix socket beneath `dir`, which is writable by a managed plugin running as `user`.
+    /// A managed plugin's Unix socket, located beneath `dir`. The plugin runs as `user` and can write to
+    /// `dir`.
     Beneath { dir: PathBuf, socket: PathBuf, user: u32 },
     /// `HOST:PORT`, with or without TLS.
     Tcp { authority: String, tls: Option<Arc<rustls::ClientConfig>> },
@@ -48,8 +49,9 @@ impl Address {
     }
 }
 
-/// Checks a socket's owner and connects through its file descriptor, so that the socket cannot be swapped
-/// after the check. This also avoids the socket path length limit.
+/// Checks the owner of a socket file, then connects to the socket. The connection goes through the already
+/// open file descriptor, so the file cannot be swapped after the check. Using the descriptor also avoids the
+/// length limit on socket paths.
 async fn connect_checked(socket: OwnedFd, user: Option<u32>) -> io::Result<Box<dyn Connection>> {
     let stat = rustix::fs::fstat(&socket)?;
     if FileType::from_raw_mode(stat.st_mode) != FileType::Socket {
@@ -62,7 +64,7 @@ async fn connect_checked(socket: OwnedFd, user: Option<u32>) -> io::Result<Box<d
 }
 
 /// Checks that `owner` is root or the daemon's user. Plugins control containers' access to the host, so only
-/// already privileged users may provide them.
+/// users who are already privileged may provide a plugin.
 pub(crate) fn check_owner(owner: u32) -> io::Result<()> {
     if owner == 0 || owner == rustix::process::geteuid().as_raw() {
         return Ok(());

@@ -1,5 +1,8 @@
-//! Stores pending cleanup calls in memory and on disk, with one file per active holder and one per due
-//! cleanup.
+//! Stores pending plugin cleanup calls in memory and on disk.
+//!
+//! A *holder* is a mount, endpoint or network that owns a plugin resource. While a holder is active, all of
+//! its cleanup calls are stored in one file. Once the calls are ready to be sent, each call is stored in a
+//! separate file.
 
 use crate::error::{Error, Result};
 use crate::kind::Kind;
@@ -26,13 +29,13 @@ pub(crate) struct PendingCleanup {
     pub request: Value,
 }
 
-/// The cleanups registered by one holder.
+/// The cleanup calls registered by one holder: the mount, endpoint or network that owns the plugin resources.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct HolderRecord {
     holder: String,
     #[serde(rename = "debts")]
     pub pending: Vec<PendingCleanup>,
-    /// Opaque holder-defined data that describes its resources.
+    /// Opaque data that the holder stores to describe its resources.
     #[serde(default)]
     pub memo: Value,
 }
@@ -40,16 +43,18 @@ pub(crate) struct HolderRecord {
 /// A cleanup that is ready to be sent.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct DueCleanup {
-    /// Sequence number among all due cleanups.
+    /// Sequence number that orders the cleanups waiting to be sent.
     number: u64,
-    /// The queue that the cleanup belongs to. Cleanups in the same lane are sent sequentially.
+    /// The name of the queue ("lane") that the cleanup belongs to. Cleanups in the same lane are sent
+    /// sequentially.
     lane: String,
     pub since: SystemTime,
     #[serde(rename = "debt")]
     pub cleanup: PendingCleanup,
 }
 
-/// The node's open and due cleanups.
+/// All pending plugin cleanup calls on this node. A call is in `open` while its resource is still in use. The
+/// call moves to `due` when it is ready to be sent.
 #[derive(Debug, Default)]
 pub(crate) struct CleanupLog {
     dir: Option<PathBuf>,
@@ -75,7 +80,8 @@ fn warn(written: Result<()>) {
     if let Err(error) = written {
         tracing::warn!(
             error = chain(&error),
-            "failed to persist a plugin cleanup; the change will be lost if the daemon restarts"
+            "failed to save the list of pending plugin cleanups. If the daemon restarts, recent changes to \
+             the list will be lost"
         );
     }
 }
@@ -123,8 +129,8 @@ impl CleanupLog {
         write().map_err(unusable(&path))
     }
 
-    /// Updates a holder's record. Calls for the same holder must not overlap. The in-memory record is updated
-    /// even if the write fails.
+    /// Updates the cleanup record of `holder` (a mount, endpoint or network). Must not be called concurrently
+    /// for the same holder. The in-memory record is updated even if writing to disk fails.
     pub fn change(&self, holder: &str, change: impl FnOnce(&mut HolderRecord)) -> Result<()> {
         let known = self.open.lock().get(holder).cloned();
         let mut account =
@@ -139,14 +145,15 @@ impl CleanupLog {
         written
     }
 
-    /// Syncs a holder's record to disk.
+    /// Syncs the cleanup record of `holder` (a mount, endpoint or network) to disk.
     pub fn flush(&self, holder: &str) -> Result<()> {
         let path = self.dir.as_ref().map(|dir| dir.join(holder_file(holder)));
         let sync = |path: &Path| File::open(path).and_then(|file| file.sync_all()).map_err(unusable(path));
         path.iter().flat_map(|path| path.ancestors().take(3)).try_for_each(sync)
     }
 
-    /// Marks a holder's cleanups as due, and returns their lanes in the order they should be drained.
+    /// Moves the cleanup calls of `holder` (a mount, endpoint or network) to the send queues. Returns the
+    /// names of the affected queues. The caller should drain the queues in the returned order.
     pub fn close(&self, holder: &str) -> Vec<String> {
         let Some(account) = self.open.lock().remove(holder) else { return Vec::new() };
         let (mut all, mut lanes) = (self.due.lock(), Vec::new());
@@ -164,17 +171,17 @@ impl CleanupLog {
         lanes
     }
 
-    /// Returns the lanes that have due cleanups.
+    /// Returns the names of the queues (lanes) that contain cleanups ready to be sent.
     pub fn lanes(&self) -> BTreeSet<String> {
         self.due.lock().values().map(|due| due.lane.clone()).collect()
     }
 
-    /// Returns the oldest due cleanup in a lane.
+    /// Returns the oldest cleanup waiting in the queue named `lane`.
     pub fn first(&self, lane: &str) -> Option<DueCleanup> {
         self.due.lock().values().find(|due| due.lane == lane).cloned()
     }
 
-    /// Acquires exclusive access to a lane.
+    /// Acquires exclusive access to the cleanup queue named `lane`.
     pub async fn lock_lane(&self, lane: &str) -> tokio::sync::OwnedMutexGuard<()> {
         let turn = {
             let mut turns = self.lane_locks.lock();
@@ -184,12 +191,12 @@ impl CleanupLog {
         turn.lock_owned().await
     }
 
-    /// Persists a due cleanup so that it survives a daemon restart.
+    /// Writes a queued cleanup call to disk so that it survives a daemon restart.
     pub fn file(&self, due: &DueCleanup) {
         warn(self.write(&due_file(due), Some(due)));
     }
 
-    /// Removes a due cleanup from disk so that it is not resent after a restart.
+    /// Removes a queued cleanup call from disk so that it is not resent after a restart.
     pub fn unfile(&self, due: &DueCleanup) {
         warn(self.write(&due_file(due), None::<&()>));
     }

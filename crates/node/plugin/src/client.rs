@@ -38,7 +38,7 @@ pub struct Plugin {
     pub(crate) call_limit: Option<Arc<Semaphore>>,
 }
 
-/// Runtime information about a managed plugin, that is, one run by the engine.
+/// Runtime information about a managed plugin (a plugin that the engine runs itself).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Managed {
     /// The plugin name, including its tag.
@@ -53,17 +53,19 @@ pub struct Managed {
     pub user: u32,
     /// Host path of the plugin's root file system.
     pub rootfs: PathBuf,
-    /// The propagated mount, as its path in the plugin and its path on the host.
+    /// The directory whose mounts propagate to the host, as (path inside the plugin, path on the host).
     pub propagated: Option<(PathBuf, PathBuf)>,
-    /// PID of the plugin's init process: 0 if it has not started yet, or `None` if the plugin is disabled.
+    /// PID of the plugin's init process. The value is `Some(0)` if the process has not started yet, and
+    /// `None` if the plugin is disabled.
     pub pid: Option<i32>,
 }
 
-/// The host location of a path reported by a plugin. A managed plugin controls everything beneath `root`, so
-/// `inside` must be resolved with [`HostPath::open`].
+/// The host location of a path reported by a plugin. `inside` is relative to `root`. A managed plugin can
+/// create symlinks anywhere under `root`, so always open the path with [`HostPath::open`] instead of joining
+/// the two parts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostPath {
-    /// The host directory that confines path resolution.
+    /// The host directory that `inside` is resolved against and cannot escape.
     pub root: PathBuf,
     /// The path relative to `root`.
     pub inside: PathBuf,

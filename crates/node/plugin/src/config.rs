@@ -236,7 +236,9 @@ impl Config {
             return Err(invalid(format!("interface.socket must be a file name, not {socket:?}")));
         }
         if let Some(word) = config.interface.types.iter().find(|word| capability(word).is_none()) {
-            return Err(invalid(format!("the type {word:?} must have the form docker.volumedriver/1.0")));
+            return Err(invalid(format!(
+                "the interface type {word:?} must have the form docker.volumedriver/1.0"
+            )));
         }
         let propagated = Some(&config.propagated_mount).filter(|path| !path.is_empty());
         let mut paths = config.mounts.iter().map(|mount| &mount.destination).chain(propagated);
@@ -260,8 +262,8 @@ impl Config {
             .any(|it| it.eq_ignore_ascii_case(wanted))
     }
 
-    /// Returns the host privileges that the plugin requires. The names match Docker's, because clients send
-    /// them back.
+    /// Returns the host privileges that the plugin requires. Clients send this list back to grant the
+    /// privileges, so the privilege names match the names that Docker uses.
     pub fn privileges(&self) -> Vec<Privilege> {
         let mut all = Vec::new();
         let mut ask = |is_asked: bool, name: &str, description: &str, value: &[String]| {
@@ -373,8 +375,8 @@ impl Settings {
         Err(Invalid(format!("setting {key:?} not found in the plugin configuration")))
     }
 
-    /// Returns the settings for an upgraded plugin: the new defaults, plus any user changes that are still
-    /// settable.
+    /// Returns the settings to use after a plugin upgrade. Starts from the new version's defaults and
+    /// reapplies each user override that the new version still allows.
     pub fn upgraded(&self, old: &Config, new: &Config) -> Self {
         let defaults = Self::from_config(old).assignments(old);
         let mut settings = Self::from_config(new);

@@ -1,5 +1,8 @@
-//! Discovery of unmanaged plugins. Each has a socket (`NAME.sock`) or a spec file with its address
-//! (`NAME.spec` or `NAME.json`), either in a plugin directory or in its `NAME` subdirectory.
+//! Discovery of plugins that the engine does not manage.
+//!
+//! Such a plugin provides either a socket (`NAME.sock`) or a spec file that contains the plugin's address
+//! (`NAME.spec` or `NAME.json`). Discovery looks for these files in each plugin directory and in that
+//! directory's `NAME` subdirectory.
 
 use crate::address::{Address, check_owner};
 use crate::error::{Error, Result};
@@ -15,7 +18,7 @@ use std::sync::Arc;
 const EXTENSIONS: [&str; 3] = ["sock", "spec", "json"];
 const MAX_FILE_BYTES: u64 = 64 << 10;
 
-/// The identity of a plugin's socket or spec file, which changes when the file is replaced or modified.
+/// A fingerprint of a plugin's socket or spec file, used to detect that the file was replaced or modified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PluginFile {
     path: PathBuf,

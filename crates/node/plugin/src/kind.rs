@@ -28,7 +28,8 @@ impl Kind {
     const ALL: [Kind; 6] =
         [Kind::Volume, Kind::Network, Kind::Ipam, Kind::Authorization, Kind::Log, Kind::Metrics];
 
-    /// Returns the name used in activation responses and in managed plugins' interface types.
+    /// Returns the protocol name of this plugin kind, such as `VolumeDriver`. The name appears in activation
+    /// responses and in the interface types of managed plugins.
     pub fn capability(self) -> &'static str {
         match self {
             Kind::Volume => "VolumeDriver",

@@ -5,10 +5,12 @@
 //! register ──► open ──(release, or holder missing at startup)──► due ──(plugin reachable)──► sent
 //! ```
 //!
-//! A *holder* is the owner of a resource: a volume mount, an endpoint or a network. Its cleanups become due
-//! in reverse order of registration. Network and IPAM plugins receive due cleanups in that order and before
-//! any new request, because a late release could free an address that has been reallocated. For the same
-//! reason, a cleanup is never sent twice, regardless of the response.
+//! A *holder* is the volume mount, endpoint or network that owns a resource. When a holder is released, its
+//! cleanups are queued in reverse order of registration.
+//!
+//! A late or repeated cleanup could free an address that the plugin has since reallocated. Network and IPAM
+//! plugins therefore receive their queued cleanups in order and before any new request. A cleanup is also
+//! never sent twice, regardless of the response.
 
 use crate::cleanup_log::{CleanupLog, DueCleanup, PendingCleanup};
 use crate::client::{EmptyResponse, Plugin};
@@ -25,7 +27,8 @@ use std::time::Duration;
 
 /// Interval between retries for unreachable plugins.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Time after which an unreachable plugin is considered removed and its cleanups are dropped.
+/// How long to retry a cleanup call while the plugin is unreachable. After this time, the plugin is assumed
+/// to have been removed, and the call is discarded.
 const CLEANUP_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// A handle to the node's pending plugin cleanups.
@@ -43,7 +46,8 @@ impl Plugins {
 }
 
 impl PendingCleanups<'_> {
-    /// Registers a call to make when `holder` is released.
+    /// Registers a cleanup call to send to the plugin when `holder` (a mount, endpoint or network) is
+    /// released.
     ///
     /// # Errors
     ///
@@ -62,8 +66,9 @@ impl PendingCleanups<'_> {
         self.log.change(holder, |account| account.pending.push(cleanup))
     }
 
-    /// Makes a call and registers the cleanup that undoes it. The cleanup is recorded first for crash safety,
-    /// and is only dropped if the call definitely had no effect.
+    /// Calls a plugin method and registers a cleanup call that undoes the method. The cleanup is recorded
+    /// before the method is called, so that a crash cannot leak the resource. If the method fails, the
+    /// cleanup is discarded only when the failed call is certain to have had no effect.
     ///
     /// # Errors
     ///
@@ -86,7 +91,8 @@ impl PendingCleanups<'_> {
         answer
     }
 
-    /// Attaches `memo` to a holder, for as long as it has open cleanups.
+    /// Attaches arbitrary data to the cleanup record of `holder`, for retrieval with [`Self::recall`]. The
+    /// data is kept as long as the holder has registered cleanups.
     ///
     /// # Errors
     ///
@@ -109,7 +115,8 @@ impl PendingCleanups<'_> {
         self.log.flush(holder)
     }
 
-    /// Sends a holder's cleanups, blocking on the calls. Cleanups that cannot be delivered are retried later.
+    /// Sends the cleanup calls registered for `holder` (a mount, endpoint or network) and waits for them.
+    /// Calls that cannot be delivered are retried later.
     pub fn release(&self, holder: &str) {
         let lanes = self.log.close(holder);
         // A hung plugin must not block daemon startup.
@@ -118,8 +125,9 @@ impl PendingCleanups<'_> {
         }
     }
 
-    /// Marks the cleanups of orphaned holders as due. A holder is orphaned if its name starts with `prefix`
-    /// and `exists` returns `false` for the rest of the name.
+    /// Queues the cleanup calls of holders (mounts, endpoints or networks) that no longer exist. Only holders
+    /// whose name starts with `prefix` are checked. The callback `exists` receives the name without the
+    /// prefix and returns whether the holder still exists.
     pub fn release_orphans(&self, prefix: &str, exists: impl Fn(&str) -> bool) {
         let holders: Vec<String> = self.log.open.lock().keys().cloned().collect();
         for holder in holders.iter().filter(|it| it.strip_prefix(prefix).is_some_and(|rest| !exists(rest))) {
@@ -127,7 +135,8 @@ impl PendingCleanups<'_> {
         }
     }
 
-    /// Sends all due cleanups to a network or IPAM plugin. Call this before any other request to the plugin.
+    /// Sends all queued cleanup calls to a network or IPAM plugin. Call this before any other request to the
+    /// plugin.
     ///
     /// # Errors
     ///
@@ -137,8 +146,8 @@ impl PendingCleanups<'_> {
         self.drain_lane(plugin.name()).await
     }
 
-    /// Enables immediate delivery in [`Self::release`], and returns a future that retries the remaining
-    /// cleanups forever.
+    /// Returns a future that runs forever and retries undelivered cleanup calls. Before this method is
+    /// called, [`Self::release`] only queues cleanup calls. Afterward, it also sends them immediately.
     pub fn start_worker(&self) -> impl Future<Output = ()> + Send + use<> {
         self.log.is_worker_started.store(true, Ordering::Relaxed);
         let plugins = self.plugins.clone();
@@ -166,8 +175,8 @@ impl PendingCleanups<'_> {
         }
     }
 
-    /// Sends a lane's due cleanups, oldest first. Stops with an error at the first one that cannot be
-    /// delivered.
+    /// Sends the cleanup calls in the queue named `lane`, oldest first. Stops and returns an error if a call
+    /// cannot be delivered.
     async fn drain_lane(&self, lane: &str) -> Result<()> {
         let _alone = self.log.lock_lane(lane).await;
         while let Some(due) = self.log.first(lane) {

@@ -16,13 +16,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, watch};
 
-/// Timeout for broadcast calls, kept short because the caller may not need any plugin.
+/// Timeout for a call that is sent to all plugins of one kind. The timeout is short so that a hung plugin
+/// does not hold up an operation that might not need that plugin.
 const BROADCAST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for which an unresponsive plugin is excluded from broadcasts.
 const UNRESPONSIVE_COOLDOWN: Duration = Duration::from_secs(60);
 
-/// Maximum number of concurrent calls per plugin. Most calls occupy a blocking thread, which the rest of the
-/// daemon also needs.
+/// Maximum number of concurrent calls per plugin. Most calls occupy a blocking thread, so without a limit one
+/// plugin could exhaust the daemon's shared thread pool.
 const MAX_PENDING_CALLS: usize = 256;
 
 /// Settings for plugin discovery and calls.
@@ -35,7 +36,8 @@ pub struct PluginsConfig {
 }
 
 impl Default for PluginsConfig {
-    /// Uses Gantry's and Docker's plugin directories, and Docker's mount timeout.
+    /// Returns a config that searches both Gantry's and Docker's plugin directories. The call timeout is 2
+    /// minutes, which matches Docker's timeout for mounts.
     fn default() -> Self {
         let dirs =
             ["/etc/gantry/plugins", "/run/docker/plugins", "/etc/docker/plugins", "/usr/lib/docker/plugins"];
@@ -64,7 +66,8 @@ struct Inner {
 
 #[derive(Debug, Clone)]
 struct Activated {
-    /// The file seen at activation. A different file means a new process, which must be activated again.
+    /// Fingerprint of the plugin's socket or spec file, taken when the plugin was activated. A different
+    /// fingerprint means that the plugin has restarted and must be activated again.
     sighting: PluginFile,
     plugin: Plugin,
     kinds: Vec<Kind>,
@@ -76,7 +79,7 @@ struct Manifest {
     implements: Vec<String>,
 }
 
-/// Normalizes a managed plugin's name to its familiar form, with a tag.
+/// Normalizes a managed plugin's name to Docker's short form with a tag, such as `vieux/sshfs:latest`.
 pub fn full_name(name: &str) -> String {
     let parsed = gantry_model::reference::Reference::parse(name);
     parsed.map_or_else(|_| name.to_owned(), |name| name.with_default_tag().familiar())
@@ -154,8 +157,12 @@ impl Plugins {
         Ok(activated)
     }
 
-    /// Returns a plugin's canonical name if it exists, without contacting it. A plugin in a plugin directory
-    /// takes precedence over a managed one, which any API client can create.
+    /// Returns a plugin's canonical name without contacting the plugin. Returns `None` if the plugin does not
+    /// exist.
+    ///
+    /// If the name matches both a plugin in a plugin directory and a managed plugin, the plugin in the
+    /// directory is used. Any API client can create a managed plugin, and must not be able to override a
+    /// plugin installed on the host.
     pub fn known_as(&self, name: &str) -> Option<String> {
         let found = discovery::find(&self.inner.config.dirs, name).map(|_| name.to_owned());
         found.or_else(|| Some(full_name(name)).filter(|full| self.inner.managed.borrow().contains_key(full)))
@@ -212,8 +219,8 @@ impl Plugins {
         join_all(self.names(kind).into_iter().map(ask)).await
     }
 
-    /// Runs `call` unless the plugin recently timed out, so that a hung plugin delays at most one broadcast
-    /// per minute.
+    /// Runs `call`, or fails immediately if the plugin timed out within the last minute. A hung plugin
+    /// therefore delays at most one broadcast per minute.
     async fn unless_silent<A>(
         &self,
         name: &str,

@@ -11,7 +11,7 @@ use http::{HeaderMap, HeaderName};
 pub enum UsersError {
     #[error(transparent)]
     Syntax(EntryError),
-    #[error("{0}; in a Compose file, write $$ for each $")]
+    #[error("{0}. If the password hash is in a Compose file, escape each $ as $$")]
     Hash(EntryError),
     #[error("at least one user is required")]
     Empty,
@@ -72,6 +72,6 @@ mod tests {
         assert_eq!(who("Bearer", "test:test").await, None);
         assert_eq!(users.who(&HeaderMap::new()).await, None);
         let reason = Users::parse(std::iter::once("anna:geheim"), "x").expect_err("no hash").to_string();
-        assert!(reason.contains("write $$") && !reason.contains("geheim"), "{reason}");
+        assert!(reason.contains("escape each $ as $$") && !reason.contains("geheim"), "{reason}");
     }
 }

@@ -11,13 +11,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Time after a connection failure during which a task is only used as a last resort.
+/// How long a task is avoided after a connection failure. During this time, it is only used if no other task
+/// is available.
 const FAIL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Settings for forwarding requests to a service's tasks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// The container port. `None` uses the service's first port, or 80 if it has none.
+    /// The container port to connect to. If `None`, the service's first port is used. If the service has no
+    /// ports, port 80 is used.
     pub port: Option<u16>,
     /// The protocol used to reach the containers.
     pub scheme: Scheme,
@@ -58,7 +60,8 @@ pub struct Service {
     pub tasks: Vec<Task>,
     /// The service's request counters.
     pub counts: Arc<Counts>,
-    /// Whether the service is a function, which is told the client's address on relayed TCP connections.
+    /// Whether the service is a serverless function. When the proxy relays a TCP connection to a function, it
+    /// also sends the client's address.
     pub is_function: bool,
     port: u16,
 }
@@ -91,7 +94,7 @@ pub struct Counts {
     pub at_once: AtomicU64,
     /// Number of responses per status class, from 1xx to 5xx.
     pub answers: [AtomicU64; 5],
-    /// Total time to response headers, in microseconds.
+    /// Sum over all requests of the time spent waiting for response headers, in microseconds.
     pub micros: AtomicU64,
     /// Number of requests waiting for a task.
     pub waiting: AtomicU64,
@@ -102,7 +105,8 @@ pub struct Counts {
 pub struct Address {
     /// The container's IP address and port.
     pub to: SocketAddr,
-    /// The relay on the container's node, or `None` for a local container.
+    /// If the container runs on another node, the address of that node's reverse proxy, which relays the
+    /// connection. `None` for a local container.
     pub relay: Option<SocketAddr>,
     /// The protocol used on the connection.
     pub scheme: Scheme,
@@ -141,8 +145,9 @@ impl Service {
         Address { to, relay: task.relay, scheme: target.scheme }
     }
 
-    /// Selects a task that is not in `tried`: the sticky session's task if available, or else the less busy
-    /// of two random tasks. `draw` supplies the randomness.
+    /// Selects a task for a request, skipping the tasks in `tried`. If the request has a sticky session
+    /// (`seat`) and the session's task is available, returns that task. In all other cases, picks two tasks
+    /// using the random number `draw` and returns the less busy task.
     pub fn choose(&self, seat: Option<&str>, tried: &[TaskId], draw: u64) -> Option<&Task> {
         let is_new = |task: &&Task| !tried.contains(&task.id);
         if let Some(seat) = seat
@@ -213,8 +218,8 @@ impl Load {
     }
 }
 
-/// A guard that counts a request as waiting for a task until it is dropped, which also covers client
-/// disconnects.
+/// A guard that counts a request as waiting for a task. Dropping the guard decrements the count, so the count
+/// stays correct if the client disconnects.
 #[derive(Debug)]
 pub struct WaitingGuard(Arc<Counts>);
 

@@ -32,7 +32,8 @@ const TCP_USER_TIMEOUT_MS: u32 = 60_000;
 /// Maximum size of a request's headers.
 const MAX_HEADER_BYTES: usize = 64 << 10;
 
-/// Accepts connections until the socket is replaced.
+/// Accepts connections until the `replaced` token is canceled, which means that the daemon has replaced the
+/// listening socket.
 pub async fn accept(
     worker: Rc<Worker>,
     listener: TcpListener,
@@ -59,7 +60,9 @@ pub async fn accept(
                     (own, None) => begin(Rc::clone(&worker), Ok(stream), own.track(client, open)),
                     (_, Some(other)) => match stream.into_std() {
                         Ok(stream) => other.hand(stream, other.track(client, open)),
-                        Err(error) => tracing::warn!(%error, "failed to hand a connection to another worker"),
+                        Err(error) => {
+                            tracing::warn!(%error, "failed to pass a client connection to another worker thread")
+                        }
                     },
                 }
             }

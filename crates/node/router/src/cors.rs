@@ -26,7 +26,7 @@ pub struct Cors {
     pub exposes: Option<HeaderValue>,
 }
 
-/// Label options and the preflight response headers that they set.
+/// Pairs of a CORS label option and the preflight response header that it sets.
 pub const PREFLIGHT: [(&str, HeaderName); 3] = [
     ("accesscontrolallowmethods", ACCESS_CONTROL_ALLOW_METHODS),
     ("accesscontrolallowheaders", ACCESS_CONTROL_ALLOW_HEADERS),

@@ -25,8 +25,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RELAY_CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Interval between TCP keepalive probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// Time without an acknowledgment after which a peer is considered dead. This also applies to a process that
-/// stops reading a request (tcp(7), `TCP_USER_TIMEOUT`). The managers report failed nodes much sooner.
+/// How long to wait for a TCP acknowledgment before treating the peer as dead, in milliseconds (tcp(7),
+/// `TCP_USER_TIMEOUT`). The timeout also fires if a live peer stops reading a request. A long timeout is
+/// acceptable because the managers report failed nodes much sooner.
 const TCP_USER_TIMEOUT_MS: u32 = 60_000;
 const RELAY_MAGIC: &[u8; 7] = b"gantry\x01";
 const RELAY_HEADER_LEN: usize = RELAY_MAGIC.len() + 18;

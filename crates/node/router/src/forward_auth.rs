@@ -39,7 +39,7 @@ enum RequestError {
     Timeout,
     #[error("failed to connect to {host}: {error}")]
     Connect { host: String, error: std::io::Error },
-    #[error("no service named {} has routes", .0.join(" or "))]
+    #[error("the routing table has no service named {}", .0.join(" or "))]
     NoService(Vec<String>),
     #[error("no task of service {0} is accepting connections")]
     NoTask(String),
@@ -49,7 +49,7 @@ enum RequestError {
     Header(#[from] InvalidHeaderValue),
     #[error(transparent)]
     Http(#[from] hyper::Error),
-    /// The error type of [`Limited`].
+    /// The response body could not be read or exceeded the size limit.
     #[error(transparent)]
     Body(BoxError),
 }
@@ -68,19 +68,22 @@ pub struct ForwardAuth {
     pub response_headers_regex: Option<Regex>,
 }
 
-/// The type of host in a forward auth address. It depends only on the address, so creating or removing a
-/// service cannot change it.
+/// The target of a forward auth address, which is either a service or an external host. The syntax of the
+/// address alone determines the variant. Creating or removing a service therefore never switches an address
+/// between the two variants.
 #[derive(Debug)]
 pub enum AuthTarget {
-    /// A name without a dot, which refers to the first of these services that has routes.
+    /// A hostname without a dot, which refers to a service. Holds the candidate service names. The first
+    /// candidate that has routes is used.
     Service(Vec<String>),
     /// Any other host, which is contacted directly from the node.
     Host(String),
 }
 
 impl AuthTarget {
-    /// Parses an `http://` address from the labels of `service`. For service `shop_web`, the host `auth`
-    /// means `shop_auth`, falling back to `auth`.
+    /// Parses the auth server's `http://` address from the labels of `service`. A hostname without a dot
+    /// refers to a service. For example, if `shop_web` specifies the host `auth`, the proxy looks for the
+    /// service `shop_auth` first and then for `auth`.
     pub fn parse(address: &str, service: &str) -> Result<(Uri, Self), AddressError> {
         let uri: Uri = address.parse().map_err(|_| AddressError::Syntax(address.to_owned()))?;
         let host = uri.host().filter(|_| uri.scheme_str() == Some("http"));
@@ -94,7 +97,8 @@ impl AuthTarget {
 }
 
 impl ForwardAuth {
-    /// Creates the middleware for an address from the labels of `service`.
+    /// Creates the middleware for the auth server at `address`. `service` is the name of the service whose
+    /// labels specify the address.
     pub fn at(address: &str, service: &str) -> Result<Self, AddressError> {
         let (address, target) = AuthTarget::parse(address, service)?;
         let port = address.port_u16().unwrap_or(80);
@@ -108,8 +112,8 @@ impl ForwardAuth {
         })
     }
 
-    /// Checks a request with the auth server. `Err` holds the response to send to the client instead of
-    /// forwarding the request.
+    /// Asks the auth server whether to allow a request. If the request is denied or the server is
+    /// unreachable, returns `Err` with the response to send to the client.
     pub async fn ask(&self, head: &mut Parts, services: &ServiceMap) -> Result<(), LocalResponse> {
         let silent = |error: RequestError| {
             tracing::warn!(address = %self.address, reason = error.to_string(), "forward auth server is unreachable");

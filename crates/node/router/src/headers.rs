@@ -52,8 +52,8 @@ pub fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Prepares a request for forwarding to a container. Returns the client's upgrade handle if it requested a
-/// protocol upgrade.
+/// Prepares a request for forwarding to a container. Returns the client's upgrade handle if the client
+/// requested a protocol upgrade.
 ///
 /// Client-supplied forwarding headers are replaced, because they can be spoofed.
 pub fn forward(head: &mut Parts, origin: &Origin, host: &str, passes_host: bool) -> Option<OnUpgrade> {
@@ -153,8 +153,8 @@ pub fn take_off(headers: &mut HeaderMap) {
     });
 }
 
-/// Removes the headers that match `is_unwanted`. Scanning the few present is faster than looking up every
-/// candidate.
+/// Removes the headers that match `is_unwanted`. A message has few headers, so scanning them is faster than
+/// looking up every unwanted name.
 fn remove(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
     let unwanted: Vec<HeaderName> =
         headers.keys().filter(|name| is_unwanted(name.as_str())).cloned().collect();

@@ -1,8 +1,9 @@
-//! The daemon's side of HTTP ingress: starts the reverse proxy when a service needs it and keeps its
-//! configuration up to date.
+//! The daemon's side of HTTP ingress. Starts the reverse proxy when a service needs ingress, and keeps the
+//! proxy's configuration up to date.
 //!
-//! The daemon holds the listening sockets, so connections are queued rather than refused while a crashed
-//! proxy is replaced. After a restart, the daemon recovers the sockets from the running proxy.
+//! The daemon also holds the listening sockets open. If the proxy crashes, new connections therefore wait in
+//! the accept queue until a new proxy starts. If the daemon restarts, it recovers the sockets from the
+//! running proxy.
 
 use crate::protocol::{
     Challenge, EntryPoint, IDENTITY, Metrics, NodeConfig, RELAY_PORT, Reply, Request, Update,
@@ -33,8 +34,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The listen(2) backlog.
 const BACKLOG: i32 = 4096;
-/// glibc allocator settings, which are only read at startup. Workers serve many requests at once, but by
-/// default glibc caches only seven free blocks per size and returns memory to the kernel between bursts.
+/// glibc allocator settings for the proxy process. glibc reads these settings only at process startup. By
+/// default, glibc caches only seven free blocks per size and returns memory to the kernel between bursts.
+/// Those defaults slow down workers that serve many requests at once.
 const MALLOC_TUNABLES: &str = "glibc.malloc.tcache_count=512:glibc.malloc.trim_threshold=4194304";
 
 /// An error from starting or updating the reverse proxy.
@@ -79,7 +81,8 @@ pub struct DesiredRouterState {
     pub place: NodeConfig,
     /// The address on which to accept relayed connections from other nodes, if any.
     pub relay: Option<IpAddr>,
-    /// Whether the service list has been received. Until then, a running proxy is left unchanged.
+    /// Whether the daemon has received the list of services. While this is `false`, the daemon does not
+    /// reconfigure or stop a proxy that is already running.
     pub is_known: bool,
 }
 
@@ -91,13 +94,14 @@ pub struct HttpIngress {
     wanted: Mutex<DesiredRouterState>,
     /// The applied state. The lock is held while sending updates, so that they cannot be reordered.
     state: Mutex<State>,
-    /// A counter that is incremented when another service has requests waiting for a task.
+    /// A counter that signals when requests start waiting for a task. The counter is incremented each time a
+    /// service's number of waiting requests rises from zero.
     waiting: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The state last sent to the proxy, or `None` if nothing was sent or its state is unknown.
+    /// The configuration last sent to the proxy, or `None` if the proxy's current configuration is unknown.
     told: Option<DesiredRouterState>,
     sockets: BTreeMap<EntryPoint, OwnedFd>,
     /// The error for each entry point that could not be opened.
@@ -107,7 +111,7 @@ struct State {
 }
 
 impl DesiredRouterState {
-    /// Returns whether any service has routes or wakes on demand.
+    /// Returns whether any service has routes or scales up from zero on demand.
     fn needs_router(&self) -> bool {
         self.services.values().any(|service| service.has_routes() || service.wakes)
     }
@@ -195,7 +199,8 @@ impl HttpIngress {
         }
     }
 
-    /// Duplicates the listening sockets of a proxy started by a previous daemon, possibly of another version.
+    /// Duplicates the listening sockets of a proxy that a previous daemon started. That proxy may be from a
+    /// different release.
     fn take_over(&self, state: &mut State) {
         let Some(pid) = self.supervisor.find() else { return };
         let Ok(Reply::Sockets(numbers)) = self.supervisor.ask(&Request::Sockets, &[]) else { return };
@@ -307,8 +312,9 @@ impl HttpIngress {
         self.waiting.subscribe()
     }
 
-    /// Starts a thread that long-polls the proxy for services with waiting requests. It uses its own
-    /// connection so that it does not block other requests.
+    /// Starts a thread that long-polls the proxy to learn which services have requests waiting for a task.
+    /// The thread uses a separate control connection, so that the long poll does not block the daemon's other
+    /// calls to the proxy.
     fn watch_waiting(this: &Arc<Self>) {
         let this: Weak<Self> = Arc::downgrade(this);
         std::thread::spawn(move || {
@@ -357,8 +363,9 @@ impl HttpIngress {
         }
     }
 
-    /// Starts background threads that restart an unresponsive proxy and retry failed listeners. They exit
-    /// when the last `Arc` is dropped.
+    /// Starts the background threads that supervise the proxy. The threads restart the proxy if it stops
+    /// responding, and retry any listeners that failed to open. The threads exit when the `HttpIngress` is
+    /// dropped.
     pub fn watch(this: &Arc<Self>) {
         Self::watch_waiting(this);
         let this: Weak<Self> = Arc::downgrade(this);
@@ -393,7 +400,7 @@ impl HttpIngress {
     }
 }
 
-/// Computes the update from `told` to `wanted`.
+/// Computes the update that changes the configuration last sent to the proxy (`told`) into `wanted`.
 fn difference(told: Option<&DesiredRouterState>, wanted: &DesiredRouterState) -> Update {
     let known = told.map(|told| &told.services);
     let is_new = |(id, service): &(&ServiceId, &Shared<HttpIngressService>)| {
@@ -417,7 +424,8 @@ fn difference(told: Option<&DesiredRouterState>, wanted: &DesiredRouterState) ->
     }
 }
 
-/// Listens on `address`, which need not be assigned yet. The unspecified IPv6 address also accepts IPv4.
+/// Opens a listening socket on `address`, even if no interface has that IP yet. A socket on `::` also accepts
+/// IPv4 connections.
 fn listen(address: SocketAddr) -> io::Result<OwnedFd> {
     let open = |address: SocketAddr| -> io::Result<OwnedFd> {
         let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };

@@ -39,8 +39,8 @@ pub struct Route {
     pub target: Target,
     /// The rule as written in the labels.
     pub text: String,
-    /// The reason the route rejects all requests, if it does: a label that may be meant to protect the
-    /// service is invalid.
+    /// If the route rejects all requests, the reason. A route rejects all requests when one of its labels is
+    /// invalid and that label might have been intended to restrict access.
     pub closed: Option<String>,
 }
 
@@ -110,8 +110,9 @@ impl NamedMiddlewares {
         Self { middlewares }
     }
 
-    /// Resolves a middleware name for `service`. The service's own definition takes precedence. Otherwise,
-    /// all other definitions must agree.
+    /// Looks up the middleware called `name`. If `service` defines the middleware in its own labels, that
+    /// definition is used. If not, a definition from another service is used. Fails if the other services
+    /// define the middleware differently.
     fn resolve(&self, name: &str, service: &str) -> Result<&[Arc<Middleware>], LabelError> {
         let all = self.middlewares.get(name).map_or(&[][..], Vec::as_slice);
         let chosen = match (all.iter().rfind(|one| one.service == service), all) {
@@ -160,7 +161,8 @@ pub fn secure_hosts(name: &str, labels: BTreeMap<String, String>) -> Vec<String>
     hosts.filter(is_public).map(str::to_owned).collect()
 }
 
-/// Returns the warnings for a service's labels. `others` may define middleware that it references.
+/// Returns the warnings for the labels of `service`. These labels may reference middleware defined by the
+/// services in `others`.
 pub fn warnings(service: &HttpIngressService, others: &[HttpIngressService]) -> Vec<String> {
     read(service, &NamedMiddlewares::from_services(others.iter().chain([service]))).warnings
 }
@@ -335,7 +337,7 @@ mod tests {
         let closed = route(&[defines("a", "10.0.0.0/8"), defines("b", "0.0.0.0/0")]);
         assert_eq!(
             (closed.closed.as_deref(), closed.priority),
-            (Some("a and b define middleware m differently"), 7)
+            (Some("a and b have conflicting definitions of middleware m"), 7)
         );
         let own = route(&[defines("web", "10.0.0.0/8"), defines("b", "0.0.0.0/0")]);
         assert!(format!("{:?}", own.middlewares).contains("10.0.0.0"), "{own:?}");

@@ -53,7 +53,8 @@ pub enum Middleware {
     Maintenance(String),
     /// A list of other middleware, by name.
     Chain(Vec<String>),
-    /// A middleware that is ignored, with the reason.
+    /// A middleware that the proxy ignores, so it has no effect on requests. The string explains why the
+    /// middleware is ignored.
     Nothing(String),
 }
 
@@ -218,8 +219,8 @@ impl Middleware {
         }
     }
 
-    /// Returns whether the middleware enforces access control. If so, it also applies to other services that
-    /// share the route.
+    /// Returns whether the middleware enforces access control. If several services share a route, one
+    /// service's access control middleware protects all of those services.
     pub fn is_guard(&self) -> bool {
         matches!(self, Self::Login(_) | Self::ForwardAuth(_) | Self::Allow(_))
     }

@@ -1,5 +1,5 @@
-//! Path normalization. Backends may treat `//admin`, `/%61dmin` and `/x/../admin` as `/admin`, so rules that
-//! protect a path must do the same.
+//! Path normalization. A backend may treat `//admin`, `/%61dmin` and `/x/../admin` as `/admin`. The proxy
+//! normalizes these paths too, so that clients cannot use them to bypass a rule that protects `/admin`.
 
 use std::borrow::Cow;
 

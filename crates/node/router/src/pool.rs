@@ -19,10 +19,12 @@ use tokio_util::sync::CancellationToken;
 const MAX_IDLE_PER_ADDRESS: usize = 256;
 /// Time after which an idle connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(55);
-/// Idle timeout for services that scale to zero when they have no connections.
+/// Idle timeout for pooled connections to services that scale to zero. It is short because open connections
+/// keep such a service running.
 const SCALE_TO_ZERO_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum idle time of a connection reused for a non-retryable request. A server may close an idle
-/// connection just as a request is sent.
+/// A request that cannot be retried reuses a pooled connection only if the connection has been idle for less
+/// than this time. The limit is short because a server may close an idle connection just as the request is
+/// sent.
 const MAX_IDLE_FOR_NON_RETRYABLE: Duration = Duration::from_millis(500);
 
 /// The sending half of an HTTP/1.1 connection.
@@ -35,7 +37,8 @@ pub struct Pool {
     waiting: RefCell<HashMap<Address, Vec<(Sender, Instant)>>>,
     /// HTTP/2 connections, each with the time of its last request.
     shared: RefCell<HashMap<Address, (SharedSender, Instant)>>,
-    /// One token per relay, which aborts all connections through it, including active ones.
+    /// One cancellation token per relay. Canceling a token aborts all connections through that relay,
+    /// including active ones.
     relays: RefCell<HashMap<IpAddr, CancellationToken>>,
 }
 
@@ -86,8 +89,8 @@ impl Pool {
         }
     }
 
-    /// Returns a token that is canceled when the address's node is reported down, or `None` for a local
-    /// address.
+    /// If `address` is on another node, returns a token that is canceled when that node is reported down.
+    /// Returns `None` for a local address.
     fn dead_node_token(&self, address: Address) -> Option<CancellationToken> {
         let mut relays = self.relays.borrow_mut();
         address.relay.map(|relay| relays.entry(relay.ip()).or_default().child_token())
@@ -115,8 +118,8 @@ impl Pool {
         }
     }
 
-    /// Closes expired idle connections and those to removed containers. Connections to failed nodes are
-    /// aborted so that their requests can be retried elsewhere.
+    /// Closes connections that have been idle too long or whose container was removed. Also aborts
+    /// connections to failed nodes, so that their requests can be retried elsewhere.
     pub fn prune(&self, Table { reached, dead, .. }: &Table) {
         for death in dead.iter().filter_map(|relay| self.relays.borrow_mut().remove(relay)) {
             death.cancel();
@@ -159,7 +162,8 @@ async fn open_shared(address: Address, death: Option<CancellationToken>) -> io::
     Ok(sender)
 }
 
-/// Spawns a task that drives a connection. Its errors surface through the requests.
+/// Spawns a Tokio task that drives a backend connection. The task ignores connection errors, because the
+/// affected requests report those errors.
 fn drive(connection: impl Future + 'static, death: Option<CancellationToken>) {
     match death {
         Some(death) => LocalExecutor.execute(death.run_until_cancelled_owned(connection)),

@@ -9,9 +9,9 @@ use std::fmt;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-/// The reverse proxy's helper process identity. Increment the version suffix whenever the protocol or
-/// behavior changes. [`Request::Sockets`] and its reply must never change, because they are used across
-/// versions during upgrades.
+/// The name and version that identify the reverse proxy process. Increment the version suffix whenever the
+/// protocol or behavior changes. Never change [`Request::Sockets`] or its reply, because an upgraded daemon
+/// sends that request to the old proxy.
 pub const IDENTITY: Identity = Identity { name: "router", version: concat!(env!("CARGO_PKG_VERSION"), "-2") };
 
 /// A request from the daemon to the reverse proxy.
@@ -21,15 +21,17 @@ pub enum Request {
     Listen(EntryPoint),
     /// Closes an entry point's listener.
     Close(EntryPoint),
-    /// Requests the listeners' file descriptor numbers, so that the next version can take them over.
+    /// Asks the proxy for the file descriptor numbers of its listening sockets. After a restart or upgrade,
+    /// the daemon uses these numbers to take over the sockets.
     Sockets,
     /// Updates the proxy's configuration.
     Follow(Box<Update>),
     /// Requests per-service metrics.
     #[serde(rename = "Figures")]
     Metrics,
-    /// Long-polls for the set of services with waiting requests. The reply is sent when it differs from the
-    /// given set, or after one second.
+    /// Asks the proxy which services have requests waiting for a task. The argument is the set of services
+    /// that the daemon already knows about. The proxy replies as soon as the current set differs from the
+    /// argument, or after one second.
     Waiting(BTreeSet<ServiceId>),
 }
 
@@ -125,12 +127,12 @@ pub struct Metrics {
     pub at_once: u64,
     /// Number of responses per status class, from 1xx to 5xx.
     pub answers: [u64; 5],
-    /// Total time to response headers, in seconds.
+    /// Sum over all requests of the time spent waiting for response headers, in seconds.
     pub seconds: f64,
     /// Number of requests waiting for a task.
     pub waiting: u64,
 }
 
-/// The TCP port for connections relayed between nodes. Docker uses this port for gossip, so services do not
-/// publish it.
+/// The TCP port for connections relayed between nodes. Docker already reserves this port for its gossip
+/// protocol, so using it does not conflict with the ports that services publish.
 pub const RELAY_PORT: u16 = gantry_model::ports::RELAY;

@@ -45,7 +45,8 @@ const ACME_CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
 /// The reason no backend response was received.
 enum Failure {
-    /// No task was available. Holds the port if tasks exist but none accepted a connection.
+    /// No task was available. If the service has tasks but none accepted a connection, the value is the port
+    /// that the proxy tried.
     NoTask(Option<u16>),
     /// The connection failed after the request was sent.
     Broken(BoxError),
@@ -96,8 +97,7 @@ impl ProxyRequest {
         let wanted = self.find(&table, &head, &host)?;
         if let Some(reason) = wanted.closed() {
             tracing::debug!(host, reason, "rejected a request for a disabled route");
-            let text =
-                "this route is disabled because its service has invalid labels (see: gantry service hosts)";
+            let text = "this route is disabled because its service has invalid labels. For details, run `gantry service hosts`";
             return Err(LocalResponse::new(StatusCode::SERVICE_UNAVAILABLE, text));
         }
         let is_secure = self.client.entry_point == EntryPoint::Secure;
@@ -186,7 +186,7 @@ impl ProxyRequest {
                 Failure::NoTask(port) => {
                     let name = &share.service.name;
                     let text = match port {
-                        Some(port) => format!("no container of service {name} listens on port {port}; set the gantry.http.port label to use a different port"),
+                        Some(port) => format!("no container of service {name} listens on port {port}. If the service uses a different port, set the gantry.http.port label to that port"),
                         None => format!("service {name} has no available tasks"),
                     };
                     tracing::warn!(service = name, "{text}");
@@ -218,8 +218,8 @@ impl ProxyRequest {
         Ok(response.map(|body| ResponseBody::passed(body, lease)))
     }
 
-    /// Tries tasks until one responds. Also returns the task's sticky cookie value if the client needs a new
-    /// one.
+    /// Sends the request to the service's tasks one at a time until a task responds. If the client needs a
+    /// new sticky session cookie, the result includes the cookie value for the responding task.
     async fn ask_tasks(
         &self,
         mut request: Request<RequestBody>,

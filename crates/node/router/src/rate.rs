@@ -6,8 +6,8 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Maximum number of tracked clients. At the limit, clients idle for a minute are evicted, or all clients if
-/// none are idle.
+/// Maximum number of tracked clients. At the limit, clients idle for a minute are evicted. If no client is
+/// idle, all clients are evicted.
 const MAX_CLIENTS: usize = 100_000;
 
 /// A rate or a burst that is not a positive, finite number.
@@ -49,7 +49,8 @@ struct TokenBucket {
 }
 
 impl RateLimiter {
-    /// Takes a token for a request. `Err` holds the time until one is available.
+    /// Consumes a token from the client's bucket. If the bucket is empty, returns `Err` with the time until
+    /// the next token is available.
     pub fn take(&self, rate: &RateLimit, client: IpAddr, now: Instant) -> Result<(), Duration> {
         let mut clients = self.clients.lock();
         if clients.len() >= MAX_CLIENTS {
@@ -72,8 +73,8 @@ impl RateLimiter {
     }
 }
 
-/// Returns the address under which a client is limited. IPv6 addresses are truncated to /64, since one client
-/// may control the whole prefix.
+/// Returns the address that identifies a client for rate and connection limits. IPv6 addresses are truncated
+/// to /64, since one client may control the whole prefix.
 pub fn client_key(client: IpAddr) -> IpAddr {
     match client {
         IpAddr::V4(_) => client,

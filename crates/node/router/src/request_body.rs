@@ -40,8 +40,8 @@ pub enum Content {
 }
 
 impl RequestBody {
-    /// Creates a body. `may_pause` disables the idle timeout for HTTP/2 streams, whose connections are
-    /// monitored by keepalive pings.
+    /// Creates a request body. If `may_pause` is `true`, the body has no idle timeout. Callers set
+    /// `may_pause` for HTTP/2 streams, because keepalive pings already detect dead HTTP/2 connections.
     pub fn new(content: Content, may_pause: bool) -> Self {
         Self { content, timeout: None, may_pause }
     }

@@ -27,7 +27,7 @@ pub enum Rule {
     Path(String),
     /// Matches paths that start with a prefix.
     PathPrefix(String),
-    /// Matches a path and its subpaths, on segment boundaries.
+    /// Matches a path and its subpaths. For example, `/api` matches `/api/users` but not `/apidocs`.
     Below(String),
     /// Matches the path against a regular expression.
     PathPattern(Regex),
@@ -57,14 +57,14 @@ pub enum RuleError {
     /// A closing parenthesis is missing.
     #[error("unclosed parenthesis")]
     UnclosedParenthesis,
-    /// This text does not start with a matcher.
+    /// A matcher such as `Host(...)` was expected. Holds the text found instead.
     #[error("expected a matcher such as Host(`a.example`) at {0:?}")]
     ExpectedMatcher(String),
     /// No matcher has this name.
     #[error("unknown matcher {0}(…)")]
     UnknownMatcher(String),
-    /// An argument of this matcher is followed by unexpected text.
-    #[error("expected , or ) in {0}(…)")]
+    /// A matcher argument is not followed by `,` or `)`. Holds the matcher's name.
+    #[error("expected `,` or `)` in {0}(…)")]
     ExpectedSeparator(String),
     /// An argument of this matcher is not quoted.
     #[error("the arguments of {0}(…) must be quoted with `backticks`")]
@@ -143,8 +143,8 @@ impl Rule {
         }
     }
 
-    /// Returns the hostnames that the rule is restricted to, or `None` if it is not restricted to a fixed
-    /// list.
+    /// If the rule can match only a fixed list of hostnames, returns that list. Returns `None` if the rule
+    /// might match other hosts.
     pub fn hosts(&self) -> Option<Vec<&str>> {
         match self {
             Self::Host(host) => Some(vec![host]),
@@ -157,7 +157,8 @@ impl Rule {
         }
     }
 
-    /// Returns whether the rule refers to `host`, literally or by pattern. Catch-all patterns do not count.
+    /// Returns whether the rule contains the hostname `host` or a pattern that matches `host`. Patterns that
+    /// match every hostname are ignored.
     pub fn names(&self, host: &str) -> bool {
         match self {
             Self::Host(own) => own == host,
@@ -356,8 +357,9 @@ pub fn network(text: &str) -> Result<Subnet, RuleError> {
     }
 }
 
-/// Compiles a Traefik v2 pattern of literal text with `{name:expression}` or `{name}` placeholders. Text
-/// without placeholders is treated as a regular expression, as in v3.
+/// Compiles a Traefik pattern into a regular expression. If `text` contains `{name:expression}` or `{name}`
+/// placeholders (Traefik v2 syntax), everything outside the placeholders is matched literally. If `text` has
+/// no placeholders, all of `text` is a regular expression (Traefik v3 syntax).
 fn named_pattern(text: &str, any: &str) -> Result<Regex, RuleError> {
     let is_part = |part: &str| part.split(':').next().is_some_and(|name| name.parse::<u32>().is_err());
     let has_parts = text
@@ -442,7 +444,7 @@ mod tests {
         for (rule, part) in [
             ("", "expected a matcher such as Host"),
             ("Host(a.example)", "backticks"),
-            ("Host(`a.example`", "expected , or )"),
+            ("Host(`a.example`", "expected `,` or `)`"),
             ("Host(`a.example", "missing closing quote"),
             ("Host(`a`) Host(`b`)", "unexpected"),
             ("(Host(`a`)", "unclosed parenthesis"),

@@ -15,7 +15,7 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub struct RouterState {
     services: BTreeMap<ServiceId, HttpIngressService>,
-    /// The parsed labels of each of the services.
+    /// The routes parsed from each service's labels.
     routes: BTreeMap<ServiceId, ServiceRoutes>,
     /// The configuration of this node and its peers.
     pub place: NodeConfig,
@@ -46,7 +46,8 @@ impl RouterState {
         certificates
     }
 
-    /// Parses the labels of all services, because a route may use a middleware that another service defines.
+    /// Parses the labels of every service again. Parsing only the changed services is not enough, because a
+    /// route may use middleware that another service defines.
     fn parse_labels(&mut self) {
         let named = NamedMiddlewares::from_services(self.services.values());
         self.routes.clear();
@@ -70,20 +71,22 @@ impl RouterState {
 pub struct Table {
     /// HTTP routes, in descending order of priority.
     routes: Vec<RouteEntry>,
-    /// Indexes of the routes restricted to specific hostnames.
+    /// Maps each hostname to the routes for that host. The values are indexes into `routes`.
     by_host: HashMap<String, Vec<usize>>,
     /// Indexes of the routes that are not restricted to specific hostnames.
     of_any: Vec<usize>,
     tcp: HashMap<String, Arc<TcpRouteEntry>>,
-    /// Services that wake on demand, keyed by virtual IP.
+    /// Services that scale up from zero on demand, keyed by virtual IP.
     by_vip: HashMap<IpAddr, Arc<Service>>,
-    /// Services that wake on demand and their container ports, keyed by routing mesh port.
+    /// Maps a routing mesh port to the service and container port that receive its traffic. Contains only
+    /// services that scale up from zero on demand.
     by_port: HashMap<u16, (Arc<Service>, u16)>,
     /// All services, including those without routes.
     pub services: BTreeMap<ServiceId, Arc<Service>>,
     /// Pending ACME challenges.
     pub challenges: Vec<Challenge>,
-    /// All container addresses, each mapped to whether its service can scale to zero.
+    /// The addresses of all backend containers. The value is `true` if the container's service can scale to
+    /// zero.
     pub reached: HashMap<IpAddr, bool>,
     /// Addresses of local containers, which are the only permitted relay targets.
     pub local: HashSet<IpAddr>,
@@ -99,7 +102,7 @@ pub struct RouteEntry {
     pub shares: Vec<WeightedService>,
 }
 
-/// One service's share of a route.
+/// A service that receives a weighted share of a route's traffic.
 #[derive(Debug)]
 pub struct WeightedService {
     /// The backend service.
@@ -205,13 +208,16 @@ impl Table {
         name.and_then(|name| self.tcp.get(name)).or_else(|| self.tcp.get("*"))
     }
 
-    /// Returns the service and container port for a redirected connection's original destination.
+    /// Returns the service and container port that a redirected connection was meant for. The firewall
+    /// redirects connections to the proxy while their service is scaled to zero. `wanted` is the connection's
+    /// original destination.
     pub fn woken(&self, wanted: SocketAddr) -> Option<(Arc<Service>, u16)> {
         let by_vip = self.by_vip.get(&wanted.ip()).map(|service| (Arc::clone(service), wanted.port()));
         by_vip.or_else(|| self.by_port.get(&wanted.port()).cloned())
     }
 
-    /// Returns whether there are TCP routes, which require inspecting SNI before serving HTTPS.
+    /// Returns whether any TCP routes exist. If so, the proxy must read each TLS connection's server name
+    /// (SNI) to choose between a TCP route and HTTPS.
     pub fn has_tcp(&self) -> bool {
         !self.tcp.is_empty()
     }
@@ -228,8 +234,9 @@ impl RouteEntry {
         self.route.entry_points == EntryPoints::Best
     }
 
-    /// Selects a service by sticky cookie, or else by weight using the random value `draw`. Services with no
-    /// tasks are skipped unless none has any.
+    /// Selects one of the services that share this route. If the sticky cookie `seat` identifies a task,
+    /// returns that task's service. If not, makes a weighted choice using the random number `draw`. Services
+    /// without tasks are considered only if no service has a task.
     pub fn share(&self, seat: Option<&str>, draw: u64) -> Option<&WeightedService> {
         if let [only] = self.shares.as_slice() {
             return Some(only);

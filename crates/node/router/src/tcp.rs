@@ -1,7 +1,7 @@
-//! Relays raw TCP connections to tasks, for TCP routes and for waking services.
+//! Relays raw TCP connections to tasks. Used for TCP routes and for services that have scaled to zero.
 //!
-//! While a service is scaled to zero, the firewall redirects connections for its virtual IPs and ports here.
-//! The original destination is read from the kernel.
+//! While a service is scaled to zero, the firewall redirects connections for the service's virtual IPs and
+//! ports to the proxy. The proxy then queries the kernel for each connection's original destination.
 
 use crate::backend::{InFlightGuard, Service, Target, WaitingGuard};
 use crate::dial::{self, BUFFER_SIZE};
@@ -20,7 +20,8 @@ const TASK_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Initial and maximum backoff between rounds of connection attempts.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
 
-/// Relays a connection to a task, waiting until one exists and is listening.
+/// Relays a connection to one of the service's tasks. If no task is listening yet, waits for a task to accept
+/// the connection.
 pub async fn pass<S: AsyncRead + AsyncWrite + Unpin>(
     worker: &Worker,
     stream: &mut S,
@@ -31,7 +32,7 @@ pub async fn pass<S: AsyncRead + AsyncWrite + Unpin>(
     copy_bidirectional_with_sizes(stream, &mut container, BUFFER_SIZE, BUFFER_SIZE).await.map(drop)
 }
 
-/// Connects to a task and counts the connection as in flight.
+/// Connects to one of the service's tasks. The returned guard counts the connection as in flight.
 async fn connect(
     worker: &Worker,
     service: &Arc<Service>,

@@ -22,7 +22,8 @@ use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-/// Maximum duration of a long poll for waiting requests.
+/// Timeout for the daemon's long poll for services with waiting requests. After this time, the proxy replies
+/// even if nothing has changed.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// State shared by all workers.
@@ -41,7 +42,7 @@ pub struct Shared {
     pub leaving: CancellationToken,
     /// The limiter that tracks open client connections.
     pub connection_limiter: Arc<ConnectionLimiter>,
-    /// A condition variable that wakes long polls when a request starts waiting.
+    /// A condition variable that wakes the daemon's long poll when a request starts waiting for a task.
     waits: (Mutex<()>, Condvar),
 }
 
@@ -105,8 +106,8 @@ impl Shared {
         self.waits.1.notify_all();
     }
 
-    /// Returns the services with waiting requests. Blocks for up to a second until the set differs from
-    /// `known`.
+    /// Returns the services that have requests waiting for a task. If the result would be the same as
+    /// `known`, first waits up to one second for a change.
     pub fn waiting(&self, known: &BTreeSet<ServiceId>) -> BTreeSet<ServiceId> {
         let begun = Instant::now();
         let mut lock = self.waits.0.lock();
@@ -159,8 +160,8 @@ impl std::fmt::Debug for TlsAcceptorHolder {
 }
 
 impl Worker {
-    /// Creates the calling thread's worker state. `worker_loads` holds the loads of all workers and this
-    /// worker's index.
+    /// Creates the worker state for the calling thread. `worker_loads` is a pair of the list of all workers'
+    /// load trackers and this worker's index in that list.
     pub fn new(shared: Arc<Shared>, tls: TlsAcceptor, worker_loads: (Arc<[WorkerLoad]>, usize)) -> Self {
         let mut seed = [0; 8];
         // Without a random seed, load balancing is merely less even.
@@ -169,7 +170,8 @@ impl Worker {
         Self { pool: pool(), tls: TlsAcceptorHolder(tls), worker_loads, random, shared }
     }
 
-    /// Returns this worker's load, and that of a significantly less loaded worker if there is one.
+    /// Returns this worker's load tracker. The second value is the tracker of a significantly less loaded
+    /// worker, if there is one.
     pub fn worker_loads(&self) -> (&WorkerLoad, Option<&WorkerLoad>) {
         let (all, own) = &self.worker_loads;
         (&all[*own], all[*own].less_loaded(all))

@@ -1,7 +1,7 @@
 //! Balances new connections across workers.
 //!
-//! Whichever worker is awake accepts every connection in a burst. Connections are long-lived, so without
-//! rebalancing that worker would stay the only busy one.
+//! When connections arrive in a burst, the first worker to wake up accepts all of them. Connections are
+//! long-lived, so without rebalancing that worker would stay busy while the other workers sit idle.
 
 use crate::client::Client;
 use crate::connection_limit::ConnectionPermit;
@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::mpsc;
 
-/// Difference in connection count at which a worker hands new connections to another. The margin means that
-/// short-lived connections rarely change threads.
+/// If a worker has at least this many more connections than the least loaded worker, new connections are
+/// handed to the least loaded worker. Allowing a small imbalance means that short-lived connections rarely
+/// move between threads.
 const REBALANCE_THRESHOLD: usize = 2;
 
 /// A worker's connection count, and its channel for receiving connections from other workers.
@@ -31,7 +32,8 @@ pub struct LoadGuard {
 }
 
 impl WorkerLoad {
-    /// Creates a load tracker and the receiver for connections handed to its worker.
+    /// Creates a worker's load tracker. Also returns the channel on which the worker receives connections
+    /// from other workers.
     pub fn new() -> (WorkerLoad, mpsc::UnboundedReceiver<(TcpStream, LoadGuard)>) {
         let (inbox, handed) = mpsc::unbounded_channel();
         (WorkerLoad { open: Arc::default(), inbox }, handed)
@@ -41,7 +43,7 @@ impl WorkerLoad {
         self.open.load(Ordering::Relaxed)
     }
 
-    /// Returns the worker that should take the next connection, or `None` to keep it here.
+    /// Returns a less loaded worker to hand the next connection to, or `None` if this worker should serve it.
     pub fn less_loaded<'d>(&self, all: &'d [WorkerLoad]) -> Option<&'d WorkerLoad> {
         all.iter()
             .min_by_key(|worker_load| worker_load.load())

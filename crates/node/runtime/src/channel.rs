@@ -17,13 +17,15 @@ use crate::error::Failure;
 /// A message from the init process or the intermediate stage process to the runtime.
 #[derive(Debug)]
 pub enum FromInit {
-    /// The namespaces exist. Hooks on the runtime's side may run now.
+    /// The container's namespaces have been created. Init is waiting for the runtime to run its hooks.
     AwaitHooks,
-    /// The stage process has created a user namespace and is waiting for its ID mappings.
+    /// The intermediate process has created a user namespace and is waiting for the runtime to write the UID
+    /// and GID mappings.
     AwaitIds,
-    /// The stage process has created a time namespace and is waiting for its clock offsets.
+    /// The intermediate process has created a time namespace and is waiting for the runtime to write the
+    /// clock offsets.
     AwaitOffsets,
-    /// The stage process has created the init process.
+    /// The intermediate process has spawned the container's init process.
     FirstProcess {
         /// PID of the init process in the runtime's PID namespace.
         pid: i32,

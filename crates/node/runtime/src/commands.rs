@@ -152,9 +152,9 @@ fn dispatch(all: &[OsString], name: &mut String) -> Result<i32> {
 
 /// Returns the default state directory.
 ///
-/// Unprivileged users get one under `XDG_RUNTIME_DIR`, even if a rootless engine has mapped them to root in a
-/// user namespace. A user logged in as root inside a user namespace, as in a container, gets the system
-/// directory.
+/// Root uses the system directory. Unprivileged users use a directory under `XDG_RUNTIME_DIR`, if that
+/// variable is set. A process that is root only inside a user namespace counts as root if `$USER` is `root`,
+/// as in a container. With any other `$USER`, as under a rootless engine, the process counts as unprivileged.
 fn default_root() -> PathBuf {
     let Some(own) = std::env::var_os("XDG_RUNTIME_DIR").filter(|dir| !dir.is_empty()) else {
         return PathBuf::from(DEFAULT_ROOT);
@@ -235,7 +235,8 @@ pub(crate) fn number<T: std::str::FromStr>(parser: &mut lexopt::Parser) -> Resul
     value.parse().map_err(|_| Error::Usage(format!("{value:?} is not a number or is out of range")))
 }
 
-/// Returns the next argument, accepting Go-style flags.
+/// Returns the next command-line argument. Like runc, also accepts Go's flag syntax, such as `-root` for
+/// `--root`.
 pub(crate) fn next<'p>(parser: &'p mut lexopt::Parser) -> Result<Option<lexopt::Arg<'p>>> {
     go_flags::translate(parser)?;
     parser.next().map_err(|error| Error::Usage(error.to_string()))

@@ -55,7 +55,8 @@ pub struct Settings {
     pub more: Vec<OsString>,
 }
 
-/// The targets of a checkpointed container's stdio file descriptors, stored alongside its images.
+/// The files or pipes that a container's stdin, stdout and stderr pointed to at checkpoint time. Stored
+/// alongside the checkpoint images.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Streams(pub Vec<String>);
 
@@ -63,7 +64,7 @@ pub struct Streams(pub Vec<String>);
 const STREAMS_FILE: &str = "descriptors.json";
 
 impl Streams {
-    /// Reads the stdio targets of process `pid` from /proc.
+    /// Reads from /proc which files or pipes process `pid` has open as stdin, stdout and stderr.
     pub fn for_pid(pid: i32) -> Streams {
         let link = |number: i32| fs::read_link(format!("/proc/{pid}/fd/{number}"));
         Streams(
@@ -239,7 +240,8 @@ impl Settings {
     }
 }
 
-/// Returns the last three errors in CRIU's log. Earlier ones are often harmless feature probes.
+/// Returns the last three errors in CRIU's log. Earlier errors are omitted because they often come from
+/// harmless checks for optional features.
 fn reason(log: &str) -> String {
     let told = |line: &&str| line.contains("Error") && !line.ends_with("FAILED.");
     let errors: Vec<&str> = log.lines().map(str::trim).filter(told).collect();
@@ -259,8 +261,8 @@ fn outer_mounts(spec: &Spec, bundle: &Path) -> impl Iterator<Item = (String, Pat
     spec.mounts.iter().filter(is_bind).map(move |mount| (mount.destination.clone(), source(mount)))
 }
 
-/// Returns the container path and host directory of each cgroup v1 mount. These are subtrees of host
-/// hierarchies, which CRIU accepts only as external mounts.
+/// Returns the container path and host directory of each cgroup v1 mount. Each mount exposes only a subtree
+/// of a host cgroup hierarchy. CRIU supports such a mount only if the mount is declared as external.
 pub fn group_mounts(spec: &Spec, group: &Cgroup) -> Vec<(String, PathBuf)> {
     let shown = spec.mounts.iter().filter(|mount| mount.kind.as_deref() == Some("cgroup"));
     let dirs = || group.dirs().iter().filter(|dir| dir.version == Version::V1);
@@ -281,7 +283,7 @@ pub fn has_user_namespace(spec: &Spec) -> bool {
     user_namespaces(spec).any(|namespace| plan::path_of(namespace).is_none())
 }
 
-/// Checks that CRIU can restore the container faithfully.
+/// Rejects containers that CRIU cannot restore correctly.
 ///
 /// # Errors
 ///
@@ -291,7 +293,8 @@ pub fn check(spec: &Spec) -> Result<()> {
         if let Some(joined) = plan::joined(namespace)? {
             let path = joined.path.display();
             let problem = format!(
-                "the container joins the user namespace {path}, but criu would restore it into a new one"
+                "the container joins an existing user namespace ({path}), but criu can only restore a \
+                 container into a new user namespace"
             );
             return Err(plan::config("linux.namespaces", &problem));
         }
@@ -299,8 +302,8 @@ pub fn check(spec: &Spec) -> Result<()> {
     Ok(())
 }
 
-/// Returns the devices that are bind-mounted from the host because device nodes cannot be created in a user
-/// namespace.
+/// Returns the devices that are bind-mounted from the host. A container with a user namespace needs these
+/// bind mounts because it cannot create device nodes. For other containers, the result is empty.
 pub fn bound_devices(spec: &Spec) -> impl Iterator<Item = Device> {
     let linux = spec.linux.as_ref().filter(|_| has_user_namespace(spec));
     let devices = linux.into_iter().flat_map(|linux| defaults::devices_with(&linux.devices));
@@ -311,8 +314,9 @@ fn hidden(spec: &Spec) -> impl Iterator<Item = &String> {
     spec.linux.iter().flat_map(|linux| &linux.masked_paths)
 }
 
-/// Returns the masked paths that are files. Masked directories are covered by a container-local file system
-/// and are not external.
+/// Returns the container's masked files. Each file is covered by a bind mount of the null device, so CRIU
+/// must treat the mount as external. Masked directories are not returned, because the file system that covers
+/// a directory belongs to the container.
 fn hidden_files(spec: &Spec, pid: i32) -> impl Iterator<Item = String> {
     let root = Root::open(format!("/proc/{pid}/root")).ok();
     let is_file = move |path: &&String| {
@@ -328,11 +332,12 @@ fn joined_network(spec: &Spec) -> Option<&Path> {
     network.find_map(|namespace| namespace.path.as_deref())
 }
 
-/// Key that identifies a joined network namespace in the images, the same as in runc.
+/// If the container joined an existing network namespace, the checkpoint images refer to that namespace by
+/// this key. runc uses the same key.
 const NETWORK: &str = "extRootNetNS";
 
-/// Opens the container's joined network namespace, if any, for CRIU to inherit. Returns the file descriptor
-/// and the matching `--inherit-fd` arguments.
+/// If the container joins an existing network namespace, opens that namespace so that CRIU can inherit it.
+/// Returns the file descriptor and the matching `--inherit-fd` arguments.
 ///
 /// # Errors
 ///

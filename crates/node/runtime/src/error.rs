@@ -13,8 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::oci::DocumentError;
 
-/// Error message for a container that was killed or not started because the node's lease expired. Do not
-/// reword it: reports written by the previous release are recognized by this text.
+/// Error message used when the node's lease has expired and a container is therefore killed or not started.
+/// Do not reword the message. In reports written by the previous release, lease expiry is recognized by this
+/// exact text.
 pub(crate) const LEASE_EXPIRED: &str =
     "the node's lease has run out, because it has lost touch with the managers";
 
@@ -127,7 +128,8 @@ pub enum Error {
     },
     /// The container ID is not usable as a file name.
     #[error(
-        "container ID {0:?} must consist of letters, digits and + - . _ and be at most 1024 characters long"
+        "container ID {0:?} must consist of letters, digits and the characters + - . _ and must be at most \
+         1024 characters long"
     )]
     BadId(String),
     /// A container with this ID already exists.
@@ -172,9 +174,9 @@ pub enum Error {
         source: DbusError,
     },
     /// A systemd job failed.
-    #[error("{operation}: the job finished with result {result}")]
+    #[error("{operation}: the systemd job finished with result {result}")]
     SystemdJob {
-        /// The operation that queued the job.
+        /// The operation for which the systemd job was queued.
         operation: String,
         /// The job result reported by systemd.
         result: String,
@@ -188,7 +190,7 @@ pub enum Error {
         status: String,
         /// Path of CRIU's log file.
         log: PathBuf,
-        /// The last errors in the log.
+        /// The last error lines from CRIU's log.
         reason: String,
     },
     /// A state file is corrupt.
@@ -283,8 +285,8 @@ impl From<&Error> for Failure {
     }
 }
 
-/// Recovers the errno from an external runtime's error message. crun appends the strerror(3) text, and runc
-/// appends it in lower case.
+/// Recovers the errno from an external runtime's error message by searching for the errno's strerror(3) text.
+/// The search ignores case, because runc converts that text to lowercase and crun does not.
 fn errno_of_message(message: &str) -> Option<i32> {
     let is_named = |part: &str, errno: i32| {
         part.trim().eq_ignore_ascii_case(&gantry_model::error::chain(&io::Error::from_raw_os_error(errno)))
@@ -311,7 +313,8 @@ fn exit_code_of_message(message: &str) -> i32 {
 
 /// Extension trait that adds the failed operation to a low-level error.
 pub trait Context<T> {
-    /// Wraps the error with the operation returned by `words`, a verb phrase such as "open /proc".
+    /// Adds a description of the failed operation to the error. The callback `words` returns the description
+    /// as a verb phrase, such as "open /proc".
     ///
     /// # Errors
     ///

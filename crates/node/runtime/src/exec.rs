@@ -53,13 +53,13 @@ pub struct Request<'a> {
     pub process: Process,
     /// Source of the process's standard streams.
     pub stdio: Stdio,
-    /// Size of the terminal if the process does not specify it.
+    /// Terminal size to use if the process spec does not set `consoleSize`.
     pub console_size: Option<(u16, u16)>,
     /// File descriptors that the process inherits in addition to stdio.
     pub inherited: InheritedFds,
     /// Sub-cgroups of the container to place the process in.
     pub cgroups: SubGroups,
-    /// What to do if the container is paused.
+    /// How the exec request is handled if the container is paused.
     pub when_paused: WhenPaused,
 }
 
@@ -96,9 +96,7 @@ impl SubGroups {
                 None => (vec![None], argument.as_str()),
             };
             if path.split('/').any(|part| part == "..") {
-                return Err(Error::Usage(format!(
-                    "--cgroup {argument:?} is not below the container's cgroup"
-                )));
+                return Err(Error::Usage(format!("--cgroup {argument:?} is outside the container's cgroup")));
             }
             for controller in controllers {
                 if list.iter().any(|(known, _)| *known == controller) {
@@ -304,8 +302,9 @@ fn launch(job: Job, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child, Channel)> 
     }
 }
 
-/// Creates the process like [`launch`], but through an intermediate process. An unprivileged user can join
-/// the other namespaces only from inside the container's user namespace.
+/// Creates the exec process like [`launch`], but through an intermediate process that first enters the
+/// container's user namespace. An unprivileged user has permission to join the container's other namespaces
+/// only after that step.
 fn launch_inside(mut job: Job, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child, Channel)> {
     let words = || "create a process in the container".to_owned();
     let (ours, theirs) = Channel::pair().context(words)?;

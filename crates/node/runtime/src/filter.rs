@@ -81,8 +81,9 @@ fn policy(seccomp: &Seccomp) -> Result<Policy> {
     Ok(Policy { default, architectures, rules })
 }
 
-/// Appends the filter rules for one spec rule. As in runc, conditions are ANDed, unless an argument appears
-/// more than once, in which case they are ORed.
+/// Converts one syscall rule from the OCI spec into filter rules and appends them to `rules`. Normally, a
+/// system call must satisfy all of the rule's argument conditions. If two conditions test the same argument,
+/// satisfying any one condition is enough. This matches runc.
 fn push_rules(rules: &mut Vec<Rule>, rule: &SyscallRule, action: Action) -> Result<()> {
     let conditions = rule.args.iter().map(condition).collect::<Result<Vec<_>>>()?;
     let repeated = conditions

@@ -19,8 +19,13 @@ use crate::{
     notify::Notify,
 };
 
-/// Signals that are not forwarded: uncatchable signals, synchronous faults, job control signals, signals
-/// about this process's own children and sockets, and the two reserved by libc.
+/// Signals that are not forwarded to the container:
+///
+/// - Signals that cannot be caught.
+/// - Synchronous faults, such as `SIGSEGV`.
+/// - Job control signals.
+/// - Signals about the runtime's own child processes and sockets.
+/// - Signals 32 and 33, which libc reserves.
 const UNFORWARDED_SIGNALS: [i32; 17] = [
     libc::SIGKILL,
     libc::SIGSTOP,
@@ -201,7 +206,8 @@ impl Stream {
         self.open && self.waiting.is_empty()
     }
 
-    /// Performs one read. Errors count as EOF, because that is how a PTY master reports a hangup.
+    /// Reads from `from` once. A read error is treated as EOF, because a PTY master returns an error when the
+    /// other end has been closed.
     fn read(&mut self, from: BorrowedFd<'_>) {
         let mut buffer = [0_u8; 16 * 1024];
         match rustix::io::read(from, &mut buffer) {
@@ -212,8 +218,8 @@ impl Stream {
         }
     }
 
-    /// Performs one write of at most `PIPE_BUF` bytes, which a writable pipe accepts without blocking
-    /// (pipe(7)).
+    /// Writes buffered data to `to` once. The write is limited to `PIPE_BUF` bytes, because a pipe that polls
+    /// as writable accepts that much without blocking (pipe(7)).
     fn write(&mut self, to: BorrowedFd<'_>) -> rustix::io::Result<()> {
         let next = &self.waiting[..self.waiting.len().min(4096)];
         match rustix::io::write(to, next) {
@@ -235,8 +241,8 @@ fn is_ready(fd: BorrowedFd<'_>, flags: PollFlags) -> bool {
 
 /// Relays data between stdio and the container's PTY, keeping the local terminal in raw mode.
 ///
-/// The two directions are independent, so a process that will not read input until its output is consumed
-/// cannot deadlock the relay.
+/// A container process may stop reading input until its output has been consumed. To avoid a deadlock in that
+/// case, input and output are relayed independently.
 struct Relay {
     master: OwnedFd,
     before: Option<Termios>,

@@ -40,7 +40,10 @@ pub fn check(hooks: &Hooks) -> Result<()> {
             return Err(refuse(format!("{:?} is not an absolute path", hook.path)));
         }
         if hook.timeout == Some(0) {
-            return Err(refuse(format!("{}: the timeout must be greater than zero", hook.path.display())));
+            return Err(refuse(format!(
+                "hook {}: the timeout must be greater than zero",
+                hook.path.display()
+            )));
         }
     }
     Ok(())
@@ -106,7 +109,8 @@ fn run_one(point: &'static str, hook: &Hook, state: &State, env: &[String]) -> R
     }
 }
 
-/// Writes the state to a memfd. Unlike a pipe, this cannot block if the hook ignores its stdin.
+/// Writes the container state to a memfd that serves as a hook's stdin. Writing to a pipe instead could block
+/// if the hook never reads its stdin.
 fn state_file(state: &State) -> io::Result<Stdio> {
     let fd = rustix::fs::memfd_create("state", MemfdFlags::CLOEXEC)?;
     let mut file = std::fs::File::from(fd);
@@ -118,8 +122,8 @@ fn state_file(state: &State) -> io::Result<Stdio> {
 /// Maximum number of bytes of a hook's stderr to include in an error.
 const MAX_STDERR_LEN: usize = 4096;
 
-/// Collects the hook's stderr until it exits. Returns `None` on timeout. Does not wait for output from the
-/// hook's background processes.
+/// Waits for a hook to exit while collecting its stderr in `shown`. Returns the exit status, or `None` on
+/// timeout. If the hook leaves background processes running, does not wait for their output.
 fn supervise(
     child: &mut Child,
     deadline: Option<Instant>,

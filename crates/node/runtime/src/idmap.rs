@@ -1,5 +1,5 @@
-//! UID and GID mappings for user namespaces and ID-mapped mounts. A privileged runtime writes them directly,
-//! and a rootless one uses newuidmap(1).
+//! UID and GID mappings for user namespaces and ID-mapped mounts. When the runtime is privileged, it writes
+//! the mappings directly. In rootless mode, the runtime calls newuidmap(1).
 
 use std::{
     os::fd::{AsFd, OwnedFd},
@@ -86,7 +86,8 @@ fn by_program(program: &'static str, pid: i32, ranges: &[IdRange]) -> Result<()>
             return Err(Error::Config {
                 field: "linux.uidMappings".into(),
                 problem: format!(
-                    "{program} is required to map additional IDs but is not in PATH (Debian package uidmap)"
+                    "{program} is required to map additional IDs but is not in PATH. On Debian, install \
+                     the package uidmap"
                 ),
             });
         }

@@ -15,24 +15,27 @@ pub struct InheritedFds {
 }
 
 impl InheritedFds {
-    /// Claims this process's activation sockets and the `others` file descriptors that follow them.
+    /// Claims the file descriptors to pass on to the container. The socket activation descriptors come first.
+    /// `others` is the number of additional descriptors requested with `--preserve-fds`.
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Usage`] if any of them was not inherited from the caller.
+    /// Returns [`Error::Usage`] if the runtime did not inherit one of these file descriptors.
     pub fn take(others: u16) -> Result<InheritedFds> {
         let inherited = InheritedFds { sockets: activation(), others };
         for number in 3..3 + inherited.count() {
             if !is_open(number) {
                 return Err(Error::Usage(format!(
-                    "cannot preserve file descriptor {number} (--preserve-fds {others}): it is not open"
+                    "cannot preserve file descriptor {number} (--preserve-fds {others}) because the \
+                     descriptor is not open"
                 )));
             }
         }
         Ok(inherited)
     }
 
-    /// Creates the set for a monitor that inherited `sockets` listening sockets from the engine.
+    /// Describes the file descriptors of a monitor process. `sockets` is the number of listening sockets that
+    /// it inherited from the engine.
     pub fn sockets(sockets: u16) -> InheritedFds {
         InheritedFds { sockets, others: 0 }
     }
@@ -62,8 +65,8 @@ pub(crate) fn activation() -> u16 {
     number("LISTEN_FDS").filter(|_| ours).and_then(|count| u16::try_from(count).ok()).unwrap_or(0)
 }
 
-/// Returns whether the file descriptor was inherited. Those opened by the runtime itself have `O_CLOEXEC`
-/// set.
+/// Returns whether the runtime inherited file descriptor `number` from its parent. The runtime opens all of
+/// its own files with `O_CLOEXEC`, so an open descriptor without that flag must be inherited.
 fn is_open(number: i32) -> bool {
     let info: io::Result<String> = fs::read_to_string(format!("/proc/self/fdinfo/{number}"));
     let flags = info.ok().and_then(|text| {

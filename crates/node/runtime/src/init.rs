@@ -137,7 +137,8 @@ fn prepare(plan: &mut Plan, channel: &Channel) -> Result<(Option<OwnedFd>, Pendi
     Ok((master, PendingStart { program, slave }))
 }
 
-/// Enters the rootfs and the working directory, creating the directory before the rootfs becomes read-only.
+/// Switches to the container's rootfs and changes to its working directory. A missing working directory is
+/// created before the rootfs is made read-only.
 fn enter(plan: &Plan, rootfs: Rootfs, process: &oci::Process) -> Result<()> {
     if process.cwd != "/" && !rootfs.root.exists(&process.cwd) {
         // If this fails, for example on a read-only bind mount, the chdir below reports the error.
@@ -191,8 +192,9 @@ fn open_terminal(plan: &Plan, rootfs: &Rootfs) -> Result<Option<Terminal>> {
 
 /// Writes the container's namespaced sysctls.
 ///
-/// The writes go through the host's /proc, which applies them to the writer's namespaces and cannot be
-/// redirected by the image (CVE-2025-52881).
+/// The writes use the host's /proc, so that a malicious image cannot redirect them to other files
+/// (CVE-2025-52881). The values still apply to the container, because the kernel applies a sysctl to the
+/// namespaces of the writing process.
 fn write_sysctls(plan: &Plan) -> Result<()> {
     for sysctl in &plan.sysctls {
         let words = || format!("set sysctl {} to {:?}", sysctl.name, sysctl.value);

@@ -79,10 +79,13 @@ pub fn create(request: Request<'_>) -> Result<CreatedContainer> {
     })
 }
 
-/// A failed creation, for which only the state directory remains to be removed.
+/// The error from a failed container creation. Everything except the state directory has already been cleaned
+/// up.
 struct CreateFailure {
     error: Error,
-    /// Poststop hooks, which must run if any create hooks have run (runtime.md, "Lifecycle", steps 3 to 5).
+    /// The poststop hooks that the caller must still run, and the container state to pass to them. If any
+    /// create hook has run, the OCI spec requires the poststop hooks to run too (runtime.md, "Lifecycle",
+    /// steps 3 to 5).
     poststop: Option<Box<(Vec<Hook>, State)>>,
 }
 
@@ -174,7 +177,7 @@ impl TargetCgroup {
             if named.is_occupied() {
                 return Err(Error::Config {
                     field: "linux.cgroupsPath".into(),
-                    problem: format!("{path:?} or one of its descendants already contains processes"),
+                    problem: format!("cgroup {path:?} or one of its descendants already contains processes"),
                 });
             }
             // A cgroup left by a killed monitor still has the previous container's limits.
@@ -333,7 +336,7 @@ impl ParentSetup {
 
 impl Creation<'_> {
     fn finish(mut self, child: Child, channel: Channel) -> Result<CreatedContainer, CreateFailure> {
-        log::debug(|| format!("process {} is the init process of {}", child.pid, self.record.id));
+        log::debug(|| format!("process {} is the init process of container {}", child.pid, self.record.id));
         match self.steps(&child, &channel) {
             Ok(terminal) => Ok(CreatedContainer {
                 child,
@@ -463,7 +466,8 @@ impl Creation<'_> {
     }
 }
 
-/// Returns the failure that init has reported, if any, after an I/O or cgroup error on the parent side.
+/// Looks for the root cause of an I/O or cgroup error. The runtime can get such an error merely because the
+/// init process has already failed. If init has reported a failure on `channel`, returns that failure.
 fn channel_failure(error: &Error, channel: &Channel) -> Option<Error> {
     if !matches!(error, Error::Io { .. } | Error::Cgroup { .. }) {
         return None;
@@ -536,8 +540,9 @@ impl CreatedContainer {
 
     /// Records the container as started.
     ///
-    /// Call this before sending the start request, so that a full disk is detected before anything runs. If
-    /// this process dies between the two steps, init exits on its own.
+    /// Call this method before sending the start request, so that a full disk is detected before the
+    /// container's command runs. If the runtime dies after this call but before sending the request, init
+    /// exits on its own.
     ///
     /// # Errors
     ///
@@ -598,7 +603,8 @@ pub fn delete(store: &Store, record: &Record, group: &Cgroup) -> Result<()> {
     cleaned.and(removed).and(stopped).and(ungrouped)
 }
 
-/// Returns the bundle's poststop hooks. A substring search avoids parsing the spec when there are none.
+/// Returns the poststop hooks from the bundle's `config.json`. To save time, the file is parsed only if it
+/// contains the string `"poststop"`.
 fn poststop_hooks(bundle: &Path) -> Option<Vec<crate::oci::Hook>> {
     let path: PathBuf = bundle.join("config.json");
     let text = fs::read_to_string(path).ok()?;

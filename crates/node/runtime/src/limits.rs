@@ -52,7 +52,7 @@ fn is_about_everything(rule: &oci::DeviceRule) -> bool {
     })
 }
 
-/// Applies `limits` to the cgroup and logs a warning for each one that the kernel does not support.
+/// Applies `limits` to the cgroup and logs a warning for each limit that the kernel does not support.
 ///
 /// # Errors
 ///
@@ -60,7 +60,9 @@ fn is_about_everything(rule: &oci::DeviceRule) -> bool {
 pub fn apply(group: &Cgroup, limits: &Limits, id: &str) -> Result<()> {
     let fail = |source| Error::Cgroup { id: id.to_owned(), source };
     for file in group.apply(limits).map_err(fail)? {
-        log::warning(&format!("ignoring limit {file} of {id}: not supported by this kernel"));
+        log::warning(&format!(
+            "ignoring limit {file} of container {id} because the limit is not supported by this kernel"
+        ));
     }
     Ok(())
 }
@@ -126,7 +128,8 @@ fn memory_limits(memory: &oci::Memory) -> Result<MemoryLimits> {
         return Err(Error::Config {
             field: "linux.resources.memory.swap".into(),
             problem: format!(
-                "{swap} is less than the memory limit {limit}; it limits memory and swap together"
+                "{swap} is less than the memory limit {limit}. This field limits memory and swap combined, \
+                 so it must be at least the memory limit"
             ),
         });
     }

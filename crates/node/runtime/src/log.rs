@@ -68,7 +68,7 @@ pub fn error(message: &str) {
     write("error", message);
 }
 
-/// Logs a warning to the log file, or to stderr if there is none.
+/// Logs a warning to the log file, or to stderr if no log file is configured.
 pub fn warning(message: &str) {
     match LOG.get().and_then(|(_, file)| file.as_ref()) {
         Some(_) => write("warning", message),

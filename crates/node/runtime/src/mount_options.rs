@@ -29,9 +29,10 @@ pub struct Options {
     pub superblock: Vec<&'static str>,
     /// Options specific to the file system type.
     pub parameters: Vec<String>,
-    /// Whether to copy the covered directory's contents into the mount (`tmpcopyup`).
+    /// Whether to fill the new tmpfs with the existing contents of its mount point (`tmpcopyup`).
     pub copy_up: bool,
-    /// Depth of the ID mapping (`idmap` or `ridmap`), or `None` if IDs are not mapped.
+    /// Whether the ID mapping applies to this mount only (`idmap`) or also to its submounts (`ridmap`).
+    /// `None` if IDs are not mapped.
     pub map_ids: Option<Depth>,
 }
 
@@ -62,11 +63,11 @@ fn attribute(word: &str) -> Option<AttributeChange> {
     })
 }
 
-/// Recognizes the options that mount(8) treats as superblock flags, which fsconfig(2) accepts under the same
-/// names.
+/// Checks whether a mount option is a superblock flag in mount(8). Returns `Some(Some(name))` for a flag to
+/// pass to fsconfig(2), `Some(None)` for a flag to ignore, and `None` for any other option.
 ///
-/// Returns `Some(None)` for ignored flags: `silent` affects only kernel logging, and file systems now control
-/// `iversion` themselves.
+/// `silent` is ignored because it affects only kernel logging. `iversion` is ignored because file systems now
+/// control that setting themselves.
 fn superblock_flag(word: &str) -> Option<Option<&'static str>> {
     const FLAGS: [&str; 7] = ["sync", "async", "dirsync", "lazytime", "nolazytime", "mand", "nomand"];
     if matches!(word, "silent" | "loud" | "iversion" | "noiversion") {

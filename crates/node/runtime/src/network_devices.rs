@@ -1,5 +1,5 @@
-//! Moves host network devices into a container's network namespace (`linux.netDevices`), and back if creation
-//! fails.
+//! Moves host network devices into a container's network namespace (`linux.netDevices`). If container
+//! creation fails, moves the devices back to the host.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -62,7 +62,8 @@ pub fn plan(linux: &Linux) -> Result<Vec<PlannedDevice>> {
     linux.net_devices.iter().map(wanted).collect()
 }
 
-/// Applies the kernel's `dev_valid_name` rule: at most 15 bytes, with no `/`, `:` or whitespace.
+/// Returns whether `name` is a valid interface name: at most 15 bytes, with no `/`, `:` or whitespace, as in
+/// the kernel's `dev_valid_name`.
 fn is_name(name: &str) -> bool {
     let plain = |c: char| !matches!(c, '/' | ':') && !c.is_ascii_whitespace() && c != '\0';
     (1..=15).contains(&name.len()) && name != "." && name != ".." && name.chars().all(plain)
@@ -146,7 +147,8 @@ impl MovedDevices {
         self.inside.request(link::change(new.index, up(true))).context(words)
     }
 
-    /// Moves the devices back to the host after a failed creation, ignoring errors.
+    /// Moves the devices back to the host. Called when container creation has failed. Errors during the move
+    /// are ignored.
     pub fn undo(mut self) {
         for device in self.devices.drain(..).rev() {
             let _ = self.inside.request(link::change(device.index, up(false)));

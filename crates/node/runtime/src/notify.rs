@@ -1,5 +1,6 @@
-//! Proxies systemd readiness notifications (sd_notify(3)). The container gets its own socket, and its
-//! readiness and PID are forwarded to the runtime's `NOTIFY_SOCKET`.
+//! Proxies systemd readiness notifications (sd_notify(3)). The runtime gives the container a separate
+//! notification socket. When the container reports that it is ready, the runtime forwards the notification
+//! and the container's PID to the original `NOTIFY_SOCKET`.
 
 use std::{
     fs, io,
@@ -38,7 +39,8 @@ pub fn of_caller() -> Option<String> {
     std::env::var("NOTIFY_SOCKET").ok().filter(|path| !path.is_empty())
 }
 
-/// Creates the notify directory under `dir`, and adds its mount and `NOTIFY_SOCKET` to `spec`.
+/// Creates a directory under `dir` for the notification socket. Updates `spec` to mount that directory in the
+/// container and to set the `NOTIFY_SOCKET` environment variable.
 ///
 /// # Errors
 ///
@@ -88,21 +90,23 @@ impl Notify {
         Ok(Some(Notify { socket, path, caller }))
     }
 
-    /// Waits until the container is ready or exits. Readiness is forwarded with `MAINPID`, so that the
-    /// service manager tracks the container after the runtime exits.
+    /// Waits until the container reports that it is ready or exits. If the container is ready, notifies the
+    /// service manager. The notification sets `MAINPID` to the container's PID, so that the service manager
+    /// tracks the container after the runtime exits.
     ///
     /// # Errors
     ///
     /// Fails if the notification cannot be received or the caller's socket is unreachable.
     pub fn await_ready(self, pid: i32, pidfd: impl AsFd) -> Result<()> {
-        let words = || format!("forward the readiness of process {pid} to {}", self.caller);
+        let words = || format!("forward the readiness notification from process {pid} to {}", self.caller);
         if self.wait(pidfd.as_fd()).context(words)? {
             self.send(&format!("READY=1\nMAINPID={pid}\n")).context(words)?;
         }
         Ok(())
     }
 
-    /// Reads one notification and forwards it if it contains `READY=1`. Returns whether it did.
+    /// Reads one notification and forwards it if it contains `READY=1`. Returns whether the notification was
+    /// forwarded.
     ///
     /// # Errors
     ///
@@ -115,8 +119,8 @@ impl Notify {
         Ok(ready)
     }
 
-    /// Reads one notification and returns whether it contains `READY=1`. Nothing else is forwarded to the
-    /// host.
+    /// Reads one notification and returns whether it contains `READY=1`. All other sd_notify(3) fields are
+    /// discarded.
     fn is_ready(&self) -> io::Result<bool> {
         let mut buffer = [0_u8; MAX_MESSAGE_LEN];
         let length = self.socket.recv(&mut buffer)?;

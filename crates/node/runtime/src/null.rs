@@ -1,8 +1,8 @@
 //! Exposes the host's `/dev/null` to containers through a read-only mount.
 //!
-//! Without a user namespace, container root owns the host's device node. Given a file descriptor or a
-//! writable bind mount, it could change the node's mode or owner for the whole host. A read-only mount
-//! prevents that while still allowing reads and writes.
+//! If a container has no user namespace, the container's root user owns the host's device node. That user
+//! could change the node's mode or owner for the whole host through a file descriptor or a writable bind
+//! mount. A read-only mount prevents those changes but still allows reading from and writing to the device.
 
 use std::{
     os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
@@ -68,8 +68,8 @@ pub fn open(access: OFlags) -> Result<OwnedFd> {
     rustix::fs::open(path, access | OFlags::CLOEXEC, Mode::empty()).context(|| "open /dev/null".to_owned())
 }
 
-/// Reopens any standard stream that refers to /dev/null through a read-only mount, before a container
-/// inherits it.
+/// For each standard stream that refers to /dev/null, reopens the device through a read-only mount. Call this
+/// before a container inherits the streams.
 ///
 /// # Errors
 ///
@@ -92,11 +92,12 @@ pub fn shield_stdio() -> Result<()> {
     Ok(())
 }
 
-/// Reopens any standard stream that refers to /dev/null using the container's own device node, if it has one.
-/// Call this inside the container's root, passing the host's /proc.
+/// Switches any standard stream that uses the host's /dev/null to the container's own /dev/null. Does nothing
+/// if the container has no /dev/null. Call this function after entering the container's root, and pass the
+/// host's /proc as `proc`.
 ///
-/// Tools such as CRIU look up each file descriptor's mount, and the host's node is not on any of the
-/// container's mounts.
+/// Tools such as CRIU look up each open file in the container's mounts. That lookup would fail for the host's
+/// /dev/null.
 ///
 /// # Errors
 ///
@@ -120,8 +121,8 @@ pub fn adopt(proc: BorrowedFd<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Opens /dev/null in the current root without following a symlink. Returns `None` unless it is the null
-/// device.
+/// Opens /dev/null in the current root without following a symlink. Returns `None` if the file cannot be
+/// opened or is not the null device.
 fn of_container() -> Option<OwnedFd> {
     let null = Root::open("/").ok()?.open_path("/dev/null", Links::Keep).ok()?;
     rustix::fs::fstat(&null).is_ok_and(|stat| is_null(&stat)).then_some(null)

@@ -129,8 +129,8 @@ fn read_document<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, Docum
     parse(&bytes).map_err(|source| DocumentError::Parse { path: path.into(), source })
 }
 
-/// Parses an OCI document. `null` fields are treated as absent, for compatibility with Go's `encoding/json`,
-/// which most engines and runtimes use.
+/// Parses an OCI JSON document. A field set to `null` is treated as absent. Most engines and runtimes use
+/// Go's `encoding/json`, which behaves the same way.
 ///
 /// # Errors
 ///
@@ -213,20 +213,20 @@ pub struct Hooks {
     /// Deprecated equivalent of `create_runtime`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub prestart: Vec<Hook>,
-    /// Hooks run in the runtime's namespaces, after the container's namespaces are created and before
+    /// Hooks that run in the runtime's namespaces, after the container's namespaces are created and before
     /// pivot_root.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub create_runtime: Vec<Hook>,
-    /// Hooks run in the container's namespaces before pivot_root.
+    /// Hooks that run in the container's namespaces before pivot_root.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub create_container: Vec<Hook>,
-    /// Hooks run in the container's namespaces just before its command.
+    /// Hooks that run in the container's namespaces just before the container's command is executed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub start_container: Vec<Hook>,
-    /// Hooks run in the runtime's namespaces after the container's command has started.
+    /// Hooks that run in the runtime's namespaces after the container's command has started.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub poststart: Vec<Hook>,
-    /// Hooks run in the runtime's namespaces after the container is deleted.
+    /// Hooks that run in the runtime's namespaces after the container is deleted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub poststop: Vec<Hook>,
 }
@@ -248,7 +248,7 @@ pub struct Hook {
     pub timeout: Option<u32>,
 }
 
-/// Status of a container as `state` prints it.
+/// A container's lifecycle status, as printed by the `state` subcommand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Status {

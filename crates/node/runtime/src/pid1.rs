@@ -1,7 +1,7 @@
-//! `gantry-runtime init`: a minimal PID 1, like tini. It forwards signals, reaps zombies and exits with the
-//! command's exit code.
+//! `gantry-runtime init`, a minimal PID 1 similar to tini. This process forwards signals, reaps zombies and
+//! exits with the command's exit code.
 //!
-//! It runs in any image and depends on nothing in it, not even /proc.
+//! The process needs no files from the image, not even /proc, so it works with any image.
 
 mod function;
 
@@ -24,8 +24,8 @@ use crate::{error::Error, inherited_fds, program};
 /// Internal flag that tells a re-executed child to set `LISTEN_PID` and exec the command.
 const ACTIVATED: &str = "--activated";
 
-/// Runs the command and returns its exit code. Function containers select additional modes through
-/// environment variables.
+/// Runs the container's command and returns the command's exit code. In a serverless function container,
+/// environment variables can select one of the modes in the `function` module.
 pub fn run(args: Vec<OsString>) -> i32 {
     let failed = |operation: &str, error: io::Error| {
         eprintln!("gantry-runtime init: failed to {operation}: {error}");
@@ -99,8 +99,9 @@ fn run_with(mut args: Vec<OsString>, variables: Vec<(OsString, OsString)>) -> i3
     }
 }
 
-/// Builds the child command. Socket activation requires `LISTEN_PID` to be the child's PID, which is unknown
-/// before the fork, so the child first re-executes this binary to set it.
+/// Builds the command that starts `program`. With socket activation, `LISTEN_PID` must hold the child's PID,
+/// which is unknown before the fork. In that case, the child first runs this binary again. The binary sets
+/// `LISTEN_PID` to its own PID and then executes `program`.
 fn command(program: &OsStr) -> Command {
     let own = std::env::args_os().next().filter(|_| inherited_fds::activation() > 0);
     let Some(own) = own else { return Command::new(program) };
@@ -147,7 +148,7 @@ fn supervise(signals: &SignalFd, child: u32) -> io::Result<i32> {
     }
 }
 
-/// Reaps all exited children. Returns the exit code of `child` if it was one of them.
+/// Reaps all exited children. Returns the exit code of `child` if it was among the reaped processes.
 fn reap(child: i32) -> io::Result<Option<i32>> {
     let mut code = None;
     loop {

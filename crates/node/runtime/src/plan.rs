@@ -43,10 +43,10 @@ pub enum Stdio {
     Terminal,
 }
 
-/// The source of the init process's start request.
+/// How the init process is told to start the container's command.
 #[derive(Debug)]
 pub enum StartTrigger {
-    /// The creating process, over the synchronization channel.
+    /// The process that created the container sends the request over the synchronization channel.
     Channel,
     /// A later `start` command, which connects to this listening socket.
     Socket(OwnedFd),
@@ -79,8 +79,9 @@ pub struct CapabilitySets {
 }
 
 impl CapabilitySets {
-    /// Resolves capability names, dropping those that the kernel does not support or the runtime itself
-    /// lacks, for example in a nested container. Like runc, logs a warning for unknown names.
+    /// Converts capability names to capability sets. A capability is dropped if the kernel does not support
+    /// it. A capability is also dropped if the runtime itself lacks it, for example in a nested container.
+    /// Like runc, logs a warning for unknown names.
     pub fn from_oci(sets: Option<&Capabilities>) -> CapabilitySets {
         let Some(sets) = sets else { return CapabilitySets::default() };
         let all = CapSet::permitted();
@@ -134,11 +135,11 @@ pub struct Plan {
     pub capabilities: CapabilitySets,
     /// The cgroup to mount inside the container.
     pub group: Cgroup,
-    /// Whether init must join `group`. If not, it stays in the runtime's cgroup.
+    /// Whether init must join `group`. If `false`, init stays in the runtime's cgroup.
     pub joins_group: bool,
     /// Source of the standard streams.
     pub stdio: Stdio,
-    /// Source of the start request.
+    /// How init is told to start the container's command.
     pub gate: StartTrigger,
     /// Terminal rows and columns to use if the spec does not set a size.
     pub console_size: Option<(u16, u16)>,
@@ -152,7 +153,7 @@ pub struct Plan {
     pub no_pivot: bool,
     /// Whether the container receives SIGKILL when its parent process dies.
     pub dies_with_parent: bool,
-    /// Verified handle to the host's /proc.
+    /// Handle to the host's /proc, verified to be a real procfs.
     pub proc: OwnedFd,
 }
 
@@ -163,7 +164,7 @@ pub struct LaunchOptions {
     pub overlay: Option<Overlay>,
     /// Source of the standard streams.
     pub stdio: Stdio,
-    /// Source of the start request.
+    /// How init is told to start the container's command.
     pub gate: StartTrigger,
     /// Terminal rows and columns to use if the spec does not set a size.
     pub console_size: Option<(u16, u16)>,
@@ -211,7 +212,7 @@ impl Plan {
         }
         let namespaces = NamespacePlan::from_spec(&spec, &linux)?;
         if choices.overlay.is_some() && !namespaces.separate.contains(Namespaces::MOUNT) {
-            return Err(config("linux.namespaces", "an overlay needs a mount namespace"));
+            return Err(config("linux.namespaces", "an overlay root file system needs a mount namespace"));
         }
         let sysctls = sysctls::plan(&linux, namespaces.separate)?;
         let mut root = mounts::root_source(bundle, &spec, choices.overlay, &namespaces)?;
@@ -249,13 +250,15 @@ impl Plan {
     }
 }
 
-/// Returns the mount label if the host has SELinux. Otherwise file systems would reject the `context` option.
+/// Returns the spec's SELinux mount label. Returns `None` on a host without SELinux, where file systems would
+/// reject the `context` mount option.
 fn mount_label(linux: &Linux) -> Option<String> {
     let label = linux.mount_label.clone().filter(|label| !label.is_empty());
     label.filter(|_| Path::new("/sys/fs/selinux").exists())
 }
 
-/// Opens the host's /proc, through which all of the container's /proc writes are made.
+/// Opens the host's /proc. The runtime uses this directory for every write to /proc that it makes for the
+/// container.
 ///
 /// # Errors
 ///

@@ -56,8 +56,8 @@ impl Priority {
         set_affinity(self.affinity[0].as_ref(), "initial")
     }
 
-    /// Applies `execCPUAffinity.final`, or resets the affinity if neither list is set. Call this after
-    /// joining the container's cgroups.
+    /// Applies `execCPUAffinity.final`. If neither `initial` nor `final` is set, resets the affinity to all
+    /// CPUs in the cpuset. Call this after joining the container's cgroups.
     ///
     /// # Errors
     ///
@@ -113,8 +113,8 @@ impl Priority {
     }
 }
 
-/// Resets the CPU affinity to the whole cpuset, so that the container does not inherit the caller's pinning,
-/// such as a systemd unit's `CPUAffinity=`.
+/// Allows this process to run on every CPU in its cpuset. Without this reset, the container would inherit the
+/// CPU affinity of the runtime's caller, such as the `CPUAffinity=` setting of a systemd unit.
 pub fn forget_affinity() {
     // Best effort: the process can still run with the inherited affinity.
     let _ = scheduling::reset_affinity();
@@ -200,7 +200,7 @@ fn scheduler(scheduler: &Scheduler) -> Result<SchedulerAttributes> {
     if deadline && scheduler.policy != "SCHED_DEADLINE" {
         return Err(config(
             "process.scheduler",
-            "runtime, deadline and period are for SCHED_DEADLINE only".to_owned(),
+            "runtime, deadline and period can only be set if the policy is SCHED_DEADLINE".to_owned(),
         ));
     }
     let mut flags = 0;
@@ -296,7 +296,7 @@ mod tests {
             (r#"{"policy":"SCHED_NOPE"}"#, "scheduler.policy"),
             (r#"{"policy":"SCHED_OTHER","nice":20}"#, "scheduler.nice"),
             (r#"{"policy":"SCHED_OTHER","priority":1}"#, "scheduler.priority"),
-            (r#"{"policy":"SCHED_RR","runtime":1}"#, "SCHED_DEADLINE only"),
+            (r#"{"policy":"SCHED_RR","runtime":1}"#, "only be set if the policy is SCHED_DEADLINE"),
             (r#"{"policy":"SCHED_RR","flags":["X"]}"#, "scheduler.flags"),
         ] {
             let problem = problem(scheduler(text), Linux::default());

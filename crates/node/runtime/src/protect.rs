@@ -21,8 +21,8 @@ use crate::{
     privilege::Privilege,
 };
 
-/// Environment variable that marks the re-executed process, to prevent an exec loop if the binary is still
-/// writable.
+/// Environment variable that the runtime sets when it re-executes itself. If the binary is still writable
+/// afterward, the variable stops the runtime from re-executing in an endless loop.
 pub(crate) const PROTECTED_ENV: &str = "_GANTRY_RUNTIME_PROTECTED";
 
 /// Ensures that the runtime runs from a read-only mount or a sealed copy, re-executing it with `args` if

@@ -48,7 +48,7 @@ fn mount_point(mountinfo: &str) -> Option<PathBuf> {
 pub fn check(id: &str, wanted: &IntelRdt) -> Result<Group> {
     let table = fs::read_to_string("/proc/self/mountinfo").context(|| "read the mount table".to_owned())?;
     let root = mount_point(&table).ok_or_else(|| {
-        config("needs resctrl, which is not mounted or not supported by this kernel or CPU".to_owned())
+        config("needs resctrl, but either the resctrl file system is not mounted, or this kernel or CPU does not support it".to_owned())
     })?;
     group(&root, id, wanted)
 }
@@ -67,19 +67,22 @@ fn group(root: &Path, id: &str, wanted: &IntelRdt) -> Result<Group> {
         return Err(config(format!("group {name:?} already exists with different schemata")));
     }
     if !there && given.is_some() && lines.is_empty() {
-        return Err(config(format!("there is no group {name:?}, and creating it requires a schema")));
+        return Err(config(format!(
+            "there is no group {name:?}, and the group cannot be created because no schema is specified"
+        )));
     }
     let monitoring = wanted.enable_monitoring.then(|| dir.join("mon_groups").join(id));
     Ok(Group { dir, own: !there && given.is_none(), monitoring })
 }
 
-/// Returns the lines to write to the `schemata` file, with the spec's `schemata` field last.
+/// Returns the lines to write to the `schemata` file. The L3 cache and memory bandwidth lines come first,
+/// followed by the lines from the spec's `schemata` field.
 fn lines(wanted: &IntelRdt) -> Vec<String> {
     let single = [&wanted.l3_cache_schema, &wanted.mem_bw_schema].into_iter().flatten();
     single.chain(&wanted.schemata).flat_map(|text| text.lines()).map(str::to_owned).collect()
 }
 
-/// Returns whether the group's schemata already contain every line.
+/// Returns whether the `schemata` file of the resctrl group in `dir` already contains all of `lines`.
 fn agrees(dir: &Path, lines: &[String]) -> Result<bool> {
     let file = dir.join("schemata");
     let text = fs::read_to_string(&file).context(|| format!("read {}", file.display()))?;
@@ -124,7 +127,8 @@ impl Group {
         fs::write(&file, text).context(|| format!("write {:?} to {}", text.trim_end(), file.display()))
     }
 
-    /// Removes the monitoring group, and the group itself if the container owns it.
+    /// Removes the container's monitoring group. Also removes the resctrl group if the container owns that
+    /// group.
     ///
     /// # Errors
     ///

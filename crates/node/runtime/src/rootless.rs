@@ -1,4 +1,5 @@
-//! Cgroup handling for rootless containers, which use a delegated cgroup or none at all.
+//! Cgroup handling for rootless containers. If a cgroup has been delegated to the user, the container uses
+//! that cgroup. If not, the container gets no cgroup of its own.
 
 use std::io;
 
@@ -10,7 +11,8 @@ use crate::{
     privilege::Privilege,
 };
 
-/// Returns `group` if the caller may create it, or an empty cgroup if none has been delegated.
+/// Returns `group` if the caller may create it, or an empty cgroup if no cgroup has been delegated to the
+/// caller.
 ///
 /// # Errors
 ///
@@ -31,7 +33,8 @@ pub fn usable(group: Cgroup) -> Result<Cgroup, CgroupError> {
     }
 }
 
-/// Returns the cgroup to mount in the container: its own, or the runtime's if it has none.
+/// Returns the cgroup to mount in the container. This is the container's own cgroup, or the runtime's cgroup
+/// if the container has no cgroup.
 ///
 /// # Errors
 ///
@@ -50,8 +53,9 @@ fn is_denied(error: &io::Error) -> bool {
     )
 }
 
-/// Applies `limits`. Device rules require host root and are otherwise skipped, which is safe because no other
-/// user can create device nodes.
+/// Applies `limits` to the cgroup. Device rules are skipped unless the runtime runs as root on the host,
+/// because setting them requires that privilege. Skipping them is safe, because only host root can create
+/// device nodes.
 ///
 /// # Errors
 ///
@@ -69,6 +73,6 @@ pub fn apply(group: &Cgroup, limits: &Limits, id: &str) -> Result<()> {
     }
     Err(Error::Config {
         field: "linux.resources".into(),
-        problem: "limits need cgroups, which this user is not allowed to create".into(),
+        problem: "resource limits need cgroups, but this user is not allowed to create cgroups".into(),
     })
 }

@@ -1,5 +1,6 @@
-//! Support for seccomp agents, which listen on `listenerPath` and handle `SCMP_ACT_NOTIFY` system calls. The
-//! agent receives the filter's listener and the process state (config-linux.md, ContainerProcessState).
+//! Support for seccomp agents. An agent is a process that listens on `listenerPath` and handles the system
+//! calls marked `SCMP_ACT_NOTIFY`. The agent receives the seccomp filter's notification file descriptor and
+//! the process state (config-linux.md, ContainerProcessState).
 
 use std::{
     os::fd::{AsFd, OwnedFd},
@@ -41,7 +42,9 @@ struct ContainerProcessState {
     state: State,
 }
 
-/// The system call that init uses to send the listener. Intercepting it would deadlock.
+/// The system call that init uses to send the seccomp listener file descriptor. The seccomp profile must not
+/// mark this call `SCMP_ACT_NOTIFY`. The call would then block until the agent responds, but the agent cannot
+/// respond before it has the listener.
 const HANDOVER_SYSCALL: &str = "sendmsg";
 
 impl AgentConfig {
@@ -57,7 +60,7 @@ impl AgentConfig {
             Err(Error::Config { field: field.to_owned(), problem: problem.to_owned() })
         };
         if seccomp.default_action == SeccompAction::Notify {
-            return refuse("linux.seccomp.defaultAction", "SCMP_ACT_NOTIFY cannot be the default");
+            return refuse("linux.seccomp.defaultAction", "SCMP_ACT_NOTIFY cannot be the default action");
         }
         let mut asked =
             seccomp.syscalls.iter().filter(|rule| rule.action == SeccompAction::Notify).peekable();
@@ -67,12 +70,13 @@ impl AgentConfig {
         if asked.any(|rule| rule.names.iter().any(|name| name == HANDOVER_SYSCALL)) {
             return refuse(
                 "linux.seccomp.syscalls",
-                "SCMP_ACT_NOTIFY cannot be used for sendmsg, which is needed to send the listener",
+                "SCMP_ACT_NOTIFY cannot be used for sendmsg, because the runtime calls sendmsg to pass the \
+                 seccomp listener to the agent",
             );
         }
         match seccomp.listener_path.clone().filter(|path| !path.as_os_str().is_empty()) {
             Some(path) => Ok(Some(AgentConfig { path, metadata: seccomp.listener_metadata.clone() })),
-            None => refuse("linux.seccomp.listenerPath", "is missing, but a rule has SCMP_ACT_NOTIFY"),
+            None => refuse("linux.seccomp.listenerPath", "is required when a rule uses SCMP_ACT_NOTIFY"),
         }
     }
 

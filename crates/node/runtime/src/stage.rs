@@ -90,14 +90,17 @@ pub fn enter(cgroup: Option<BorrowedFd<'_>>, prepare: impl FnOnce() -> Result<()
     result.map(Some)
 }
 
-/// Identifies the current process after the clone.
+/// Indicates which process is running after the clone: the intermediate stage process or the newly created
+/// process.
 #[derive(PartialEq, Eq)]
 enum Side {
     Stage,
     First,
 }
 
-/// Reports the result of the clone to the runtime. Does nothing in the new process.
+/// Reports the result of the clone from the stage process to the runtime. On success, the report contains the
+/// new process's PID and pidfd. On failure, it contains the error. The new process also calls this function,
+/// but sends nothing.
 fn hand_over(channel: &Channel, cloned: Result<Cloned>) -> Side {
     let report = match cloned {
         Ok(Cloned::Child) => return Side::First,
@@ -109,7 +112,8 @@ fn hand_over(channel: &Channel, cloned: Result<Cloned>) -> Side {
     Side::Stage
 }
 
-/// Writes the ID mappings and time offsets on the stage's behalf, and returns the process that it creates.
+/// Writes the ID mappings and time offsets on behalf of the intermediate stage process, and returns the
+/// process that the stage creates.
 fn serve_stage(stage: &Child, channel: &Channel, maps: Option<&IdMaps>, offsets: &str) -> Result<Child> {
     loop {
         match channel.next().context(|| "receive a message from the stage process".to_owned())? {
@@ -148,7 +152,7 @@ fn run(mut plan: Plan, first: Channel, channel: &Channel) -> ! {
     process::exit_now(0)
 }
 
-/// Joins and prepares namespaces. Returns those that the clone still has to create.
+/// Joins and prepares namespaces. Returns the namespace types that the clone still has to create.
 fn prepare(plan: &mut Plan, channel: &Channel) -> Result<Namespaces> {
     if Privilege::current() != Privilege::User {
         // Become non-dumpable before entering the container's namespaces. Skip this when rootless: it would

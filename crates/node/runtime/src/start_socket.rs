@@ -1,4 +1,5 @@
-//! The socket in a container's state directory on which init waits for `start`.
+//! The socket on which the init process waits for the `start` command. The socket is in the container's state
+//! directory.
 
 use std::{
     io,
@@ -16,7 +17,8 @@ use crate::channel::Channel;
 /// File name of the start socket.
 pub const START_SOCKET: &str = "start.sock";
 
-/// Builds a socket address through `/proc/self/fd` to stay within the 108-byte limit on socket paths.
+/// Returns the address of the socket `name` in `dir`. Socket paths are limited to 108 bytes, so the address
+/// refers to `dir` by its short `/proc/self/fd` path.
 fn short_address(dir: &OwnedFd, name: &str) -> io::Result<SocketAddrUnix> {
     Ok(SocketAddrUnix::new(format!("/proc/self/fd/{}/{name}", dir.as_raw_fd()))?)
 }

@@ -32,7 +32,8 @@ pub const DEFAULT_ROOT: &str = "/run/gantry-runtime";
 /// File name of the spec copy in a container's state directory.
 const CONFIG: &str = "config.json";
 
-/// The party that created a container and is allowed to start it.
+/// Whether a container was created by a CLI caller or by a monitor. A container can only be started by its
+/// creator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Owner {
@@ -70,7 +71,7 @@ pub struct Record {
     pub pid: i32,
     /// Start time of the init process, used to detect PID reuse.
     pub start_time: u64,
-    /// The creating process. `None` once creation has finished.
+    /// The runtime process that is creating the container, or `None` once creation has finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maker: Option<Creator>,
     /// Path of the bundle directory.
@@ -311,8 +312,9 @@ impl Store {
     }
 }
 
-/// A state directory that is locked against concurrent starts. It is accessed by file descriptor, so it never
-/// refers to a newer container with the same ID.
+/// A container's state directory, locked so that two callers cannot start the container at once. The
+/// directory is accessed through an open file descriptor. If the container ID is reused, this handle
+/// therefore still refers to the original directory.
 #[derive(Debug)]
 pub struct LockedDir {
     dir: fs::File,

@@ -85,7 +85,8 @@ impl Scope {
         }
     }
 
-    /// Asks systemd to move process `pid` into the scope, for callers that lack the permission to do so.
+    /// Asks systemd to move process `pid` into the scope. Used by callers that lack permission to move the
+    /// process themselves.
     ///
     /// # Errors
     ///

@@ -1,5 +1,5 @@
-//! Cluster data for the handlers of other resources: the `Swarm` section of `/info`, and swarm-scoped
-//! networks.
+//! Cluster operations used by non-swarm API handlers: building the `Swarm` section of `/info`, and managing
+//! swarm-scoped networks.
 
 use crate::daemon::Daemon;
 use gantry_api::error::ErrorKind;
@@ -33,7 +33,8 @@ impl Daemon {
         self.cluster.info().control_available
     }
 
-    /// Returns the cluster's networks on a manager, or the locally known overlay networks on a worker.
+    /// If this node is a manager, returns all of the cluster's networks. If this node is a worker, returns
+    /// the overlay networks that the node knows about.
     pub async fn cluster_networks(&self) -> Vec<Network> {
         if !self.is_manager() {
             return self.networks.overlays();
@@ -56,7 +57,8 @@ impl Daemon {
     /// # Errors
     ///
     /// Fails if this node is not a manager, the leader is unreachable, or the network is missing or in use.
-    /// The error has the kind `InUse` unless the network's only users are already shutting down.
+    /// For a network in use, the error kind is `InUse`, unless only tasks that are shutting down still use
+    /// it.
     pub async fn remove_cluster_network(&self, network: &Network) -> Result<(), ApiError> {
         let Err(error) = self.cluster.remove_network(network.id.as_str()).await else { return Ok(()) };
         if error.kind != gantry_cluster::ErrorKind::FailedPrecondition {
@@ -70,8 +72,8 @@ impl Daemon {
         Err(ApiError::from(error).of_kind(is_needed.then_some(ErrorKind::InUse)))
     }
 
-    /// Returns an overlay network's peer nodes and, if `verbose` is set, its services. Both are `None` on a
-    /// worker.
+    /// Returns the peer nodes and the services of an overlay network. The services are included only if
+    /// `verbose` is set. If this node is a worker, both values are `None`.
     pub async fn overlay_details(
         &self,
         network: &NetworkId,

@@ -37,13 +37,13 @@ pub struct ApiSettings {
     pub buildkit: bool,
     /// The advertise address to use if a request does not specify one.
     pub default_addr: Option<IpAddr>,
-    /// The default options of new networks, by driver.
+    /// Default driver options for new networks, keyed by driver name.
     pub network_options: BTreeMap<String, BTreeMap<String, String>>,
     /// The configured generic resources.
     pub generic_resources: Vec<GenericResource>,
-    /// The address of the node's registry.
+    /// Listen address of the node's built-in image registry, if configured.
     pub registry_address: Option<SocketAddr>,
-    /// The directory of the node's registry.
+    /// Data directory of the node's built-in image registry.
     pub registry_dir: PathBuf,
 }
 

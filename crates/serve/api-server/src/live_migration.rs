@@ -1,7 +1,8 @@
-//! Runs a task's live migration (`gantry_planner::live_migration`) on the manager that received the request.
+//! Coordinates a task's live migration (`gantry_planner::live_migration`). The manager that received the
+//! request acts as the coordinator.
 //!
-//! A crash of this daemon is safe. If it dies before the migration completes, the source container resumes
-//! when its freeze timeout expires, and the leader removes the new task.
+//! The cluster recovers if the coordinator crashes during a migration. The source container resumes when its
+//! freeze timeout expires, and the leader removes the new task.
 
 use crate::daemon::Daemon;
 use axum::body::Body;
@@ -13,17 +14,18 @@ use gantry_planner::live_migration::{PREPARE_TIMEOUT, arrives, find_task};
 use http::{Method, Request};
 use std::time::{Duration, Instant};
 
-/// How long the source container stays frozen beyond the migration timeout, so that its node has time to
-/// receive the stop order.
+/// Extra time that the source container stays frozen after the migration timeout. This margin gives the
+/// source node time to receive the order to stop the container.
 pub const FREEZE_MARGIN: Duration = Duration::from_secs(15);
-/// The timeout for short node requests, and for the new task to reach the running state.
+/// The timeout for a short request to a node. Also used as the maximum wait for the new task to reach the
+/// running state.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval at which the new task's state is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The maximum size in bytes of a node's response, except for checkpoint archives.
+/// The maximum size of a node's response, in bytes. This limit does not apply to checkpoint archives.
 const MAX_RESPONSE_SIZE: usize = 64 << 10;
 
-/// Live-migrates `task` to `node`, freezing it for at most `timeout`.
+/// Live-migrates `task` to `node`, freezing the task for at most `timeout`.
 pub async fn execute(
     daemon: &Daemon,
     task: &str,
@@ -86,25 +88,26 @@ impl LiveMigration<'_> {
             let query = format!("?move={}", self.new);
             let resume = self.ask(self.old, Method::DELETE, &query, Body::empty());
             if let Err(error) = within(STEP_TIMEOUT, "resume the task", resume).await {
-                tracing::warn!(task = %self.old.id, error = error.message, "failed to resume the task; it stays frozen until its freeze timeout expires");
+                tracing::warn!(task = %self.old.id, error = error.message, "failed to resume the task. The task stays frozen until the freeze timeout expires");
             }
         }
         Err(error)
     }
 
-    /// Runs the steps that do not require freezing the task, and returns the new task.
+    /// Runs the migration steps that can be done before the old task is frozen. Returns the new task.
     async fn prepare(&self) -> Result<Task, ApiError> {
         let here = self.check(self.old).await?;
         let new = reached(self.daemon, self.new, TaskState::Ready, PREPARE_TIMEOUT).await?;
         if self.check(&new).await? != here {
             return Err(ApiError::conflict(
-                "the service's image name refers to different images on the two nodes",
+                "the service's image name refers to different images on the source node and the \
+                 destination node",
             ));
         }
         Ok(new)
     }
 
-    /// Asks the task's node whether the container can be migrated, and returns its image ID.
+    /// Asks the task's node whether the container can be migrated, and returns the container's image ID.
     async fn check(&self, task: &Task) -> Result<String, ApiError> {
         let answer = async { text(self.ask(task, Method::GET, "", Body::empty()).await?).await };
         within(STEP_TIMEOUT, "check a node", answer).await
@@ -116,8 +119,7 @@ impl LiveMigration<'_> {
         self.ask(new, Method::PUT, "", archive).await.map(drop)
     }
 
-    /// Sends a migration request for the task's container to its node, and returns the response body on
-    /// success.
+    /// Sends a migration request to the node that runs `task`, and returns the response body on success.
     async fn ask(&self, task: &Task, method: Method, query: &str, body: Body) -> Result<Body, ApiError> {
         let container =
             task.status.container_status.as_ref().map_or("", |status| status.container_id.as_str());

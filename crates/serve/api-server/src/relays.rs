@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long after a container exits a stalled client can delay the `wait` response.
+/// Maximum time that a stalled client can delay the `wait` response, measured from the container's exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The number of open attachments, by container ID.
@@ -38,8 +38,9 @@ impl Relays {
         Attachment { output: Box::pin(output), ..attachment }
     }
 
-    /// Waits until all output of a container that exited at `ended` has been sent. Attachments that remain
-    /// after `FLUSH_TIMEOUT` either belong to slow clients or are waiting for the next start.
+    /// Waits until the output of an exited container has been sent to all attached clients. Gives up
+    /// `FLUSH_TIMEOUT` after the exit time, `ended`. A client that is still attached by then is either slow
+    /// or waiting for the container to start again.
     pub(crate) async fn flushed(&self, container: &str, ended: Timestamp) {
         let rest = FLUSH_TIMEOUT.saturating_sub(Timestamp::now().duration_since(ended).unsigned_abs());
         let mut open = self.0.subscribe();

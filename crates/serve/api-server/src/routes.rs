@@ -15,7 +15,7 @@ async fn metrics(daemon: Shared) -> Reply {
     gantry_monitoring::metrics::render(&daemon.monitor).await
 }
 
-/// Records each request as a span.
+/// Middleware that records a tracing span for each request.
 async fn trace(route: MatchedPath, request: Request, next: Next) -> Response {
     if !gantry_telemetry::is_enabled() {
         return next.run(request).await;

@@ -24,14 +24,14 @@ type State = Arc<Daemon>;
 #[derive(Default)]
 pub struct Routes {
     pub router: axum::Router<State>,
-    /// The paths of Docker's API.
+    /// The Docker Engine API paths registered in this table.
     pub docker_paths: Vec<&'static str>,
     /// Gantry's own endpoints.
     pub operations: Vec<&'static Operation>,
 }
 
 impl Routes {
-    /// Adds a path of Docker's API. See [`axum::Router::route`].
+    /// Registers handlers for a Docker Engine API path. See [`axum::Router::route`].
     pub fn route(mut self, path: &'static str, methods: Methods) -> Self {
         self.docker_paths.push(path);
         Self { router: self.router.route(path, methods.0), ..self }

@@ -20,7 +20,8 @@ impl Subscriptions {
         })
     }
 
-    /// Registers a session, replacing any previous one, whose connection may have died unnoticed.
+    /// Registers a scheduler's session. If the scheduler already has a session, the new session replaces it,
+    /// because the old connection may have failed without the manager noticing.
     pub fn replace(&self, scheduler: &str, session: &Arc<Lock<Session>>) {
         let mut all = self.0.lock();
         all.retain(|_, session| session.strong_count() > 0);

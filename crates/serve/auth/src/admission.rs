@@ -22,7 +22,7 @@ use gantry_http_server::ApiError;
 use gantry_model::secret::DataSpec;
 use gantry_rbac::{Kind, Operation, Verb};
 
-/// Requires `verb` on an existing resource.
+/// Checks that the principal may perform `verb` on an existing resource.
 ///
 /// # Errors
 ///

@@ -1,7 +1,7 @@
 //! The node's audit log, stored as JSON lines in rotated files.
 //!
-//! Each request writes one entry before it runs and one after. Both have the same timestamp, and the second
-//! supersedes the first.
+//! The daemon writes one entry before it handles a request and a second entry afterward. Both entries have
+//! the same timestamp. When the log is read, the second entry replaces the first.
 
 use gantry_rbac::audit::AuditEntry;
 use jiff::Timestamp;
@@ -64,15 +64,15 @@ impl Log {
         self.dir.join(if age == 0 { "audit.log".to_owned() } else { format!("audit.log.{age}") })
     }
 
-    /// Appends an entry without syncing. It survives a daemon crash immediately, and a host crash once the
-    /// kernel has flushed it.
+    /// Appends an entry without syncing. The entry survives a daemon crash, but survives a host crash only
+    /// after the kernel has flushed it to disk.
     pub(crate) fn write(&self, line: &AuditEntry) -> io::Result<()> {
         let mut bytes = serde_json::to_vec(line)?;
         bytes.push(b'\n');
         let mut writer = self.writer.lock();
         let written = self.append(writer.file.take(), &bytes).map(|file| writer.file = Some(file));
         if let Some(error) = written.as_ref().err().filter(|_| !writer.has_failed) {
-            tracing::error!(%error, dir = %self.dir.display(), "failed to write the audit log; only administrators can make changes until this is fixed");
+            tracing::error!(%error, dir = %self.dir.display(), "failed to write the audit log. Until the log is writable again, only administrators can make changes");
         }
         writer.has_failed = written.is_err();
         written
@@ -103,8 +103,8 @@ impl Log {
         Ok((file, size))
     }
 
-    /// Returns the newest `most` entries that match `wanted` and are not older than `since`, in chronological
-    /// order. Performs blocking I/O.
+    /// Returns the entries that match `wanted` and are not older than `since`, in chronological order. If
+    /// more than `most` entries match, only the newest are returned. Performs blocking I/O.
     ///
     /// # Errors
     ///

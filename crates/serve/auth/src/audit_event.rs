@@ -54,8 +54,8 @@ impl AuditEvent {
         Self { source, log: Arc::clone(log), state: Arc::new(Mutex::new(State { line, ..State::default() })) }
     }
 
-    /// Creates a child event for one of the request's actions. The parent's own denial is then not logged,
-    /// because the child entries cover it.
+    /// Creates a separate audit event for one action within this request. A denial is then logged on that
+    /// event rather than on the request's event.
     pub(crate) fn part(&self) -> Self {
         let mut state = self.state();
         state.is_quiet = true;
@@ -68,7 +68,7 @@ impl AuditEvent {
         self.state.lock()
     }
 
-    /// Sets the client's actual or claimed user name, and the authentication method.
+    /// Records the client's user name, which may not be verified yet, and the authentication method.
     pub fn is_of(&self, user: &str, by: &str) {
         let line = &mut self.state().line;
         (line.user, line.by) = (short(user), short(by));
@@ -90,7 +90,8 @@ impl AuditEvent {
         self.state().line.detail = detail.chars().take(8 * MAX_FIELD_LEN).collect();
     }
 
-    /// Records an authorized operation, so that a streaming response can be rechecked against it.
+    /// Records an operation that was authorized for this request. While a response is streaming, the daemon
+    /// uses these records to check that the client still has the required permissions.
     pub(crate) fn has_allowed(&self, operation: &Operation<'_>) {
         self.state().allowed.push(AllowedOperation(
             operation.verb,
@@ -104,13 +105,14 @@ impl AuditEvent {
         self.state().allowed.clone()
     }
 
-    /// Suppresses logging of a denial. Used for throttled clients, for denials that another entry covers, and
-    /// when auditing is off.
+    /// Omits this denial from the audit log. Used when the client is throttled, another audit entry records
+    /// the denial, or auditing is off.
     pub fn keep_quiet(&self) {
         self.state().is_quiet = true;
     }
 
-    /// Writes the entry before the request runs, so that it survives a daemon crash. Later calls do nothing.
+    /// Writes the initial audit entry before the request is handled, so that the request is on record even if
+    /// the daemon crashes. Only the first call writes an entry.
     ///
     /// # Errors
     ///
@@ -128,7 +130,8 @@ impl AuditEvent {
         })
     }
 
-    /// Writes the final entry with the outcome, if [`Self::begin`] was called or the request was denied.
+    /// If [`Self::begin`] was called or the request was denied, writes the final audit entry, which records
+    /// the outcome.
     pub fn end(&self, status: StatusCode) {
         let mut state = self.state();
         let is_refused = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);

@@ -1,5 +1,5 @@
-//! Authorization plugins. Each plugin approves every request before it is served and every response before it
-//! is sent. An unreachable plugin counts as a denial.
+//! Authorization plugins. Each plugin must approve every request before it is served and every response
+//! before it is sent. An unreachable plugin counts as a denial.
 
 use crate::Authorizer;
 use crate::Principal;
@@ -27,8 +27,8 @@ use std::sync::Arc;
 const MAX_BODY_SIZE: usize = 4 << 20;
 /// Credential headers, which are not forwarded to plugins.
 const SECRET_HEADERS: [&str; 4] = ["authorization", "cookie", "x-registry-auth", "x-registry-config"];
-/// The user name for requests forwarded by a manager or the dashboard. Without it, they would look like local
-/// socket requests.
+/// The user name for requests forwarded by a manager or the dashboard. Without a user name, plugins could not
+/// distinguish these requests from requests on the local socket.
 const CLUSTER_USER: &str = "gantry-cluster";
 
 /// The payload sent to a plugin. Bodies and certificates are base64-encoded.
@@ -219,8 +219,9 @@ fn pem(certificate: &[u8]) -> String {
     format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
 }
 
-/// Converts headers to Go's canonical capitalization and omits credentials. For a repeated header, only the
-/// first value is kept, since handlers read that one.
+/// Converts headers to the form that plugins receive. Header names use Go's canonical capitalization. Headers
+/// that contain credentials are omitted. If a header is repeated, only its first value is kept, because
+/// handlers read only the first value.
 fn shown(headers: &HeaderMap) -> BTreeMap<String, String> {
     let capital =
         |word: &str| word.get(..1).map(|first| first.to_ascii_uppercase() + &word[1..]).unwrap_or_default();

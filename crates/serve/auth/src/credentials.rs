@@ -25,10 +25,12 @@ use tokio::sync::Semaphore;
 pub const SESSION_TTL: Duration = Duration::from_secs(12 * 60 * 60);
 /// The allowed password length in bytes.
 const PASSWORD_LEN: std::ops::RangeInclusive<usize> = 8..=1024;
-/// The number of failed attempts before backoff starts: per source, and per user across all unfamiliar
-/// sources.
+/// The number of failed logins allowed before backoff starts. The first limit applies to each source address,
+/// and the second applies to each user. If an attempt comes from the source of the user's last successful
+/// login, the attempt does not count toward the user's limit.
 const FREE_ATTEMPTS: (u32, u32) = (5, 20);
-/// How long to wait for an unknown token, which may still be replicating to this node.
+/// How long to wait before rejecting an unknown token. A newly created token may not have been replicated to
+/// this node yet.
 const TOKEN_REPLICATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Limits concurrent password hashing, because each hash uses a CPU and 19 MiB of memory.
 static HASH_PERMITS: Semaphore = Semaphore::const_new(2);
@@ -44,8 +46,8 @@ struct Counts {
     users: Throttle<String>,
     tokens: Throttle<Source>,
     codes: Throttle<Source>,
-    /// The source of each user's last successful login. It is exempt from the per-user limit, so attackers
-    /// cannot lock the user out.
+    /// The source of each user's last successful login. That source is exempt from the per-user limit, so
+    /// attackers cannot lock the user out.
     familiar: HashMap<String, Source>,
 }
 
@@ -106,7 +108,8 @@ fn throttle_key(source: Source) -> Source {
     }
 }
 
-/// Counts a failed authentication, and suppresses its audit entry if the source is over the limit.
+/// Counts a failed authentication against the request's source. If that source has exceeded its rate limit,
+/// the failure is omitted from the audit log.
 pub fn count_unauthenticated(authorizer: &Authorizer, audit_event: &AuditEvent) {
     let (mut counts, now) = authorizer.guesses.counts();
     if counts.tokens.guess(throttle_key(audit_event.source), now).is_err() {
@@ -114,7 +117,8 @@ pub fn count_unauthenticated(authorizer: &Authorizer, audit_event: &AuditEvent) 
     }
 }
 
-/// Counts a password attempt, then awaits `is_right`. A throttled attempt is not verified at all.
+/// Runs the password check `is_right` under the login rate limit. If the attempt is throttled, the password
+/// is not checked.
 ///
 /// # Errors
 ///
@@ -134,8 +138,8 @@ pub async fn guess(
     Ok(is_right)
 }
 
-/// Counts an attempt to redeem an OIDC authorization code, then awaits `look`. Each attempt causes a request
-/// to the provider.
+/// Runs `look`, which redeems an OIDC authorization code, under the login rate limit. The limit applies
+/// because each attempt sends a request to the provider.
 ///
 /// # Errors
 ///
@@ -159,8 +163,8 @@ pub async fn guess_code<T>(
     look.await.inspect(|_| guesses.counts().0.codes.refund(&place))
 }
 
-/// Derives a key for `purpose` from the cluster's CA key, so that all managers share it. Returns `None` on
-/// other nodes.
+/// Derives a key for `purpose` from the cluster's CA key, so that all managers derive the same key. Returns
+/// `None` if this node is not a manager.
 pub fn managers_key(authorizer: &Authorizer, purpose: &str) -> Option<hmac::Key> {
     let state = authorizer.node.cluster.known_state()?;
     let ca = Some(&state.cluster()?.secrets.ca_key).filter(|key| !key.is_empty())?;
@@ -210,8 +214,8 @@ pub async fn password(user: &str, password: String) -> Result<Password, ApiError
     Ok(Password { name: user.to_owned(), hash })
 }
 
-/// Verifies a user's password. Returns a precondition step that fails an edit if the password has changed
-/// since.
+/// Verifies a user's password. Returns a precondition to include in a later RBAC edit, so that the edit fails
+/// if the password has changed in the meantime.
 ///
 /// # Errors
 ///
@@ -229,7 +233,7 @@ pub async fn check_password(
     audit_event.is_of(known, "password");
     if authorizer.node.cluster.known_state().is_none() {
         return Err(ApiError::unauthorized(format!(
-            "node {} is not a manager and cannot verify passwords: use a token",
+            "node {} is not a manager and cannot verify passwords. To authenticate on this node, use a token",
             authorizer.node.name
         )));
     }
@@ -255,7 +259,7 @@ pub fn digest(text: &str) -> String {
     BASE64.encode(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()))
 }
 
-/// Generates a token and stores it in one edit with `steps`. The ID, hash and expiry in `token` are
+/// Generates a token and stores it in the same RBAC edit as `steps`. The ID, hash and expiry in `token` are
 /// overwritten.
 ///
 /// # Errors
@@ -298,8 +302,8 @@ pub async fn open_session(
     issue(authorizer, token, SESSION_TTL, steps).await
 }
 
-/// Waits up to one second for a policy that satisfies `holds` to replicate from the leader. Returns `None` on
-/// timeout.
+/// Waits up to one second until the policy replicated from the leader satisfies `holds`. Returns that policy,
+/// or `None` on timeout.
 pub async fn arrival(authorizer: &Authorizer, holds: impl Fn(&Policy) -> bool) -> Option<Arc<Policy>> {
     let arrived = async {
         let mut policy = authorizer.node.cluster.policy();

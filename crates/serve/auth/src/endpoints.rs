@@ -16,8 +16,8 @@ pub enum Requirement {
     Handler,
     /// Requires the verb on the resource named in the path.
     On(Verb, ResourceParam),
-    /// Requires the verb on at least some resources of the kind. The handler filters its results or makes
-    /// further checks.
+    /// Requires at least one grant for the verb on this resource kind. A grant that covers only some
+    /// resources is enough. The handler must therefore filter its results or make further checks.
     Any(Verb, Kind),
     /// Requires the verb on all resources of the kind.
     All(Verb, Kind),
@@ -27,7 +27,8 @@ pub enum Requirement {
 
 use Requirement::{All, Any, Everything, Handler, Nothing, On};
 
-/// The requirements by route. Each key is a method or `*`, followed by the router's path patterns.
+/// The permission that each route requires. Each key lists an HTTP method (`*` for any method) and then one
+/// or more path patterns, separated by spaces.
 const TABLE: &[(&str, Requirement)] = &[
     ("GET /_ping /version /info /gantry/openapi.json /gantry/schedule /gantry/whoami /gantry/can-i", Nothing),
     // Events are filtered individually, and a tunnel's target node does its own authorization.

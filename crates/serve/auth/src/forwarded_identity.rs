@@ -1,5 +1,5 @@
-//! Identity forwarding. A manager that proxies a client to a node's API first sends the client's identity,
-//! and the node then authorizes the requests itself.
+//! Identity forwarding. When a manager proxies a client's connection to another node, the manager first sends
+//! the client's identity. The receiving node uses that identity to authorize the client's requests.
 
 use crate::Authorizer;
 use crate::Principal;
@@ -8,8 +8,8 @@ use gantry_http_server::peer::ForwardedIdentity;
 use gantry_rbac::Identity;
 use tokio::net::UnixStream;
 
-/// Sends the principal's identity on a new connection to a node's API. Sends nothing if the policy is empty,
-/// since every client is then root.
+/// Sends the principal's identity at the start of a new connection to a node's API. If the RBAC policy is
+/// empty, sends nothing, because every client is then treated as root.
 ///
 /// # Errors
 ///

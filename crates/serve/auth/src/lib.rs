@@ -61,9 +61,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The interval for retrying sockets that failed to open, and for checking streams for expired tokens.
+/// The interval between two periodic checks. Each check retries the scoped sockets that failed to open and
+/// looks for open streams whose token has expired.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The name of the marker file in the data directory that records that the cluster has users.
+/// The name of a marker file in the data directory. The file exists while the cluster has users.
 const USERS_MARKER_FILE: &str = "has-users";
 
 /// The node components that authorization decisions consult.
@@ -88,10 +89,10 @@ pub struct AuthNode {
 
 /// This node's access control state. The policy itself is stored in the cluster.
 pub struct Authorizer {
-    /// The objects that requests are checked against.
+    /// The node components used to look up the resources that a request references.
     pub node: AuthNode,
-    /// The path of a marker file that exists while the cluster has users. It is the only evidence of them on
-    /// a node that is locked or has left the cluster.
+    /// The path of a marker file that exists while the cluster has users. A node that is locked or has left
+    /// the cluster cannot read the RBAC policy. Such a node relies on this file to know that users exist.
     mark: PathBuf,
     is_marked: AtomicBool,
     /// The audit log.
@@ -104,7 +105,7 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
-    /// Creates the authorizer, checking `data_root` for the marker that the cluster has users.
+    /// Creates the authorizer. A marker file in `data_root` indicates whether the cluster has users.
     pub fn open(node: AuthNode, data_root: &Path, run_root: &Path) -> Self {
         Self {
             is_marked: AtomicBool::new(has_had_users(data_root)),
@@ -151,9 +152,9 @@ pub fn policy(authorizer: &Authorizer) -> Result<Arc<Policy>, ApiError> {
         Some(policy) => Ok(policy),
         None if !authorizer.is_marked.load(Ordering::Relaxed) => Ok(Arc::default()),
         None => Err(ApiError::unavailable(format!(
-            "node {} had access control enabled, but cannot load the policy because it is locked or not in \
-             a cluster. Only root may use it, through the local socket. To disable access control, remove \
-             {} and restart the daemon",
+            "node {} had access control enabled, but cannot load the access policy now. The node is either \
+             locked or not in a cluster. Without the policy, the node only accepts requests from root on \
+             the local socket. To disable access control, remove {} and restart the daemon",
             authorizer.node.name,
             authorizer.mark.display()
         ))),

@@ -1,4 +1,5 @@
-//! Resolves references to networks and images. Admission and handlers share it, so both see the same object.
+//! Resolves references to networks and images. Admission and handlers share this module, so both resolve a
+//! reference to the same object.
 
 use crate::Authorizer;
 use gantry_http_server::ApiError;
@@ -60,8 +61,9 @@ pub async fn cluster_network(authorizer: &Authorizer, reference: &str) -> Result
     }
 }
 
-/// Returns the swarm-scoped view of `host`, `none` or `bridge`. Each task uses its own node's instance, so
-/// the name serves as the ID.
+/// If `reference` is `host`, `none` or `bridge`, returns that network with swarm scope. Every node has its
+/// own instance of these networks, so there is no cluster-wide ID. The network's name is used as the ID
+/// instead.
 fn of_every_node(authorizer: &Authorizer, reference: &str) -> Result<Option<Network>, ApiError> {
     let ("host" | "none" | "bridge", Ok(id)) = (reference, NetworkId::parse(reference)) else {
         return Ok(None);

@@ -61,7 +61,8 @@ impl Principal {
         Ok(principal)
     }
 
-    /// Returns this principal with its current permissions, for use in long-lived responses.
+    /// Returns a copy of this principal with its permissions re-evaluated against the latest policy. Used
+    /// during long-running responses.
     ///
     /// # Errors
     ///
@@ -78,8 +79,8 @@ impl Principal {
         }
     }
 
-    /// Returns whether the principal has all permissions, in which case admission leaves its requests
-    /// unchanged.
+    /// Returns whether the principal has all permissions. Admission control does not modify the requests of
+    /// such a principal.
     pub fn is_unlimited(&self) -> bool {
         self.is_unlimited
     }
@@ -89,7 +90,8 @@ impl Principal {
         self.is_unlimited || self.permissions.allow(operation)
     }
 
-    /// Returns whether the principal may read a resource, and thus sees it in lists.
+    /// Returns whether the principal may read a resource. List responses include only the resources that the
+    /// principal may read.
     pub fn sees(&self, kind: Kind, name: &str, labels: &Labels) -> bool {
         self.may(&Operation::new(Verb::Read, kind, name, labels))
     }
@@ -110,7 +112,8 @@ impl Principal {
         Ok(())
     }
 
-    /// Requires `verb` on at least some resources of a kind.
+    /// Checks that the principal has a grant for `verb` on `kind`, even if the grant covers only some
+    /// resources of that kind.
     ///
     /// # Errors
     ///
@@ -123,7 +126,7 @@ impl Principal {
         }
     }
 
-    /// Requires all permissions.
+    /// Checks that the principal is an unrestricted administrator.
     ///
     /// # Errors
     ///
@@ -136,8 +139,9 @@ impl Principal {
         each.filter(|_| !self.permissions.are_roots()).try_for_each(|operation| self.require(&operation))
     }
 
-    /// Requires permission for a new resource, and adds the labels that the grant selects so that clients
-    /// need not set them.
+    /// Requires permission for a resource that is about to be created. If the matching grant applies only to
+    /// resources with certain labels, adds those labels to `labels`, so that the client does not have to set
+    /// them.
     ///
     /// # Errors
     ///
@@ -150,12 +154,14 @@ impl Principal {
         Ok(())
     }
 
-    /// Like [`Principal::claim`], but for the resource that the request creates or updates. `old` holds the
-    /// current labels in an update.
+    /// Authorizes creating or updating the request's main resource. Works like [`Principal::claim`], but also
+    /// checks any newly assigned owner and sets the audit target. `old` holds the current labels, or is
+    /// `None` for a new resource.
     ///
     /// # Errors
     ///
-    /// Returns 403 if no grant is compatible with the resource, or none names a newly assigned owner.
+    /// Returns 403 if no grant is compatible with the resource, or if the principal may not assign it to the
+    /// new owner.
     pub fn own(
         &self,
         kind: Kind,
@@ -171,7 +177,8 @@ impl Principal {
         owner.map_or(Ok(()), |owner| self.require_owner(&Operation::named(verb, kind, name), owner))
     }
 
-    /// Requires permission to assign a resource to `owner`, whose quota it will count against.
+    /// Requires permission to assign a resource to `owner`. The permission is needed because the resource
+    /// will count against that owner's quota.
     ///
     /// # Errors
     ///
@@ -189,8 +196,9 @@ impl Principal {
         ))
     }
 
-    /// Returns whether the principal is a logged-in user or root, rather than an API token or socket. Those
-    /// must not create credentials with a longer lifetime or wider scope than their own.
+    /// Returns `true` for root or a logged-in user, and `false` for an API token or a scoped socket. The
+    /// distinction matters when creating credentials. A client that uses a token or socket must not obtain
+    /// credentials that last longer or allow more.
     pub fn is_interactive(&self) -> bool {
         match &self.identity {
             Identity::Token(id) => self.policy.get::<Token>(id).is_some_and(|token| token.session),
@@ -214,8 +222,8 @@ impl Principal {
         }
     }
 
-    /// Builds a denial that names the missing permission and who can grant it, and records the operation in
-    /// the audit event.
+    /// Builds a permission error that states which permission is missing and who can grant it. Also records
+    /// the denied operation in the audit event.
     pub fn refuse(&self, operation: &Operation<'_>) -> ApiError {
         self.audit_event.is_about(operation.verb.as_str(), operation.kind.as_str(), operation.name);
         self.explain(operation)
@@ -240,8 +248,8 @@ impl Principal {
         refusal
     }
 
-    /// Returns the label selectors, in grant syntax, through which the principal can read the resource. They
-    /// keep the suggested grant as narrow as possible.
+    /// Returns the label selectors, in grant syntax, through which the principal can read the resource.
+    /// Denial messages use these selectors to suggest the narrowest possible grant.
     fn team(&self, operation: &Operation<'_>) -> Option<String> {
         let seen = Operation { verb: Verb::Read, ..*operation };
         let is_seen = operation.kind.is_workload() && (operation.name.is_empty() || self.may(&seen));
@@ -253,7 +261,8 @@ impl Principal {
         })
     }
 
-    /// Builds a denial that quotes the offending labels. This leaks nothing, because the client sent them.
+    /// Builds a permission error that lists the labels that caused the denial. The labels come from the
+    /// client's own request, so the error reveals nothing new to the client.
     fn refuse_labels(&self, operation: &Operation<'_>) -> ApiError {
         let keys = self.permissions.deciding_keys();
         let given = operation.labels.iter().filter(|(key, _)| keys.contains(key.as_str()));
@@ -277,8 +286,8 @@ impl Principal {
         let remedy = match (&self.identity, &self.permissions.user) {
             (Identity::Token(_), Some(user)) if is_scope => {
                 format!(
-                    "The token's scope does not include it. Create another token for {user} with --only \
-                     {right}"
+                    "The token's scope does not include this permission. Create another token for {user} \
+                     with --only {right}"
                 )
             }
             (_, Some(user)) if !is_scope => {

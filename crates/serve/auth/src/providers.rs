@@ -40,15 +40,16 @@ use std::time::{Duration, Instant};
 use ticket::Ticket;
 use user::OidcUser;
 
-/// How long discovery metadata is cached. Keys are fetched on every login, so key rotation takes effect
-/// immediately.
+/// How long a provider's discovery metadata is cached. The provider's signing keys are not cached. They are
+/// fetched for every login, so that a key rotation takes effect immediately.
 const METADATA_TTL: Duration = Duration::from_secs(60);
 
 /// This node's cache of OIDC provider clients and used login tickets.
 #[derive(Default)]
 pub struct Providers {
     contacts: Mutex<HashMap<String, Arc<ProviderClient>>>,
-    /// The `state` values of completed logins, kept until their tickets expire to prevent replay.
+    /// The OAuth `state` values of completed logins. Each value is kept until the login's ticket expires, so
+    /// that the same login cannot be completed twice.
     used: Mutex<HashMap<String, i64>>,
 }
 
@@ -103,7 +104,7 @@ fn missing(policy: &Policy, name: &str) -> ApiError {
     let (name, known): (String, Vec<_>) = (name.chars().take(64).collect(), names(policy));
     let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
     ApiError::not_found(format!(
-        "no such provider: {name}. Providers are available only on managers; this node has {known}"
+        "no such provider: {name} (providers on this node: {known}). Providers are available only on managers"
     ))
 }
 
@@ -159,7 +160,8 @@ pub async fn finish(
     let (providers, now) = (&authorizer.providers, authorizer.node.cluster.now().as_second());
     let stale = || {
         ApiError::unauthorized(
-            "this login was started elsewhere, has expired or was already completed: log in again",
+            "cannot complete this login because it was started elsewhere, has expired, or was already \
+             completed. Please log in again",
         )
     };
     let (contact, ticket, claims) = credentials::guess_code(authorizer, audit_event, async {
@@ -245,7 +247,8 @@ async fn redeem(
     // Core 1.0, 5.3.2.
     if more.get("sub") != signed.get("sub") {
         return Err(ApiError::unauthorized(format!(
-            "the provider {} returned claims for another user",
+            "the provider {} returned claims for another user. The subject in the UserInfo response \
+             differs from the subject in the ID token",
             provider.name
         )));
     }

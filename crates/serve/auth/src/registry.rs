@@ -23,16 +23,19 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum number of cached password verifications.
 const PASSWORD_CACHE_SIZE: usize = 10_000;
 
-/// Maps a user and source to a digest of the verified password and the stored hash.
+/// A cache of verified passwords, keyed by user and source. Each value is a single digest computed from both
+/// the password and its stored hash.
 type PasswordCache = HashMap<(String, Source), String>;
 
 /// Authorizes requests to the registry, which starts serving before the rest of the daemon is ready.
 pub struct RegistryAuthorizer {
     had_users: bool,
     authorizer: watch::Sender<Option<Arc<Authorizer>>>,
-    /// Verified passwords. Clients send the password with every request, and hashing it is deliberately slow.
+    /// A cache of passwords that have already been verified. Registry clients send the password with every
+    /// request, and the password hash is deliberately too slow to compute each time.
     proven: Mutex<PasswordCache>,
-    /// Serializes password checks, so that the concurrent layer uploads of a push count as one attempt.
+    /// A lock that allows only one password check at a time. A push uploads several layers concurrently.
+    /// Without the lock, each upload would count as a separate login attempt.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -43,8 +46,8 @@ impl fmt::Debug for RegistryAuthorizer {
 }
 
 impl RegistryAuthorizer {
-    /// Creates the authorizer. Until [`Self::serve`] is called, it only knows whether this node has had
-    /// users.
+    /// Creates the authorizer. It cannot authenticate users until [`Self::serve`] is called, so it reads the
+    /// marker file in `data_root` to determine whether authentication is required.
     pub fn new(data_root: &Path) -> Self {
         Self {
             had_users: crate::has_had_users(data_root),
@@ -98,7 +101,7 @@ impl RegistryAuthorizer {
         Ok(AdmittedRequest { audit_event, principal })
     }
 
-    /// Authenticates a client. Returns `None` if the registry's own access settings admitted it.
+    /// Authenticates a client. Returns `None` if the registry's own access settings admitted the client.
     async fn identify(
         &self,
         authorizer: &Authorizer,
@@ -113,8 +116,9 @@ impl RegistryAuthorizer {
             }
             Client::Anonymous => {
                 let refusal = problem(ApiError::unauthorized(
-                    "this registry's cluster has users: log in with `docker login`, or allow anonymous \
-                     pulls with --registry-anonymous-pull",
+                    "authentication is required because this registry's cluster has users. Log in with \
+                     `docker login`. To allow pulls without a login, start the daemon with \
+                     --registry-anonymous-pull",
                 ));
                 // Every client starts with an anonymous request to get the authentication challenge.
                 if deed == AccessAction::LogIn {
@@ -166,8 +170,9 @@ impl RegistryAuthorizer {
         Principal::new(authorizer, Identity::User(key.0), "password", audit_event.clone())
     }
 
-    /// Checks the password cache. A mismatch evicts the entry, because a throttled attacker could otherwise
-    /// test passwords against the cache.
+    /// Returns whether the password matches the cached entry. If the password does not match, removes the
+    /// entry. Cache lookups are not rate limited, so an attacker could otherwise test any number of passwords
+    /// against the cache.
     fn is_proven(&self, key: &(String, Source), mark: Option<String>) -> bool {
         let mut proven = self.proven();
         let is_same = mark.is_some() && proven.get(key) == mark.as_ref();
@@ -182,7 +187,8 @@ impl RegistryAuthorizer {
     }
 }
 
-/// Returns the cache digest for a password. It includes the stored hash, so a password change invalidates it.
+/// Returns the cache digest for a password. The digest also covers the stored hash, so a password change
+/// invalidates the cache entry.
 fn mark(authorizer: &Authorizer, user: &str, password: &str) -> Result<Option<String>, ApiError> {
     let policy = crate::policy(authorizer)?;
     Ok(policy.get::<Password>(user).map(|stored| credentials::digest(&format!("{} {password}", stored.hash))))

@@ -94,10 +94,11 @@ pub fn kind_of_service(spec: &ServiceSpec) -> Kind {
     if job::is_job(spec) { Kind::Job } else { Kind::Service }
 }
 
-/// Returns the RBAC kind of a secret or config.
+/// Returns the RBAC resource kind of a secret or config.
 ///
-/// Objects with a `gantry.` name or label count as settings, because they affect all teams. They hold
-/// certificates, ACME challenges, and resources stored by the previous release.
+/// If the object's name or a label key starts with `gantry.`, the object is treated as a cluster setting. The
+/// owner and path labels are exempt. Such objects affect all teams, because they hold certificates, ACME
+/// challenges, or resources that the previous Gantry release stored.
 pub fn kind_of_data(kind: Kind, spec: &DataSpec) -> Kind {
     let is_harmless = |key: &str| [team::OWNER_LABEL, LABEL_PATH].contains(&key);
     let is_setting = spec.labels.keys().any(|key| key.starts_with("gantry.") && !is_harmless(key));
@@ -141,14 +142,14 @@ pub fn require_for_resource(
     }
 }
 
-/// Returns the name pattern for all of an application's services. Only a grant that covers the whole prefix
-/// matches it.
+/// Returns `<application>_*`, which stands for all of an application's services in a permission check. The
+/// check passes only if a grant covers every name with that prefix.
 pub(crate) fn service_pattern(application: &str) -> String {
     format!("{application}_*")
 }
 
-/// Returns the authorization attributes of an application or release. A grant may match its own name or the
-/// names of the application's services.
+/// Returns the authorization attributes of an application or release. A grant may match the resource's own
+/// name or the names of the application's services.
 pub(crate) fn application_resource(principal: &Principal, verb: Verb, metadata: &Metadata) -> Resource {
     let own = Resource::new(Kind::Service, "", &metadata.name, &metadata.labels);
     match metadata.labels.get(LABEL_STACK) {
@@ -157,8 +158,9 @@ pub(crate) fn application_resource(principal: &Principal, verb: Verb, metadata: 
     }
 }
 
-/// Returns the authorization attributes of a service in a release. At cluster feature version 0, the labels
-/// added by admission may exist only in the release metadata.
+/// Returns the name and labels used to authorize access to a service in a release. The result includes the
+/// release's own labels, because a cluster at feature version 0 may store the labels added by admission
+/// control only on the release.
 pub(crate) fn release_service(release: &Metadata, spec: &ServiceSpec) -> Resource {
     let mut labels = release.labels.clone();
     labels.extend(spec.labels.clone());
@@ -259,8 +261,9 @@ impl ResourceParam {
     }
 }
 
-/// Extracts the first path parameter. If the guard authorized a specific resource, this is its ID instead,
-/// because a name could be reassigned between check and use.
+/// An extractor for the first path parameter. If the authorization middleware has resolved the parameter to a
+/// resource, the extractor returns that resource's ID. Using the name would be unsafe, because the name could
+/// refer to a different resource by the time the handler runs.
 #[derive(Debug, Clone)]
 pub struct PinnedId(pub String);
 

@@ -1,7 +1,8 @@
 //! Scoped sockets. Every node serves each of the cluster's sockets at `RUN_ROOT/sockets/NAME/docker.sock`.
 //!
 //! On the host only root can access these directories, but any process that has a socket mounted can use it.
-//! The directories survive daemon restarts, so a container that mounts one sees the new socket.
+//! The directories survive daemon restarts, so a container that mounts a socket's directory sees the new
+//! socket.
 
 use gantry_http_server::listen::Listener;
 use gantry_rbac::Policy;
@@ -23,7 +24,8 @@ const FILE: &str = "docker.sock";
 /// The scoped sockets that this node serves.
 pub struct Sockets {
     dir: PathBuf,
-    /// For each socket name, the guard that stops its server or the error from opening it.
+    /// The state of each scoped socket, keyed by name. If the socket is open, the value is a guard that stops
+    /// the socket's server when dropped. If the socket failed to open, the value is the error.
     open: watch::Sender<BTreeMap<String, Result<DropGuard, ListenError>>>,
 }
 
@@ -76,7 +78,8 @@ impl Sockets {
         tried.map_or(Ok(()), |tried| tried[name].as_ref().map(drop).map_err(Clone::clone))
     }
 
-    /// Opens the policy's sockets and removes all others. Does nothing if the policy is unknown.
+    /// Opens the scoped sockets defined in `policy` and removes all other scoped sockets. Does nothing if
+    /// `policy` is `None`.
     pub(crate) fn follow(&self, policy: Option<&Policy>, serve: impl Fn(Listener, CancellationToken)) {
         let Some(policy) = policy else { return };
         self.open.send_modify(|open| {
@@ -107,8 +110,8 @@ impl Sockets {
         });
     }
 
-    /// Stops serving all sockets. The files are kept, because starting a container would create a directory
-    /// in place of a missing one.
+    /// Stops serving all sockets but keeps the socket files. If a file were missing when a container that
+    /// mounts it starts, the engine would create a directory at the socket's path.
     pub(crate) fn close(&self) {
         self.open.send_modify(BTreeMap::clear);
     }

@@ -7,8 +7,8 @@ use gantry_rbac::{Identity, Permissions, Policy};
 use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 
-/// The open streams of all non-root clients. Clients that are root only because no users exist are
-/// disconnected when the first user is created.
+/// The open streaming responses of all non-root clients. While no users exist, these clients have full
+/// access. Their streams are tracked anyway, so that they can be closed when the first user is created.
 #[derive(Default)]
 pub struct Streams(Mutex<Vec<Stream>>);
 

@@ -4,7 +4,7 @@ use gantry_builder::error::Cause;
 use gantry_builder::{Attestations, ProvenanceMode, Result};
 use gantry_buildkit::Options;
 
-/// Returns the settings for `POST /build`, which has no attestation parameters.
+/// Returns the default attestation settings. Used for `POST /build`, which has no attestation parameters.
 pub(crate) fn defaults() -> Attestations {
     Attestations { is_default: true, ..Attestations::default() }
 }

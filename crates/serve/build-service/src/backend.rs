@@ -43,12 +43,15 @@ impl Backend {
         Backend { service, principal, history, logins: OnceLock::new() }
     }
 
-    /// Sets the registry credentials from the HTTP request. They take precedence over those of a session.
+    /// Sets the registry credentials that came with the HTTP request. If a BuildKit session also provides
+    /// credentials, the request's credentials take precedence.
     pub fn log_in(&self, logins: Logins) {
         self.logins.get_or_init(|| logins);
     }
 
-    /// Admits a build on its first solve or export, so that capability probes need no admission.
+    /// Runs the build's admission check once and caches the result. The check does not run until the first
+    /// solve or export request. A client that only queries the builder's capabilities therefore needs no
+    /// build permissions.
     fn pass(&self, build: &Build, options: &Options) -> AdmissionResult {
         build.backend_state().get_or_init(|| {
             let names = build.request().exporters.iter().flat_map(|exporter| match &exporter.target {
@@ -66,7 +69,7 @@ impl Backend {
         admitted(build).cloned().unwrap_or_else(|| Err(Failure::canceled()))
     }
 
-    /// Reads the Dockerfile, then starts the build or handles the subrequest.
+    /// Reads the Dockerfile, then starts the build or answers a frontend subrequest such as `--check`.
     async fn answer(&self, build: &Build, request: Request<Output>) -> Result<SolveOutput<Output>, Failure> {
         let (node, pass) = (&self.service.node, self.pass(build, &request.options)?);
         let journal = progress_reporter(build);
@@ -128,7 +131,7 @@ impl Backend {
     }
 }
 
-/// The result of a solve.
+/// The result of a BuildKit solve request.
 pub enum Output {
     /// An image for one platform.
     Image(RunningBuild, Arc<Client>),
@@ -143,7 +146,8 @@ impl Output {
         match self {
             Output::Image(running, client) => Ok((running, client)),
             _ => Err(Failure::unsupported(
-                "a remote file source cannot be used as an image; build it with a Dockerfile first",
+                "a remote file source cannot be used as an image. First build an image from the source \
+                 with a Dockerfile",
             )),
         }
     }

@@ -13,7 +13,9 @@ use gantry_model::build::Report;
 use serde_json::{Value, json};
 use std::fmt::Write;
 
-/// Handles a subrequest. `examined` resolves base images, so it is awaited only when needed.
+/// Answers a frontend subrequest (`--check` or `--call`). The `examined` future analyzes the Dockerfile,
+/// which requires resolving base images. The future is therefore awaited only for the subrequests that need
+/// the analysis.
 pub(crate) async fn answer(
     question: Subrequest,
     recipe: &DockerfileSource,

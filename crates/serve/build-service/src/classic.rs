@@ -98,7 +98,7 @@ pub async fn build(
     outcome.map(drop)
 }
 
-/// The build result that was reported in the progress stream.
+/// Whether the progress stream ended with an image or with a build failure.
 enum Outcome {
     Image,
     Failure,
@@ -118,7 +118,7 @@ async fn run(
         ContextSource::Archive(archive) => {
             let (builder, reader) = (node.builder.clone(), body::blocking(archive));
             let unpacked = gantry_task::spawn_blocking(move || unpack(&builder, reader)).await;
-            unpacked.map_err(|_| ApiError::internal("unpacking the context was interrupted"))?
+            unpacked.map_err(|_| ApiError::internal("extraction of the build context was interrupted"))?
         }
         ContextSource::Remote(url) => {
             let client = sent(Arc::new(Context::empty()));
@@ -162,14 +162,15 @@ pub(crate) fn unpack(builder: &Builder, mut archive: impl Read) -> Result<Arc<Co
     context
 }
 
-/// Converts a build error to an API error with `status`, or with 403 for a policy denial.
+/// Converts a build error to an API error. If the access policy denied the build, the HTTP status is 403. All
+/// other errors use `status`.
 fn answer(error: &gantry_builder::Error, status: StatusCode) -> ApiError {
     let is_refusal = matches!(error.cause(), Cause::Refused(_));
     ApiError::new(if is_refusal { StatusCode::FORBIDDEN } else { status }, error.whole())
 }
 
-/// Hides the Dockerfile and `.dockerignore` if they are ignored. Classic clients filter all other files
-/// themselves.
+/// If the ignore patterns match the Dockerfile or `.dockerignore`, hides that file from the build context. No
+/// other files need filtering here, because classic clients leave them out of the upload.
 fn without_own_files(context: &Context, recipe: &DockerfileSource) -> Context {
     let own = [recipe.name.as_str(), DOCKERIGNORE].into_iter().filter(|name| recipe.ignored.matches(name));
     context.without(Patterns::new(own).unwrap_or_default())

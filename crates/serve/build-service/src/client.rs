@@ -41,7 +41,8 @@ pub struct Client {
     options: Options,
     node: BuildEnv,
     pass: Arc<AdmittedBuild>,
-    /// The client's other builds whose images this build uses as contexts.
+    /// The same client's other builds that this build depends on. The image that each of those builds
+    /// produces is available as a named context.
     others: BTreeMap<String, RunningBuild>,
     logins: Logins,
     /// The main context, if it is an upload or a URL.

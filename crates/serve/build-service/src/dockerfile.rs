@@ -47,7 +47,8 @@ impl DockerfileSource {
         failure(error, &self.name, &self.text)
     }
 
-    /// Loads a Dockerfile from a complete context. Returns `None` if it does not exist.
+    /// Loads a Dockerfile from a build context that has been received in full. Returns `None` if the file
+    /// does not exist.
     pub fn from_context(files: &Tree, name: &str) -> Result<Option<DockerfileSource>> {
         let Some(text) = text_of(files, name)? else { return Ok(None) };
         DockerfileSource::read(name, &text, ignored_of(files, name)?.as_deref()).map(Some)
@@ -75,8 +76,8 @@ impl DockerfileSource {
             && !gantry_dockerfile::is_built_in(front_end)
         {
             let text = format!(
-                "the frontend {front_end:?} in BUILDKIT_SYNTAX is not supported: only docker/dockerfile is \
-                 built in"
+                "the frontend {front_end:?} in BUILDKIT_SYNTAX is not supported. Gantry only supports the \
+                 built-in docker/dockerfile frontend"
             );
             return Err(Cause::Unsupported(text).into());
         }
@@ -115,7 +116,8 @@ pub(crate) fn shown(text: &[u8]) -> String {
     gantry_model::url::without_logins(&String::from_utf8_lossy(text))
 }
 
-/// Reads `<name>.dockerignore` from a complete context, falling back to `.dockerignore`.
+/// Reads `<name>.dockerignore` from a build context that has been received in full, falling back to
+/// `.dockerignore`.
 pub(crate) fn ignored_of(files: &Tree, name: &str) -> Result<Option<Vec<u8>>> {
     match files.read(&format!("{name}.dockerignore"), MAX_FILE_SIZE)? {
         Some(text) => Ok(Some(text)),

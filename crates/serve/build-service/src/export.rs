@@ -63,8 +63,8 @@ impl Export<'_> {
         Ok(exported)
     }
 
-    /// Runs the cache exports. Returns the manifest of a `type=local` cache, which the client adds to its
-    /// index.
+    /// Exports the build cache to each requested target. If a target has `type=local`, returns the descriptor
+    /// of that cache's manifest, so that the client can add the manifest to its cache index.
     async fn leave_caches(&self, images: &[Arc<BuiltImage>]) -> Result<Option<Descriptor>> {
         let mut listed = None;
         for target in remote_cache::targets(&self.build.request().cache_to)? {

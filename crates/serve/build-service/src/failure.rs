@@ -6,7 +6,8 @@ use gantry_buildkit::session::SessionError;
 use gantry_buildkit::{Excerpt, Failure};
 use gantry_dockerfile::Lines;
 
-/// Converts a build error to a failure with an excerpt. `name` and `text` describe the Dockerfile.
+/// Converts a build error to a BuildKit failure that quotes the relevant Dockerfile lines. `name` and `text`
+/// are the Dockerfile's file name and contents.
 pub(crate) fn failure(error: &Error, name: &str, text: &str) -> Failure {
     let mut failure = Failure::new(error.whole());
     if let Cause::Exit { code, .. } = error.cause() {

@@ -147,8 +147,8 @@ impl History {
         self.lock().iter().find(|build| build.record.build == id && build.record.ended.is_some()).cloned()
     }
 
-    /// Brings a build's files in line with the current in-memory state, so calls may run in any order.
-    /// Performs blocking I/O.
+    /// Updates a build's files on disk to match the in-memory state. Each call writes the latest state, so
+    /// calls may run in any order. Performs blocking I/O.
     fn save(&self, id: &str) -> io::Result<()> {
         let Some(dir) = &self.0.dir else { return Ok(()) };
         let _turn = self.0.writing.lock();
@@ -170,12 +170,13 @@ impl History {
     }
 }
 
-/// Returns the path of a build's file. IDs are untrusted, so they are hashed.
+/// Returns the path of a build's history file. The build ID is untrusted input, so the file is named after a
+/// hash of the ID.
 fn file(dir: &Path, id: &str, end: &str) -> PathBuf {
     dir.join(format!("{}.{end}", Digest::from_content(id.as_bytes()).hex()))
 }
 
-/// Removes credentials from URLs, and queries from context URLs.
+/// Removes credentials from all URLs in the record, and also removes the query string from context URLs.
 ///
 /// Drops proxy settings and cache imports entirely, because they can contain credentials in many forms.
 fn forget_logins(record: &mut Record) {

@@ -7,7 +7,7 @@ use gantry_buildkit::{BuildRequest, Exporter, Options, Target};
 /// Warns about ignored cache settings and exporter attributes.
 pub(crate) fn warn(order: &BuildRequest, options: &Options, journal: &ProgressWriter) {
     for kind in remote_cache::unknown(options, &order.cache_to) {
-        let short = format!("a build cache of type {kind} has no effect here");
+        let short = format!("a build cache of type {kind} has no effect in Gantry");
         journal.warn(short, "Use type=registry, type=local or type=inline.");
     }
     for cache in &order.cache_to {
@@ -15,17 +15,18 @@ pub(crate) fn warn(order: &BuildRequest, options: &Options, journal: &ProgressWr
             (_, None | Some("min")) => {}
             ("inline", Some(mode)) => journal.warn(
                 format!("mode={mode} has no effect on an inline cache"),
-                "An inline cache covers only the image's own layers. Use type=registry,mode=max.",
+                "An inline cache covers only the layers of the final image. To cache all build stages, use \
+                 type=registry,mode=max.",
             ),
             (_, Some("max")) => {}
             (_, Some(mode)) => {
-                journal.warn(format!("unknown cache mode={mode} has no effect"), "Use min or max.")
+                journal.warn(format!("mode={mode} has no effect: unknown cache mode"), "Use min or max.")
             }
         }
     }
     for (name, value) in order.exporters.iter().flat_map(|exporter| &exporter.attributes) {
         if let Some(detail) = instead_of(name, value) {
-            journal.warn(format!("{name}={value} has no effect here"), detail);
+            journal.warn(format!("the output attribute {name}={value} has no effect in Gantry"), detail);
         }
     }
 }
@@ -36,7 +37,7 @@ pub(crate) fn warn_about_attestations(order: &BuildRequest, options: &Options, j
     let is_asked = options.attestations.values().any(|wanted| !wanted.contains("inline-only=true"));
     if is_asked && !order.exporters.iter().any(is_image) {
         let short = "--provenance and --sbom have no effect on a build that exports no image".to_owned();
-        journal.warn(short, "Attestations are attached to images. Use -t, --push or -o type=oci.");
+        journal.warn(short, "Attestations can only be attached to an image. To export an image, use -t, --push or -o type=oci.");
     }
 }
 

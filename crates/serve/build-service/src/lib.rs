@@ -211,7 +211,7 @@ struct StoredImage {
     others: Vec<ImageId>,
 }
 
-/// Untagged images that are removed on drop unless they have since been tagged.
+/// A guard for temporary, untagged images. Dropping the guard removes each image that is still untagged.
 struct TemporaryImages {
     ids: Vec<ImageId>,
     images: Arc<Store>,

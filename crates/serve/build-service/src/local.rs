@@ -35,7 +35,7 @@ use std::sync::Arc;
 use tokio::sync::OnceCell;
 use tokio::sync::mpsc::UnboundedSender;
 
-/// The inputs of a native build.
+/// The inputs of a build started by `gantry build`.
 struct LocalClient {
     node: BuildEnv,
     options: Options,
@@ -172,7 +172,8 @@ pub async fn build(
     Ok(())
 }
 
-/// Returns the final message of a failed build. `name` and `text` describe the Dockerfile.
+/// Returns the final message of a failed build. `name` and `text` are the Dockerfile's file name and
+/// contents.
 fn failure(error: &Error, name: &str, text: &str) -> BuildMessage {
     BuildMessage::Failure {
         message: error.whole(),

@@ -64,7 +64,8 @@ pub(crate) fn check_no_overlap(caches: &[CacheTarget], pushed: &Reference) -> Re
         return Ok(());
     }
     let text = format!(
-        "--cache-to would replace the image {pushed}: give the cache another tag, or use type=inline"
+        "--cache-to would replace the image {pushed} because the cache has the same tag. Give the cache \
+         another tag, or use type=inline"
     );
     Err(Cause::Unsupported(text).into())
 }

@@ -1,4 +1,4 @@
-//! Runs a single-platform build in the background, across the client's calls.
+//! Runs a single-platform build in a background task, so that it continues between the client's gRPC calls.
 
 use crate::dockerfile::DockerfileSource;
 use futures_util::FutureExt;
@@ -35,7 +35,8 @@ impl RunningBuild {
         RunningBuild { outcome: outcome.boxed().shared(), stop, recipe, _guard: guard }
     }
 
-    /// Waits for the image. On cancellation, returns only after the build task has stopped.
+    /// Waits for the build to produce its image. If the build is canceled, waits for the build task to stop
+    /// and then returns a cancellation error.
     pub(crate) async fn image(&self, build: &Build) -> Result<Arc<BuiltImage>, Failure> {
         let outcome = self.outcome.clone();
         tokio::select! {

@@ -4,8 +4,8 @@ use gantry_builder::ProgressWriter;
 use gantry_model::build::{Event, Step};
 use gantry_telemetry::span::{self, SpanContext};
 
-/// Returns a progress writer that also records each completed step as a span, with `work` as its parent if
-/// given.
+/// Returns a progress writer that passes events to `take` and records each completed step as a span. If
+/// `work` is given, it is the parent of those spans.
 pub(crate) fn progress_reporter(
     work: Option<SpanContext>,
     take: impl Fn(Event) + Send + Sync + 'static,
@@ -26,7 +26,8 @@ fn record_span(step: &Step, work: Option<&SpanContext>) {
     span::past(work.cloned(), &shown(&step.name), &fields, (begun, ended), failure);
 }
 
-/// Strips user-supplied arguments, which may contain passwords, from a step name: `[stage-1 2/5] RUN`.
+/// Shortens a step name to a form such as `[stage-1 2/5] RUN`. The arguments are removed because they may
+/// contain passwords.
 fn shown(name: &str) -> String {
     let (place, rest) = match name.split_once("] ") {
         Some((place, rest)) if place.starts_with('[') => (Some(format!("{place}]")), rest),

@@ -1,5 +1,5 @@
-//! Per-tenant BuildKit state. Clients refer to sessions, builds and results by ID, so each tenant has its own
-//! namespace.
+//! Per-tenant BuildKit state. Clients refer to sessions, builds and results by ID. Each tenant has a separate
+//! ID namespace, so that a client cannot use an ID to reach another tenant's objects.
 
 use crate::BuildService;
 use crate::backend::{Backend, Output};
@@ -21,13 +21,14 @@ pub struct Tenants(Mutex<HashMap<Tenant, TenantState>>);
 struct TenantState {
     space: Arc<Namespace<Output>>,
     history: History,
-    /// An idle tenant's state is kept as long as this identity has permissions.
+    /// The identity that owns this state. If the tenant is idle and the access policy no longer recognizes
+    /// this identity, the state is discarded.
     identity: Identity,
 }
 
 impl Tenants {
-    /// Loads the node owner's build history from the directory `history`. Other tenants' histories are kept
-    /// only in memory. Performs blocking I/O.
+    /// Loads the build history shared by root and other administrators from the directory `history`. Other
+    /// tenants' histories are kept only in memory. Performs blocking I/O.
     pub fn open(history: PathBuf) -> Tenants {
         let owner =
             TenantState { space: Arc::default(), history: History::open(history), identity: Identity::Root };

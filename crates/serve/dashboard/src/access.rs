@@ -1,11 +1,16 @@
-//! Dashboard authentication. Authorization is left to the node that receives each request.
+//! Dashboard authentication. The dashboard does not authorize proxied requests, because the node that
+//! receives each request does so.
 //!
-//! Cluster users get a stored session, as with `gantry login --cluster`. Root, token holders and all clients
-//! of a cluster without users get a signed token. It is valid on every manager, because the signing key is
-//! derived from the cluster's CA key.
+//! There are two kinds of session:
 //!
-//! The frontend stores the session and sends it with each request. A cookie would leak to other servers on
-//! the same host.
+//! - A cluster user gets a session that is stored in the cluster, as with `gantry login --cluster`.
+//! - Root and holders of an API token get a signed session token. If the cluster has no users, every client
+//!   gets such a token.
+//!
+//! A signed token is valid on every manager, because the signing key is derived from the cluster's CA key.
+//!
+//! The frontend stores the session token and adds it to each request. A cookie is not used, because the
+//! browser would also send the cookie to other servers on the same host.
 
 use crate::Dashboard;
 use crate::signed_token::{Holder, Purpose, SignedToken, sign, verify};
@@ -33,15 +38,16 @@ use tokio::sync::watch;
 const LINK_TTL_SECS: i64 = 10 * 60;
 /// The interval at which streams check whether their session has expired.
 const EXPIRY_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The WebSocket subprotocol. Browsers cannot set headers on WebSockets, so they send the session as a second
-/// subprotocol.
+/// The name of the dashboard's WebSocket subprotocol. Browsers cannot set custom headers on a WebSocket
+/// request. The frontend therefore lists two subprotocols, this name and the session token.
 pub const WEBSOCKET_PROTOCOL: &str = "gantry";
 
 /// Issues and verifies the dashboard's login links and sessions.
 pub struct Access {
     own: hmac::Key,
     users: Option<Users>,
-    /// The IDs of used links and revoked sessions, kept until they expire. Persisted in `file`.
+    /// The IDs of redeemed login links and revoked sessions. Each entry is kept until its token expires. The
+    /// map is persisted in `file`.
     spent: Mutex<HashMap<String, i64>>,
     file: PathBuf,
     /// Notifies streams when a session is revoked.
@@ -91,7 +97,7 @@ impl Access {
         })
     }
 
-    /// Returns the keys that verify sessions. The first one also signs new sessions.
+    /// Returns the keys used to verify session tokens. The first key is also used to sign new tokens.
     fn keys(&self, dashboard: &Dashboard) -> Vec<hmac::Key> {
         // This string is a key derivation input, so it must be the same on all managers.
         let shared = credentials::managers_key(&dashboard.authorizer, "gantry panel");
@@ -135,7 +141,8 @@ impl Access {
         let Some(link) = link else {
             credentials::count_unauthenticated(&dashboard.authorizer, audit_event);
             return Err(ApiError::forbidden(
-                "this link was used or has expired: run `gantry dashboard` again",
+                "this login link was already used or has expired. To get a new link, run `gantry \
+                 dashboard` again",
             ));
         };
         Principal::new(&dashboard.authorizer, identity(&link.holder), "link", audit_event.clone())?;
@@ -151,8 +158,8 @@ impl Access {
         self.signed_session(dashboard, &link.holder)
     }
 
-    /// Verifies a password and opens a session. The htpasswd file applies to users without a cluster
-    /// password.
+    /// Verifies a password and opens a session. If the user has no password stored in the cluster, the
+    /// password is checked against the htpasswd file.
     ///
     /// # Errors
     ///
@@ -204,8 +211,8 @@ impl Access {
     ) -> Result<(), ApiError> {
         let Some(users) = &self.users else {
             return Err(ApiError::forbidden(
-                "this node has no passwords for the dashboard: run `gantry dashboard`, which prints a \
-                 login link",
+                "password login is not configured for this node's dashboard. To get a login link instead, \
+                 run `gantry dashboard`",
             ));
         };
         if credentials::guess(&dashboard.authorizer, audit_event, user, async {
@@ -252,7 +259,8 @@ impl Access {
             return match &principal.identity {
                 Identity::Token(id) if is_session(id) => Ok(Session { principal, signed: None }),
                 _ => Err(ApiError::unauthorized(
-                    "the dashboard accepts only session tokens: run `gantry dashboard`",
+                    "this token cannot be used because the dashboard accepts only session tokens. To get a \
+                     login link, run `gantry dashboard`",
                 )),
             };
         }
@@ -316,7 +324,7 @@ impl Access {
         let lines: String = spent.iter().map(|(id, until)| format!("{id} {until}\n")).collect();
         let fresh = self.file.with_extension("new");
         if let Err(error) = std::fs::write(&fresh, lines).and_then(|()| std::fs::rename(&fresh, &self.file)) {
-            tracing::warn!(%error, "failed to save the revoked dashboard sessions; will retry on the next revocation");
+            tracing::warn!(%error, "failed to save the list of revoked dashboard sessions; will retry the next time a session is revoked");
         }
         is_new
     }

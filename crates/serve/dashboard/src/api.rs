@@ -45,7 +45,7 @@ pub async fn pass(
     Ok(response.map(|body| Body::from_stream(while_logged_in(site.dashboard, session, body))))
 }
 
-/// Streams a response body until the session ends.
+/// Streams a response body, cutting it off if the user's session expires or is revoked.
 fn while_logged_in(
     dashboard: Arc<Dashboard>,
     session: Session,
@@ -145,7 +145,8 @@ pub async fn end_at(dashboard: Arc<Dashboard>, node: String, SignedToken { id, u
     }
 }
 
-/// Strips the route prefix and node name from a URI, and rejects blocked paths.
+/// Converts a dashboard proxy URI to an API URI by stripping the route prefix and node name. Rejects the
+/// paths in `BLOCKED_PATHS`.
 fn target(uri: &Uri, beginning: &str) -> Result<Uri, ApiError> {
     let whole = uri.path_and_query().map_or("", |target| target.as_str());
     let rest = whole.strip_prefix(beginning).and_then(|rest| rest.find('/').map(|start| &rest[start..]));

@@ -34,10 +34,12 @@ use tokio_util::io::ReaderStream;
 const OUTPUT_QUEUE_SIZE: usize = 64;
 /// How long to wait for a stalled browser before discarding the output.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum number of concurrent commands per restricted user. Each is a process on the manager.
+/// The maximum number of commands that one restricted user can run at the same time. The limit exists because
+/// each command runs as a separate process on the manager.
 const MAX_COMMANDS_PER_USER: usize = 4;
 
-/// The user name of each running command that a restricted user started.
+/// The commands currently running for restricted users. Each entry is the name of the user who started the
+/// command.
 static RUNNING: Mutex<Vec<Weak<str>>> = Mutex::new(Vec::new());
 
 /// An action on an application.
@@ -133,8 +135,9 @@ fn failed(operation: &str) -> impl FnOnce(io::Error) -> ApiError {
     move |error| ApiError::internal(format!("{operation}: {error}"))
 }
 
-/// Audits the request and reserves a command slot for a restricted user. The API authorizes each of the
-/// command's requests separately.
+/// Records the request in the audit log. If the user is restricted, also enforces the limit on concurrent
+/// commands. The command's actions are not authorized here, because the API authorizes each request that the
+/// command makes.
 fn admit(principal: &Principal, order: &DeployRequest) -> Result<Option<Arc<str>>, ApiError> {
     principal.audit_event.is_about(&format!("{:?}", order.act).to_lowercase(), "application", &order.name);
     if principal.is_unlimited() {
@@ -153,8 +156,8 @@ fn admit(principal: &Principal, order: &DeployRequest) -> Result<Option<Arc<str>
         >= MAX_COMMANDS_PER_USER
     {
         let message = format!(
-            "{name} already has {MAX_COMMANDS_PER_USER} deployments in progress on this dashboard: wait \
-             for one to finish"
+            "{name} already has {MAX_COMMANDS_PER_USER} deployments in progress on this dashboard. Wait \
+             for one of those deployments to finish"
         );
         return Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, message));
     }
@@ -162,8 +165,8 @@ fn admit(principal: &Principal, order: &DeployRequest) -> Result<Option<Arc<str>
     Ok(Some(name))
 }
 
-/// Builds the CLI invocation without its subcommand. Only unrestricted users get access to the host's files,
-/// executables and credentials.
+/// Builds the base CLI command, to which the caller appends a subcommand. The command can access the host's
+/// files, executables and credentials only if the user is unrestricted.
 fn command(dashboard: &Dashboard, principal: &Principal, cell: Option<&Jail>) -> Result<Command, ApiError> {
     // The executable on disk may have been replaced since the daemon started.
     let mut command = Command::new("/proc/self/exe");
@@ -194,7 +197,8 @@ fn command(dashboard: &Dashboard, principal: &Principal, cell: Option<&Jail>) ->
     Ok(command)
 }
 
-/// Waits for the command to finish. Only a preview is canceled when the browser disconnects.
+/// Waits for the command to finish. If the browser disconnects, a preview is canceled, but all other actions
+/// keep running.
 async fn supervise(child: Child, operation: Action, listener: mpsc::Sender<io::Result<Bytes>>) {
     let browser = listener.clone();
     tokio::select! {

@@ -95,15 +95,15 @@ pub struct Dashboard {
     pub access: Access,
 }
 
-/// The router state: the dashboard and the mode in which it is accessed.
+/// The state shared by all route handlers: the dashboard, and how browsers connect to it.
 #[derive(Clone)]
 struct Site {
     dashboard: Arc<Dashboard>,
     way: AccessMode,
 }
 
-/// The content security policy, which blocks all cross-origin traffic. The terminal library needs inline
-/// styles.
+/// The dashboard's content security policy. The policy blocks all cross-origin traffic. It allows inline
+/// styles, because the terminal library needs them.
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; \
 font-src 'self' data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
@@ -166,10 +166,14 @@ async fn guard(
     }
 }
 
-/// Returns the error for dashboard requests made through a scoped socket. A login link would leak the
-/// socket's permissions out of its container, and the login page would enable password guessing.
+/// Returns the error for a dashboard request made through a scoped socket. Such requests are rejected for two
+/// reasons. A login link would make the socket's permissions usable outside the container that mounts the
+/// socket. The login page would let that container guess passwords.
 pub fn closed_to_sockets() -> ApiError {
-    ApiError::forbidden("the dashboard is not available through a scoped socket: use the API's own address")
+    ApiError::forbidden(
+        "the dashboard is not available through a scoped socket. Connect directly to the daemon's API \
+         address instead",
+    )
 }
 
 async fn headers(request: Request, next: Next) -> Response {

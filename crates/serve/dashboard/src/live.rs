@@ -1,7 +1,9 @@
-//! `GET /live`: streams the cluster state that the user may read over a WebSocket.
+//! `GET /live`: streams the cluster state over a WebSocket. The stream includes only the objects that the
+//! user may read.
 //!
-//! The first message is a full snapshot. Later messages contain new and changed objects, and the IDs of
-//! removed ones. Rows are compact, so that views of thousands of tasks stay cheap.
+//! The first message is a full snapshot. Each later message contains the new objects, the changed objects and
+//! the IDs of removed objects. Objects are sent as compact summary rows, so that displaying thousands of
+//! tasks stays cheap.
 
 use crate::Dashboard;
 use crate::access::WEBSOCKET_PROTOCOL;
@@ -29,8 +31,8 @@ use tokio_tungstenite::tungstenite::protocol::Message;
 
 /// The minimum interval between messages.
 const MIN_SEND_INTERVAL: Duration = Duration::from_millis(250);
-/// The number of idle polls after which an empty message is sent, so that both sides detect a dead
-/// connection.
+/// If this many consecutive polls find no change, the server sends an empty message. The message lets both
+/// the server and the browser detect a dead connection.
 const KEEPALIVE_TICKS: u32 = 40;
 /// The service labels that hold the application name.
 const APPLICATION_LABELS: [&str; 2] = [LABEL_PROJECT, LABEL_STACK];
@@ -65,12 +67,12 @@ pub async fn live(
 #[derive(Debug, Default)]
 struct SentState {
     is_begun: bool,
-    /// The hash of each row, by object ID.
+    /// A hash of the data last sent for each object, keyed by object ID. Used to detect changes.
     rows: HashMap<String, u64>,
     here: u64,
 }
 
-/// A message with the changes since the previous one.
+/// A WebSocket message that lists the changes since the previous message.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Change {
@@ -177,13 +179,13 @@ struct LocalNode<'a> {
     /// The logged-in user, or `None` if the cluster has no users.
     #[serde(skip_serializing_if = "Option::is_none")]
     user: Option<String>,
-    /// The reason that the user cannot see alerts and metrics. If it is set, the frontend skips those
-    /// requests, whose denials would flood the audit log.
+    /// If the user may not read alerts and metrics, the reason for the denial. The frontend then stops
+    /// requesting alerts and metrics, because the denied requests would flood the audit log.
     #[serde(skip_serializing_if = "Option::is_none")]
     no_system: Option<String>,
 }
 
-/// Returns the operation that guards cluster-wide data.
+/// Returns the RBAC operation that controls read access to cluster-wide data.
 fn system() -> Operation<'static> {
     Operation::on_all(Verb::Read, Kind::System)
 }
@@ -257,7 +259,7 @@ struct ServiceRow<'a> {
     application: &'a str,
     image: &'a str,
     mode: &'static str,
-    /// Whether the service is a job with runs.
+    /// Whether the service is a Gantry job, whose executions are recorded as runs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_runs: bool,
     /// The desired number of replicas or completions, or `None` in global mode.

@@ -26,18 +26,21 @@ impl Purpose {
 pub enum Holder {
     /// The root user of a node.
     Root,
-    /// A client that is root only while the cluster has no users. Holds the htpasswd user name, or is empty
-    /// for a link.
+    /// A client of a cluster that has no users. The client has root permissions until the first user is
+    /// created. The string is the client's htpasswd user name. If the client logged in through a link, the
+    /// string is empty.
     Anybody(String),
-    /// The bearer of the API token with this ID. The signed token has the same permissions and is revoked
-    /// with it.
+    /// A client that authenticated with the API token that has this ID. The dashboard session has the same
+    /// permissions as the API token. If the API token is revoked, the session becomes invalid.
     Token(String),
-    /// A cluster user. Redeeming such a link creates a stored session.
+    /// A cluster user. Redeeming a login link issued to this user creates a session that is stored in the
+    /// cluster.
     User(String),
 }
 
 impl Holder {
-    /// Encodes the holder. The encoding is unambiguous because htpasswd names cannot contain a colon.
+    /// Serializes the identity for inclusion in a token. The encoding is unambiguous because htpasswd names
+    /// cannot contain a colon.
     fn text(&self) -> String {
         match self {
             Self::Root => "root:".to_owned(),

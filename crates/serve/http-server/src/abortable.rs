@@ -22,8 +22,9 @@ struct Shared {
     reader: AtomicWaker,
     writer: AtomicWaker,
     is_watched: AtomicBool,
-    /// A watched connection's socket. It is shut down directly, because an idle session neither reads nor
-    /// writes.
+    /// A duplicate of the connection's socket. The duplicate is saved once a [`WeakAbortHandle`] exists for
+    /// the connection. An idle connection has no read or write that an abort could interrupt, so aborting
+    /// shuts down this socket instead.
     socket: OnceLock<Option<OwnedFd>>,
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -33,8 +34,11 @@ struct Shared {
 pub struct WeakAbortHandle(Weak<Shared>, u64);
 
 impl AbortHandle {
-    /// Creates the handle for a new connection. An untrusted client holds a permit from `places` while
-    /// connected. Returns `None` if no permit is available.
+    /// Creates the abort handle for a new connection.
+    ///
+    /// The semaphore `places` limits the connections of two kinds of client: clients of a scoped socket, and
+    /// TLS clients without a certificate. Each such connection holds one permit until it closes. Returns
+    /// `None` if a permit is needed and none is available.
     pub fn for_client(client: &Client, places: &Arc<Semaphore>) -> Option<Self> {
         let is_counted = matches!(client, Client::Scoped(..))
             || matches!(client, Client::Tls(chain, _) if chain.is_empty());
@@ -52,7 +56,8 @@ impl AbortHandle {
         }
     }
 
-    /// Attaches the handle to a new request, which expires the weak handles of earlier requests.
+    /// Adds this handle to the extensions of a new request. From then on, the weak handles created for
+    /// earlier requests can no longer abort the connection.
     pub fn mark<B>(&self, request: &mut http::Request<B>) {
         self.0.requests.fetch_add(1, Ordering::Relaxed);
         request.extensions_mut().insert(self.clone());

@@ -16,7 +16,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 
-/// The maximum JSON body size in bytes. A service with the largest secret takes less than 1 MiB.
+/// The maximum size of a JSON body, in bytes. For comparison, a request that carries a secret of the maximum
+/// size is smaller than 1 MiB.
 const MAX_JSON_SIZE: usize = 8 << 20;
 
 /// A JSON body. A missing body gives the type's default value.
@@ -37,7 +38,8 @@ impl<S: Sync, T: DeserializeOwned + Default> FromRequest<S> for Json<T> {
     }
 }
 
-/// A JSON body from an unauthenticated client, limited to 32 KiB and 15 seconds.
+/// An extractor for JSON bodies from unauthenticated clients. The body must be at most 32 KiB and arrive
+/// within 15 seconds.
 #[derive(Debug)]
 pub struct SmallJson<T>(pub T);
 
@@ -52,7 +54,8 @@ impl<S: Sync, T: DeserializeOwned + Default> FromRequest<S> for SmallJson<T> {
     }
 }
 
-/// A JSON body and a warning for each ignored field, for endpoints whose response can include warnings.
+/// An extractor that returns a JSON body together with one warning for each ignored field. Used by endpoints
+/// that can include warnings in their response.
 #[derive(Debug)]
 pub struct JsonWithWarnings<T>(pub T, pub Vec<String>);
 
@@ -132,7 +135,7 @@ fn check_type(headers: &HeaderMap) -> Result<(), ApiError> {
     }
 }
 
-/// Adapts a body to `AsyncRead` without a size limit, for archives.
+/// Adapts a request body to `AsyncRead`. There is no size limit, so that it can carry large archives.
 pub fn reader(body: Body) -> impl AsyncRead + Send + Unpin + use<> {
     let stream = TryStreamExt::map_err(body.into_data_stream(), io::Error::other);
     tokio_util::io::StreamReader::new(Box::pin(stream))
@@ -143,8 +146,8 @@ const CHUNK_SIZE: usize = 256 * 1024;
 /// The maximum number of buffered chunks.
 const READ_AHEAD_CHUNKS: usize = 8;
 
-/// Adapts an async reader for blocking code. A background task reads ahead, because waiting for each chunk
-/// would account for a third of the time to unpack a large archive.
+/// Adapts an async reader for use by blocking code. A background task reads ahead. Without read-ahead, a
+/// third of the time spent unpacking a large archive would be spent waiting for chunks.
 pub fn blocking<S: AsyncRead + Send + Unpin + 'static>(mut source: S) -> impl Read + Send + use<S> {
     let (pieces, incoming) = mpsc::channel(READ_AHEAD_CHUNKS);
     gantry_task::spawn(async move {

@@ -23,7 +23,8 @@ pub struct ApiError {
     /// The machine-readable error kind, set only for errors that clients handle specifically.
     pub kind: Option<ErrorKind>,
     object: Option<Box<(ObjectKind, String)>>,
-    /// The length of the outermost prefix of `message`. Callers may append to the message.
+    /// The length in bytes of the prefix that [`Self::reason`] strips from `message`, or 0 if there is no
+    /// prefix.
     prefix_len: usize,
 }
 
@@ -50,7 +51,8 @@ impl ApiError {
         self.message.get(self.prefix_len..).unwrap_or(&self.message)
     }
 
-    /// Attributes the error to one of the request's objects, and prefixes the message with it.
+    /// Records which object in the request caused the error, and prefixes the message with that object's kind
+    /// and name.
     pub fn about(self, kind: ObjectKind, name: String) -> Self {
         let error = self.with_prefix(&format!("{} {name}", kind.as_str()));
         Self { object: Some(Box::new((kind, name))), ..error }

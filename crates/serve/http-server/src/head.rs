@@ -1,4 +1,6 @@
-//! Peeks at a connection's first request to detect hijacks with `200 OK`, which hyper does not support.
+//! Inspects a connection's first request before hyper takes over the connection. Some clients expect the
+//! connection to become a raw stream after a `200 OK` response. hyper does not support this form of
+//! hijacking, so these requests must be served separately.
 
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
@@ -10,9 +12,9 @@ const MAX_HEAD_SIZE: usize = 64 << 10;
 /// The classification of a connection's first request.
 #[derive(Debug)]
 pub enum Peeked {
-    /// A request for hyper, with the bytes that were already read.
+    /// An ordinary request that hyper will serve. Holds the bytes already read from the connection.
     Ordinary(Bytes),
-    /// A hijack without `Upgrade`, which this server handles itself.
+    /// A hijack request without an `Upgrade` header, which must be served without hyper.
     Hijack(Box<Head>),
     /// The client closed the connection without a request.
     Closed,
@@ -72,8 +74,8 @@ enum Target {
     Encoded(BytesMut),
 }
 
-/// Percent-encodes the query characters that hyper rejects. Docker accepts queries such as
-/// `?filters={"status":["running"]}`, which curl users rely on.
+/// Percent-encodes the characters in a query string that hyper would reject. Docker accepts unescaped queries
+/// such as `?filters={"status":["running"]}`, and people who call the API with curl rely on that behavior.
 fn target(bytes: &[u8]) -> Target {
     let method = bytes.iter().take_while(|byte| byte.is_ascii_uppercase()).count();
     if !(1..=16).contains(&method) || !bytes[method..].starts_with(b" /") {

@@ -40,12 +40,13 @@ pub enum Hijack {
     Upgrade(OnUpgrade, HeaderValue),
     /// Respond with `200 OK` on a connection that bypasses hyper.
     Raw(RawSlot),
-    /// Hijacking is not possible, so the request and response bodies carry the streams.
+    /// The connection cannot be hijacked. The request body carries the process's input, and the response body
+    /// carries the process's output.
     Plain,
 }
 
-/// A one-shot slot through which a handler passes its session to the server. It is shared because request
-/// extensions must be `Clone`.
+/// A one-shot channel through which a handler passes a hijack session to the server. The sender is wrapped in
+/// an `Arc` because request extensions must implement `Clone`.
 #[derive(Debug, Clone)]
 pub struct RawSlot(Arc<Mutex<Option<oneshot::Sender<Session>>>>);
 
@@ -130,7 +131,7 @@ impl Hijack {
         };
         if !wanted.as_bytes().eq_ignore_ascii_case(protocol.as_bytes()) {
             return Err(ApiError::bad_request(format!(
-                "this upgrade is not supported: the endpoint only accepts {protocol}"
+                "this protocol upgrade is not supported: the endpoint only accepts {protocol}"
             )));
         }
         gantry_task::spawn(async move {
@@ -255,8 +256,8 @@ impl Session {
         }
     }
 
-    /// Relays data in both directions until the output ends or the client disconnects. [`InputEnd`]
-    /// determines the effect of a half-close.
+    /// Relays data in both directions until the process's output ends or the client disconnects. [`InputEnd`]
+    /// determines what happens if the client closes only its sending side.
     pub async fn run(self, connection: impl AsyncRead + AsyncWrite + Unpin + Send) {
         let Attachment { tty, input, mut output } = self.attachment;
         let (mut reader, mut writer) = tokio::io::split(connection);
@@ -329,8 +330,9 @@ impl Session {
     }
 }
 
-/// Encodes output for the wire: raw for a TTY, and with a multiplexing header otherwise. Errors are sent as
-/// text on the system error stream.
+/// Encodes a chunk of output for the client. If the process has a TTY, the chunk is sent unchanged. Without a
+/// TTY, the chunk gets a multiplexing header. An error is sent as a line of text, which uses the system error
+/// stream if the output is multiplexed.
 fn encode(tty: bool, frame: gantry_engine::Result<Frame>) -> Bytes {
     match frame {
         Ok(frame) if tty => frame.bytes,

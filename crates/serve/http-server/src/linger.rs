@@ -17,8 +17,8 @@ use tokio::time::{Instant, Sleep, sleep};
 const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum time before the stream is closed, even if the client is still sending.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The size in bytes of the drain buffer. It lives on the stack, because every connection is drained and most
-/// have no data left.
+/// The size, in bytes, of the buffer used to discard input. Most connections have no input left to discard,
+/// so the buffer is on the stack to avoid a needless allocation.
 const DISCARD_BUFFER_SIZE: usize = 8 << 10;
 
 /// A stream wrapper that drains incoming data on shutdown.

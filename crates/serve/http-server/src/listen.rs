@@ -66,9 +66,9 @@ pub enum ListenError {
 
 /// A socket that accepts connections.
 pub enum Listener {
-    /// A Unix socket. Its file is removed on drop, unless systemd owns it.
+    /// A Unix socket. Dropping the listener removes the socket file, unless systemd owns the socket.
     Unix(UnixListener, Option<SocketFile>),
-    /// A scoped socket, with its name.
+    /// A Unix socket that grants restricted API access (a scoped socket), and that socket's name.
     Scoped(UnixListener, Arc<str>),
     /// TCP with TLS.
     Tls(TcpListener, Acceptors),
@@ -76,11 +76,12 @@ pub enum Listener {
     Cluster(mpsc::Receiver<UnixStream>),
 }
 
-/// TLS acceptors with required and optional client certificates.
+/// Two TLS acceptors: one requires a client certificate, and the other makes it optional.
 pub struct Acceptors {
     /// Requires a client certificate signed by the CA.
     pub certified: TlsAcceptor,
-    /// Also accepts clients without a certificate, which can use a token once the cluster has users.
+    /// Accepts clients with or without a certificate. Once the cluster has users, a client without a
+    /// certificate can authenticate with a token.
     pub any: TlsAcceptor,
 }
 
@@ -124,8 +125,8 @@ fn is_same(one: &Host, other: &Host) -> bool {
     }
 }
 
-/// Adopts a listening socket. Rejects TCP without TLS, as [`open`] does, and abstract Unix sockets, which any
-/// user could connect to.
+/// Takes over an already listening socket. Like [`open`], it rejects TCP without TLS. It also rejects
+/// abstract Unix sockets, because any user could connect to them.
 fn adopt(fd: OwnedFd, tls: Option<&TlsFiles>, group: Option<&str>) -> Result<(Host, Listener), ListenError> {
     let failed = || socket("adopt", "a systemd socket");
     let refused =
@@ -168,7 +169,7 @@ pub async fn open(host: &Host, tls: Option<&TlsFiles>, group: Option<&str>) -> R
     }
 }
 
-/// Opens a TCP listener without TLS, for public data.
+/// Opens a TCP listener without TLS. Use it only to serve data that is not confidential.
 ///
 /// # Errors
 ///
@@ -185,8 +186,8 @@ fn socket(
     move |source| ListenError::Socket { operation, address, source }
 }
 
-/// Binds a Unix socket under a temporary name and renames it into place, so that clients never see it with
-/// the wrong permissions.
+/// Opens a Unix socket at `path`. The socket is bound under a temporary name and renamed after its
+/// permissions are set, so that clients never see a socket with the wrong permissions.
 async fn unix(path: &Path, group: Option<&str>) -> Result<Listener, ListenError> {
     if UnixStream::connect(path).await.is_ok() {
         return Err(ListenError::Taken(path.to_owned()));

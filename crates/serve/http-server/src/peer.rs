@@ -1,4 +1,5 @@
-//! Connection peers: their identity, and whether they have read all data sent to them.
+//! Identifies the client of a connection. Also detects whether the client has read all the data that the
+//! server sent.
 
 use crate::ApiError;
 use gantry_rbac::Identity;
@@ -14,12 +15,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::server::TlsStream;
 
-/// How long to wait for a client that does not read.
+/// The maximum time to wait for a client to read the data that was sent to it.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The other end of a connection.
 pub(crate) trait Peer {
-    /// Returns a nonzero value while the peer has unread data, or `None` if that is unknown.
+    /// Returns 0 if the peer has read all the data sent so far, and a nonzero value if some data is still
+    /// unread. Returns `None` if the amount cannot be determined.
     fn unread(&self) -> Option<usize>;
 
     /// Returns the connection's socket.
@@ -59,7 +61,8 @@ pub enum Client {
     Tls(Arc<[CertificateDer<'static>]>, IpAddr),
     /// A client proxied by a manager or the dashboard.
     Forwarded(Arc<ForwardedIdentity>),
-    /// A manager or the daemon itself. In a cluster without users, this includes the clients that they proxy.
+    /// A connection from a manager or from the daemon itself. If the cluster has no users, a client
+    /// connection that a manager or the daemon proxies also has this identity.
     Cluster,
 }
 
@@ -91,7 +94,8 @@ impl Client {
         match self {
             Self::Local(_) | Self::Tls(..) => Ok(()),
             _ => Err(ApiError::forbidden(
-                "cannot log in through a scoped socket or another node: use the API's own address",
+                "cannot log in through a scoped socket or through another node. To log in, connect \
+                 directly to the daemon's API address",
             )),
         }
     }
@@ -107,9 +111,9 @@ impl Client {
 
 /// Waits briefly until the client has read all data sent so far.
 ///
-/// Some clients that hijack connections, such as docker-py, read the response headers through a buffer and
-/// then discard it, losing any data that arrived with the headers. Docker is slow enough never to trigger
-/// this.
+/// Some clients, such as docker-py, read the response headers into a buffer and discard that buffer when they
+/// hijack the connection. Any process output that arrived together with the headers is then lost. Docker does
+/// not have this problem, because its first output arrives well after the headers.
 pub(crate) async fn wait_until_read(peer: &impl Peer) {
     let empty = async {
         let mut tries = 0;
@@ -197,7 +201,8 @@ impl ForwardedIdentity {
         stream.write_all(&[&[0][..], &length.to_be_bytes(), &json].concat()).await
     }
 
-    /// Reads the identity, if the connection starts with one.
+    /// Reads the identity sent by [`Self::write`]. Returns `None` if the connection does not start with an
+    /// identity.
     pub(crate) async fn read(stream: &mut UnixStream) -> io::Result<Option<Self>> {
         let mut first = [0];
         stream.async_io(Interest::READABLE, || Ok(recv(&*stream, &mut first[..], RecvFlags::PEEK)?)).await?;

@@ -1,7 +1,8 @@
 //! Long-running operations that stream JSON progress messages.
 //!
-//! A failure before the first message becomes a normal error response, and a later failure becomes the last
-//! message. The operation is canceled if the client disconnects.
+//! If an operation fails before it sends a message, the client gets a normal HTTP error response. If the
+//! operation fails later, the error is sent as the last message of the stream. If the client disconnects, the
+//! operation is canceled.
 
 use crate::{ApiError, Reply, stream};
 use bytes::Bytes;

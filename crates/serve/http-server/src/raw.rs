@@ -52,7 +52,8 @@ pub async fn serve<C>(
     }
 }
 
-/// Reads a body of `length` bytes, and returns it with any stdin data that was read after it.
+/// Reads a request body of `length` bytes. Returns the body and any extra bytes that were read after it. The
+/// extra bytes are the start of the process's stdin.
 async fn body(
     rest: Bytes,
     length: usize,

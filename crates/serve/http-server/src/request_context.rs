@@ -16,7 +16,7 @@ pub struct RequestContext {
     pub version: ApiVersion,
     /// The query parameters.
     pub query: Query,
-    /// Whether the client is Gantry's own, and therefore supports Gantry-only fields.
+    /// Whether the request comes from a Gantry client, which supports Gantry-only fields.
     pub is_own_client: bool,
     /// The header `X-Registry-Auth`, undecoded.
     registry_auth: Option<String>,

@@ -18,13 +18,15 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The timeout for the first request's headers. It is long because clients keep idle connections open.
+/// How long to wait for the headers of a connection's first request. The timeout is long because clients may
+/// open a connection well before they use it.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a TLS client may take for its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The per-listener connection limit for scoped socket clients and TLS clients without a certificate, so that
-/// they cannot exhaust file descriptors.
+/// The maximum number of untrusted connections per listener. The limit prevents these connections from
+/// exhausting the daemon's file descriptors. A connection is untrusted if it uses a scoped socket, or if it
+/// uses TLS without a client certificate.
 const MAX_UNTRUSTED_CONNECTIONS: usize = 4096;
 
 /// State shared by all of a daemon's listeners.
@@ -118,8 +120,8 @@ async fn accept(
     }
 }
 
-/// Enables TCP keepalive with Go's default timings. A dead client must be detected, because it blocks the
-/// process whose output it was reading.
+/// Enables TCP keepalive with Go's default timings. Without keepalive, the server would not notice that an
+/// attached client has vanished, and the container's writes to stdout could block forever.
 fn keep_alive(stream: &tokio::net::TcpStream) -> std::io::Result<()> {
     use rustix::net::sockopt;
     sockopt::set_socket_keepalive(stream, true)?;

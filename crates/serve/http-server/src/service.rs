@@ -1,5 +1,5 @@
-//! Per-request processing around the router. Strips the API version prefix, and adds version headers and
-//! warnings about ignored parameters and fields to the response.
+//! Middleware around the router. It strips the API version prefix from each request. It adds version headers
+//! to each response, along with warnings about ignored parameters and fields.
 
 use crate::ApiError;
 use axum::Router;
@@ -11,17 +11,18 @@ use http::{HeaderValue, Request, Uri, header};
 use std::sync::{Arc, OnceLock};
 use tower::ServiceExt;
 
-/// The maximum number of names in a warning.
+/// The maximum number of ignored parameters or fields that one warning lists.
 const MAX_REPORTED_NAMES: usize = 32;
 
-/// The maximum length of each name, in characters.
+/// The maximum length of each parameter or field name in a warning, in characters.
 const MAX_NAME_LEN: usize = 128;
 
 /// A request extension that collects the paths of unknown body fields for the response's `Warning` header.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct IgnoredFields(pub Arc<OnceLock<Vec<String>>>);
 
-/// A request's original API version prefix, such as `/v1.51`. Authorization plugins expect it in paths.
+/// The API version prefix that was stripped from a request's path, such as `/v1.51`. The prefix is kept
+/// because authorization plugins expect to receive the full path.
 #[derive(Debug, Clone)]
 pub struct VersionPrefix(pub String);
 
@@ -72,8 +73,8 @@ pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
     response
 }
 
-/// Builds a `Warning` header (RFC 7234, 5.5) for ignored names. Like Kubernetes, this uses a header because
-/// most response bodies have no field for warnings.
+/// Builds a `Warning` header (RFC 7234, 5.5) that lists ignored parameters or fields. As in Kubernetes, a
+/// header is used because most response bodies have no field for warnings.
 fn unused_warning<'n>(what: &str, names: impl Iterator<Item = &'n str>) -> Option<HeaderValue> {
     let plain =
         |letter: char| if letter.is_ascii_alphanumeric() || "-_.[]".contains(letter) { letter } else { '?' };

@@ -10,9 +10,9 @@ use serde::Serialize;
 use std::time::Duration;
 use tokio::io::AsyncRead;
 
-/// Content type of framed output.
+/// Content type of a stream that multiplexes stdout and stderr.
 pub const MULTIPLEXED: &str = "application/vnd.docker.multiplexed-stream";
-/// Content type of a terminal's output, and of framed output before API 1.42.
+/// Content type of TTY output. Before API 1.42, it is also used for multiplexed output.
 pub const RAW: &str = "application/vnd.docker.raw-stream";
 
 /// Builds a chunked response whose headers are sent immediately.
@@ -25,8 +25,9 @@ where
     response
 }
 
-/// Yields `piece`, then aborts the connection if `lost` is set. This keeps clients that ignore in-stream
-/// errors from treating a truncated body as complete.
+/// Yields `piece`. If `lost` is set, then yields an error that aborts the connection. The abort is needed
+/// because some clients ignore error messages inside the stream and would treat the truncated body as
+/// complete.
 pub fn then_broken(piece: Bytes, lost: Option<String>) -> impl Stream<Item = std::io::Result<Bytes>> + Send {
     let end = futures_util::stream::iter(lost).then(|reason| async move {
         // Pause so that hyper flushes its buffer, which it would discard on an error.

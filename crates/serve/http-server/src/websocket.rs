@@ -58,7 +58,8 @@ impl Handshake {
         Ok(Handshake { accept, payload })
     }
 
-    /// Adds the handshake headers to `response`, selecting a subprotocol that the client must have offered.
+    /// Adds the handshake headers to `response` and selects the subprotocol `protocol`. The client must have
+    /// offered that subprotocol.
     pub fn accept_as(self, protocol: &'static str, response: &mut Response) {
         let headers = response.headers_mut();
         headers.insert(header::SEC_WEBSOCKET_ACCEPT, self.accept);

@@ -1,8 +1,10 @@
-//! Discovery and inventory of the local Docker installation.
+//! Finds the local Docker installation and lists its contents.
 //!
-//! If Docker is running, containers, networks, volumes and swarm state come from its API, and otherwise from
-//! its data root. Layers and logs always come from the data root, so each layer is read only once and Docker
-//! needs no disk space for archives.
+//! If Docker is running, its API supplies the containers, networks, volumes and swarm state. If Docker is
+//! stopped, these are read from its data root.
+//!
+//! Layers and logs are always read from the data root. As a result, each layer is read only once, and Docker
+//! needs no disk space for export archives.
 
 pub mod api;
 mod bolt;
@@ -81,8 +83,8 @@ pub struct Container {
     #[serde(alias = "ImageManifestDescriptor")]
     pub image_manifest: Option<gantry_images::oci::Descriptor>,
     driver: String,
-    /// Whether the container is a swarm task. Read from the on-disk state, because labels can be inherited
-    /// from the image.
+    /// Whether the container is a swarm task. The value comes from Docker's on-disk state. Swarm labels are
+    /// not reliable evidence, because an ordinary container can inherit them from its image.
     #[serde(rename = "Managed")]
     pub is_task: bool,
     pub state: State,
@@ -100,7 +102,8 @@ pub struct Container {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct State {
-    /// Current status or, if Docker is stopped, the status after Docker's next start.
+    /// The container's current status. If Docker is stopped, this is the status that the container would have
+    /// after Docker's next start.
     pub status: ContainerStatus,
     /// PID of the main process, or 0 if it is not running.
     pub pid: i32,
@@ -144,7 +147,8 @@ pub struct NetworkSettings {
 pub struct Endpoint {
     #[serde(flatten)]
     pub settings: EndpointSettings,
-    /// MAC address requested by the user. Inspect responses do not distinguish it from a generated one.
+    /// The MAC address that the user explicitly requested. Docker's inspect response does not show whether a
+    /// MAC address was requested or generated.
     pub desired_mac_address: String,
 }
 
@@ -236,11 +240,14 @@ fn absent(dir: &DataRoot, socket: Option<&Path>) -> Error {
     let root = dir.root.display();
     Error::Refused(match socket {
         _ if dir.is_in_use() => {
-            format!("a Docker daemon is using {root} but is not responding; specify its socket with --from")
+            format!(
+                "a Docker daemon is using {root} but is not responding. Specify that daemon's socket with \
+                 --from"
+            )
         }
         Some(socket) => format!(
-            "cannot connect to Docker at {}; specify its socket with --from or, if it is stopped, its data \
-             directory with --data-root",
+            "cannot connect to Docker at {}. If Docker is running, specify its socket with --from. If \
+             Docker is stopped, specify its data directory with --data-root",
             socket.display()
         ),
         None => format!("{root} is not a Docker data directory: volumes/metadata.db is missing"),
@@ -248,7 +255,7 @@ fn absent(dir: &DataRoot, socket: Option<&Path>) -> Error {
 }
 
 impl Inventory {
-    /// Fills in the details that the API does not expose. Performs blocking I/O.
+    /// Completes the inventory with details that are not available from Docker's API. Performs blocking I/O.
     fn complete(
         mut self,
         socket: Option<PathBuf>,
@@ -278,7 +285,8 @@ impl Inventory {
         Ok(self)
     }
 
-    /// Computes volume sizes, for display only: volumes are not copied. Performs blocking I/O.
+    /// Computes the size of each volume. The sizes are only shown to the user, because the migration does not
+    /// copy volume data. Performs blocking I/O.
     pub fn with_sizes_of_volumes(mut self) -> Self {
         for volume in self.volumes.iter_mut().filter(|volume| volume.options.is_empty()) {
             volume.size = gantry_images::changes::tree_size(&self.dir.volume(&volume.name)).ok();

@@ -1,7 +1,7 @@
 //! Commits a migration by moving volumes into Gantry's data directory and removing Docker's other data.
 //!
-//! Volume contents are never deleted. Containers keep running, because bind mounts survive a rename of their
-//! source.
+//! Volume contents are never deleted. Containers keep running during the move, because a bind mount stays
+//! valid when its source directory is renamed.
 
 use crate::docker::daemon;
 use crate::error::{Error, Result, failed, on};
@@ -50,10 +50,12 @@ pub fn run(node: &Node, journal: Journal, reports: &Reporter) -> Result<()> {
     if !staying.is_empty() {
         let (names, root) = (staying.join(", "), root.display());
         reports.report(format!(
-            "These volumes remain in {root}/volumes, which is on a different file system: {names}."
+            "These volumes remain in {root}/volumes because that directory is on a different file system \
+             than Gantry's data: {names}."
         ));
         reports.report(format!(
-            "Gantry uses them in place, so keep that directory. Purging the Docker package may delete {root}."
+            "Do not delete that directory, because Gantry still uses the volumes in it. Purging the Docker \
+             package may delete {root}."
         ));
     }
     if journal.leaves_some || has_containers(&root)? {
@@ -75,14 +77,15 @@ pub fn run(node: &Node, journal: Journal, reports: &Reporter) -> Result<()> {
     Ok(())
 }
 
-/// Removes the symlinks left in place of moved volumes, except those still used as a bind mount source.
+/// Removes the symlinks that were created at the old paths of moved volumes. A symlink is kept if a bind
+/// mount still uses it.
 fn remove_links(node: &Node, links: &[PathBuf], reports: &Reporter) -> Result<()> {
     let bound = node.engine.bound_paths();
     for link in links {
         match link.canonicalize().ok().filter(|moved| bound.iter().any(|path| path.starts_with(moved))) {
             Some(moved) => reports.report(format!(
-                "Keeping a symlink at {} because a container or volume bind-mounts that path. Change the \
-                 mount to {} before purging Docker.",
+                "Keeping a symlink at {} because a container or volume bind-mounts that path. Before you \
+                 purge Docker, change the source of the bind mount to {}.",
                 link.display(),
                 moved.display()
             )),
@@ -92,8 +95,9 @@ fn remove_links(node: &Node, links: &[PathBuf], reports: &Reporter) -> Result<()
     Ok(())
 }
 
-/// Unmounts the bind mount of the data root onto itself that Docker can leave behind after a failure. Volumes
-/// cannot be renamed across mounts.
+/// If Docker's data root is bind-mounted onto itself, removes that mount. Docker can leave the mount behind
+/// after a failure. Volumes are moved by renaming their directories, and a rename fails if it crosses a mount
+/// boundary.
 fn unbind(root: &Path) -> Result<()> {
     let (Some(parent), Some(name)) = (root.parent(), root.file_name()) else { return Ok(()) };
     let bare =
@@ -107,7 +111,8 @@ fn unbind(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether Docker still has standalone containers, such as one created just before the switchover.
+/// Returns whether Docker's data root still contains a container that is not a swarm task. This can happen if
+/// a container was created just before the switchover.
 fn has_containers(root: &Path) -> Result<bool> {
     let is_task = |dir: &Path| {
         files::json::<serde_json::Value>(&dir.join("config.v2.json"))

@@ -1,9 +1,9 @@
-//! Removes the kernel state that a stopped Docker leaves behind: bridges that occupy its subnets, and rules
-//! that drop other forwarded traffic.
+//! Removes the bridges and firewall rules that Docker leaves behind when it stops. The bridges would keep
+//! Docker's subnets occupied. The rules would drop forwarded traffic that does not belong to Docker.
 //!
-//! Docker's chains are flushed, and one of them is reused to accept Gantry's traffic. Host rules, chain
-//! policies and `DOCKER-USER` are left unchanged. Docker recreates its chains and bridges on startup, so a
-//! rollback has nothing to undo here.
+//! This module flushes Docker's firewall chains and adds rules that accept Gantry's traffic to one of those
+//! chains. It does not change the host's own rules, the chain policies or `DOCKER-USER`. A rollback has
+//! nothing to undo here, because Docker recreates its chains and bridges on startup.
 
 use crate::error::{Result, failed};
 use gantry_linux::netlink::{self, Socket};
@@ -13,7 +13,8 @@ use gantry_network::options::BRIDGE_NAME;
 
 const FILTER: &str = "filter";
 const USER_CHAIN: &str = "DOCKER-USER";
-/// Chains that all forwarded packets traverse, in Docker 28+ and in earlier versions respectively.
+/// Names of the Docker chain that all forwarded packets traverse. The first name applies to Docker 28 and
+/// later, the second to earlier versions.
 const FORWARD_CHAINS: [&str; 2] = ["DOCKER-FORWARD", "DOCKER-ISOLATION-STAGE-1"];
 /// Length of a generated bridge name: `br-` plus a short ID.
 const BRIDGE_LENGTH: usize = 15;
@@ -28,13 +29,13 @@ pub fn notes() -> Vec<String> {
     }
     let legacy = std::fs::read_to_string("/proc/net/ip_tables_names").unwrap_or_default();
     if legacy.lines().any(|table| table == FILTER) {
-        notes.push("This host has iptables-legacy rules, which Gantry cannot modify. If they include Docker's rules, container traffic will be blocked until you reboot or run `iptables -P FORWARD ACCEPT`.");
+        notes.push("This host has iptables-legacy rules, which Gantry cannot modify. If Docker created any of those rules, container traffic will be blocked. To unblock the traffic, reboot or run `iptables -P FORWARD ACCEPT`.");
     }
     let Ok(mut socket) = Socket::netfilter() else { return notes.into_iter().map(str::to_owned).collect() };
     // Ignore the unconditional rule that Docker adds by default.
     let rules = nft::rules(&mut socket, Family::Ip, FILTER, USER_CHAIN).unwrap_or_default();
     if rules.iter().any(|rule| ["cmp", "match", "lookup"].iter().any(|condition| rule.mentions(condition))) {
-        notes.push("The DOCKER-USER chain has custom rules, which only apply until the next reboot. Move them to Gantry's gantry-user chain (docs/concepts/networking.md).");
+        notes.push("The DOCKER-USER chain has custom rules that will stop applying after the next reboot. To keep the rules, move them to Gantry's gantry-user chain (docs/concepts/networking.md).");
     }
     let chains = nft::contents(&mut socket, Family::Ip, FILTER).unwrap_or_default().chains;
     if chains.iter().any(|chain| chain.starts_with("ufw-")) {

@@ -1,4 +1,5 @@
-//! Copies Docker's images into Gantry's store by streaming archives that omit layers already present.
+//! Copies Docker's images into Gantry's image store. Each image is streamed as an archive. If Gantry already
+//! has a layer, that layer is left out of the archive.
 
 use crate::docker::Inventory;
 use crate::docker::store::{Content, Image};

@@ -20,7 +20,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const FILE: &str = "migration.json";
-/// File name during a rollback. Renaming needs no free space, which matters if a full disk caused the
+/// The name that the journal file gets when a rollback begins. The rollback is recorded by renaming the file,
+/// because a rename needs no free space. Recording therefore succeeds even if a full disk caused the
 /// rollback.
 const ROLLBACK_FILE: &str = "migration.returning.json";
 const FORMAT: u32 = 1;
@@ -39,7 +40,8 @@ pub struct Journal {
     pub begun: Timestamp,
     pub docker: DataRoot,
     pub daemon: Daemon,
-    /// Containers that were running under Docker, whether migrated or not, in restart order.
+    /// The containers that were running under Docker, in the order in which to restart them. The list
+    /// includes containers that are not migrated.
     pub ran: Vec<ContainerRecord>,
     /// IDs of the migrated containers.
     pub containers: Vec<String>,
@@ -50,7 +52,8 @@ pub struct Journal {
     pub volumes: Vec<String>,
     /// Host directories that Docker's containers bind-mount read-write.
     pub binds: Vec<PathBuf>,
-    /// Previous subnets of Gantry's default network, if the migration replaces them with Docker's.
+    /// If the migration assigns Docker's subnets to Gantry's default network, the subnets that the network
+    /// had before.
     pub bridge: Option<Vec<IpamConfig>>,
     pub cluster: Option<Cluster>,
     /// Whether any object is excluded from the migration.
@@ -195,7 +198,8 @@ impl Journal {
         }
     }
 
-    /// Replaces Docker's socket with a symlink to Gantry's, unless a process is listening on it.
+    /// Replaces Docker's socket with a symlink to Gantry's socket. Does nothing if a process is still
+    /// listening on Docker's socket.
     pub fn link_socket(&self, own: Option<&Path>) -> Result<()> {
         let (Some(theirs), Some(own)) = (&self.daemon.socket, own) else { return Ok(()) };
         let place = |path: &Path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
@@ -210,7 +214,8 @@ impl Journal {
         std::os::unix::fs::symlink(own, theirs).map_err(on("create symlink", theirs))
     }
 
-    /// Removes the socket symlink, or the empty directory that a bind mount created in its place.
+    /// Removes the symlink at Docker's socket path. If a bind mount created an empty directory at that path
+    /// instead, removes the directory.
     pub fn unlink_socket(&self) -> Result<()> {
         match &self.daemon.socket {
             Some(link) if link.is_symlink() => std::fs::remove_file(link).map_err(on("remove", link)),
@@ -220,10 +225,11 @@ impl Journal {
     }
 }
 
-/// Recreates the symlink from Docker's socket path to Gantry's socket `own` on a migrated node.
+/// If this node has been migrated, recreates the symlink from Docker's socket path to Gantry's socket, `own`.
+/// `dir` is the daemon's data directory.
 ///
-/// The symlink does not survive a reboot, and containers that mount it start before the API is served. `dir`
-/// is the daemon's data directory.
+/// A reboot removes the symlink. The daemon must call this function early during startup, because containers
+/// that mount Docker's socket path start before the daemon serves the API.
 ///
 /// # Errors
 ///

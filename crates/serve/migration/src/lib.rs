@@ -77,7 +77,7 @@ pub struct Node {
     pub has_authorization: bool,
 }
 
-/// Sends progress messages to the log and, while it is connected, to the client.
+/// Sends progress messages to the log, and also to the client as long as the client stays connected.
 #[derive(Clone)]
 struct Reporter(Option<UnboundedSender<JsonMessage>>);
 
@@ -158,14 +158,14 @@ impl Migrations {
         ))
     }
 
-    /// Rolls the migration back to Docker. With `force`, also removes newer containers and services that
-    /// depend on migrated objects.
+    /// Rolls the migration back to Docker. With `force`, also removes containers and services that were
+    /// created after the migration and depend on migrated objects.
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Refused`] if there is no migration, it is busy or finished, or newer dependents exist
-    /// and `force` is not set. Also fails if the migrated objects cannot be removed or Docker cannot be
-    /// restarted.
+    /// Returns [`Error::Refused`] if there is no migration, the migration is busy or finished, or such
+    /// dependents exist and `force` is not set. Also fails if the migrated objects cannot be removed or
+    /// Docker cannot be restarted.
     pub async fn back(&self, force: bool, client: UnboundedSender<JsonMessage>) -> Result<()> {
         let (turn, reports, node) = (self.try_lock()?, Reporter(Some(client)), Arc::clone(&self.node));
         let journal = match self.journal()? {
@@ -204,8 +204,8 @@ impl Migrations {
         }
     }
 
-    /// Resumes, in the background, an operation that a daemon restart interrupted. An incomplete switchover
-    /// is rolled back.
+    /// Resumes a migration operation that was interrupted by a daemon restart. The work runs in the
+    /// background. An incomplete switchover is rolled back.
     pub fn resume(&self) {
         let Ok(turn) = self.try_lock() else { return };
         let (node, reports) = (Arc::clone(&self.node), Reporter(None));
@@ -245,7 +245,8 @@ impl Migrations {
         match Journal::read(&self.node.dir)?.map(|journal| journal.phase) {
             None | Some(Phase::Finished) => docker::take_inventory(request, &self.node.id).await,
             Some(_) => Err(Error::Refused(
-                "a migration is pending; run `gantry migrate --finish` or `gantry migrate --back` first"
+                "an earlier migration has not been finalized; run `gantry migrate --finish` or `gantry \
+                 migrate --back` first"
                     .to_owned(),
             )),
         }

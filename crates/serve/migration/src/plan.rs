@@ -30,7 +30,8 @@ use std::sync::Arc;
 
 /// Free disk space that must remain after copying.
 const MIN_FREE_BYTES: u64 = 256 << 20;
-/// Estimated disk usage of a compressed layer (blob plus unpacked files), as a multiple of the blob size.
+/// The factor by which a compressed layer's size is multiplied to estimate its disk usage. The estimate
+/// covers both the compressed blob and the unpacked files.
 const UNPACKED_SIZE_FACTOR: u64 = 4;
 /// `daemon.json` keys that are irrelevant to Gantry.
 const DOCKER_ONLY_SETTINGS: [&str; 8] = [
@@ -140,7 +141,9 @@ pub fn make(docker: &Inventory, here: &NodeState, request: &Request) -> Executio
         Planner { docker, here, request, work: ExecutionPlan::default(), skipped: BTreeSet::new() };
     planner.work.plan.source = match &docker.version {
         Some(version) => format!("Docker {version} in {} ({})", docker.dir.root.display(), docker.driver),
-        None => format!("the stopped Docker in {} ({})", docker.dir.root.display(), docker.driver),
+        None => {
+            format!("the stopped Docker installation in {} ({})", docker.dir.root.display(), docker.driver)
+        }
     };
     planner.host();
     planner.networks();
@@ -157,8 +160,8 @@ pub fn make(docker: &Inventory, here: &NodeState, request: &Request) -> Executio
 }
 
 impl Planner<'_> {
-    /// Adds an object to the plan and returns whether it will be migrated. `verdict` is the planned action or
-    /// the blocker.
+    /// Adds an object to the plan and returns whether it will be migrated. `verdict` holds the planned
+    /// action, or the reason that the object cannot be migrated.
     fn list(&mut self, kind: Kind, name: &str, size: Option<u64>, verdict: Result<String, Obstacle>) -> bool {
         let is_skipped = self.skips(name);
         let is_taken = verdict.is_ok() && !is_skipped;
@@ -204,15 +207,15 @@ impl Planner<'_> {
     fn host(&mut self) {
         let docker = self.docker;
         if docker.shifts_users {
-            self.obstacle("Docker remaps user IDs (userns-remap or rootless), so migrated files would have the wrong owners");
+            self.obstacle("Docker remaps user IDs because it uses userns-remap or runs rootless. As a result, migrated files would have the wrong owners");
         }
         if docker.has_authorization && !self.here.has_authorization {
-            self.obstacle("Docker's socket is protected by an authorization plugin and will be redirected to Gantry; configure `authorization-plugins` for Gantry first");
+            self.obstacle("Docker uses an authorization plugin, but Gantry has none. After the migration, Docker's socket leads to Gantry, so requests would bypass the plugin. Configure `authorization-plugins` for Gantry first");
         }
         for unit in &docker.daemon.dependents {
             self.obstacle(format!(
-                "systemd would stop {unit} together with Docker, which may remove containers; make it \
-                 depend on gantry.service instead"
+                "systemd would stop {unit} together with Docker because the unit depends on Docker. \
+                 Stopping the unit may remove containers. Make the unit depend on gantry.service instead"
             ));
         }
         for (name, reason) in &docker.unreadable {
@@ -229,7 +232,7 @@ impl Planner<'_> {
             self.note(format!("/etc/docker/daemon.json sets {settings}. Gantry does not read that file; copy the settings you need to Gantry's configuration."));
         }
         if docker.has_tcp {
-            self.note("Docker's API also listens on a TCP port. To do the same with Gantry, configure `hosts` and TLS.");
+            self.note("Docker's API also listens on a TCP port. To make Gantry listen on a TCP port, configure `hosts` and TLS.");
         }
         self.work.plan.notes.extend(docker.firewall.iter().cloned());
     }
@@ -257,7 +260,8 @@ impl Planner<'_> {
                     continue;
                 }
                 Some(user) => self.note(format!(
-                    "Container {user} stays with Docker and will lose its volume {} when you run --finish.",
+                    "Container {user} stays with Docker, but its volume {} is being migrated. The \
+                     container will lose the volume when you run `gantry migrate --finish`.",
                     volume.name
                 )),
                 None => {}
@@ -326,7 +330,8 @@ impl Planner<'_> {
         self.work.plan.room = self.here.free_bytes;
         if needed + MIN_FREE_BYTES > self.here.free_bytes {
             self.obstacle(format!(
-                "not enough disk space: {} MB required, {} MB available; remove unused images or --skip them",
+                "not enough disk space: {} MB required, {} MB available. Remove unused images, or exclude \
+                 them with --skip",
                 (needed + MIN_FREE_BYTES) / 1_000_000,
                 self.here.free_bytes / 1_000_000
             ));

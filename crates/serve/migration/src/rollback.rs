@@ -1,7 +1,7 @@
-//! Rollback: removes the migrated objects from Gantry and restarts them under Docker.
+//! Rollback: removes the migrated objects from Gantry and restarts the workloads under Docker.
 //!
-//! Docker is started only once no Gantry container uses a shared volume. Images are kept to speed up another
-//! attempt.
+//! Docker is not started while any Gantry container still uses a volume shared with Docker. Imported images
+//! are kept to speed up the next migration attempt.
 
 use crate::docker::api::{Api, REQUEST_TIMEOUT};
 use crate::docker::daemon;
@@ -24,10 +24,11 @@ const SERVICE_LABEL: &str = "com.docker.swarm.service.name";
 /// The delay between attempts to remove the remaining containers.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Returns the networks to remove, with config-only networks last.
+/// Returns the networks that a rollback must remove, with config-only networks last.
 ///
-/// This includes networks created after the switchover that conflict with a Docker network by name or subnet,
-/// for example after `docker compose down` and `up`. Their bridges would capture Docker's traffic.
+/// The list contains the migrated networks. It also contains any newer network whose name or subnet conflicts
+/// with a Docker network, because the newer network's bridge would capture Docker's traffic. For example,
+/// running `docker compose down` and `up` after the switchover creates such a network.
 fn networks(node: &Node, journal: &Journal) -> Vec<Network> {
     let goes = |network: &Network| {
         let spec = &network.spec;
@@ -124,8 +125,8 @@ pub async fn refuse_if_added(node: &Node, journal: &Journal) -> Result<()> {
         return Ok(());
     }
     Err(Error::Refused(format!(
-        "cannot roll back: objects created after the migration depend on migrated resources: {}; use \
-         --force to remove them and restore Docker's previous state",
+        "cannot roll back because these objects were created after the migration and depend on migrated \
+         resources: {}. To remove the listed objects and restore Docker's previous state, use --force",
         new.join(", ")
     )))
 }
@@ -163,8 +164,8 @@ pub async fn run(node: &Arc<Node>, journal: Journal, reports: &Reporter) -> Resu
     Journal::remove(&node.dir)
 }
 
-/// Stops the affected containers gracefully, to keep their data consistent, and removes them. Tasks are
-/// removed with their services.
+/// Stops and removes the containers that the rollback affects. The containers are stopped gracefully, so that
+/// their data stays consistent. Task containers are removed when their services are removed.
 async fn remove_containers(node: &Node, journal: &Journal) -> Result<()> {
     let (containers, begun) = (&node.engine.containers, Instant::now());
     let remove = async |view: &ContainerView| {
@@ -192,15 +193,15 @@ async fn remove_containers(node: &Node, journal: &Journal) -> Result<()> {
     }
 }
 
-/// Removes Gantry's references to shared volumes. Volumes recreated after the switchover hold their own data
-/// and are kept.
+/// Unregisters the migrated volumes from Gantry, so that only Docker uses their data. If a volume was
+/// recreated after the switchover, Gantry keeps that volume, because it holds data that Docker does not have.
 async fn give_back_volumes(node: &Node, journal: &Journal, reports: &Reporter) -> Result<()> {
     for volume in journal.volumes.iter().filter_map(|name| node.engine.volumes.get(name).ok()) {
         let name = &volume.name;
         if volume.options.is_empty() && !volume.mountpoint.is_symlink() {
             reports.report(format!(
                 "Keeping Gantry's volume {name}, which was created after the migration. Docker still has \
-                 the original."
+                 the original volume with that name."
             ));
             continue;
         }
@@ -215,8 +216,8 @@ async fn give_back_networks(node: &Arc<Node>, journal: &Journal, reports: &Repor
     let members = before.iter().flat_map(|_| node.networks.members(&bridge.id)).collect::<Vec<_>>();
     for member in &members {
         reports.report(format!(
-            "Stopping {} because its IP address is being returned to Docker. Start it again to assign a \
-             new address.",
+            "Stopping {} because its IP address is being returned to Docker. Start the container again to \
+             give it a new address.",
             member.container_name
         ));
     }
@@ -233,7 +234,8 @@ async fn give_back_networks(node: &Arc<Node>, journal: &Journal, reports: &Repor
         }
         if let Some(Err(error)) = before.map(|subnets| node.networks.renumber_default(subnets)) {
             reports.report(format!(
-                "Failed to restore the subnet of Gantry's default network, which still overlaps Docker's: {}",
+                "Failed to restore the subnet of Gantry's default network, so the default networks of \
+                 Gantry and Docker still overlap: {}",
                 chain(&error)
             ));
         }

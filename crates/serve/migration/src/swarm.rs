@@ -56,8 +56,10 @@ pub async fn make(cluster: &Cluster, work: SwarmPlan, reports: &Reporter) -> Res
     Ok(services)
 }
 
-/// Replaces or removes a new cluster's default ingress network, which uses the pool's first subnet, to match
-/// Docker's.
+/// Makes a new cluster's ingress network match Docker's.
+///
+/// A new cluster has a default ingress network on the address pool's first subnet. That network is replaced
+/// if Docker used different subnets, or removed if Docker had no ingress network.
 async fn set_ingress(cluster: &Cluster, theirs: Option<NetworkSpec>) -> gantry_cluster::Result<()> {
     let own = cluster.networks().await?.into_iter().find(|network| network.spec.ingress);
     let subnets = |spec: &NetworkSpec| spec.subnets().map(|(subnet, _)| subnet).collect::<Vec<_>>();
@@ -137,8 +139,8 @@ async fn remove_service(cluster: &Cluster, name: &str) -> gantry_cluster::Result
     }
 }
 
-/// Removes the migrated networks, secrets and configs. If the migration initialized the cluster, leaves it
-/// instead to free its ports for Docker.
+/// Removes the migrated networks, secrets and configs. If the migration created the cluster, the node leaves
+/// the cluster instead, which frees the swarm ports for Docker.
 pub async fn remove_rest(cluster: &Cluster, made: &journal::Cluster, reports: &Reporter) -> Result<()> {
     if made.is_new {
         return match cluster.leave(true).await {

@@ -180,10 +180,11 @@ impl Run<'_> {
         self.until_it_works(moved, MIN_UPTIME).await
     }
 
-    /// Waits until a container is running and, if it was healthy under Docker, healthy.
+    /// Waits until a migrated container is running. If the container was healthy under Docker, also waits
+    /// until it is healthy again.
     ///
-    /// If Docker was stopped, failures are only reported, because the container may not have worked before
-    /// either.
+    /// If Docker was already stopped before the migration, there is no evidence that the container ever
+    /// worked. In that case, a container failure is reported to the user but does not fail the migration.
     async fn until_it_works(&self, moved: &ContainerImport, steady: Duration) -> Result<()> {
         let (containers, id, name) =
             (&self.node.engine.containers, moved.request.id.as_str(), &moved.request.name);
@@ -216,7 +217,7 @@ impl Run<'_> {
     }
 }
 
-/// Returns the reason why a container is not ready, or `None` if it is.
+/// Returns the reason that a container is not ready, or `None` if it is ready.
 fn problem(view: &ContainerView, moved: &ContainerImport, steady: Duration) -> Option<String> {
     let state = &view.state;
     let has_run =

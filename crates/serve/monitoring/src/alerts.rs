@@ -31,7 +31,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The interval between rule evaluations.
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a worker waits for the leader's silences before falling back to the cached ones.
+/// How long a worker waits for the leader to return the alert silences. After this timeout, the worker uses
+/// the silences that it has cached.
 const SILENCES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A pending or firing alert.
@@ -47,7 +48,8 @@ pub struct Alert {
     pub summary: String,
     /// The suggested remedy. It may end with a command in backticks.
     pub advice: String,
-    /// When the condition began, or when it was first observed if the rule cannot determine that.
+    /// The time at which the alert condition began. If the rule cannot determine that time, this is when the
+    /// condition was first observed.
     pub since: Timestamp,
     /// When this daemon first observed the condition.
     first_seen: Timestamp,
@@ -55,7 +57,8 @@ pub struct Alert {
     is_of_cluster: bool,
     /// How long the condition must persist before the alert fires.
     pending_for: Duration,
-    /// Whether a firing notification was sent, in which case a resolved notification must follow.
+    /// Whether a "firing" notification was sent. If so, a "resolved" notification must be sent when the alert
+    /// ends.
     is_notified: bool,
 }
 
@@ -101,7 +104,8 @@ impl Alert {
         self
     }
 
-    /// Sets the start time from cluster state, so it survives restarts and leader elections.
+    /// Sets the time at which the alert condition began. Callers read this time from the cluster state, so
+    /// that a daemon restart or a leader election does not reset the alert's age.
     fn since(mut self, since: Option<impl Into<Time>>) -> Alert {
         self.since = since.map_or(Timestamp::MAX, |since| since.into().timestamp());
         self
@@ -122,13 +126,14 @@ impl Alert {
 #[derive(Debug, Default)]
 pub struct Alerts {
     all: Mutex<BTreeMap<(Cow<'static, str>, String), Alert>>,
-    /// `None` before the first evaluation.
+    /// The first rule evaluation after the most recent of these events: the daemon started, the cluster
+    /// gained a leader, or the cluster lost its leader. `None` until the rules have been evaluated.
     baseline: Mutex<Option<Baseline>>,
     silences: Mutex<Silences>,
     invalid_routes: Mutex<routes::InvalidRoutes>,
     crash_loops: Mutex<crash_loops::CrashLoops>,
     certificates: Mutex<certificates::CertificateCache>,
-    /// `None` before the first evaluation of the cluster.
+    /// The service counts from the last cluster evaluation, or `None` before the first evaluation.
     service_counts: Mutex<Option<ServiceCounts>>,
 }
 
@@ -142,8 +147,9 @@ pub(crate) struct ServiceCounts {
     pub(crate) complete: usize,
 }
 
-/// The first evaluation since the daemon started or this node gained or lost a leader. Most cluster rules are
-/// skipped while there is no leader.
+/// The time of the first rule evaluation, and whether the cluster had a leader at that time. Most cluster
+/// rules are skipped while there is no leader. A new baseline is therefore recorded whenever this node sees a
+/// leader appear or disappear.
 #[derive(Debug, Clone, Copy)]
 struct Baseline {
     at: Timestamp,
@@ -200,8 +206,11 @@ impl Alerts {
         is_evaluated.then(|| self.current())
     }
 
-    /// Returns whether the absence of an alert is reliable. It is not while a condition from the baseline
-    /// evaluation is still pending, because that alert may have been firing before a restart or election.
+    /// Returns whether the list of firing alerts is known to be complete.
+    ///
+    /// After a restart or a leader election, an alert that was already firing must wait through its pending
+    /// period again. Until that period ends, the alert is missing from the list. The list is complete once no
+    /// alert found by the first evaluation is still pending.
     pub(crate) fn is_settled(&self, has_leader: bool, now: Timestamp) -> bool {
         let baseline = *self.baseline.lock();
         baseline.is_some_and(|baseline| {

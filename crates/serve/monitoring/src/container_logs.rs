@@ -1,4 +1,4 @@
-//! Exports container output as OpenTelemetry logs, starting from daemon startup.
+//! Exports container output as OpenTelemetry logs. Only output written since the daemon started is exported.
 
 use crate::EXPORTED_LABELS;
 use crate::Monitor;

@@ -3,9 +3,9 @@
 //! The last hour is kept as ten-second samples and the last day as five-minute averages, which takes 21 KB
 //! per container. The history is saved to a file so that it survives daemon restarts.
 //!
-//! Because updates replace containers, each service has its own series: the sum of its containers on this
-//! node, kept for a day after the last one exits. A volume's size is recorded while running containers mount
-//! it.
+//! Each service also has a series of its own, because updates replace its containers. That series sums the
+//! usage of the service's containers on this node, and is kept for a day after the last container exits. A
+//! volume's size is recorded only while a running container mounts it.
 
 mod file;
 
@@ -35,16 +35,24 @@ const SAMPLES_PER_HOUR: usize = 360;
 const SAMPLES_PER_POINT: u16 = 30;
 /// The number of points in the one-day series.
 const POINTS_PER_DAY: usize = 288;
-/// Limits sampling to 1/N of wall-clock time.
+/// Limits the share of wall-clock time spent on sampling. A value of 50 means that sampling takes at most
+/// 1/50 of the time.
 const DUTY_CYCLE_DIVISOR: u32 = 50;
-/// The maximum service name length. Longer values can only come from image labels and are ignored.
+/// The maximum length of a service name that is read from container labels. A longer value must have been
+/// inherited from an image's labels, so it is ignored.
 const MAX_NAME_LEN: usize = 256;
-/// The label with a container's service ID. Without it, `COMPOSE_LABELS` identify the service.
+/// The label that holds a container's service ID. If the label is absent, the service is identified by
+/// `COMPOSE_LABELS`.
 const LABEL_SERVICE_ID: &str = "com.docker.swarm.service.id";
 const COMPOSE_LABELS: [&str; 2] = [LABEL_PROJECT, LABEL_SERVICE];
 
-/// The values of one sample, in order: percentage of one CPU, memory in bytes, bytes per second received,
-/// sent, read and written, and process count.
+/// The values of one sample, by index:
+///
+/// - 0: CPU usage, as a percentage of one CPU
+/// - 1: memory usage in bytes
+/// - 2 and 3: network bytes received and sent per second
+/// - 4 and 5: disk bytes read and written per second
+/// - 6: number of processes
 pub type Values = [f32; 7];
 
 /// A sample's time on the monotonic clock and in Unix seconds.
@@ -92,8 +100,8 @@ pub enum Subject {
     Node,
     /// A container, by full ID.
     Container(String),
-    /// The sum of a service's containers on this node, by service ID, or by `APPLICATION/NAME` for Docker
-    /// Compose.
+    /// The combined usage of a service's containers on this node. The string is the service ID, or
+    /// `APPLICATION/NAME` for a Docker Compose service.
     Service(String),
     /// A volume, by name. Its size is stored as the first value of each sample.
     Volume(String),
@@ -113,13 +121,14 @@ impl Subject {
     }
 }
 
-/// The history of a subject.
+/// The usage history of one node, container, service or volume.
 #[derive(Debug, Default)]
 struct Series {
     last: Option<(Instant, Reading)>,
     hour: VecDeque<Point>,
     day: VecDeque<Point>,
-    /// The sum of the `count` samples that will form the next point of the one-day series.
+    /// The running sum of the samples taken since the last five-minute point. Dividing the sum by `count`
+    /// gives the next point of the one-day series.
     sum: Values,
     count: u16,
 }
@@ -144,8 +153,8 @@ impl Series {
         }
     }
 
-    /// Returns the average of the samples since the last five-minute point, so that a new subject's one-day
-    /// chart is not empty.
+    /// Returns the average of the samples taken since the last five-minute point. The one-day chart shows
+    /// this average as its last point, so that the chart of a new container or service is not empty.
     fn unfinished(&self) -> Option<Point> {
         let time = self.hour.back().filter(|_| self.count > 0)?.time;
         Some(Point { time, values: self.sum.map(|sum| sum / f32::from(self.count)) })
@@ -209,10 +218,11 @@ pub struct History {
 }
 
 impl History {
-    /// Loads the history from `path`. An unreadable file is discarded, since it only holds chart data.
+    /// Loads the history from `path`. If the file cannot be read, starts with an empty history. Losing the
+    /// file is acceptable, because it holds only chart data.
     pub fn open(path: PathBuf) -> History {
         let tracks = file::read(&path).unwrap_or_else(|error| {
-            tracing::warn!(%error, path = %path.display(), "failed to read the usage history; starting with an empty one");
+            tracing::warn!(%error, path = %path.display(), "failed to read the usage history; starting with an empty history");
             HashMap::new()
         });
         History { path, tracks: Mutex::new(tracks), volumes: Mutex::default() }
@@ -311,8 +321,8 @@ fn of_size(size: u64) -> Values {
     [size as f32, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0]
 }
 
-/// Adds the readings of running containers to their own series and their services' series. Drops the series
-/// of removed containers.
+/// Records each running container's reading in both the container's series and its service's series. Drops
+/// the series of removed containers.
 fn take(
     tracks: &mut HashMap<Subject, Series>,
     now: SampleTime,

@@ -1,7 +1,8 @@
-//! The job trace, which exports an event for each step of each run to a file or PostgreSQL.
+//! The job trace, which exports the events of every job run to a file or to PostgreSQL.
 //!
-//! Events are derived by comparing the last exported state with the current one. No queue builds up while the
-//! target is unavailable, and missed events are backfilled from the retained job history.
+//! The exporter finds new events by comparing the current cluster state with the state that it last exported.
+//! It therefore needs no queue while the file or database is unavailable. When the destination is available
+//! again, the exporter recovers the missed events from the job history that the cluster retains.
 
 mod file;
 mod postgres;
@@ -69,7 +70,7 @@ impl LastError {
     }
 }
 
-/// One event. The fields are the columns of the table.
+/// A job trace event. Its fields match the columns of the `gantry_job_events` table.
 #[derive(Debug, Clone, Serialize)]
 struct Event<'r> {
     /// A deterministic ID that is the same on every manager.
@@ -89,7 +90,8 @@ struct Event<'r> {
     reason: &'r str,
 }
 
-/// Returns a run's events so far: its start, the end of each attempt, and its end.
+/// Returns the events that a job run has produced so far. There is one event when the run starts, one
+/// whenever an attempt ends, and one when the run ends.
 fn events(run: &Run) -> Vec<Event<'_>> {
     let event = |name: &str, time, state, reason| Event {
         id: format!("{}.{name}", run.id),
@@ -128,7 +130,7 @@ fn events(run: &Run) -> Vec<Event<'_>> {
     all
 }
 
-/// Returns the events that a change added to a run.
+/// Returns the events that `change` added to a job run.
 fn new_events<'r>(change: &Changed<'r, Run>) -> Vec<Event<'r>> {
     let known: HashSet<String> =
         change.before.into_iter().flat_map(|run| events(run)).map(|event| event.id).collect();

@@ -42,8 +42,8 @@ use std::sync::Arc;
 /// The number of containers whose statistics are read concurrently.
 const READ_CONCURRENCY: usize = 8;
 
-/// The container labels to export, each with its metric label name (cAdvisor) and log attribute name
-/// (OpenTelemetry).
+/// The container labels to export. Each entry lists the container label, the cAdvisor label name used in
+/// metrics, and the OpenTelemetry attribute name used in logs.
 const EXPORTED_LABELS: [(&str, &str, &str); 3] = [
     (
         LABEL_PROJECT,
@@ -95,7 +95,7 @@ pub struct Monitor {
     pub http_ingress: Arc<gantry_router::HttpIngress>,
     /// The handle for reading the cluster state and querying other nodes.
     pub cluster: Cluster,
-    /// The node's registry, if it stores its content on this disk.
+    /// If this node runs an image registry that stores its content on the local disk, that registry.
     pub registry: Option<Arc<gantry_registry::Registry>>,
     /// The garbage collector.
     pub collector: Arc<gantry_gc::Collector>,
@@ -112,8 +112,8 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Reads the statistics of all running containers, each paired with the data that `keep` extracts from
-    /// its view.
+    /// Reads the statistics of all running containers. Each result is paired with the value that `keep`
+    /// returns for that container.
     async fn running<T>(&self, keep: fn(ContainerView) -> T) -> Vec<(T, Stats)> {
         let read = stream::iter(self.engine.containers.each()).map(|view| async move {
             if view.state.status != ContainerStatus::Running {

@@ -1,4 +1,5 @@
-//! The report behind `gantry status`: the alerts of all nodes, and the reasons why some may be missing.
+//! The report shown by `gantry status`: the alerts of all nodes, and any reasons why the list of alerts may
+//! be incomplete.
 
 use crate::Monitor;
 use gantry_cluster::{Cluster, LocalInfo, LocalNodeState};
@@ -14,15 +15,17 @@ use tokio::sync::Mutex;
 
 /// How long another node may take to list its alerts.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum number of other nodes for which every report sends fresh requests.
+/// If the cluster has at most this many other nodes, every status report fetches their alerts again. A larger
+/// cluster uses cached responses.
 const MAX_UNCACHED_NODES: usize = 10;
-/// How long responses are cached in larger clusters.
+/// How long other nodes' alerts are cached when there are more than `MAX_UNCACHED_NODES` other nodes.
 const MAX_CACHE_AGE: Duration = Duration::from_secs(15);
 
 /// The alerts of other nodes, and a message for each node that did not respond.
 type Responses = (Vec<Alert>, Vec<String>);
 
-/// Fetches the alerts of the other nodes. In a large cluster, all clients share one round of requests.
+/// Fetches the alerts of the other nodes. In a large cluster, the responses are cached, so that each client's
+/// status request does not query every node again.
 #[derive(Debug, Default)]
 pub struct RemoteAlerts(Mutex<Option<(Instant, Responses)>>);
 
@@ -60,7 +63,7 @@ async fn ask(cluster: &Cluster, state: &State, nodes: Vec<(NodeId, Vec<u8>)>) ->
     (all, failures)
 }
 
-/// Gathers the report from the results of the last evaluations.
+/// Builds the status report from each node's most recent alert evaluation.
 pub async fn report(monitor: &Monitor) -> StatusReport {
     let (cluster, name) = (&monitor.cluster, &monitor.name);
     let (info, has_leader) = (cluster.info(), cluster.has_leader());
@@ -68,12 +71,13 @@ pub async fn report(monitor: &Monitor) -> StatusReport {
     let is_worker = info.local_node_state == LocalNodeState::Active && state.is_none();
     let mut report = StatusReport { is_worker, ..StatusReport::default() };
     if state.is_some() && !has_leader {
-        report.unknown.push(format!("manager {name} has no leader, so it cannot check nodes and services; run `gantry swarm store inspect` and see docs/guides/recover-quorum.md"));
+        report.unknown.push(format!("manager {name} has no leader, so it cannot check nodes and services. To investigate, run `gantry swarm store inspect`. For recovery steps, see docs/guides/recover-quorum.md"));
     } else if let Some(problem) = membership_problem(&info) {
         report.unknown.push(format!("node {name} is not connected to its cluster: {problem}"));
     } else if !monitor.alerts.is_settled(has_leader, Timestamp::now()) {
         report.unknown.push(format!(
-            "node {name} is still evaluating its alerts after a start or an election; try again shortly"
+            "node {name} is still evaluating its alerts because the daemon has just started or a leader \
+             was just elected; try again shortly"
         ));
     }
     if let Some(state) = &state {
@@ -101,7 +105,7 @@ pub async fn report(monitor: &Monitor) -> StatusReport {
     report
 }
 
-/// Returns the reason that a cluster member is not currently participating, if any.
+/// If this node belongs to a cluster but cannot currently participate in it, returns the reason.
 fn membership_problem(info: &LocalInfo) -> Option<String> {
     match info.local_node_state {
         _ if !info.error.is_empty() => Some(info.error.clone()),

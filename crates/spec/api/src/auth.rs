@@ -62,8 +62,8 @@ pub struct AuthResponse {
 
 /// Decodes an `X-Registry-Auth` header: a base64-encoded (usually URL-safe) JSON object.
 ///
-/// As in Docker, an undecodable value means no credentials. Clients without credentials send arbitrary
-/// values, and a registry that requires authentication reports its own error.
+/// As in Docker, an undecodable value is treated as no credentials, because clients without credentials send
+/// arbitrary values. If the registry requires authentication, it reports the error itself.
 pub fn decode_auth(text: &str) -> Option<AuthConfig> {
     use base64::alphabet;
     use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};

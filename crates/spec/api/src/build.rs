@@ -1,5 +1,5 @@
-//! Types for `POST /gantry/build`, in which the daemon reads the client's files in place. `gantry build` uses
-//! it when it runs on the daemon's host.
+//! Types for `POST /gantry/build`, which lets the daemon read the build context directly from disk instead of
+//! receiving an upload. `gantry build` uses this endpoint when it runs on the daemon's host.
 //!
 //! The response is a stream with one [`BuildMessage`] per line. Docker has no equivalent endpoint, because
 //! its clients always upload their files.
@@ -24,8 +24,8 @@ pub struct BuildBody {
     pub dockerignore: String,
     /// Whether to read the Dockerfile from the build context (an archive or URL) instead of this request.
     pub context_has_dockerfile: bool,
-    /// Whether the client needs to upload its files. The daemon responds with status 415 to signal that it
-    /// accepts an upload.
+    /// Whether the client must upload the build context because the daemon cannot read it from disk. If set,
+    /// the daemon responds with status 415, which asks the client to retry with an upload.
     pub sends_files: bool,
     /// Build context directory. If unset, the context is empty.
     pub context: Option<Dir>,
@@ -43,7 +43,7 @@ pub struct BuildBody {
     pub names: Vec<String>,
     /// Whether to push the image under all its names.
     pub push: bool,
-    /// Subset of the names to push when `push` is false.
+    /// If `push` is false, the image names that should be pushed anyway. Ignored if `push` is true.
     pub push_only: Vec<String>,
     /// Cache export destinations (`--cache-to`). `--cache-from` is passed as an option.
     pub cache_to: Vec<Cache>,
@@ -84,17 +84,18 @@ impl fmt::Debug for SecretValue {
     }
 }
 
-/// A directory that the client holds open. The daemon accesses it through the connection's peer process.
+/// A directory that the client holds open. The daemon opens it through the client process's file descriptor.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Dir {
     /// File descriptor in the client process.
     pub descriptor: i32,
     /// Device number of the directory.
     pub device: u64,
-    /// Inode number. Together with the device number, it verifies that the daemon opened the intended
-    /// directory.
+    /// The directory's inode number. The daemon compares the inode and device numbers to verify that it
+    /// opened the directory that the client meant.
     pub inode: u64,
-    /// Directory path, for a rootless daemon, which cannot inspect other processes.
+    /// Path of the directory. A rootless daemon uses the path, because it cannot access the file descriptors
+    /// of other processes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
 }
@@ -121,7 +122,8 @@ pub enum BuildMessage {
     Event(Event),
     /// The image was built. This is the last line.
     Image(BuiltImage),
-    /// The result of a subrequest (the `requestid` option). This is the last line.
+    /// The result of a frontend subrequest, which the client selects with the `requestid` option. This
+    /// message is the last line of the response.
     Report(Report),
     /// The build failed. This is the last line.
     Failure {

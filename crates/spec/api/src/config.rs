@@ -32,7 +32,7 @@ fn invalid(text: impl Into<String>) -> Invalid {
     Invalid(text.into())
 }
 
-/// The portable part of a container's spec (Docker API: `ContainerConfig`).
+/// The host-independent part of a container's configuration (Docker API: `ContainerConfig`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ContainerConfig {
@@ -66,7 +66,8 @@ pub struct ContainerConfig {
     /// Whether to close stdin when the first attached client disconnects.
     #[serde(deserialize_with = "nullable")]
     pub stdin_once: bool,
-    /// Environment variables as `KEY=value`. In a create request, a bare `KEY` unsets the image's variable.
+    /// Environment variables as `KEY=value`. If a create request lists a `KEY` without `=`, the container
+    /// does not inherit that variable from the image.
     #[serde(deserialize_with = "nullable")]
     pub env: Vec<String>,
     /// Command and arguments; null inherits them from the image.
@@ -231,7 +232,8 @@ pub struct HostConfig {
     pub masked_paths: Option<Vec<String>>,
     /// Paths to make read-only in the container; null means the default set.
     pub readonly_paths: Option<Vec<String>>,
-    /// Whether to run an init process that reaps zombies; null means the daemon's default.
+    /// Whether to run an init process that reaps zombie processes. If the value is null, the daemon's default
+    /// applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub init: Option<bool>,
 }

@@ -185,7 +185,7 @@ pub struct ContainerInspect {
     pub log_path: String,
     /// Name with its leading `/`.
     pub name: String,
-    /// Number of restarts by the restart policy.
+    /// Number of times that the restart policy has restarted the container.
     pub restart_count: i64,
     /// Storage driver.
     pub driver: String,
@@ -209,7 +209,8 @@ pub struct ContainerInspect {
     /// Size of the writable layer in bytes, if requested.
     #[serde(rename = "SizeRw", skip_serializing_if = "Option::is_none")]
     pub size_rw: Option<i64>,
-    /// Size of the root file system in bytes including the image, if requested.
+    /// If the client requested sizes, the total size of the root file system in bytes. The total includes the
+    /// image's layers.
     #[serde(rename = "SizeRootFs", skip_serializing_if = "Option::is_none")]
     pub size_root_fs: Option<i64>,
     /// The container's mounts.
@@ -292,8 +293,8 @@ pub struct GraphDriver {
     pub name: String,
 }
 
-/// A container's network settings. Values for the default bridge are repeated at the top level for older
-/// clients.
+/// A container's network settings. Older clients read the default bridge network's settings from top-level
+/// fields, so those settings appear both there and in the map of networks.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkSettings {

@@ -3,16 +3,16 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Machine-readable codes for errors that clients handle specially. Docker distinguishes these only by
-/// message.
+/// Machine-readable codes for errors that clients need to recognize. Docker has no such codes, so its clients
+/// must match the message text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ErrorKind {
     /// The container does not exist.
     NoSuchContainer,
-    /// The image is not on this node; it may be pulled.
+    /// The image does not exist on this node. The client can pull it and retry.
     NoSuchImage,
-    /// Another object named in the request, such as a network, does not exist.
+    /// An object other than a container or image, such as a network, does not exist.
     NotFound,
     /// Another container already publishes the port.
     PortAllocated,
@@ -26,8 +26,8 @@ pub enum ErrorKind {
     NoLeader,
     /// The token or session is invalid, expired or revoked.
     InvalidToken,
-    /// Another deployment of the application is running, or was submitted since the client read the
-    /// generation.
+    /// The deployment conflicts with another deployment of the same application. Either the other deployment
+    /// is still running, or it was submitted after this client read the application's state.
     DeploymentConflict,
     /// The network is used by a service, job or release, so retrying its removal will not help.
     InUse,
@@ -45,7 +45,7 @@ pub struct ErrorBody {
     /// Machine-readable code, for errors that clients handle specially.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<ErrorKind>,
-    /// The rejected object, if the request contained several.
+    /// The object that was rejected. Set only if the request contained several objects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object: Option<Box<RefusedObject>>,
 }

@@ -22,8 +22,10 @@ pub enum FilterError {
     },
 }
 
-/// A set of named filters, all of which must match. A filter matches if any of its values does, except that
-/// labels must all match.
+/// A set of named filters. An object must match every filter in the set.
+///
+/// If a filter has several values, the object must match at least one value. The `label` filter is an
+/// exception, because the object must match all of its values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filters(BTreeMap<String, BTreeSet<String>>);
 
@@ -106,7 +108,7 @@ impl Filters {
         self.0.iter().map(|(name, set)| (name.as_str(), set.iter().map(String::as_str)))
     }
 
-    /// Converts the filters to plain lists, for crates that do not depend on this one.
+    /// Returns a map from filter name to values, for use by crates that do not depend on `gantry_api`.
     pub fn to_lists(&self) -> BTreeMap<String, Vec<String>> {
         self.0.iter().map(|(name, set)| (name.clone(), set.iter().cloned().collect())).collect()
     }
@@ -132,17 +134,19 @@ impl Filters {
         }
     }
 
-    /// Returns whether the filter is unset or `text` equals one of its values.
+    /// Returns whether `text` equals a value of the filter `name`. If that filter is not set, returns `true`.
     pub fn exact(&self, name: &str, text: &str) -> bool {
         !self.has(name) || self.values(name).any(|value| value == text)
     }
 
-    /// Returns whether the filter is unset or `text` contains one of its values.
+    /// Returns whether `text` contains a value of the filter `name`. If that filter is not set, returns
+    /// `true`.
     pub fn part(&self, name: &str, text: &str) -> bool {
         !self.has(name) || self.values(name).any(|value| text.contains(value))
     }
 
-    /// Returns whether the filter is unset or `text` starts with one of its values.
+    /// Returns whether `text` starts with a value of the filter `name`. If that filter is not set, returns
+    /// `true`.
     pub fn prefix(&self, name: &str, text: &str) -> bool {
         !self.has(name) || self.values(name).any(|value| text.starts_with(value))
     }

@@ -38,7 +38,7 @@ pub struct ImageSummary {
     pub manifests: Option<Vec<ImageManifest>>,
 }
 
-/// The image for one platform (Docker API: `ImageManifestSummary`).
+/// One platform-specific variant of an image (Docker API: `ImageManifestSummary`).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ImageManifest {

@@ -44,7 +44,7 @@ pub struct Plan {
     pub source: String,
     /// Objects found in the Docker installation.
     pub items: Vec<Item>,
-    /// Disk space required for the copies, in bytes.
+    /// Disk space required for the data that the migration copies, in bytes.
     pub needed: u64,
     /// Free space on Gantry's disk, in bytes.
     pub room: u64,
@@ -65,11 +65,13 @@ pub struct Item {
     pub kind: Kind,
     /// Object name.
     pub name: String,
-    /// Size in bytes: the total for a volume, or the amount to copy for other objects.
+    /// A size in bytes. For a volume, this is the volume's total size. For any other object, this is the
+    /// amount of data that the migration must copy.
     pub size: Option<u64>,
     /// Description of the planned action.
     pub action: String,
-    /// Estimated downtime in seconds, if the object is running. Excludes the application's own startup time.
+    /// If the container or service is running, its estimated downtime in seconds. The estimate does not
+    /// include the time that the application itself needs to start.
     pub away: Option<u64>,
 }
 
@@ -131,7 +133,8 @@ pub enum Phase {
     Switched,
     /// The migration is being rolled back to Docker.
     Returning,
-    /// The volumes are being moved, and Docker's data removed.
+    /// The volumes are being moved into Gantry's data directory, and Docker's remaining data is being
+    /// removed.
     Finishing,
     /// The migration is complete and can no longer be rolled back.
     Finished,

@@ -80,7 +80,7 @@ pub struct NetworkInspect {
     pub services: Option<BTreeMap<String, ServiceInfo>>,
 }
 
-/// A network's IPAM settings, serialized with the same nulls as Docker.
+/// A network's IPAM settings. Empty fields are serialized as `null` wherever Docker does so.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkIpam {
@@ -144,7 +144,7 @@ pub struct EndpointResource {
     pub ipv6_address: String,
 }
 
-/// A node of an overlay network.
+/// A node that participates in an overlay network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PeerInfo {
@@ -155,7 +155,7 @@ pub struct PeerInfo {
     pub ip: String,
 }
 
-/// A service of an overlay network.
+/// A service attached to an overlay network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceInfo {
@@ -173,7 +173,7 @@ pub struct ServiceInfo {
     pub tasks: Vec<ServiceTask>,
 }
 
-/// A task of a service in an overlay network.
+/// A service task attached to an overlay network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceTask {

@@ -40,8 +40,9 @@ pub enum QueryError {
     Filters(#[from] FilterError),
 }
 
-/// A request's query parameters, in order and possibly with repeated names. Clones share the record of which
-/// parameters have been read.
+/// A request's query parameters, in their original order. A name may occur more than once.
+///
+/// The query tracks which parameters have been read (see [`Self::unread`]). Clones share this state.
 #[derive(Debug, Clone, Default)]
 pub struct Query(Arc<[Parameter]>);
 
@@ -145,8 +146,8 @@ impl Query {
         }
     }
 
-    /// Parses a JSON parameter. Returns `None` if it is absent, empty or `null`, which Go clients send for
-    /// unset lists.
+    /// Parses a parameter whose value is JSON. Returns `None` if the parameter is absent, empty or `null`. Go
+    /// clients send `null` for a list that is not set.
     ///
     /// # Errors
     ///

@@ -1,5 +1,5 @@
-//! Types for `GET /gantry/signatures?name=NAME`, which lists the signatures that satisfy the node's policy
-//! for an image. The request fails if the image does not satisfy the policy.
+//! Types for `GET /gantry/signatures?name=NAME`, which verifies an image against the node's signature policy
+//! and lists the accepted signatures. The request fails if verification fails.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ pub struct VerifiedImage {
     pub digest: String,
     /// Pattern of the matching policy rule.
     pub rule: String,
-    /// One signature for each signer in the rule who signed the image.
+    /// The image's signatures, one per signer. Only signers listed in the policy rule are included.
     pub signatures: Vec<Signature>,
 }
 
@@ -24,6 +24,6 @@ pub struct Signature {
     pub signer: String,
     /// Signature format: `cosign`, `cosign bundle`, `notation JWS` or `notation COSE`.
     pub format: String,
-    /// Signed digest: that of the index or of the platform's manifest.
+    /// Digest that was signed. It identifies either the image index or the platform-specific manifest.
     pub signs: String,
 }

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// One sample, including the CPU values of the previous sample.
+/// A sample of a container's resource usage. Each sample also includes the CPU counters of the previous
+/// sample, so that a client can compute the CPU usage from a single response.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StatsResponse {
@@ -116,7 +117,7 @@ pub struct CpuUsage {
     pub usage_in_usermode: u64,
 }
 
-/// Throttling by the CPU quota.
+/// Statistics on how often and for how long the CPU quota throttled the container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ThrottlingData {

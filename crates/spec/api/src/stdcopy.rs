@@ -24,8 +24,7 @@ pub fn header(stream: Stream, length: u32) -> [u8; HEADER_LEN] {
     [stream as u8, 0, 0, 0, a, b, c, d]
 }
 
-/// Encodes a complete frame. The payload must be smaller than 4 GiB, which holds because callers read in
-/// small chunks.
+/// Encodes a header and its payload as one frame. The payload must be smaller than 4 GiB.
 pub fn frame(stream: Stream, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
     let mut out = Vec::with_capacity(HEADER_LEN + payload.len());

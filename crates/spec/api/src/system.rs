@@ -176,7 +176,7 @@ pub struct InfoResponse {
     pub default_runtime: String,
     /// Cluster status (Docker API: `swarm.Info`, from `gantry_model`).
     pub swarm: serde_json::Value,
-    /// Always true: containers keep running without the daemon.
+    /// Always true, because containers keep running while the daemon is stopped.
     pub live_restore_enabled: bool,
     /// Default isolation technology. Always empty.
     pub isolation: String,
@@ -226,7 +226,7 @@ pub enum WarningKind {
     IgnoredSetting,
     /// The disk that holds the data root is low on space.
     DiskSpace,
-    /// A rootless daemon has no cgroups.
+    /// The daemon is rootless and cannot use cgroups.
     NoCgroups,
     /// The signature policy cannot be read.
     SignaturePolicy,
@@ -313,7 +313,7 @@ pub struct FirewallInfo {
     pub driver: String,
 }
 
-/// An address pool from which new networks are allocated subnets.
+/// An address pool that provides the subnets for new networks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AddressPool {

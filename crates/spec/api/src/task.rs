@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 /// Renders a task for `GET /tasks`, given the cluster's `networks`.
 ///
-/// Attachments embed the full network, because reverse proxies and service discovery tools (Traefik,
-/// Prometheus) read `Network.ID`. Job slots are 0-based while other slots are 1-based, which clients rely on
+/// Each network attachment embeds the full network object, because tools such as Traefik and Prometheus read
+/// `Network.ID`. Slot numbers start at 0 for jobs and at 1 for other services. Clients rely on this numbering
 /// when they wait for a job.
 ///
 /// # Errors

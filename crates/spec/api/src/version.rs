@@ -69,8 +69,8 @@ impl fmt::Display for ApiVersion {
     }
 }
 
-/// Splits the version prefix from a path such as `/v1.47/containers/json`. A path without a prefix yields
-/// `None`, which means the latest version.
+/// Splits a path such as `/v1.47/containers/json` into the API version and the remaining path. If the path
+/// has no version prefix, the version is `None`, and the latest API version applies.
 pub fn split_path(path: &str) -> (Option<ApiVersion>, &str) {
     // Clients whose base URL ends in a slash send a double slash, even before the version.
     let path = &path[path.bytes().take_while(|byte| *byte == b'/').count().saturating_sub(1)..];

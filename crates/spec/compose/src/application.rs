@@ -37,7 +37,8 @@ use std::net::IpAddr;
 /// Label that holds the project name on containers and volumes. `docker compose` filters by it.
 pub const LABEL_PROJECT: &str = "com.docker.compose.project";
 
-/// Network attachment option for the container's MAC address, named as in Docker's drivers.
+/// Network attachment option that sets the container's MAC address. Docker's network drivers use the same
+/// key.
 pub const OPTION_MAC: &str = "com.docker.network.endpoint.macaddress";
 /// Network attachment option for a comma-separated list of link-local addresses.
 pub const OPTION_LINK_LOCAL: &str = "gantry.endpoint.link-local";
@@ -95,7 +96,8 @@ impl fmt::Display for UnsupportedKeys {
 /// Resolved information about a service's image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Image {
-    /// Reference that nodes use, pinned by digest if the image is in a registry.
+    /// Image reference that nodes use to run the service. It is pinned by digest if the image is in a
+    /// registry.
     pub reference: String,
     /// Image ID, set only if the image is not in a registry.
     pub id: String,
@@ -121,9 +123,11 @@ pub struct HostFile {
 /// Host, image and cluster information that the conversion needs in addition to the project.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Facts {
-    /// Resolved images by service name. Services without an entry use their `image` unchanged.
+    /// The resolved image of each service, keyed by service name. If a service has no entry, the `image`
+    /// value from its Compose file is used unchanged.
     pub images: BTreeMap<String, Image>,
-    /// Resolved images of image mounts, keyed by the reference in the Compose file.
+    /// The resolved images for mounts of type `image`. Each key is the image reference as written in the
+    /// Compose file.
     pub mounted: BTreeMap<String, Image>,
     /// Bind mount sources that do not exist.
     pub missing: BTreeSet<String>,
@@ -131,7 +135,8 @@ pub struct Facts {
     pub files: BTreeMap<String, HostFile>,
     /// External networks that are local to this node rather than cluster-wide.
     pub node_networks: BTreeSet<String>,
-    /// Key mixed into the content hash so that a secret's name does not reveal its contents.
+    /// The key used to hash a secret's contents. The hash becomes part of the secret's name. Without a key,
+    /// anyone who can see the name could test guesses of the contents against the hash.
     pub key: String,
     /// Fully qualified CDI device names, per node.
     pub devices: Vec<Vec<String>>,
@@ -141,17 +146,19 @@ pub struct Facts {
     pub has_other_nodes: bool,
     /// Whether the project files are on this node rather than on a remote client.
     pub is_local: bool,
-    /// Whether the cluster is at feature version 0, which requires specs that the previous release can run.
+    /// Whether the cluster is still being upgraded (feature version 0). If so, the generated specs must also
+    /// work on the previous Gantry release.
     pub is_upgrading: bool,
     /// Hostname and ID of this node.
     pub this_node: Vec<String>,
-    /// The node of a single-node cluster, used to evaluate placement constraints. If `None`, all constraints
-    /// are kept.
+    /// If the cluster has exactly one node, that node. The conversion then drops any placement constraint
+    /// that the node cannot satisfy. If the value is `None`, the conversion keeps all constraints.
     pub only_node: Option<Node>,
 }
 
 impl Facts {
-    /// Returns the file at `path` or, for a directory, all files under it with their relative paths.
+    /// If `path` is a file, returns that file. If `path` is a directory, returns every file under the
+    /// directory, each with its path relative to `path`.
     fn files_at<'a>(&'a self, path: &'a str) -> impl Iterator<Item = (&'a str, &'a HostFile)> {
         let below = self.files.range(path.to_owned()..).map_while(move |(file, found)| {
             let rest = file.strip_prefix(path)?;
@@ -351,7 +358,7 @@ fn network_spec(project: &Project, key: &str, network: &Network, notes: &mut Dia
     let has_own_ipam = !matches!(network.ipam.driver.as_str(), "" | "default");
     let driver = match network.driver.as_str() {
         "" | "overlay" if has_own_ipam => {
-            let reason = "overlay networks do not support custom IPAM drivers; set the network's driver to bridge to create a separate network on each node";
+            let reason = "overlay networks do not support custom IPAM drivers. To use this IPAM driver, set the network's driver to bridge. Each node then gets its own separate network";
             notes.refuse(format!("networks.{key}.ipam.driver"), reason.to_owned());
             "overlay"
         }
@@ -407,10 +414,11 @@ fn network_spec(project: &Project, key: &str, network: &Network, notes: &mut Dia
     }
 }
 
-/// Returns the range for dynamic address allocation, or an empty string for the whole subnet.
+/// Returns the part of `subnet` from which addresses are allocated dynamically. An empty string means the
+/// whole subnet.
 ///
-/// If services have static addresses, picks a half of the subnet that contains none, so that a service that
-/// starts earlier cannot take one.
+/// If services have static addresses in only one half of the subnet, returns the other half. Without this
+/// restriction, a service that starts early could be assigned another service's static address.
 fn range(project: &Project, key: &str, subnet: &str) -> String {
     let Ok(subnet) = Subnet::parse(subnet) else { return String::new() };
     let attachments = project.everyone().filter_map(|service| service.networks.get(key)?.as_ref());

@@ -3,10 +3,10 @@
 use crate::error::Limit;
 use std::cell::Cell;
 
-/// Maximum number of copied nodes. At a few hundred bytes per node, this caps a project at a few hundred
-/// megabytes.
+/// The maximum number of YAML nodes that may be copied while a project is loaded. Each node takes a few
+/// hundred bytes, so this limit caps a project's memory use at a few hundred megabytes.
 const MAX_NODES: u64 = 1_000_000;
-/// Number of string bytes charged as one node.
+/// Number of string bytes that count as one YAML node against the size budget.
 const CHARS_PER_NODE: u64 = 64;
 
 /// Remaining budget, in nodes.
@@ -20,12 +20,12 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// Charges for inserting or scanning `text`.
+    /// Deducts the cost of inserting or scanning `text` from the size budget.
     pub fn write(&self, text: &str) -> Result<(), Limit> {
         self.spend(text.len() as u64 / CHARS_PER_NODE)
     }
 
-    /// Charges for `amount` copied nodes.
+    /// Deducts `amount` copied YAML nodes from the size budget.
     pub fn spend(&self, amount: u64) -> Result<(), Limit> {
         self.0.set(self.0.get().checked_sub(amount).ok_or(Limit::Size)?);
         Ok(())

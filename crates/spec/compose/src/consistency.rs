@@ -40,7 +40,8 @@ pub fn check(project: &Project, tree: &Node) -> Result<(), Fault> {
     cycle::check(project, tree)
 }
 
-/// Creates an error for `path`, located at the deepest node of the path that exists.
+/// Creates an error for the key `path`. If that key is missing, the error points to its nearest existing
+/// ancestor.
 pub fn fault(tree: &Node, path: &[&str], cause: Cause) -> Fault {
     let mut node = tree;
     for step in path {

@@ -64,8 +64,8 @@ fn service(service: &mut Node) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Extracts an item's deduplication key. Yields `None` for an item of the wrong type, which schema validation
-/// rejects later.
+/// A function that returns the key by which a list item is deduplicated. If the item has the wrong type, the
+/// function returns `None`. Schema validation rejects such an item later.
 type Index<'a> = &'a dyn Fn(&Node) -> Result<Option<String>, Fault>;
 
 fn keep_last(parent: &mut Node, key: &str, index: Index) -> Result<(), Fault> {

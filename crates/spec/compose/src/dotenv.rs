@@ -17,8 +17,10 @@ pub struct Fault {
     pub reason: InvalidEnvLine,
 }
 
-/// Parses a dotenv file into `variables`. `outer` takes precedence during interpolation and supplies the
-/// values of bare names.
+/// Parses a dotenv file into `variables`.
+///
+/// `outer` looks up a variable in the surrounding environment. During interpolation, that environment takes
+/// precedence over the file. It also supplies the value for any name listed without `=`.
 pub fn read(
     text: &str,
     variables: &mut Variables,
@@ -109,7 +111,8 @@ fn value<'t>(text: &'t str, scope: &Scope) -> Result<(String, &'t str), InvalidE
     }
 }
 
-/// Reads up to the closing quote. A backslash escapes the quote and is preserved before any other character.
+/// Reads up to the closing quote. A backslash before the quote character escapes it. All other backslashes
+/// are kept.
 fn quoted(text: &str, quote: char) -> Result<(String, &str), InvalidEnvLine> {
     let mut value = String::new();
     let mut chars = text.char_indices();
@@ -127,7 +130,8 @@ fn quoted(text: &str, quote: char) -> Result<(String, &str), InvalidEnvLine> {
     Err(InvalidEnvLine::UnclosedQuote)
 }
 
-/// Expands escapes such as `\n`, `\t` and `\0123`. `\$` becomes `$$` so that it survives interpolation.
+/// Expands escape sequences such as `\n`, `\t` and `\0123`. The sequence `\$` is converted to `$$`, which the
+/// later interpolation step turns into a literal dollar sign.
 fn unescaped(text: &str) -> String {
     let mut result = String::with_capacity(text.len());
     let mut rest = text;

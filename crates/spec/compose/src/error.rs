@@ -76,7 +76,7 @@ pub enum Cause {
     #[error("recursive alias: the anchor contains itself")]
     Circle,
     /// The value of a `<<` merge key is not a map or a list of maps.
-    #[error("<< takes a map or a list of maps")]
+    #[error("the merge key << takes a map or a list of maps")]
     Merge,
     /// The files exceed a resource limit.
     #[error("{0}")]
@@ -109,7 +109,7 @@ pub enum Cause {
         /// Suggested correction.
         hint: Hint,
     },
-    /// A service is defined at the top level of the file.
+    /// A service is defined at the top level of the file instead of under `services`.
     #[error("service {0} must be defined under `services:`")]
     Outside(String),
     /// A value has the wrong type or format.
@@ -276,7 +276,8 @@ impl From<Limit> for Cause {
     }
 }
 
-/// Internal error that accumulates its key path as it propagates up the tree.
+/// An internal error about a YAML value. As the error propagates toward the root of the document, each level
+/// adds its own key to the error's path.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Fault {
     pub at: Option<Mark>,

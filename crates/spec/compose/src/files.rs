@@ -43,7 +43,7 @@ pub fn environment(service: &mut Service, project: &Variables, loader: &Loader) 
     Ok(())
 }
 
-/// Moves the labels of `label_file` into `labels`.
+/// Reads the files listed in `label_file` and merges their entries into `labels`.
 pub fn labels(service: &mut Service, loader: &Loader) -> Result<(), Fault> {
     let mut found = Variables::new();
     for path in std::mem::take(&mut service.label_file) {

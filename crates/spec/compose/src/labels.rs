@@ -12,7 +12,7 @@ pub struct Group {
     pub applies_to: &'static str,
     /// Path of the feature's page, relative to the root of the manual.
     pub guide: &'static str,
-    /// The labels, in the order of the reference.
+    /// The labels, in the order in which docs/reference/labels.md lists them.
     pub labels: &'static [Label],
 }
 
@@ -51,21 +51,25 @@ const fn label(
 pub const GROUPS: &[Group] = &[
     Group { title: "HTTP ingress", applies_to: "services", guide: "guides/http-ingress.md", labels: &[
         label("gantry.http.host", &["host"], "shop.example.org",
-            "Hostnames to route to the service, each with an optional path prefix or a leading `*.`. The \
-             longest match wins"),
+            "Hostnames to route to the service. A hostname can start with `*.` and can be followed by a \
+             path prefix. If several routes match a request, the longest match wins"),
         label("gantry.http.port", &["port"], "8080",
-            "Container port. Default: the first published port, or 80"),
+            "Container port that receives the requests. Default: the first published port, or 80 if no \
+             port is published"),
         label("gantry.http.strip", &["strip"], "true",
-            "Remove the path prefix in `host` from forwarded requests. Default: `false`"),
+            "If `host` includes a path prefix, remove the prefix from each request before forwarding the \
+             request. Default: `false`"),
         label("gantry.http.weight", &["weight"], "10",
-            "Share of requests among services with the same `host`. Default: 100"),
+            "Relative weight for splitting requests among services with the same `host`. Default: 100"),
         label("gantry.http.sticky", &["sticky"], "true",
-            "Session affinity: `true`, or the name of the cookie. Default: `false`"),
+            "Enables session affinity with a cookie. Set to `true`, or to a custom cookie name. Default: \
+             `false`"),
         label("gantry.http.tls", &["tls"], "only",
-            "`auto` (default) redirects to HTTPS once a certificate exists, `only` always redirects, \
-             `both` never redirects, and `off` serves only HTTP"),
+            "Controls redirects from HTTP to HTTPS. `auto` (default) redirects once a certificate exists. \
+             `only` always redirects. `both` never redirects. `off` serves only HTTP"),
         label("gantry.http.scheme", &["scheme"], "h2c",
-            "Protocol of the container: `http` (default), or `h2c` or `grpc` for HTTP/2 without TLS"),
+            "Protocol used to connect to the container. Use `h2c` or `grpc` for HTTP/2 without TLS. \
+             Default: `http`"),
         label("gantry.http.users", &["users"], "ada:$2y$05$...",
             "Users for HTTP basic authentication, from `htpasswd -nB NAME`. In a Compose file, write `$` \
              as `$$`"),
@@ -76,11 +80,12 @@ pub const GROUPS: &[Group] = &[
         label("gantry.http.max-body", &["max-body"], "10m",
             "Maximum size of a request body"),
         label("gantry.http.maintenance", &["maintenance"], "Back soon",
-            "Respond to every request with this text and status 503. Default: `false`"),
+            "Maintenance mode: respond to every request with this text and status 503. Default: `false`"),
     ] },
     Group { title: "Autoscaling", applies_to: "services", guide: "guides/autoscaling.md", labels: &[
         label("gantry.scale.max", &["autoscale.max"], "10",
-            "Maximum number of replicas. Required, along with a target, a schedule or a minimum of 0"),
+            "Maximum number of replicas (required). To enable autoscaling, you must also set a target \
+             metric, set a schedule, or set the minimum to 0 replicas"),
         label("gantry.scale.min", &["autoscale.min"], "0",
             "Minimum number of replicas; 0 enables scale to zero. Default: 1"),
         label("gantry.scale.at-once", &["autoscale.at-once"], "20",
@@ -92,11 +97,13 @@ pub const GROUPS: &[Group] = &[
         label("gantry.scale.memory", &["autoscale.memory"], "200m",
             "Target memory usage per replica, as a size or a percentage of the memory limit"),
         label("gantry.scale.metric", &["autoscale.metric"], "http://127.0.0.1:8080/queue",
-            "URL of a custom metric that returns a number or a Prometheus query result. Requires `metric-each`"),
+            "URL from which to read a custom metric. The response must be a number or a Prometheus query \
+             result. Requires `metric-each`"),
         label("gantry.scale.metric-each", &["autoscale.metric-each"], "100",
             "Target value of the custom metric per replica"),
         label("gantry.scale.schedule", &["autoscale.schedule"], "0 8 * * mon-fri for 10h: 5",
-            "Scheduled minimums, as `CRON for DURATION: REPLICAS`, separated by `;`"),
+            "Sets a minimum number of replicas during scheduled periods. Write each period as `CRON for \
+             DURATION: REPLICAS`, and separate periods with `;`"),
         label("gantry.scale.zone", &["autoscale.zone"], "Europe/Berlin",
             "Time zone of the scaling schedule. Default: UTC"),
         label("gantry.scale.up", &["autoscale.up"], "5",
@@ -112,31 +119,32 @@ pub const GROUPS: &[Group] = &[
         label("gantry.function", &["function", "function.form"], "stdio",
             "Run a new container for each request, using the `stdio` or `cgi` interface"),
         label("gantry.function.timeout", &["function.timeout"], "5s",
-            "Maximum duration of a call. Default: `30s`"),
+            "Maximum duration of a function call. Default: `30s`"),
         label("gantry.function.at-once", &["function.at-once"], "4",
             "Maximum number of concurrent calls per replica. Default: 16"),
         label("gantry.function.warm", &["function.warm"], "2",
-            "Number of containers started in advance. Default: 0"),
+            "Number of containers started in advance to avoid cold starts. Default: 0"),
     ] },
     Group { title: "Jobs", applies_to: "services", guide: "guides/jobs.md", labels: &[
         label("gantry.job.schedule", &["schedule", "job.schedule"], "30 2 * * *",
-            "Cron expressions, systemd calendar events, intervals or dates, separated by `;`. An empty \
-             string runs the job only on demand"),
+            "When to run the job. Accepts cron expressions, systemd calendar events, intervals and dates, \
+             separated by `;`. If the value is empty, the job runs only on demand"),
         label("gantry.job.zone", &["job.zone"], "Europe/Berlin",
             "Time zone of the schedule. Default: UTC"),
         label("gantry.job.after", &["job.after"], "import",
-            "Upstream jobs, as `JOB`, `JOB:failure` or `JOB:always`"),
+            "Run this job after the listed jobs. Write each entry as `JOB`, `JOB:failure` or `JOB:always`"),
         label("gantry.job.overlap", &["job.overlap"], "queue",
-            "Policy when a run is due while another is active: `allow`, `skip` (default), `queue` or \
-             `replace`"),
+            "What to do if a run is due while an earlier run is still active: `allow`, `skip` (default), \
+             `queue` or `replace`"),
         label("gantry.job.missed", &["job.missed"], "all",
-            "Runs to catch up on after an outage: `all`, `last` (default) or `drop`"),
+            "Which missed runs to start after an outage: `all`, `last` (default) or `drop`"),
         label("gantry.job.deadline", &["job.deadline"], "1h",
-            "Time after which a run that has not started counts as missed. Default: `24h`"),
+            "If a run has not started within this time, the run counts as missed. Default: `24h`"),
         label("gantry.job.retries", &["job.retries"], "3",
             "Number of retries of a failed shard, up to 100. Default: 0"),
         label("gantry.job.backoff", &["job.backoff"], "1m",
-            "Delay before the first retry; it doubles each time, up to one hour. Default: `10s`"),
+            "Delay before the first retry. The delay doubles with each further retry, up to one hour. \
+             Default: `10s`"),
         label("gantry.job.timeout", &["job.timeout"], "2h",
             "Maximum duration of an attempt. Default: unlimited"),
         label("gantry.job.priority", &["job.priority"], "10",
@@ -146,9 +154,10 @@ pub const GROUPS: &[Group] = &[
         label("gantry.job.parallel", &["job.parallel"], "4",
             "Maximum number of shards that run concurrently. Default: all"),
         label("gantry.job.failover", &["job.failover"], "false",
-            "Repeat an interrupted attempt without counting it as a retry. Default: `true`"),
+            "If an attempt is interrupted, repeat the attempt without using up a retry. Default: `true`"),
         label("gantry.job.resident", &["job.resident"], "stdin",
-            "Keep the container running and trigger each run through `stdin` or `http:PORT/PATH`"),
+            "Keep the container running between runs. The value selects how Gantry triggers each run: \
+             `stdin` or `http:PORT/PATH`"),
         label("gantry.job.keep", &["job.keep"], "50",
             "Number of runs to keep in the history, up to 1000. Default: 20"),
         label("gantry.job.keep-for", &["job.keep-for"], "30d",
@@ -160,10 +169,11 @@ pub const GROUPS: &[Group] = &[
     ] },
     Group { title: "Live updates", applies_to: "services", guide: "guides/live-updates.md", labels: &[
         label("gantry.sockets", &["sockets"], "80",
-            "Listening sockets that stay open across updates (socket activation), as `[NAME=]PORT[/udp]`"),
+            "Listening sockets that stay open while the service is updated (socket activation). Write each \
+             socket as `[NAME=]PORT[/udp]`"),
         label("gantry.handover", &["handover", "handover.ask"], "SIGUSR1",
-            "How to ask the old process for its state: `SIGUSR1`, `SIGUSR2`, `SIGHUP`, `SIGWINCH` or \
-             `http:PORT/PATH`"),
+            "How Gantry asks the old process to hand over its state. Use either a signal (`SIGUSR1`, \
+             `SIGUSR2`, `SIGHUP` or `SIGWINCH`) or an HTTP endpoint (`http:PORT/PATH`)"),
         label("gantry.handover.start", &["handover.start"], "2m",
             "Time allowed for the new process to become ready. Default: `1m`"),
         label("gantry.handover.timeout", &["handover.timeout"], "2s",
@@ -171,8 +181,8 @@ pub const GROUPS: &[Group] = &[
     ] },
     Group { title: "Lifecycle", applies_to: "services", guide: "concepts/applications.md", labels: &[
         label("gantry.lifecycle", &["lifecycle"], "swarm",
-            "Restart, health check and rollback behavior: `compose` (default for `gantry up`) or `swarm` \
-             (default otherwise)"),
+            "Selects how restarts, health checks and rollbacks work. Services deployed with `gantry up` \
+             default to `compose`. All other services default to `swarm`"),
     ] },
     Group { title: "QoS classes", applies_to: "services", guide: "guides/qos-classes.md", labels: &[
         label("gantry.class", &["class"], "video",
@@ -180,7 +190,8 @@ pub const GROUPS: &[Group] = &[
     ] },
     Group { title: "Quotas", applies_to: "services and nodes", guide: "guides/quotas.md", labels: &[
         label("gantry.owner", &["owner"], "shop",
-            "Owner whose quota the service counts against. On a node, reserves the node for that owner"),
+            "Name of an owner. A service with this label counts against the owner's quota. A node with \
+             this label is reserved for the owner"),
     ] },
     Group { title: "Reserve nodes", applies_to: "nodes", guide: "guides/autoscaling.md", labels: &[
         label("gantry.reserve", &[], "true",
@@ -192,7 +203,8 @@ pub const GROUPS: &[Group] = &[
     ] },
     Group { title: "Cache volumes", applies_to: "volumes", guide: "guides/volumes.md", labels: &[
         label("gantry.cache", &[], "true",
-            "Marks the data as disposable, so the volume does not pin its service to a node"),
+            "Marks the volume's data as disposable. A service that uses the volume is then not pinned to \
+             the volume's node"),
     ] },
     Group { title: "Garbage collection", applies_to: "containers, images, networks and volumes", guide: "guides/garbage-collection.md", labels: &[
         label("gantry.keep", &[], "true",
@@ -200,6 +212,6 @@ pub const GROUPS: &[Group] = &[
     ] },
     Group { title: "Fault injection", applies_to: "containers, services and nodes", guide: "guides/fault-injection.md", labels: &[
         label("gantry.fault.exempt", &[], "true",
-            "Never select as the target of a fault"),
+            "Exclude from fault injection"),
     ] },
 ];

@@ -18,14 +18,14 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::sync::Arc;
 
-/// Budget charged for reading the same file again, in nodes.
+/// Amount deducted from the size budget, in YAML nodes, each time a file is reread.
 const REREAD_COST: u64 = 500;
 
 /// State shared while loading all files of a project.
 pub struct Loader<'a> {
     pub host: &'a dyn Host,
     pub budget: Budget,
-    /// Paths of the files read so far, which marks refer to by number.
+    /// Paths of the files read so far. Source positions (`Mark`) refer to entries in this list by number.
     pub sources: RefCell<Vec<String>>,
     /// Whether to interpolate variables.
     pub interpolation: Interpolation,
@@ -50,7 +50,7 @@ pub struct Group<'a> {
 }
 
 impl Loader<'_> {
-    /// Reads the documents of one file.
+    /// Reads the file at `path` and parses its YAML documents.
     pub fn parse(&self, path: &str) -> Result<Vec<Document>, Fault> {
         let text = read_text(path, self.host)?;
         let mut sources = self.sources.borrow_mut();
@@ -117,7 +117,7 @@ impl Loader<'_> {
         interpolate::cast(root)
     }
 
-    /// Canonicalizes a tree and removes the duplicates that this reveals.
+    /// Expands short syntax to long syntax, and then removes list entries that turn out to be duplicates.
     pub fn shorten(&self, model: &mut Node) -> Result<(), Fault> {
         let unread = match self.interpolation {
             Interpolation::Replace => OnUnresolved::Refuse,

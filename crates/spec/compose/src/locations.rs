@@ -31,8 +31,8 @@ impl Locations {
         Locations { tree: Arc::new(tree), files: files.into() }
     }
 
-    /// Returns the location of a key such as `services.web.ports[1]`, or of its closest ancestor that appears
-    /// in the files.
+    /// Returns the source location of a key such as `services.web.ports[1]`. If the key does not appear in
+    /// the Compose files, returns the location of the closest parent key that does appear.
     pub fn find(&self, key: &str) -> Option<Location> {
         let (mut node, mut rest, mut at) = (&*self.tree, key, None);
         while let Some((next, left)) = step(node, rest) {
@@ -44,16 +44,17 @@ impl Locations {
         Some(Location { file, line, column })
     }
 
-    /// Formats a key's location as a message prefix such as `compose.yaml:6:5: `. Returns an empty string if
-    /// it is unknown.
+    /// Formats a key's source location as a message prefix such as `compose.yaml:6:5: `. If the location is
+    /// unknown, returns an empty string.
     pub fn prefix(&self, key: &str) -> String {
         self.find(key).map(|place| format!("{place}: ")).unwrap_or_default()
     }
 
-    /// Guesses which key of `service` an error message refers to.
+    /// Guesses which Compose key of `service` the error message `sentence` refers to. Tries, in order:
     ///
-    /// Prefers the longest key named in the message, then the key with the longest value quoted in it, and
-    /// falls back to the service itself.
+    /// 1. The longest key whose name appears in the message.
+    /// 2. The key with the longest value that appears in the message.
+    /// 3. The key of the service itself.
     pub fn key_for_message(&self, service: &str, sentence: &str) -> String {
         // Normalize so that `port` matches `ports` and `stop-grace-period` matches `stop_grace_period`.
         let plain = |text: &str| text.to_lowercase().replace(['_', '-'], "").trim_end_matches('s').to_owned();
@@ -112,7 +113,8 @@ fn longest_in(node: &Node, sentence: &str) -> Option<usize> {
     }
 }
 
-/// Resolves the first segment of `path` and returns the child and the remaining path. Keys can contain dots.
+/// Finds the child of `node` that the start of `path` names. Returns that child and the rest of the path. A
+/// map key can itself contain dots, so the longest matching key is chosen.
 fn step<'a, 'k>(node: &'a Node, path: &'k str) -> Option<(&'a Node, &'k str)> {
     match &node.value {
         Value::Map(map) => {
@@ -131,8 +133,8 @@ fn step<'a, 'k>(node: &'a Node, path: &'k str) -> Option<(&'a Node, &'k str)> {
     }
 }
 
-/// Returns the position to report for a node. Maps and lists use their key, which can be several lines above
-/// the first item.
+/// Returns the position to report for a node. For a map or list, this is the position of the key that
+/// introduces it, which can be several lines above the first item.
 fn mark(node: &Node) -> Option<Mark> {
     let marks = match node.value {
         Value::Map(_) | Value::List(_) => [node.key, node.at],

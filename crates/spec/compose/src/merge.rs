@@ -21,7 +21,8 @@ pub fn files(base: Node, over: Node) -> Result<Node, Fault> {
     })
 }
 
-/// Merges the service `over` into `base`, which is either an earlier definition or the `extends` target.
+/// Merges the service definition `over` into `base`. `base` is either the same service from an earlier file
+/// or the service that `over` extends.
 pub fn service(base: Node, over: Node) -> Result<Node, Fault> {
     maps(base, over, &|key, base, over| match key {
         "command" | "entrypoint" => Ok(over),
@@ -49,7 +50,8 @@ pub fn service(base: Node, over: Node) -> Result<Node, Fault> {
 
 type Rule<'a> = &'a dyn Fn(&str, Node, Node) -> Result<Node, Fault>;
 
-/// Merges two maps, applying `rule` to the keys that are in both. Non-map values use [`plain`].
+/// Merges two maps. If a key is in both maps, `rule` merges the two values. If `base` or `over` is not a map,
+/// the two are merged with [`plain`] instead.
 fn maps(base: Node, over: Node, rule: Rule) -> Result<Node, Fault> {
     let (Value::Map(_), Value::Map(_)) = (&base.value, &over.value) else { return plain(base, over) };
     let Node { value: Value::Map(mut map), at, key } = base else { return Ok(base) };
@@ -122,7 +124,7 @@ fn pairs(name: &Arc<str>, node: Node) -> Vec<Node> {
     }
 }
 
-/// Converts a list of names to a map from each name to `value`.
+/// Converts a list of names to a map. Each name becomes a key, and every key gets a copy of `value`.
 pub fn names(node: Node, value: &Value) -> Node {
     let Node { value: Value::List(list), at, key } = node else { return node };
     let entries = list.into_iter().filter_map(|item| match &item.value {
@@ -156,7 +158,8 @@ fn build(key: &str, base: Node, over: Node) -> Result<Node, Fault> {
     }
 }
 
-/// Merges `logging`. Options are driver-specific, so changing the driver discards the base options.
+/// Merges two `logging` sections. If the sections name different drivers, `over` replaces `base` entirely,
+/// because the options of one driver do not apply to another.
 fn logging(base: Node, over: Node) -> Result<Node, Fault> {
     match (base.get("driver"), over.get("driver")) {
         (Some(one), Some(other)) if one != other => Ok(over),
@@ -175,7 +178,8 @@ fn network(key: &str, base: Node, over: Node) -> Result<Node, Fault> {
     }
 }
 
-/// Replaces the base IPAM pools with the overrides, merging pools that have the same subnet.
+/// Replaces the IPAM pools in `base` with the pools in `over`. If a subnet appears in both, its settings are
+/// merged.
 fn pools(base: &Node, mut over: Node) -> Result<Node, Fault> {
     let subnet = |pool: &Node| pool.get("subnet").map(|subnet| subnet.value.to_string());
     let earlier: HashMap<_, _> = base.list().into_iter().flatten().map(|pool| (subnet(pool), pool)).collect();

@@ -14,7 +14,8 @@ pub struct ShortMount<'t> {
     pub options: &'t str,
 }
 
-/// Splits a mount at colons, except those inside `${…}` or after a Windows drive letter.
+/// Splits a short-syntax mount into its source, target and options, which are separated by colons. A colon is
+/// not a separator if it is inside `${…}` or follows a Windows drive letter.
 pub fn split(text: &str) -> Result<ShortMount<'_>, Cause> {
     let wrong = |reason| Cause::Mount { mount: text.to_owned(), reason };
     if text.is_empty() {

@@ -43,7 +43,8 @@ pub fn normalize(
     Ok(())
 }
 
-/// Attaches services without networks to `default`. Returns whether any service uses that network.
+/// Attaches each service that lists no networks to the `default` network. Returns whether any service uses
+/// `default`.
 fn connect(model: &mut Node) -> bool {
     let mut used = false;
     for (_, service) in model.get_mut("services").into_iter().flat_map(Node::children_mut) {
@@ -86,7 +87,8 @@ fn service(service: &mut Node, variables: &Variables, budget: &Budget) -> Result
     Ok(())
 }
 
-/// Handling of a variable that is listed without a value and is not set in the environment.
+/// Whether to keep or remove a variable that has no value. This applies when the Compose file lists only the
+/// variable's name and the environment does not set the variable.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Unset {
     Keep,

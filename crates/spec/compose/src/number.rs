@@ -1,13 +1,16 @@
-//! Go-compatible float formatting, which matters because numbers end up in environment variables and labels.
+//! Formats floating-point numbers the way Go does. YAML numbers can become the values of environment
+//! variables and labels, so their text must match what Docker Compose produces.
 
 use std::ops::Range;
 
-/// Formats a float like Go's `%v`, using the shortest representation and an exponent outside `1e-4..1e6`.
+/// Formats a float like Go's `%v`, with as few digits as possible. Values outside `1e-4..1e6` use exponent
+/// notation.
 pub fn float(value: f64) -> String {
     general(value, &format!("{value:e}"), -4..6)
 }
 
-/// Reformats scientific notation like Go's JSON encoder, which avoids exponents up to 1e21.
+/// Converts a number from scientific notation to the format of Go's JSON encoder. That encoder uses an
+/// exponent only if the magnitude is below 1e-6 or at least 1e21.
 pub fn json(scientific: &str) -> String {
     general(0.0, scientific, -6..21).replace("e-0", "e-")
 }

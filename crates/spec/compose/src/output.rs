@@ -3,7 +3,7 @@
 pub mod json;
 pub mod yaml;
 
-/// Output format. It also determines which keys are omitted, to match Docker.
+/// Output format. As in Docker Compose, YAML and JSON output omit different keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     /// YAML, suitable as input to `docker compose -f -`.

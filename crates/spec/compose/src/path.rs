@@ -1,5 +1,5 @@
-//! Lexical path operations. Paths in Compose files refer to the client or to containers and may not exist
-//! locally.
+//! Path operations that work on the text of a path and never access the file system. A path in a Compose file
+//! refers to the client's machine or to a container, so the path may not exist on this machine.
 
 /// Resolves `.`, `..` and repeated slashes without accessing the file system.
 pub fn clean(path: &str) -> String {

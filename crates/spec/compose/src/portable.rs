@@ -1,5 +1,5 @@
-//! Exports a project for use on other hosts, as one uninterpolated Compose file plus its environment and
-//! label files.
+//! Exports a project for use on other hosts. The export consists of a single Compose file, in which variables
+//! are not yet substituted, and the environment and label files that the project references.
 
 use crate::error::{Cause, Error, Fault, Within};
 use crate::load::Interpolation;
@@ -47,8 +47,7 @@ pub fn portable(
         }
         for (name, secret) in entries(&mut tree, "secrets") {
             if let Some(file) = secret.get("file") {
-                let reason =
-                    "file-based secrets cannot be published; use `environment` or `external` instead";
+                let reason = "file-based secrets cannot be published. Define the secret with `environment` or `external` instead";
                 return Err(file.fault(Cause::Stays(reason))).within("file").within(name).within("secrets");
             }
         }
@@ -74,7 +73,7 @@ impl BundledFiles<'_> {
         if let Some(build) = service.get("build")
             && service.get("image").is_none()
         {
-            let reason = "a published service cannot be built from source; add an `image` to push it to";
+            let reason = "cannot publish a service that has `build` but no `image`. Add an `image` key that specifies where to push the built image";
             return Err(build.fault(Cause::Stays(reason))).within("build");
         }
         for (_, file) in service.get_mut("env_file").into_iter().flat_map(Node::children_mut) {
@@ -109,7 +108,8 @@ impl BundledFiles<'_> {
         Ok(())
     }
 
-    /// Adds a file to the bundle under a content-derived name and updates `path`.
+    /// Adds the file at `path` to the export, and names the copy after a hash of its contents. Then changes
+    /// `path` to that new name.
     fn pack(&mut self, path: &mut Node, is_optional: bool) -> Result<(), Fault> {
         let text = match self.read(path) {
             Err(fault) if is_optional && matches!(*fault.cause, Cause::Read { .. }) => return Ok(()),
@@ -124,7 +124,9 @@ impl BundledFiles<'_> {
     fn read(&self, path: &Node) -> Result<String, Fault> {
         let name = path.text().unwrap_or_default();
         if name.contains('$') {
-            return Err(path.fault(Cause::Stays("the path of a published file cannot contain variables")));
+            return Err(
+                path.fault(Cause::Stays("cannot publish this file because its path contains variables"))
+            );
         }
         let read = read_text(&path::join(&self.dir, name), self.host);
         read.map_err(|fault| Fault { at: Some(path.at), ..fault })

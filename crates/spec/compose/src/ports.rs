@@ -43,7 +43,8 @@ fn read(text: &str, at: Mark) -> Result<Vec<Node>, InvalidPort> {
     Ok(ports.collect())
 }
 
-/// Splits `[host:][published:]target`, where the host may have colons.
+/// Splits `[host:][published:]target` into its three parts. The host may be an IPv6 address that contains
+/// colons.
 fn split(text: &str) -> (&str, &str, &str) {
     let (rest, target) = text.rsplit_once(':').unwrap_or(("", text));
     let (host, published) = rest.rsplit_once(':').unwrap_or(("", rest));

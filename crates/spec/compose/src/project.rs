@@ -45,7 +45,8 @@ pub fn loader(host: &dyn Host, interpolation: Interpolation) -> Loader<'_> {
     }
 }
 
-/// Converts an internal error to a public one by resolving its file name.
+/// Converts an internal error to a public error. The internal error identifies its source file by number, so
+/// this function looks up the file's name.
 pub fn locate(fault: Fault, loader: &Loader) -> Error {
     let sources = loader.sources.borrow();
     let place = |at: Mark| {

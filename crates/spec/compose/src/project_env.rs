@@ -27,7 +27,7 @@ pub struct ProjectEnv {
     pub profiles: Vec<String>,
 }
 
-/// Finds the files and reads the variables.
+/// Locates the project's Compose files and loads its environment variables.
 pub fn find(request: &Request, host: &dyn Host, budget: &Budget, unset: &Unset) -> Result<ProjectEnv, Fault> {
     let mut variables = host.variables();
     variables.entry("PWD".to_owned()).or_insert_with(|| request.dir.clone());
@@ -62,7 +62,8 @@ fn dir(request: &Request, files: &[String]) -> String {
     given.or_else(first).unwrap_or_else(|| path::clean(&request.dir))
 }
 
-/// Returns the project directory, or the working directory if the first file is remote.
+/// Returns the project directory. If the first Compose file is remote and no project directory was specified,
+/// returns the working directory.
 fn home(request: &Request, files: &[String]) -> String {
     match request.files.first() {
         Some(first) if request.project_dir.is_none() && is_remote(first) => path::clean(&request.dir),
@@ -74,7 +75,8 @@ fn exists(host: &dyn Host, path: &str) -> bool {
     !matches!(host.read(path), Err(ReadError::Missing))
 }
 
-/// Searches `dir` and its ancestors for a Compose file and its override file.
+/// Searches for a Compose file in `dir` and then in each parent directory. Returns the first file found. If
+/// an override file is in the same directory, also returns the override file.
 fn search(dir: &str, host: &dyn Host) -> Result<Vec<String>, Fault> {
     let mut here = dir.to_owned();
     loop {
@@ -120,7 +122,7 @@ fn add_env_files(
     Ok(())
 }
 
-/// Adds variables that are not set yet.
+/// Adds the entries of `more` to `variables` without overwriting existing entries.
 pub fn merge(variables: &mut Variables, more: Variables) {
     for (name, value) in more {
         variables.entry(name).or_insert(value);
@@ -157,7 +159,8 @@ fn is_remote(file: &str) -> bool {
     REMOTE_PREFIXES.iter().any(|prefix| file.starts_with(prefix))
 }
 
-/// Resolves a Compose file against `dir`, or returns the local copy of a remote file.
+/// Returns the local path of a Compose file. A relative path is resolved against `dir`. If the file is
+/// remote, returns the path of its local copy.
 pub fn local(host: &dyn Host, dir: &str, file: &str) -> Result<String, Cause> {
     if is_remote(file) {
         return host.copy(file).ok_or_else(|| Cause::Remote(file.to_owned()));

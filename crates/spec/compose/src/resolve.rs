@@ -37,7 +37,8 @@ impl Base<'_> {
         node.value = Value::text(if is_absolute { expanded } else { path::join(self.dir, &expanded) });
     }
 
-    /// Resolves a build context unless it is a service, image, Git repository or URL.
+    /// Resolves the path of a build context. Contexts that refer to a service, image, Git repository or URL
+    /// are left unchanged.
     fn context(&self, node: Option<&mut Node>) {
         let Some((node, text)) = with_text(node) else { return };
         let remote = ["service:", "https://", "http://", "git://", "ssh://", "github.com/", "git@"];
@@ -110,10 +111,12 @@ fn service(service: &mut Node, base: &Base) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Internal key that carries a secret's resolved value to the model. The `#` keeps it apart from user keys.
+/// Internal key under which a secret's resolved value is passed to the typed model. The `#` prevents
+/// collisions with user-defined keys.
 pub const SECRET: &str = "x-#value";
 
-/// Looks up the values of bare `environment` entries and of environment-sourced secrets and configs.
+/// Looks up values in `variables` for `environment` entries that have only a name. Does the same for secrets
+/// and configs that take their content from an environment variable.
 pub fn variables(model: &mut Node, variables: &Variables, budget: &Budget) -> Result<(), Fault> {
     for (_, service) in model.get_mut("services").into_iter().flat_map(Node::children_mut) {
         let list = service.get_mut("environment").and_then(Node::list_mut);

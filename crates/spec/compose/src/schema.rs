@@ -9,8 +9,8 @@ mod shape;
 
 pub use check::check;
 
-/// Returns the paths of all schema keys, such as `services.build.args`. User-defined names are omitted from
-/// the paths.
+/// Returns the dotted path of every key in the schema. The paths leave out user-defined names such as service
+/// names, so `services.web.build.args` appears as `services.build.args`.
 pub fn keys() -> std::collections::BTreeSet<String> {
     let mut found = Default::default();
     resources::FILE.collect("", &mut found);

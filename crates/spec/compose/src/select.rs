@@ -12,7 +12,8 @@ pub fn activate(project: &mut Project, profiles: &[String]) {
     (project.services, project.disabled) = (enabled, disabled);
 }
 
-/// Disables all but the named services and their dependencies. Naming a service activates its profiles.
+/// Keeps the services in `names` and their dependencies, and disables all other services. If a named service
+/// belongs to profiles, those profiles are activated.
 pub fn only(project: &mut Project, names: &[String], profiles: &[String]) -> Result<(), Fault> {
     if names.is_empty() {
         return Ok(());

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Exclusive upper bound on the edit distance of a suggestion.
+/// A candidate is suggested only if its edit distance is less than this value.
 const MAX_DISTANCE: usize = 3;
 /// Maximum number of candidates to compare.
 const MAX_CANDIDATES: usize = 1_000;

@@ -35,7 +35,8 @@ pub enum Operator {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Braced<'t> {
     pub name: &'t str,
-    /// The operator, whether it has a colon (which treats empty as unset), and its operand.
+    /// The part after the variable name, as `(operator, has_colon, operand)`. With a colon, an empty variable
+    /// is treated as unset.
     pub rest: Option<(Operator, bool, &'t str)>,
 }
 

@@ -1,11 +1,13 @@
-//! Work budget for evaluation. Without it, variables that double on each line would grow exponentially.
+//! Limits the work done while evaluating a Dockerfile. Without a limit, a Dockerfile that doubles a variable
+//! on each line would need exponential time and memory.
 
 use crate::error::{Error, InvalidPlan};
 
-/// Total budget in bytes and steps. Real Dockerfiles use less than 1% of it.
+/// Total work allowed, counted as bytes processed plus pattern-matching steps. Real Dockerfiles use less than
+/// 1% of this limit.
 const LIMIT: usize = 1 << 28;
 
-/// Counter of the work done so far.
+/// Tracks how much of the evaluation work limit (`LIMIT`) has been used.
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
     spent: usize,

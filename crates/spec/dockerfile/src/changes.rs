@@ -14,10 +14,10 @@ use gantry_model::platform::Platform;
 /// Error from applying a `--change` instruction.
 #[derive(Debug, thiserror::Error)]
 pub enum ChangeError {
-    /// The instruction is valid only in a build.
+    /// The instruction is allowed in a Dockerfile but not in `--change`.
     #[error("{0} is not a valid change command")]
     Unsupported(String),
-    /// The instruction would be an error in a Dockerfile, too.
+    /// The instruction is invalid under the normal Dockerfile rules.
     #[error("invalid change {change:?}")]
     Invalid {
         /// The instruction's first line, shortened.
@@ -28,15 +28,16 @@ pub enum ChangeError {
     },
 }
 
-/// Returns the configuration with Dockerfile instructions applied to it.
+/// Applies the Dockerfile instructions in `changes` to `program` and returns the result.
 ///
-/// The changes are lines of one file, so a trailing backslash continues in the next change. Docker allows
-/// `CMD`, `ENTRYPOINT`, `ENV`, `EXPOSE`, `HEALTHCHECK`, `LABEL`, `ONBUILD`, `STOPSIGNAL`, `USER`, `VOLUME`
-/// and `WORKDIR`. Unlike a build, this adds no default `PATH`, and keeps existing `ONBUILD` triggers instead
-/// of running them.
+/// The entries of `changes` are parsed as consecutive lines of one Dockerfile, so a trailing backslash joins
+/// an entry with the next one. Docker allows `CMD`, `ENTRYPOINT`, `ENV`, `EXPOSE`, `HEALTHCHECK`, `LABEL`,
+/// `ONBUILD`, `STOPSIGNAL`, `USER`, `VOLUME` and `WORKDIR`. Unlike a build, this adds no default `PATH`, and
+/// keeps existing `ONBUILD` triggers instead of running them.
 ///
 /// # Errors
-/// Fails on any other instruction, on a syntax error, and if a variable can't be expanded.
+///
+/// Fails on any other instruction, on a syntax error, and if a variable cannot be expanded.
 pub fn apply_changes(mut program: ProcessConfig, changes: &[String]) -> Result<ProcessConfig, ChangeError> {
     if changes.is_empty() {
         return Ok(program);

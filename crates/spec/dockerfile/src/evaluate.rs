@@ -25,8 +25,8 @@ use state::State;
 use std::collections::HashMap;
 use title::Titles;
 
-/// The steps and resulting image config of a stage. The image history is the base's history followed by that
-/// of the steps.
+/// The build steps of a stage and the image config that they produce. The image's history is the base image's
+/// history followed by the history entries of these steps.
 #[derive(Debug, Clone)]
 pub struct EvaluatedStage {
     /// ID of the evaluated stage.
@@ -43,7 +43,7 @@ pub struct EvaluatedStage {
     pub author: Option<String>,
     /// Platform of the stage: `FROM --platform` if set, otherwise the target platform.
     pub platform: Platform,
-    /// Whether this Dockerfile sets `CMD`, in which case Docker sets `ArgsEscaped` in the image config.
+    /// Whether this Dockerfile sets `CMD`. If it does, Docker also sets `ArgsEscaped` in the image config.
     pub has_own_cmd: bool,
     state: State,
 }
@@ -90,8 +90,8 @@ pub(crate) fn stage(
     Ok(evaluator.finish(from_title))
 }
 
-/// Returns a stage's instructions, each flagged if it is an `ONBUILD` trigger. A stage replaced by a named
-/// context has none.
+/// Returns a stage's instructions. Each instruction comes with a flag that is true if the instruction is an
+/// `ONBUILD` trigger. If a named context replaces the stage, returns an empty list.
 fn instructions<'a>(
     global_scope: &'a GlobalScope,
     planned: &'a PlannedStage,
@@ -111,7 +111,8 @@ struct Evaluator<'a> {
     stage: StageId,
     state: State,
     titles: Titles,
-    /// Last location of each instruction that should appear only once per stage.
+    /// The source lines where each single-use instruction was last seen. A single-use instruction, such as
+    /// `CMD`, should appear only once per stage.
     last: HashMap<&'static str, Lines>,
     steps: Vec<Step>,
     budget: &'a mut Budget,

@@ -76,8 +76,8 @@ struct Lexer<'w, 'a> {
 type Text = Result<String, SubstitutionError>;
 
 impl<'a> Lexer<'_, 'a> {
-    /// Expands input up to an unquoted `stop` character or the end. `keeps_escapes` preserves escapes for use
-    /// in patterns.
+    /// Expands the input until an unquoted `stop` character or the end of the input. If `keeps_escapes` is
+    /// set, escape characters stay in the result, so that the result can be used as a pattern.
     fn until(&mut self, stop: Option<char>, keeps_escapes: bool) -> Text {
         let mut text = String::new();
         while let Some(c) = self.chars.next() {
@@ -183,7 +183,8 @@ impl<'a> Lexer<'_, 'a> {
         }
     }
 
-    /// Expands `${V-x}`, `${V+x}` and `${V?x}`. Their colon forms treat an empty value as unset.
+    /// Expands `${V-x}`, `${V+x}` and `${V?x}`. If the operator is preceded by a colon, as in `${V:-x}`, an
+    /// empty variable is treated as unset.
     fn choice(&mut self, name: &str, operator: char, empty_is_unset: bool) -> Text {
         let word = self.until(Some('}'), false)?;
         let value = self.get(name)?;
@@ -232,7 +233,7 @@ impl<'a> Lexer<'_, 'a> {
         Ok(text)
     }
 
-    /// Returns the expansion of an undefined variable in the current style.
+    /// Returns the text to substitute for an undefined variable, which depends on the [`Style`].
     fn untouched(&self, written: String) -> String {
         if self.style == Style::Shown { written } else { String::new() }
     }

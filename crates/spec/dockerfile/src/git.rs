@@ -76,7 +76,8 @@ impl Git {
     }
 }
 
-/// Returns whether a source is an HTTP(S) URL. Call [`Git::parse`] first to rule out repositories.
+/// Returns whether a source is an HTTP or HTTPS URL. A Git repository can also have such a URL, so callers
+/// must try [`Git::parse`] first.
 pub(crate) fn is_http(source: &str) -> bool {
     source.starts_with("http://") || source.starts_with("https://")
 }

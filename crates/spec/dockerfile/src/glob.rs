@@ -24,7 +24,8 @@ enum Part {
     Any,
     /// Any string, including `/`.
     Rest,
-    /// Start of `**/`, which matches zero or more directories. Always followed by `Within`.
+    /// The first of the two parts that represent `**/`, which matches zero or more directories. The second
+    /// part is always `Within`.
     Dirs,
     /// Body of `**/`: any string that ends in `/`.
     Within,
@@ -35,7 +36,7 @@ enum Part {
 pub(crate) enum DoubleStar {
     /// `**` behaves like `*`.
     Star,
-    /// Any number of directories, as in `.dockerignore`.
+    /// `**` matches any number of directories, as in `.dockerignore`.
     Dirs,
 }
 
@@ -79,12 +80,13 @@ impl Glob {
             && self.run(text).is_some_and(|places| places[self.parts.len()])
     }
 
-    /// Returns whether a longer string that starts with `text` could match.
+    /// Returns whether `text` could be the prefix of a longer string that matches the pattern.
     pub(crate) fn can_begin(&self, text: &str) -> bool {
         self.run(text).is_some_and(|places| places[..self.parts.len()].contains(&true))
     }
 
-    /// Runs the pattern as an NFA and returns the active states, or `None` if there are none.
+    /// Runs the pattern as an NFA over `text`, and returns the states that are active afterward. Returns
+    /// `None` if no state is active, which means that neither `text` nor any continuation of it can match.
     fn run(&self, text: &str) -> Option<Vec<bool>> {
         let mut places = vec![false; self.parts.len() + 1];
         let mut next = places.clone();
@@ -105,7 +107,8 @@ impl Glob {
         Some(places)
     }
 
-    /// Extends the active states to their epsilon closure.
+    /// Activates every NFA state that is reachable from an active state without consuming a character (the
+    /// epsilon closure).
     fn close(&self, places: &mut [bool], first: usize) {
         for place in first..self.parts.len() {
             if places[place] {
@@ -120,7 +123,8 @@ impl Glob {
 }
 
 impl Part {
-    /// Returns the NFA transitions for `c` as `(stays, advances)`.
+    /// Returns whether the NFA can stay in this state after consuming `c`, and whether it can advance to the
+    /// next state.
     fn take(&self, c: char) -> (bool, bool) {
         match self {
             Part::Char(wanted) => (false, *wanted == c),
@@ -217,7 +221,8 @@ pub struct Wildcard {
 }
 
 impl Wildcard {
-    /// Splits an absolute path at its first wildcard component. Returns `None` if it has no wildcards.
+    /// Splits an absolute path into a fixed directory and a pattern. The pattern starts at the first path
+    /// component that contains a wildcard. Returns `None` if the path has no wildcards.
     ///
     /// # Errors
     ///

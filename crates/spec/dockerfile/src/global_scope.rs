@@ -27,7 +27,7 @@ pub(crate) struct GlobalScope {
     pub globals: Variables,
     pub proxies: Arc<Vec<String>>,
     pub epoch: Option<Timestamp>,
-    /// Stages by name, in the order of the file.
+    /// Stage IDs by stage name. Stages that share a name are listed in file order.
     pub names: HashMap<String, Vec<StageId>>,
     /// Names of all `ARG`s before the first `FROM`, including those without a value.
     declared: HashSet<String>,
@@ -38,7 +38,7 @@ pub(crate) struct GlobalScope {
 #[derive(Debug)]
 pub(crate) struct PlannedStage {
     pub from: Source,
-    /// Whether a named context with the same name overrides this stage.
+    /// Whether this stage is replaced by a build context of the same name (`--build-context`).
     pub is_replaced: bool,
     pub platform: Platform,
     pub is_needed: bool,
@@ -234,7 +234,8 @@ impl GlobalScope {
         Ok(found)
     }
 
-    /// Warns if the base image name is invalid with the default build arguments.
+    /// Expands the stage's base image name with the default values of the build arguments. Warns if the
+    /// result is not a valid image name.
     fn default_base(&self, stage: &Stage, budget: &mut Budget, linter: &mut Linter) -> Result<(), Error> {
         let Some(defaults) = &self.defaults else { return Ok(()) };
         let base = &stage.from.base;

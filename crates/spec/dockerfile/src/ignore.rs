@@ -91,8 +91,8 @@ impl Patterns {
         self.patterns.iter().any(|one| one.is_exception)
     }
 
-    /// Returns whether `path` matches, directly or through a parent directory. `path` must be relative and
-    /// normalized.
+    /// Returns whether the patterns match `path` or one of its parent directories. `path` must be relative
+    /// and normalized.
     pub fn matches(&self, path: &str) -> bool {
         let mut dir = DirMatch::default();
         for (slash, _) in path.match_indices('/') {
@@ -101,7 +101,8 @@ impl Patterns {
         self.matches_in(&dir, path)
     }
 
-    /// Returns whether an entry of `dir` matches. `path` is relative to the root.
+    /// Returns whether the patterns match `path`. `dir` is the match state of the directory that contains
+    /// `path`. `path` is relative to the root, not to that directory.
     pub fn matches_in(&self, dir: &DirMatch, path: &str) -> bool {
         self.patterns.iter().enumerate().fold(false, |matched, (index, pattern)| {
             // Skip patterns that cannot change the result.
@@ -110,7 +111,8 @@ impl Patterns {
         })
     }
 
-    /// Computes the match state of a subdirectory of `parent`. Use [`DirMatch::default`] for the root.
+    /// Computes the match state of the directory `path`. `parent` is the match state of its parent directory.
+    /// If the parent directory is the root, pass [`DirMatch::default`].
     pub fn dir(&self, parent: &DirMatch, path: &str) -> DirMatch {
         let matched: Vec<bool> = (0..)
             .zip(&self.patterns)
@@ -120,8 +122,8 @@ impl Patterns {
         DirMatch { is_matched: last.is_some_and(|last| !self.patterns[last].is_exception), matched }
     }
 
-    /// Returns whether a directory matches and no later exception can apply inside it, so that it need not be
-    /// traversed.
+    /// Returns whether a directory can be skipped entirely. This is the case if it matches a pattern and no
+    /// later `!` exception could match a path inside it.
     pub fn covers(&self, dir: &DirMatch, path: &str) -> bool {
         let last = dir.matched.iter().rposition(|matched| *matched).unwrap_or(0);
         dir.is_matched && !self.patterns[last..].iter().any(|one| one.is_exception && one.can_match_in(path))

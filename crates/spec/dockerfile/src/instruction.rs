@@ -14,7 +14,7 @@ pub struct Dockerfile {
     pub globals: Vec<Instruction>,
     /// Build stages in file order. Never empty.
     pub stages: Vec<Stage>,
-    /// Last line of each instruction that contains an empty continuation line.
+    /// For each instruction that contains an empty continuation line, the line where that instruction ends.
     pub blank_continuations: Vec<Lines>,
 }
 

@@ -1,6 +1,8 @@
-//! The Dockerfile-derived part of a step's cache key. Equivalent operations have equal keys.
+//! Computes the part of a step's cache key that depends on the Dockerfile. Two operations that have the same
+//! effect get the same key.
 //!
-//! The caller adds the parent image and the digests of copied or mounted files.
+//! To form the full cache key, the builder adds the parent image and the digests of the files that the step
+//! copies or mounts.
 
 use crate::git::Git;
 use crate::path;

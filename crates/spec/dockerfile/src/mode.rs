@@ -17,7 +17,8 @@ pub struct Change {
     operator: Operator,
     /// Permission bits before masking with `who`.
     bits: u32,
-    /// Whether `X` was specified, which sets execute only on directories and already executable files.
+    /// Whether the mode contains `X`. This letter sets the execute permission only on directories and on
+    /// files that are already executable.
     execute_if_useful: bool,
     /// Bit offset of the class whose permissions are copied, as in `g=u`.
     copied: Option<u32>,

@@ -54,7 +54,8 @@ impl Options {
     }
 }
 
-/// Config of a stage's base image. Use the default for contexts that are not images.
+/// Config of a stage's base image. If the base is a build context rather than an image, use
+/// `Base::default()`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Base {
     /// Runtime config of the image.

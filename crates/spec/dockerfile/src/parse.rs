@@ -70,7 +70,8 @@ pub fn parse(text: &[u8]) -> Result<Dockerfile, Error> {
     }
 }
 
-/// Parses an `ONBUILD` trigger and attributes it to `lines`, the location of the `FROM` that runs it.
+/// Parses an `ONBUILD` trigger. Errors are reported at `lines`, the location of the `FROM` instruction that
+/// activates the trigger.
 pub(crate) fn trigger(text: &str, lines: Lines) -> Result<Instruction, Error> {
     let mut statements = Statements::new(text, '\\');
     let (first, second) = (statements.next()?, statements.next());

@@ -28,7 +28,8 @@ pub fn join(dir: &str, path: &str) -> String {
     }
 }
 
-/// Resolves a copy destination like [`join`], keeping the trailing slash that marks a directory.
+/// Resolves the destination of a `COPY` or `ADD` like [`join`]. If the destination denotes a directory, the
+/// result ends with a slash.
 pub fn target(dir: &str, path: &str) -> String {
     let mut joined = join(dir, path);
     let is_dir = matches!(path, "" | ".") || path.ends_with('/') || path.ends_with("/.");

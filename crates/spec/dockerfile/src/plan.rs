@@ -83,7 +83,9 @@ impl Plan {
         self.global_scope.epoch
     }
 
-    /// Returns the required stages whose base image or named context config has not been provided yet.
+    /// Returns the stages for which the caller must still fetch the base config and call [`Plan::provide`].
+    /// Only stages that the build needs are included. Each stage is paired with its base, which is an image
+    /// or a named context.
     pub fn missing(&self) -> Vec<(StageId, &Source)> {
         let stages = self.stages.iter().enumerate();
         let missing = stages.filter(|(_, stage)| {
@@ -93,7 +95,7 @@ impl Plan {
         missing.map(|(index, stage)| (StageId(index), &stage.from)).collect()
     }
 
-    /// Prevents `stage` from getting a default `PATH` when its base image does not define it.
+    /// Disables the default `PATH` for `stage`, even if its base image does not set `PATH`.
     pub(crate) fn omit_default_path(&mut self, stage: StageId) {
         self.stages[stage.0].adds_default_path = false;
     }

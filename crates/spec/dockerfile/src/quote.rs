@@ -47,8 +47,11 @@ fn push(quoted: &mut String, c: char, quote: char) {
     }
 }
 
-/// Returns whether Go prints `c` unescaped. `escape_debug` uses the same Unicode tables and, after a leading
-/// letter, also leaves combining marks unescaped.
+/// Returns whether Go would print `c` without escaping it.
+///
+/// Rust's `escape_debug` uses the same Unicode tables as Go, so this function checks whether `escape_debug`
+/// escapes `c`. However, `escape_debug` also escapes a combining mark at the start of a string. The check
+/// therefore puts a letter before `c`.
 fn is_printable(c: char) -> bool {
     c == ' '
         || !c.is_whitespace()

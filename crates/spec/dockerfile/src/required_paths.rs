@@ -1,4 +1,5 @@
-//! Determines which paths a build reads from a source, so that only those are transferred.
+//! Determines which paths a build reads from a source such as the build context, so that only those paths are
+//! transferred.
 
 use crate::evaluate::EvaluatedStage;
 use crate::step::{Item, MountKind, Operation, Source};
@@ -10,8 +11,8 @@ pub enum RequiredPaths {
     /// The source is not used.
     #[default]
     Nothing,
-    /// These relative paths and their contents. They can contain wildcards, and symlinks along them must be
-    /// followed.
+    /// The build reads only these relative paths and everything under them. The paths can contain wildcards,
+    /// and any symlinks in them must be followed.
     Paths(BTreeSet<String>),
     /// The entire source.
     Everything,

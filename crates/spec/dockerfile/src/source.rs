@@ -36,7 +36,8 @@ pub fn excerpt(file: &str, text: &str, lines: Lines) -> String {
     shown + rule
 }
 
-/// Extends a range with context lines. A single line gets more context than a multi-line range.
+/// Extends the line range of an error so that the excerpt also shows the surrounding lines. If the range is a
+/// single line, more surrounding lines are added than for a longer range.
 fn with_neighbours(first: u32, last: u32, all: u32) -> (u32, u32) {
     let wanted = if first == last { 4 } else { 2 };
     let (mut from, mut to, mut added) = (first, last, 0);

@@ -21,7 +21,8 @@ pub struct Step {
     pub history: Option<History>,
     /// Progress title, such as `[stage-1 2/5] RUN make`. Empty for config-only steps.
     pub title: String,
-    /// Source lines. `ONBUILD` triggers use the lines of the `FROM` that runs them.
+    /// The Dockerfile lines that produced this step. For an `ONBUILD` trigger, these are the lines of the
+    /// stage's `FROM` instruction.
     pub lines: Lines,
 }
 
@@ -34,7 +35,8 @@ pub struct History {
     pub empty_layer: bool,
 }
 
-/// Comment on every history entry. It matches BuildKit's because some tools check for it.
+/// The comment stored in every image history entry. Gantry uses the same text as BuildKit, because some tools
+/// look for that text.
 pub const HISTORY_COMMENT: &str = "buildkit.dockerfile.v0";
 
 /// The action that a step performs.
@@ -66,7 +68,7 @@ impl StageId {
     }
 }
 
-/// Origin of a stage's base or of copied or mounted files.
+/// A source of files for `FROM`, `COPY`, `ADD` or `RUN --mount`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Source {
     /// The build context.
@@ -88,8 +90,8 @@ pub struct Copy {
     pub items: Vec<Item>,
     /// Destination path. A trailing `/` forces it to be treated as a directory.
     pub target: String,
-    /// Owner as `user[:group]`. If `None`, files are owned by root, except that extracted files keep their
-    /// owners.
+    /// The owner of the copied files, as `user[:group]`. If `None`, copied files are owned by root, and files
+    /// extracted from an archive keep the owners recorded in the archive.
     pub owner: Option<String>,
     /// Mode to apply, or `None` to keep the source permissions.
     pub mode: Option<Mode>,
@@ -112,7 +114,8 @@ pub enum Item {
         /// Whether to extract local archives.
         unpack: bool,
     },
-    /// A downloaded file, created with mode 600 and the modification time from `Last-Modified`.
+    /// A file downloaded from a URL. The file gets mode 600. Its modification time comes from the response's
+    /// `Last-Modified` header.
     Url {
         /// HTTP(S) URL to download.
         url: String,
@@ -139,15 +142,16 @@ pub enum Item {
 pub enum Selection {
     /// A file or the contents of a directory. Symlinks in the path are followed.
     Path(String),
-    /// All matching files and directories. An empty match is not an error.
+    /// All files and directories that match a wildcard pattern. It is not an error if nothing matches.
     Wildcard(Box<Wildcard>),
     /// Matching paths under `root`, copied with their parent directories (`--parents`).
     Tree {
-        /// The prefix before `/./`, which is stripped from copied paths. Can contain wildcards.
+        /// The part of the source path before the `/./` marker. This prefix is removed from the path of each
+        /// copied file. The prefix can contain wildcards.
         root: String,
         /// Patterns to include, relative to `root`.
         include: Patterns,
-        /// Whether an empty match is an error, which is the case without wildcards.
+        /// Whether at least one file must match. A match is required if the source path has no wildcards.
         is_required: bool,
     },
 }
@@ -193,9 +197,11 @@ impl Selection {
 pub struct Run {
     /// Executable and arguments.
     pub arguments: Vec<String>,
-    /// Environment as `KEY=value`. `HOME` depends on the user and is included only if the image sets it.
+    /// The command's environment variables, as `KEY=value`. The list includes `HOME` only if the image sets
+    /// it, because the default value of `HOME` depends on the user who runs the command.
     pub env: Arc<Vec<String>>,
-    /// Proxy variables, which are added to the environment but not to the image or cache key.
+    /// Proxy variables to add to the command's environment. They are not stored in the image and do not
+    /// affect the cache key.
     pub proxies: Arc<Vec<String>>,
     /// User as `user[:group]`. Empty means root.
     pub user: String,
@@ -203,7 +209,8 @@ pub struct Run {
     pub working_dir: String,
     /// Mounts requested with `--mount`.
     pub mounts: Vec<Mount>,
-    /// Path and contents of a heredoc script. It has mode 755 and is not included in the image.
+    /// If the command is a heredoc script, the script's path and contents. The script file has mode 755 and
+    /// is not included in the image.
     pub script: Option<(String, String)>,
     /// Network mode.
     pub network: Network,
@@ -218,7 +225,8 @@ pub struct Run {
 pub struct Mount {
     /// Mount type and type-specific options.
     pub kind: MountKind,
-    /// Mount point. Empty for an environment-only secret or an SSH socket at its default path.
+    /// Mount point. Empty if a secret is exposed only as an environment variable, or if an SSH socket uses
+    /// its default path.
     pub target: String,
     /// Whether the mount is read-only. Writes to a writable bind mount are discarded after the step.
     pub read_only: bool,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Exclusive upper bound on the edit distance of a suggestion.
+/// A candidate is suggested only if its edit distance is less than this value.
 const DISTANCE_LIMIT: usize = 3;
 /// Maximum number of candidates to compare.
 const MAX_CANDIDATES: usize = 1_000;
@@ -34,8 +34,8 @@ pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Hint
     Hint(best.1)
 }
 
-/// Finds a suggestion like [`nearest`], ignoring case. The result is lowercase if `word` is, and uppercase
-/// otherwise.
+/// Like [`nearest`], but ignores case when comparing. If `word` is all lowercase, the suggestion is
+/// lowercase. If `word` contains an uppercase letter, the suggestion is uppercase.
 pub fn nearest_in_any_case<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Hint {
     let upper: Vec<String> = known.into_iter().map(str::to_ascii_uppercase).collect();
     let hint = nearest(&word.to_ascii_uppercase(), upper.iter().map(String::as_str));
@@ -43,7 +43,8 @@ pub fn nearest_in_any_case<'a>(word: &str, known: impl IntoIterator<Item = &'a s
     Hint(hint.0.map(|found| if is_lower { found.to_ascii_lowercase() } else { found }))
 }
 
-/// Returns the Levenshtein distance, or the limit if the lengths alone differ too much.
+/// Returns the Levenshtein distance between two words. Returns `DISTANCE_LIMIT` early if their lengths differ
+/// by at least that much.
 fn distance(word: &str, other: &str) -> usize {
     let other: String = other.chars().take(100).collect();
     if word.chars().count().abs_diff(other.chars().count()) >= DISTANCE_LIMIT {

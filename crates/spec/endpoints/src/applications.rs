@@ -16,14 +16,15 @@ endpoints! {
         name: String,
     } -> 200 Json<ApplicationStatus>;
 
-    /// Returns the salt used to name an application's secrets. It is empty before the first deployment.
+    /// Returns the salt used to name an application's secrets. Each secret's name includes a salted hash of
+    /// the secret's content. If the application has never been deployed, the salt is empty.
     GetSecretKey: GET "/gantry/applications/{name}/secret-key" {
         /// The name of the application.
         name: String,
     } -> 200 Json<SecretKey>;
 
-    /// Performs a dry run of a deployment. Returns the changes or the reason for rejection, and checks that
-    /// the nodes could run the new tasks.
+    /// Performs a dry run of a deployment, including a check that the nodes could run the new tasks. Returns
+    /// the changes that the deployment would make, or the reason that it would be rejected.
     CheckDeployment: POST "/gantry/applications/{name}/check" {
         /// The name of the application.
         name: String,
@@ -71,7 +72,7 @@ endpoints! {
 pub struct OneOffContainer {
     /// Spec of the service from which the container is derived.
     pub service: ServiceSpec,
-    /// Overrides, in the format of Docker's `POST /containers/create` body.
+    /// Settings that override the service spec, in the format of Docker's `POST /containers/create` body.
     #[schemars(with = "serde_json::Map<String, serde_json::Value>")]
     pub container: CreateBody,
     /// Whether the container also gets the service's network aliases.
@@ -86,7 +87,8 @@ pub struct OneOffCreated {
     pub id: String,
     /// Warnings about ignored settings.
     pub warnings: Vec<String>,
-    /// Node on which the container was created, if it differs from the node that received the request.
+    /// If the container was created on a different node than the one that received the request, the ID of the
+    /// container's node.
     #[serde(rename = "NodeID", default, skip_serializing_if = "Option::is_none")]
     pub node_id: Option<NodeId>,
 }
@@ -95,7 +97,7 @@ pub struct OneOffCreated {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct IngressRoute {
-    /// Matching rule, as written in the labels.
+    /// Rule that selects the requests for this route, as written in the service's labels.
     pub route: String,
     /// The name of the service.
     pub service: String,

@@ -177,7 +177,7 @@ endpoints! {
     /// Returns the caller's identity and grants.
     GetIdentity: GET "/gantry/whoami" {} -> 200 Json<Whoami>;
 
-    /// Returns whether an operation would be allowed.
+    /// Checks whether access control would allow an operation, without performing it.
     ReviewAccess: GET "/gantry/can-i" {
         /// The verb, such as `update`.
         verb: String,
@@ -195,9 +195,10 @@ endpoints! {
 
     /// Returns the most recent audit log entries. On a manager, the result covers all nodes.
     ReadAuditLog: GET "/gantry/audit" {
-        /// The earliest time: RFC 3339, seconds since the Unix epoch, or a duration before now.
+        /// Returns only entries from this time onward. Accepts an RFC 3339 time, a Unix timestamp in seconds,
+        /// or a relative duration such as `10m`.
         since: Option<String>,
-        /// The latest time, in the same formats as `since`.
+        /// Returns only entries up to this time. Accepts the same formats as `since`.
         until: Option<String>,
         /// The maximum number of entries: 100 by default, and at most 100,000.
         limit: Option<usize>,

@@ -12,24 +12,27 @@ endpoints! {
 
     /// Moves the cluster's state to another store.
     MoveStore: POST "/gantry/store/move" {
-        /// Only checks that every manager can use the store.
+        /// If set, only checks that every manager can use the new store. The cluster state is not moved.
         dry_run as "dryRun": bool,
     } body(StoreSpec) -> 200 Json<StoreInfo>;
 
     /// Returns an encrypted backup of the cluster's state.
     BackUpStore: GET "/gantry/store/backup" {} -> 200 Bytes;
 
-    /// Restores the cluster's state. The body is a line of JSON with the fields `Key`, `From`, `Store`,
-    /// `ListenAddr`, `AdvertiseAddr`, `DataPathAddr` and `DryRun`, followed by the backup.
+    /// Restores the cluster's state from a backup. The first line of the request body is a JSON object with
+    /// the fields `Key`, `From`, `Store`, `ListenAddr`, `AdvertiseAddr`, `DataPathAddr` and `DryRun`. The
+    /// rest of the body is the backup.
     RestoreStore: POST "/gantry/store/restore" {} upload(Bytes) -> 200 Json<Recovery>;
 
-    /// Recovers the cluster from this manager's state after quorum or the store has been lost.
+    /// Recovers the cluster from this manager's copy of the state. Use this endpoint if the managers have
+    /// lost quorum or the cluster store has been lost.
     RepairStore: POST "/gantry/store/repair" {} body(RepairRequest) -> 200 Json<Recovery>;
 
     /// Raises the cluster's feature version. Nodes can then no longer be downgraded to the previous release.
     FinalizeUpgrade: POST "/gantry/upgrade/finalize" {} -> 204 Empty;
 
-    /// Upgrades the connection to a tunnel to another node's API. Requires the `Upgrade: tcp` header.
+    /// Opens a tunnel to another node's API. The request must have the `Upgrade: tcp` header. After the
+    /// upgrade, the connection carries the tunneled traffic.
     ConnectToNode: POST "/gantry/nodes/{id}/connect" {
         /// The name or ID of the node.
         id: String,

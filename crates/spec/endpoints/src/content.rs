@@ -53,7 +53,10 @@ pub struct JsonLines<T>(PhantomData<T>);
 impl<T: JsonSchema> Content for JsonLines<T> {
     fn describe(generator: &mut SchemaGenerator) -> Option<(&'static str, Schema)> {
         let mut schema = generator.subschema_for::<T>();
-        schema.insert("description".to_owned(), "A stream with one such value per line.".into());
+        schema.insert(
+            "description".to_owned(),
+            "A newline-delimited JSON stream. This schema describes one line.".into(),
+        );
         Some(("application/json", schema))
     }
 }

@@ -14,7 +14,7 @@ pub trait Endpoint: Sized {
     type Body;
     /// The body of a successful response.
     type Response: Content;
-    /// The description of the endpoint.
+    /// The endpoint's static metadata, such as its method, path and parameters.
     const OPERATION: &'static Operation;
 
     /// Builds the endpoint value from a request's decoded path parameters, query parameters and body.
@@ -54,7 +54,7 @@ pub struct Operation {
     pub status: u16,
     /// The body of a successful response.
     pub response: Describe,
-    /// An alternative success status, which has no body.
+    /// A second status code that the endpoint can return on success. Responses with this status have no body.
     pub empty_status: Option<u16>,
 }
 
@@ -94,7 +94,8 @@ impl<B> Request<B> {
     }
 }
 
-/// Substitutes path parameters into the path and collects the rest as query parameters.
+/// Builds a request's path and query parameters from `values`. If the path has a placeholder for a parameter,
+/// the value replaces that placeholder. All other values become query parameters.
 fn fill(operation: &Operation, values: Vec<Vec<String>>) -> (String, Vec<(&'static str, String)>) {
     let (mut path, mut query) = (operation.path.to_owned(), Vec::new());
     for (ParameterInfo { name, .. }, values) in operation.parameters.iter().zip(values) {

@@ -7,7 +7,8 @@ use gantry_model::id::ResourceId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Name that selects all faults in [`StopFault`]. Real fault names cannot start with an underscore.
+/// A special name that makes [`StopFault`] stop all faults. It cannot collide with a real fault, because
+/// fault names cannot start with an underscore.
 pub const ALL: &str = "_all";
 
 endpoints! {
@@ -61,7 +62,7 @@ pub struct CreatedFault {
     pub id: ResourceId,
 }
 
-/// The injections on all nodes.
+/// The fault injections that are currently active across all nodes.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ActiveInjections {

@@ -11,8 +11,8 @@ endpoints! {
     /// Builds an image from local directories, which the daemon reads on the client's behalf.
     BuildLocal: POST "/gantry/build" {} body(BuildBody) -> 200 JsonLines<BuildMessage>;
 
-    /// Builds an image from uploaded archives. The body is one line with the JSON body of
-    /// `POST /gantry/build`, followed by an archive for each directory.
+    /// Builds an image from uploaded archives. The request body starts with one line of JSON in the format of
+    /// `POST /gantry/build`, followed by one archive per directory.
     BuildFromArchives: POST "/gantry/build/archive" {} upload(Bytes) -> 200 JsonLines<BuildMessage>;
 
     /// Verifies a registry image's signatures against this node's policy. Pass credentials in the

@@ -11,7 +11,8 @@ endpoints! {
     /// Returns a single-use token for logging in to the dashboard as the caller.
     CreateDashboardLink: POST "/gantry/panel/link" {} -> 200 Json<DashboardLink>;
 
-    /// Upgrades the connection to a tunnel to the dashboard. Requires the `Upgrade: tcp` header.
+    /// Opens a tunnel to the dashboard. The request must have the `Upgrade: tcp` header. After the upgrade,
+    /// the connection carries the tunneled traffic.
     ConnectToDashboard: POST "/gantry/panel/connect" {} -> 101 Empty;
 
     /// Revokes a dashboard session that was terminated on another manager.
@@ -22,13 +23,15 @@ endpoints! {
         until: Option<i64>,
     } -> 204 Empty;
 
-    /// Rejects clients from cluster feature version 0, which run deployments client-side.
+    /// Always fails with an error that asks the user to upgrade the client. Only old clients (cluster feature
+    /// version 0) call this endpoint. Those clients run deployments themselves and request this lock first.
     LockApplication: POST "/gantry/applications/{name}/lock" {
         /// The name of the application.
         name: String,
     } -> 204 Empty;
 
-    /// Returns the reason this node cannot run a service's task, or `null` if it can.
+    /// Checks whether this node can run a service's task. Returns `null` on success, or the reason that the
+    /// task cannot run.
     CheckTask: POST "/gantry/tasks/check" {} body(Value) -> 200 Json<Option<String>>;
 
     /// Pulls a container spec's images to this node from registries or managers.

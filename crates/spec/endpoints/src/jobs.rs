@@ -1,4 +1,5 @@
-//! Jobs and their runs (docs/guides/jobs.md). A job is created and updated as a service.
+//! Endpoints for jobs and their runs (docs/guides/jobs.md). A job is a kind of service, so clients create and
+//! update jobs through the service endpoints.
 
 use crate::content::{Empty, Json, LogFrames};
 use gantry_api::filters::Filters;
@@ -31,7 +32,7 @@ endpoints! {
         id: String,
         /// Retries only the failed shards of a run.
         failed: bool,
-        /// The number of the run to retry with `failed`. Defaults to the latest run.
+        /// If `failed` is set, selects the run to retry by its run number. Defaults to the latest run.
         run: Option<u64>,
         /// Runs the job without triggering its dependent jobs.
         alone: bool,
@@ -63,8 +64,8 @@ endpoints! {
         id: String,
         /// The number of entries to list: 10 by default, and at most 1,000.
         count: Option<usize>,
-        /// The time to start from instead of now: RFC 3339, seconds since the Unix epoch, or a duration
-        /// before now.
+        /// The time after which scheduled times are listed. Defaults to the current time. Accepts an RFC 3339
+        /// time, a Unix timestamp in seconds, or a duration, which is subtracted from the current time.
         from: Option<String>,
     } -> 200 Json<Vec<UpcomingTime>>;
 
@@ -76,8 +77,8 @@ endpoints! {
         zone: Option<String>,
         /// The number of entries to list: 10 by default, and at most 1,000.
         count: Option<usize>,
-        /// The time to start from instead of now: RFC 3339, seconds since the Unix epoch, or a duration
-        /// before now.
+        /// The time after which scheduled times are listed. Defaults to the current time. Accepts an RFC 3339
+        /// time, a Unix timestamp in seconds, or a duration, which is subtracted from the current time.
         from: Option<String>,
     } -> 200 Json<Vec<UpcomingTime>>;
 
@@ -115,7 +116,8 @@ endpoints! {
         run: String,
         /// Restricts the output to these shards.
         shard: Vec<String>,
-        /// Prefixes each line with its shard, attempt and node, if there are several.
+        /// Prefixes each line with the shard, attempt and node that produced the line. If the run has only
+        /// one attempt, no prefix is added.
         names: bool,
         /// Includes stdout.
         stdout: bool,
@@ -129,9 +131,10 @@ endpoints! {
         details: bool,
         /// The number of lines to show from the end of the logs, or `all`.
         tail: Option<String>,
-        /// The earliest time: RFC 3339, seconds since the Unix epoch, or a duration before now.
+        /// Returns only logs from this time onward. Accepts an RFC 3339 time, a Unix timestamp in seconds, or
+        /// a relative duration such as `10m`.
         since: Option<String>,
-        /// The latest time, in the same formats as `since`.
+        /// Returns only logs up to this time. Accepts the same formats as `since`.
         until: Option<String>,
     } -> 200 LogFrames;
 }

@@ -9,15 +9,16 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
 endpoints! {
-    /// Lists this node's alerts and, on a manager, cluster-wide alerts. Responds with 503 until the daemon
-    /// has evaluated its alert rules.
+    /// Lists this node's alerts. If this node is a manager, the list also includes cluster-wide alerts. If
+    /// the daemon has not evaluated its alert rules yet, responds with 503.
     ListAlerts: GET "/gantry/alerts" {} -> 200 Json<Vec<Alert>>;
 
     /// Returns the overall health and active alerts. On a manager, the result covers the cluster and all
     /// nodes.
     GetStatus: GET "/gantry/status" {} -> 200 Json<StatusReport>;
 
-    /// Returns resource usage over time for a container, service or volume. Defaults to the node's usage.
+    /// Returns resource usage over time for a container, service or volume. If the request selects none of
+    /// these, returns the usage of the whole node.
     GetUsageHistory: GET "/gantry/history" {
         /// The time range: `hour` (the default), `day`, or `now` for the latest sample.
         span: Option<String>,
@@ -37,9 +38,10 @@ endpoints! {
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct StatusReport {
-    /// Overall health, derived from `Alerts` and `Unknown`.
+    /// Overall health, derived from the `Alerts` and `Unknown` fields.
     pub status: OverallStatus,
-    /// Active alerts, ordered by severity and then oldest first. Silenced alerts come last.
+    /// The active alerts, ordered by severity. Alerts of equal severity are ordered from oldest to newest.
+    /// Silenced alerts come last.
     pub alerts: Vec<Alert>,
     /// Reasons the alert list may be incomplete, such as an unresponsive node.
     pub unknown: Vec<String>,
@@ -65,7 +67,8 @@ pub enum OverallStatus {
 }
 
 impl OverallStatus {
-    /// Derives the status from the alerts and from `unknown`, the reasons the list may be incomplete.
+    /// Derives the overall status from the active alerts. `unknown` lists the reasons why some alerts may be
+    /// missing. If `unknown` is not empty and no alert is critical, the status is `Unknown`.
     pub fn new(alerts: &[Alert], unknown: &[String]) -> Self {
         match alerts.iter().filter(|alert| !alert.is_silenced()).map(|alert| alert.severity).min() {
             Some(Severity::Critical) => Self::Critical,
@@ -114,8 +117,8 @@ pub struct Alert {
     /// Whether the alert is cluster-wide, so that every manager reports it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_of_cluster: bool,
-    /// The name of the node that raised the alert. Set only by `/gantry/status`, and not for cluster-wide
-    /// alerts.
+    /// The name of the node that raised the alert. Only responses from `/gantry/status` set this field. The
+    /// field is empty for a cluster-wide alert.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub node: String,
     /// The names of the silences that mute the alert.
@@ -193,8 +196,8 @@ pub struct ContainerConnections {
     pub connections: Connections,
 }
 
-/// TCP connections, grouped by direction. A closed connection is visible only on the side that closed it
-/// first.
+/// TCP connections, grouped into inbound and outbound. After a connection is closed, only the peer that
+/// closed the connection first still reports it.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Connections {

@@ -11,15 +11,16 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 endpoints! {
-    /// Performs a dry run of garbage collection, with the reason for each decision.
+    /// Performs a dry run of garbage collection. The response explains why each object would be removed or
+    /// kept.
     PreviewGc: GET "/gantry/gc" {
-        /// Selects objects as if the disk were full.
+        /// Selects every object that would be removed if the disk were full.
         all: bool,
     } -> 200 Json<GcReport>;
 
     /// Runs garbage collection now.
     RunGc: POST "/gantry/gc" {
-        /// Selects objects as if the disk were full.
+        /// Selects every object that would be removed if the disk were full.
         all: bool,
     } -> 200 Json<GcReport>;
 
@@ -35,11 +36,13 @@ endpoints! {
         name: String,
         /// Replaces the volume's existing contents.
         force: bool,
-        /// Only checks that the volume can be restored, and responds with 204. No body is needed.
+        /// If set, only checks that the volume can be restored. The request then needs no body, and a
+        /// successful check responds with 204.
         check: bool,
     } upload(Zstd) -> 200 Json<VolumeInfo>, or 204;
 
-    /// Starts an exec with its stdio on a WebSocket. Its processes get SIGHUP when the WebSocket closes.
+    /// Starts an exec instance and connects its stdio to a WebSocket. When the WebSocket closes, the exec
+    /// instance's processes receive SIGHUP.
     OpenTerminal: GET "/gantry/exec/{id}/terminal" {
         /// The ID of the exec.
         id: String,
@@ -60,8 +63,8 @@ endpoints! {
 
     /// Rolls back the migration, handing containers and volumes back to Docker.
     RevertMigration: POST "/gantry/migration/back" {
-        /// Removes containers and services created since the migration that use the objects being handed
-        /// back.
+        /// Also removes containers and services that were created after the migration and depend on migrated
+        /// objects.
         force: bool,
     } -> 200 JsonLines<JsonMessage>;
 

@@ -23,9 +23,7 @@ const INPUTS: &str = "#/inputs/";
 /// Path parameter that is expanded once per resource kind.
 const KIND: &str = "kind";
 
-const DESCRIPTION: &str = "The endpoints that Gantry adds to the Docker Engine API. The daemon serves both on its \
-Unix socket and, if configured, over TLS. Clients on the Unix socket are identified by their account, and others by \
-a client certificate or a bearer token.";
+const DESCRIPTION: &str = "The endpoints that Gantry adds to the Docker Engine API. The daemon serves these endpoints and the Docker Engine API on its Unix socket. If TLS is configured, the daemon also serves them over TLS. A client on the Unix socket is identified by its system account. A TLS client is identified by a client certificate or a bearer token.";
 
 /// Builds the OpenAPI document for `operations`.
 ///
@@ -175,8 +173,8 @@ fn simplify(schema: &mut Schema) {
     }
 }
 
-/// Hoists objects nested in enum variants into named schemas, so that client generators need not invent
-/// names.
+/// Moves each object schema that is nested in an enum variant into a separate, named schema. Without a name
+/// in the document, each client generator would have to invent a type name.
 fn name_nested_objects(all: &mut Map<String, Value>) {
     let mut named = Map::new();
     for (name, schema) in all.iter_mut() {

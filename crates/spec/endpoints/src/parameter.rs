@@ -4,7 +4,8 @@ use gantry_api::filters::Filters;
 use gantry_api::query::{Query, QueryError};
 use serde_json::{Value, json};
 
-/// The value of a parameter. Default values are not sent.
+/// A type that can be used as a path or query parameter. A parameter that has its default value is omitted
+/// from the request.
 pub trait Parameter: Sized {
     const IS_REQUIRED: bool = false;
 

@@ -1,5 +1,5 @@
-//! Resources of any kind, and views of quotas, QoS classes, maintenance windows and volumes
-//! (docs/concepts/resources.md).
+//! Generic endpoints for all resource kinds, and dedicated endpoints for quotas, QoS classes, maintenance
+//! windows and volumes (docs/concepts/resources.md).
 
 use crate::content::{Empty, Json};
 use gantry_api::filters::Filters;
@@ -21,8 +21,8 @@ endpoints! {
         kind: String,
         /// Filters by `name` and `label`.
         filters: Filters,
-        /// Streams the current resources followed by changes, one per line, as
-        /// `{"Type": "put" or "delete", "Resource": …}`.
+        /// Streams the current resources and then every later change. Each line is a JSON object with the
+        /// fields `Type` (`put` or `delete`) and `Resource`.
         watch: bool,
     } -> 200 Json<Vec<RawResource>>;
 
@@ -34,8 +34,8 @@ endpoints! {
         name: String,
     } -> 200 Json<RawResource>;
 
-    /// Creates (201) or updates (204) a resource. If `Metadata.Version` is set and the resource has changed
-    /// since, the status is 409.
+    /// Creates or updates a resource. Responds with 201 if the resource was created, or with 204 if it was
+    /// updated. If `Metadata.Version` is set and differs from the stored version, responds with 409.
     PutResource: PUT "/gantry/resources/{kind}/{name}" {
         /// The resource kind.
         kind: String,
@@ -81,7 +81,7 @@ endpoints! {
     /// Creates a QoS class.
     CreateQosClass: POST "/gantry/classes" {} body(NamedSettings) -> 201 Empty;
 
-    /// Returns a QoS class with its services.
+    /// Returns a QoS class and the services that use it.
     InspectQosClass: GET "/gantry/classes/{name}" {
         /// The name of the class.
         name: String,
@@ -138,7 +138,7 @@ pub struct BoundVolume {
     pub node_id: NodeId,
     /// The names of the services and jobs that use the volume.
     pub services: Vec<String>,
-    /// Reason a service is waiting for the volume's data; empty if none is waiting.
+    /// Reason that a service is waiting for the volume's data. Empty if no service is waiting.
     pub waiting_reason: String,
 }
 
@@ -148,8 +148,8 @@ pub struct BoundVolume {
 pub struct NamedSettings {
     /// Resource name. Ignored on update.
     pub name: String,
-    /// Values keyed by CLI flag name, such as `{"memory": "4g"}`. Required on update, where it replaces all
-    /// existing settings.
+    /// The settings, keyed by CLI flag name, such as `{"memory": "4g"}`. An update request must include this
+    /// field. The given settings replace all existing settings.
     pub settings: Option<Settings>,
 }
 

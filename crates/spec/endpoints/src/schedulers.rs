@@ -7,7 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 endpoints! {
-    /// Subscribes to offers and task status updates. Replaces any earlier subscription on this manager.
+    /// Subscribes to resource offers and task status updates. If the scheduler already has a subscription on
+    /// this manager, the new subscription replaces it.
     Subscribe: POST "/gantry/schedulers/{name}/subscribe" {
         /// The name of the scheduler.
         name: String,
@@ -31,8 +32,8 @@ endpoints! {
         name: String,
     } -> 200 Json<Vec<Report>>;
 
-    /// Launches tasks without an offer. This lets an owner claim its share when the cluster is at capacity
-    /// and sends no offers.
+    /// Queues tasks without waiting for a resource offer. A full cluster sends no offers. By queuing tasks, a
+    /// scheduler can still claim the share of the cluster that the tasks' owner is entitled to.
     QueueTasks: POST "/gantry/schedulers/{name}/tasks" {
         /// The name of the scheduler.
         name: String,
@@ -67,7 +68,7 @@ endpoints! {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Subscription {
-    /// The owner whose quota and share the tasks use.
+    /// The owner of the tasks. They count against this owner's quota and share of the cluster.
     pub owner: String,
     /// The minimum CPU of an offer, in billionths of a CPU.
     #[serde(rename = "NanoCPUs")]
@@ -90,7 +91,7 @@ pub struct Acceptance {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct QueuedTasks {
-    /// The owner whose quota and share the tasks use.
+    /// The owner of the tasks. They count against this owner's quota and share of the cluster.
     pub owner: String,
     /// Tasks to launch, each given as a service spec.
     pub tasks: Vec<ServiceSpec>,
@@ -100,7 +101,7 @@ pub struct QueuedTasks {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Refusal {
-    /// The ID of an offer. If it is empty, all offers are declined, including future ones.
+    /// The ID of the offer to decline. An empty ID declines all current and future offers.
     pub offer: String,
     /// Seconds to wait before repeating the offer: 5 by default, and at most one day.
     pub refuse_seconds: Option<f64>,

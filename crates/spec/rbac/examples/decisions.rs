@@ -46,8 +46,8 @@ fn measure(title: &str, records: impl Iterator<Item = Record>) {
     times.sort_unstable();
     let (median, slow) = (times[times.len() / 2], times[times.len() * 99 / 100]);
     println!(
-        "{title}: median {median:?}, 99 % within {slow:?} (goal: 20 µs), {allowed} of {} allowed; a change \
-         takes {compiled:.1?}",
+        "{title}: median {median:?}, p99 {slow:?} (goal: 20 µs), {allowed} of {} requests allowed; \
+         compiling the policy takes {compiled:.1?}",
         times.len()
     );
 }

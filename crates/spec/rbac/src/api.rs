@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// Prefix of token strings, which have the form `gantry_ID_SECRET`.
 pub const TOKEN_PREFIX: &str = "gantry_";
 
-/// A record, as returned by the API.
+/// An access control record, such as a user, group or role, as returned by the API.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 #[schemars(rename = "{S}View")]
@@ -17,7 +17,8 @@ pub struct RecordView<S> {
     /// The record, without its secrets.
     #[serde(flatten)]
     pub record: S,
-    /// Record version, to be passed in the `version` parameter of an update. 0 for built-in roles.
+    /// The record's version. Pass this value as the `version` parameter when you update the record. Built-in
+    /// roles have version 0.
     pub version: u64,
     /// Creation time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -75,8 +76,8 @@ pub struct NewToken {
     pub lifetime: u64,
     /// Purpose of the token.
     pub description: String,
-    /// Token scope. If not empty, the token is limited to the intersection of these grants and the user's
-    /// permissions.
+    /// Grants that restrict the token. If the list is not empty, the token allows an operation only if both
+    /// these grants and the user's permissions allow it.
     pub only: Vec<Grant>,
 }
 
@@ -108,7 +109,7 @@ pub struct Whoami {
     pub expires_at: Option<Timestamp>,
     /// The user's groups.
     pub groups: Vec<String>,
-    /// The user's direct and group grants.
+    /// The grants that the user holds directly or through group membership.
     pub grants: Vec<Grant>,
     /// Scope of the token or socket, which further restricts the grants.
     pub only: Vec<Grant>,

@@ -47,13 +47,14 @@ pub struct AuditEntry {
     pub by: String,
     /// Remote address, or the UID and PID of a local client.
     pub from: String,
-    /// RBAC verb, or `login`. For a denied request, this is the missing verb.
+    /// RBAC verb, or `login`. For a denied request, this is the verb that the caller lacked permission for.
     pub verb: String,
     /// Object kind.
     pub kind: String,
     /// Object name.
     pub name: String,
-    /// Resulting permissions of the user, group, role, token or socket that the request changed.
+    /// If the request changed a user, group, role, token or socket, the permissions that the object has after
+    /// the change.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub detail: String,
     /// Method and path.

@@ -9,9 +9,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Maximum number of sessions per user. The oldest session is evicted at the limit.
+/// The maximum number of sessions per user. If a new session would exceed the limit, the user's oldest
+/// session is removed.
 const MAX_SESSIONS_PER_USER: usize = 50;
-/// Maximum number of non-session tokens and sockets per user.
+/// Maximum combined number of tokens and scoped sockets per user. Login sessions do not count toward this
+/// limit.
 const MAX_CREDENTIALS_PER_USER: usize = 200;
 /// Maximum description length, in bytes.
 const MAX_DESCRIPTION_LEN: usize = 200;
@@ -25,12 +27,14 @@ pub enum Step {
     Replace(Record, u64),
     /// Adds or replaces a record. Setting a password revokes the user's sessions.
     Set(Record),
-    /// Removes the record with this key. Removal cascades from a user to their password, tokens and sockets,
-    /// and from a provider to its users.
+    /// Removes the record with this key. Removing a user also removes their password, tokens and sockets.
+    /// Removing a provider also removes its users.
     Remove(String),
-    /// Requires the record with this key to still have this version, without changing it.
+    /// Asserts that the record with this key still has this version, without modifying the record. The whole
+    /// edit fails on a mismatch.
     Rely(String, u64),
-    /// Allows the edit to remove the last user, after which every API client is treated as root.
+    /// Allows the edit to remove the last user. This disables access control, so every API client is then
+    /// treated as root.
     Reopen,
 }
 
@@ -66,7 +70,10 @@ pub enum InvalidEdit {
         reason: InvalidRecord,
     },
     /// The user has reached the limit on tokens and sockets.
-    #[error("{0} has reached the limit of {MAX_CREDENTIALS_PER_USER} tokens and sockets; remove some first")]
+    #[error(
+        "{0} has reached the limit of {MAX_CREDENTIALS_PER_USER} tokens and sockets; remove a token or \
+         socket first"
+    )]
     TooManyCredentials(String),
     /// A role would be removed while a record refers to it.
     #[error("cannot remove role {role}: it is still granted to {}", display_key(key))]
@@ -87,13 +94,14 @@ pub enum InvalidEdit {
     /// No group has this name.
     #[error("no such group: {0}")]
     UnknownGroup(String),
-    /// This user is the last administrator, and other users or providers remain.
-    #[error("{0} is the last administrator; create another one first")]
+    /// The edit would remove the last administrator while other users or providers remain. Holds the
+    /// administrator's name.
+    #[error("{0} is the last administrator; create another administrator first")]
     LastAdministrator(String),
-    /// This administrator is the last user, and the edit has no [`Step::Reopen`].
+    /// The edit would remove the last user but does not include [`Step::Reopen`]. Holds the user's name.
     #[error(
-        "{0} is the last administrator; without users, anyone who can reach the API has root access; use \
-         --force to proceed"
+        "{0} is the last administrator. Removing this user disables access control. Anyone who can reach \
+         the API would then have root access. To remove the user anyway, use --force"
     )]
     LastUser(String),
     /// The cluster would have users or providers, but no administrator.
@@ -104,8 +112,8 @@ pub enum InvalidEdit {
 /// The error returned for an invalid record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidRecord {
-    /// A user is named [`ROOT`].
-    #[error("the name is reserved for the nodes' root account")]
+    /// A user has the reserved name [`ROOT`].
+    #[error("the name is reserved for the root account on each node")]
     Root,
     /// A role has the name of a built-in role.
     #[error("the name is reserved for a built-in role")]
@@ -114,7 +122,7 @@ pub enum InvalidRecord {
     #[error("the name is reserved for a verb")]
     VerbAsRole,
     /// A role grants other roles.
-    #[error("a role cannot grant other roles, only the verbs {}", verbs())]
+    #[error("a role cannot grant other roles. A role can only grant the verbs {}", verbs())]
     NestedRole,
     /// The description is too long or has control characters.
     #[error("the description must be one line of at most {MAX_DESCRIPTION_LEN} bytes")]
@@ -126,7 +134,10 @@ pub enum InvalidRecord {
     #[error("at least one grant is required, such as --only read")]
     NoGrants,
     /// A token or a socket has too many grants.
-    #[error("at most {MAX_CREDENTIALS_PER_USER} grants are allowed; combine them into a role")]
+    #[error(
+        "at most {MAX_CREDENTIALS_PER_USER} grants are allowed. If you need more, combine the grants into \
+         a role"
+    )]
     TooManyGrants,
 }
 
@@ -207,8 +218,13 @@ fn owner(record: &Record) -> Option<&str> {
     }
 }
 
-/// Revokes the sessions that a new record displaces, and enforces the limit on tokens and sockets. The limits
-/// exist because every node holds all of these records.
+/// Enforces the per-user limits when the record `new` is added:
+///
+/// - If `new` is a password, all of the user's sessions are revoked.
+/// - If `new` is a session that exceeds the limit, the user's oldest sessions are removed.
+/// - If `new` is a token or socket that exceeds the limit, the edit is rejected.
+///
+/// The limits exist because sessions, tokens and sockets are replicated to every node.
 fn enforce_limits(entries: &mut Entries, new: &Record, now: Timestamp) -> Result<(), EditError> {
     let Some(user) = owner(new) else { return Ok(()) };
     let key = new.key();
@@ -286,8 +302,8 @@ fn verbs() -> String {
     Verb::ALL.iter().map(|verb| verb.as_str()).chain([grant::ALL]).collect::<Vec<_>>().join(", ")
 }
 
-/// Checks that all referenced roles and groups exist. This also catches misspelled verbs, which parse as role
-/// names.
+/// Checks that all referenced roles and groups exist. The grant parser treats any unknown word as a role
+/// name, so this check also catches misspelled verbs.
 fn check_references(before: &Policy, policy: &Policy) -> Result<(), InvalidEdit> {
     let built_in = role::built_in();
     let is_role =
@@ -311,8 +327,8 @@ fn check_references(before: &Policy, policy: &Policy) -> Result<(), InvalidEdit>
     Ok(())
 }
 
-/// Checks that a local administrator remains. Provider users do not count, because a provider may be
-/// unavailable or change its claims.
+/// Checks that at least one local user is still an administrator. Users who log in through OpenID Connect do
+/// not count, because their provider may be unavailable or change its claims.
 fn check_administrator(before: &Policy, after: &Policy, steps: &[Step]) -> Result<(), InvalidEdit> {
     let own = |policy: &Policy| {
         policy.administrators().find(|user| user.origin.is_none()).map(|user| user.name.clone())

@@ -14,8 +14,8 @@ pub(crate) const ALL: &str = "all";
 /// Maximum length of a grant, in bytes.
 const MAX_GRANT_LEN: usize = 2048;
 
-/// A set of verbs and roles, granted on objects that match any of the kinds, any of the names, and all of the
-/// labels.
+/// A permission rule that grants verbs and roles on matching objects. An object matches if its kind is in
+/// `kinds`, its name matches an entry of `names`, and it has every label in `labels`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(with = "String")]
@@ -24,8 +24,8 @@ pub struct Grant {
     pub roles: BTreeSet<String>,
     /// Directly granted verbs.
     pub verbs: BTreeSet<Verb>,
-    /// Kinds to match. If empty, verbs apply to workload kinds, and roles apply to every kind that they
-    /// cover.
+    /// The object kinds that the grant applies to. If the set is empty, the verbs listed in the grant apply
+    /// to all workload kinds, and each role listed in the grant applies to every kind that the role covers.
     pub kinds: BTreeSet<Kind>,
     /// Exact names, or prefixes followed by `*`. Empty matches all names.
     pub names: BTreeSet<String>,
@@ -55,7 +55,7 @@ enum Problem {
     NamePattern(String),
     #[error("{0:?} must have the form label=KEY=VALUE")]
     Label(String),
-    #[error("label {0} has conflicting values; use two separate grants")]
+    #[error("label {0} has conflicting values in one grant. Use a separate grant for each value")]
     ConflictingLabel(String),
     #[error("unknown key {0}=: expected kind=, label= or name=")]
     UnknownKey(String),
@@ -64,8 +64,8 @@ enum Problem {
     #[error("the valid verbs for {kind} are {}", verbs_of(*kind))]
     NoVerbFor { kind: Kind },
     #[error(
-        "a host path must be absolute and cannot use wildcards, because a symlink below it could point \
-         anywhere"
+        "a host path must be absolute and cannot use wildcards. Wildcards are unsafe because they could \
+         match a symlink that points anywhere on the host"
     )]
     HostPath,
 }
@@ -203,7 +203,7 @@ mod tests {
             ("", "invalid role name"),
             ("label=team=a", "expected a verb"),
             ("read,label=team", "KEY=VALUE"),
-            ("read,label=team=a,label=team=b", "two separate grants"),
+            ("read,label=team=a,label=team=b", "a separate grant for each value"),
             ("read,team=a", "unknown key team="),
             ("read,kind=pod", "unknown kind"),
             ("read,name=*-db", "followed by a single *"),

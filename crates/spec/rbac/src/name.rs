@@ -3,8 +3,8 @@
 /// The name of a record is too long or has invalid characters.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "invalid {noun} name {name:?}: expected up to {longest} letters, digits or characters from {more:?}, \
-     starting with a letter or digit"
+    "invalid {noun} name {name:?}: a name must start with a letter or digit, contain only letters, digits \
+     and characters from {more:?}, and be at most {longest} characters long"
 )]
 pub struct InvalidName {
     noun: String,

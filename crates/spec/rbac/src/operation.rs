@@ -36,8 +36,11 @@ impl<'a> Operation<'a> {
         Self::named(verb, kind, "")
     }
 
-    /// Returns whether this reads or uses a specific image. All teams share a node's image store, so any team
-    /// may run an image unless a label assigns it to another.
+    /// Returns whether the operation reads or uses a specific image.
+    ///
+    /// Teams share images, so label restrictions are relaxed for these operations. If a grant requires a
+    /// label, an image that lacks the label still matches. Only an image that has the label with a different
+    /// value fails to match.
     pub(crate) fn is_shared(&self) -> bool {
         self.kind == Kind::Image && matches!(self.verb, Verb::Read | Verb::Use) && !self.name.is_empty()
     }

@@ -48,8 +48,9 @@ impl Permissions {
         self.layers().all(|rules| rules.reaches(verb, kind))
     }
 
-    /// Returns the labels under which a new object would be allowed: its own, plus any that the first
-    /// matching grant requires. Returns `None` if no added labels would allow it.
+    /// Returns the labels that a new object needs for `operation` to be allowed. The result contains the
+    /// requested labels and any further labels that the first matching grant requires. If adding labels
+    /// cannot make the operation allowed, returns `None`.
     pub fn complete(&self, operation: &Operation<'_>) -> Option<Labels> {
         if self.allow(operation) {
             return Some(operation.labels.clone());
@@ -65,15 +66,19 @@ impl Permissions {
         })
     }
 
-    /// Returns whether the user's grants and the scope each either mention the label `key=value` or allow the
-    /// verb on all objects of the kind.
+    /// Returns whether the client has one of the following:
+    ///
+    /// - A grant that requires the label `key=value`.
+    /// - A grant that allows the operation's verb on every object of the operation's kind.
+    ///
+    /// If the client uses a scoped token or socket, both the scope and the user must have such a grant.
     pub fn mention(&self, operation: &Operation<'_>, key: &str, value: &str) -> bool {
         self.layers().all(|rules| {
             rules.allows(&Operation::on_all(operation.verb, operation.kind)) || rules.mentions(key, value)
         })
     }
 
-    /// Returns the label keys on which these permissions depend.
+    /// Returns the label keys that appear in the label restrictions of the client's grants.
     pub fn deciding_keys(&self) -> BTreeSet<&str> {
         self.layers().flat_map(|rules| &rules.keys).map(String::as_str).collect()
     }

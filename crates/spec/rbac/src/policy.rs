@@ -31,7 +31,7 @@ pub enum AuthnError {
     #[error("user {0} is disabled")]
     Disabled(String),
     /// The token does not exist.
-    #[error("the token or session is unknown: it is invalid, has expired or was revoked")]
+    #[error("the token or session is unknown. Either it is invalid, it has expired, or it was revoked")]
     NoToken,
     /// The token has expired.
     #[error("the token or session has expired (valid until {0:.0})")]

@@ -16,8 +16,8 @@ pub const ROOT: &str = "root";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct User {
-    /// Username. It is also the common name of the user's client certificates and the name of the user's
-    /// accounts on the nodes.
+    /// The username. A client is identified as this user if its certificate has this common name, or if it
+    /// runs under a local account with this name on a node.
     pub name: String,
     /// Grants assigned directly to the user.
     pub grants: Vec<Grant>,
@@ -66,7 +66,8 @@ pub struct Group {
     pub name: String,
     /// Grants inherited by all members.
     pub grants: Vec<Grant>,
-    /// Provider groups, as `PROVIDER:GROUP`, whose users are also members.
+    /// Groups defined by OpenID Connect providers, each written as `PROVIDER:GROUP`. A user who belongs to
+    /// one of these provider groups is automatically a member of this group.
     pub claims: BTreeSet<String>,
 }
 
@@ -99,10 +100,10 @@ pub struct Token {
     pub expires_at: Timestamp,
     /// Whether this is a session created by a login.
     pub session: bool,
-    /// Purpose of the token, or the origin of the login for a session.
+    /// For a token, its purpose. For a session, where the login came from.
     pub description: String,
-    /// Token scope. If not empty, the token is limited to the intersection of these grants and the user's
-    /// permissions.
+    /// Grants that restrict the token. If the list is not empty, the token allows an operation only if both
+    /// these grants and the user's permissions allow it.
     pub only: Vec<Grant>,
 }
 
@@ -114,7 +115,8 @@ pub struct Socket {
     pub name: String,
     /// Grants given to the socket's clients.
     pub only: Vec<Grant>,
-    /// User whose permissions also limit the socket; empty if root created it.
+    /// User who owns the socket. Clients of the socket cannot exceed this user's permissions. Empty if root
+    /// created the socket.
     pub user: String,
 }
 
@@ -212,8 +214,8 @@ record_types! {
 }
 
 impl Record {
-    /// Returns whether the record is replicated to workers, which authorize requests but do not handle
-    /// logins.
+    /// Returns whether the record is replicated to workers. Workers authorize requests but do not handle
+    /// logins, so they receive every record except passwords and providers.
     pub fn is_for_workers(&self) -> bool {
         !matches!(self, Self::Password(_) | Self::Provider(_))
     }

@@ -28,7 +28,8 @@ struct Rule {
     reach: VerbMask,
     names: BTreeSet<String>,
     labels: Labels,
-    /// Rules of a role or group that must also allow the operation.
+    /// If this rule refers to a role or group, the rules of that role or group. This rule then allows an
+    /// operation only if those rules allow it too.
     within: Option<Arc<Rules>>,
 }
 
@@ -56,8 +57,9 @@ impl Rule {
 pub(crate) struct Rules {
     all: Vec<Rule>,
     reach: VerbMask,
-    /// Each rule is indexed by its names, or by one label if it has no names. Rules with neither are in
-    /// `others`.
+    /// Maps an object name to the rules that match that name. If a rule has no name restriction, it is
+    /// indexed in `by_label` under one of its labels. If a rule has no label restriction either, it is listed
+    /// in `others`.
     by_name: HashMap<String, Vec<usize>>,
     by_beginning: HashMap<String, Vec<usize>>,
     lengths: BTreeSet<usize>,
@@ -159,8 +161,9 @@ impl Rules {
                     .any(|(_, by)| by.values().any(any))
     }
 
-    /// Extends the operation's labels to satisfy a rule, and returns the first such label set that `good`
-    /// accepts.
+    /// Searches for labels under which the operation is allowed. For each compatible rule, builds a candidate
+    /// from the operation's labels and the labels that the rule requires. Passes each candidate to `good` and
+    /// returns the first result that is not `None`.
     pub fn completed(
         &self,
         operation: &Operation<'_>,

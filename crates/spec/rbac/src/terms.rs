@@ -61,11 +61,11 @@ macro_rules! string_enum {
 string_enum! {
     /// An action that a grant can allow.
     Verb, "verb":
-    Read = "read", "list, inspect, follow events and statistics; pull from the registry";
+    Read = "read", "list or inspect objects; follow events and statistics; pull from the registry";
     Logs = "logs", "read container output";
-    Operate = "operate", "start, stop, restart, kill, pause; scale or move a service; run a job; drain a node";
-    Exec = "exec", "exec, attach with input, copy files, export, commit; share a container's namespaces or volumes";
-    Use = "use", "use in a container or service; save or push an image; back up a volume";
+    Operate = "operate", "start, stop, restart, kill or pause a container; scale or move a service; run a job; drain a node";
+    Exec = "exec", "run commands in a container, attach to its input, or copy its files; export or commit a container; share a container's namespaces or volumes";
+    Use = "use", "use an object in a container or service; save or push an image; back up a volume";
     Create = "create", "create an object; pull, build or tag an image; push to the registry";
     Update = "update", "update, rename or connect an object";
     Delete = "delete", "remove or prune objects";
@@ -91,16 +91,17 @@ string_enum! {
     Audit = "audit", "the audit log";
     Socket = "socket", "scoped sockets";
     Rights = "rights", "users, groups, roles, providers, and other users' tokens";
-    Swarm = "swarm", "join tokens, keys, the store and its backups, migration from Docker";
+    Swarm = "swarm", "join tokens, cluster keys, the cluster store, store backups, and migration from Docker";
     Privileged = "privileged", "`--privileged` and other options that weaken container isolation";
-    Capability = "capability", "`--cap-add`; the name is the capability, such as `NET_ADMIN`";
-    Device = "device", "`--device` and `--gpus`; the name is a path, a CDI name or `gpu`";
-    HostMount = "host-mount", "host paths; the name is the path, and `read` allows a read-only mount";
-    HostNetwork = "host-network", "the host network, and networks or log drivers that can access it";
+    Capability = "capability", "capabilities added with `--cap-add`. Use `name=` to select a capability, such as `NET_ADMIN`";
+    Device = "device", "devices added with `--device` or `--gpus`. Use `name=` to select a device path, a CDI name or `gpu`";
+    HostMount = "host-mount", "mounts of host paths. Use `name=` to select a path. The `read` verb allows a read-only mount";
+    HostNetwork = "host-network", "the host network, as well as any network or log driver that can access the host network";
 }
 
 impl Kind {
-    /// Returns whether teams own objects of this kind. A grant without `kind=` applies to these kinds.
+    /// Returns whether this is a workload kind, meaning that its objects belong to teams. A grant without
+    /// `kind=` applies to all workload kinds.
     pub fn is_workload(self) -> bool {
         self <= Self::Repository
     }

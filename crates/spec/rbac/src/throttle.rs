@@ -32,8 +32,8 @@ impl<K: Hash + Eq> Throttle<K> {
         Self { free, guessers: HashMap::new() }
     }
 
-    /// Records an attempt as failed before it is verified, so that concurrent attempts cannot bypass the
-    /// limit.
+    /// Records a login attempt. It counts as a failure until [`Self::refund`] is called, so that concurrent
+    /// attempts cannot bypass the limit.
     ///
     /// # Errors
     ///
@@ -60,8 +60,8 @@ impl<K: Hash + Eq> Throttle<K> {
         Ok(())
     }
 
-    /// Refunds one attempt after a successful login. Earlier failures remain, so that attackers cannot reset
-    /// the count by logging in to their own account.
+    /// Removes the latest attempt from the failure count. Call this after the login has succeeded. Earlier
+    /// failures still count, so that attackers cannot reset the count by logging in to their own account.
     pub fn refund(&mut self, guesser: &K) {
         if let Some(guesses) = self.guessers.get_mut(guesser) {
             (guesses.wrong, guesses.last) = (guesses.wrong.saturating_sub(1), guesses.before);

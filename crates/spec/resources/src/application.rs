@@ -38,7 +38,7 @@ pub const LABEL_NEEDS: &str = "com.docker.compose.depends_on";
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Application {
-    /// Salt used to name the application's secrets.
+    /// Salt for the content hash in the names of the application's secrets.
     pub secret_key: SecretKey,
     /// Services to create or update, by Compose service key. Other services are left unchanged.
     pub services: BTreeMap<String, Component>,
@@ -48,11 +48,11 @@ pub struct Application {
     pub remove_first: Vec<ServiceId>,
     /// Services to remove once the deployment has succeeded.
     pub remove_last: Vec<ServiceId>,
-    /// Secrets that the submitter is allowed to remove. They are pruned after a successful deployment if
-    /// unused.
+    /// The secrets that the user who submitted the deployment is allowed to remove. After the deployment
+    /// succeeds, any of these secrets that are no longer used are removed.
     pub removable_secrets: Vec<SecretId>,
-    /// Configs that the submitter is allowed to remove. They are pruned after a successful deployment if
-    /// unused.
+    /// The configs that the user who submitted the deployment is allowed to remove. After the deployment
+    /// succeeds, any of these configs that are no longer used are removed.
     pub removable_configs: Vec<ConfigId>,
     /// Time at which the deployment fails if it has not finished.
     #[schemars(with = "Option<gantry_model::time::Time>")]
@@ -75,8 +75,9 @@ impl Resource for Application {
         from_value(spec)
     }
 
-    /// Removes the secret key and the service specs, which contain registry credentials and are subject to
-    /// per-service permissions.
+    /// Removes the secret key and the service specs from an application's spec. The service specs are removed
+    /// because they contain registry credentials, and because reading a service requires a permission on that
+    /// service.
     fn redact(spec: &mut Value) {
         let Some(spec) = spec.as_object_mut() else { return };
         spec.remove("SecretKey");
@@ -86,8 +87,11 @@ impl Resource for Application {
     }
 }
 
-/// The salt that is hashed with a secret's content to form the secret's name suffix. It enables offline
-/// guessing of the content, so it is disclosed only to users who may update the application.
+/// The salt used to name an application's secrets. Each secret's name ends with a hash of this salt and the
+/// secret's content.
+///
+/// Anyone who knows the salt can test guesses of a secret's content against the secret's name. The salt is
+/// therefore disclosed only to users who may update the application.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct SecretKey(pub String);
@@ -122,7 +126,8 @@ impl From<ServiceSpec> for Component {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Recreate {
-    /// Replace tasks if they failed, or if a dependency with `restart` changed.
+    /// Replace the tasks if they have failed, or if the deployment changes a dependency that is marked
+    /// `restart: true`.
     #[default]
     IfNeeded,
     /// Always replace tasks (`--force-recreate`).
@@ -132,7 +137,8 @@ pub enum Recreate {
 }
 
 impl Recreate {
-    /// Returns whether to replace the tasks. `is_needed` indicates a failure or a changed dependency.
+    /// Returns whether this policy replaces a service's tasks. `is_needed` is true if the tasks have failed
+    /// or if a dependency of the service has changed.
     pub fn applies(self, is_needed: bool) -> bool {
         self == Self::Always || (self == Self::IfNeeded && is_needed)
     }
@@ -154,8 +160,9 @@ pub struct Dependency {
 }
 
 impl Dependency {
-    /// Returns whether the dependent service restarts after this dependency's containers are replaced. As in
-    /// Compose, rerunning a one-off service with the same spec does not trigger a restart.
+    /// Returns whether the dependent service must restart after this dependency's containers are replaced. If
+    /// the dependency is a one-off service that runs again with an unchanged spec, the dependent service does
+    /// not restart. This matches Docker Compose.
     pub fn restarts_after(self, has_same_spec: bool) -> bool {
         self.restart && !(has_same_spec && self.condition == Condition::Completed)
     }
@@ -174,8 +181,10 @@ pub enum Condition {
     Completed,
 }
 
-/// The operation that the submitter was authorized to perform on a service. It is recorded at admission,
-/// because the name may belong to another user's service by the time of the write.
+/// The operation that a deployment is authorized to perform on a service.
+///
+/// Admission control decides the operation and records the ID of any existing service. Looking up the service
+/// by name later would be unsafe, because the name might by then belong to another user's service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Write {
@@ -184,20 +193,23 @@ pub enum Write {
     Create,
     /// Update this service.
     Update(ServiceId),
-    /// Only scale or restart this service. The rest of the submitted spec was not admitted and is ignored.
+    /// The deployment may only scale or restart this service. The other fields of the submitted spec are
+    /// ignored, because admission control did not check them.
     Scale(ServiceId),
     /// Remove and recreate the service, because a service's mode is immutable.
     Replace(ServiceId),
 }
 
-/// Published ports that move between services. They are moved before any container is updated, so the update
-/// order does not matter and a service that is rolled back still has a port.
+/// Published ports that a deployment moves from one service to another.
+///
+/// The ports are moved before any container is updated. As a result, the services can be updated in any
+/// order. If a service's update is rolled back, the service still has a published port.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PortMoves {
     /// The ports that move.
     pub ports: Vec<PortConfig>,
-    /// Remaining ports of each service that releases ports.
+    /// The remaining published ports of each service that gives up a port.
     pub release: BTreeMap<ServiceId, Vec<PortConfig>>,
     /// Ports to assign to each service once the moving ports have been released.
     pub acquire: BTreeMap<ServiceId, Vec<PortConfig>>,

@@ -10,8 +10,10 @@ use serde_json::Value;
 const INITIAL_BACKOFF: SignedDuration = SignedDuration::from_mins(1);
 const MAX_BACKOFF: SignedDuration = SignedDuration::from_hours(12);
 
-/// The certificate for one hostname, which is also the resource name. The ACME controller creates one for
-/// each hostname that no user-supplied certificate covers. The chain and key are stored in a secret.
+/// An ACME certificate for one hostname. The resource is named after the hostname.
+///
+/// The ACME controller creates this resource for each hostname that is not covered by a user-supplied
+/// certificate. The certificate chain and key are stored in a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Certificate {

@@ -38,7 +38,7 @@ enum Key {
     Architecture,
     Label(String),
     EngineLabel(String),
-    /// A property that no node has.
+    /// An unrecognized constraint key, which corresponds to no node property.
     Unknown,
 }
 

@@ -49,7 +49,8 @@ impl RawResource {
 }
 
 fn to_value(value: &impl Serialize) -> Value {
-    serde_json::to_value(value).expect("specs and statuses have only maps with string keys")
+    serde_json::to_value(value)
+        .expect("serializing a spec or status cannot fail because all of its map keys are strings")
 }
 
 /// The fields that all resources have. Clients set the name and the labels.
@@ -64,8 +65,8 @@ pub struct Metadata {
     /// Labels, which RBAC grants can select.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Store index of the last write. If an update includes this field, the update fails when the stored
-    /// version differs.
+    /// The store index at which the resource was last written. If an update request includes a version that
+    /// differs from the stored version, the update fails.
     pub version: Version,
     /// Creation time.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -76,10 +77,11 @@ pub struct Metadata {
     /// Time at which deletion was requested. The resource is removed once it has no finalizers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deleted_at: Option<Time>,
-    /// Owning resource, whose deletion cascades to this one.
+    /// The resource that owns this resource. Deleting the owner also deletes this resource.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<ResourceKey>,
-    /// Controllers that must clean up before the resource is removed. Each removes its own entry.
+    /// The controllers that must finish their cleanup before the resource can be removed. When a controller
+    /// has finished, it removes its own entry from this list.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub finalizers: Vec<String>,
 }
@@ -121,7 +123,8 @@ pub struct KindInfo {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "Type", content = "Resource", rename_all = "lowercase")]
 pub enum WatchEvent {
-    /// The resource existed when the watch began, or was created or changed since.
+    /// A resource's current contents. Sent for each existing resource when the watch begins, and then
+    /// whenever a resource is created or changed.
     Put(RawResource),
     /// The resource was removed. This is its last known state.
     Delete(RawResource),

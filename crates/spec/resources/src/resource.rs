@@ -19,7 +19,7 @@ pub trait Resource: Sized + Send + Sync + 'static {
     const NOUN: &'static str = Self::KIND;
     /// One-line description for `gantry resource ls`.
     const DESCRIPTION: &'static str;
-    /// The RBAC kind whose permissions apply.
+    /// The RBAC kind against which access to these resources is checked.
     const RBAC: gantry_rbac::Kind;
     /// The client-facing spec type, used for the OpenAPI document. This is `Self` unless [`Resource::parse`]
     /// performs a conversion.
@@ -27,11 +27,12 @@ pub trait Resource: Sized + Send + Sync + 'static {
     /// The status that a controller reports.
     type Status: Default + JsonSchema + Serialize + DeserializeOwned + Send + Sync;
 
-    /// Parses a spec, and checks everything that does not depend on other objects.
+    /// Parses a spec and performs all validation that does not depend on other objects.
     ///
     /// # Errors
     ///
-    /// Returns the first invalid field. The name counts as the field `name`.
+    /// Returns an error for the first invalid field. An invalid resource name is reported as the field
+    /// `name`.
     fn parse(metadata: &Metadata, spec: &Value) -> Result<Self, FieldError>;
 
     /// Removes credentials from a spec before the API serves it.

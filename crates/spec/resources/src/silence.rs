@@ -15,7 +15,8 @@ pub type Silences = BTreeMap<String, Silence>;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct Silence {
-    /// Alerts to mute: `RULE` for all alerts of a rule, or `RULE/SUBJECT` for a single subject.
+    /// Selects the alerts to mute. `RULE` matches every alert raised by that rule. `RULE/SUBJECT` matches
+    /// only that rule's alert about one subject, such as a service or a node.
     pub matcher: String,
     /// Expiration time.
     pub ends_at: Time,
@@ -52,8 +53,10 @@ impl Resource for Silence {
         let matcher = &silence.matcher;
         let rule = matcher.split_once('/').map_or(matcher.as_str(), |(rule, _)| rule);
         if rule.is_empty() || !rule.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
-            let reason =
-                format!("expected RULE or RULE/SUBJECT, as in `gantry alert ls -q`, but got {matcher:?}");
+            let reason = format!(
+                "expected RULE or RULE/SUBJECT, but got {matcher:?}. To list alerts in this format, run \
+                 `gantry alert ls -q`"
+            );
             return Err(FieldError::new("Matcher", reason));
         }
         Ok(silence)

@@ -27,11 +27,15 @@ pub struct Volume {
     /// ID of the node that holds the data.
     #[serde(rename = "NodeID")]
     pub node_id: NodeId,
-    /// ID that the node stores with the data. Tasks do not start on a volume with a different ID. If empty,
-    /// the next task adopts the node's volume of this name, or creates an empty one.
+    /// The volume's ID. The node stores a copy of the ID alongside the volume's data. If the node's copy
+    /// differs from this field, tasks that mount the volume do not start.
+    ///
+    /// If this field is empty, the next task uses the node's existing volume of the same name. If the node
+    /// has no such volume, the task creates a new volume.
     #[serde(rename = "ID", default, skip_serializing_if = "String::is_empty")]
     pub id: String,
-    /// Whether the scheduler's choice of node may still change, because no task has created the volume yet.
+    /// Whether the binding is tentative. The scheduler may choose a different node until a task has created
+    /// the volume.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub provisional: bool,
 }
@@ -48,8 +52,10 @@ pub struct HostPath<'r> {
 /// Escape sequence for `@` in paths, because `@` is the slot separator in record names.
 const ESCAPED_AT: &str = "%40";
 
-/// Returns the host path if `mount` is a bind mount with an auto-created source, or a local volume with
-/// `o=bind`.
+/// Returns the host path behind `mount` in two cases:
+///
+/// - The mount is a bind mount whose source is created automatically if missing.
+/// - The mount is a local volume with the option `o=bind`.
 fn local_source(mount: &Mount) -> Option<&String> {
     if mount.r#type == "bind" {
         return mount.bind_options.as_ref()?.create_mountpoint.then_some(&mount.source);
@@ -60,11 +66,15 @@ fn local_source(mount: &Mount) -> Option<&String> {
 }
 
 impl Volume {
-    /// Returns the names of the records that pin a replica's bind mounts, given its service's labels.
+    /// Returns the names of the records that pin a replica to the node that holds the replica's bind mount
+    /// sources. `labels` are the service's labels.
     ///
-    /// Only services deployed by `gantry up` have such records. Sources that are not created automatically
-    /// need none: the user has declared that they exist on every node, and a container cannot start with an
-    /// empty directory in their place.
+    /// A source gets a record only if `gantry up` deployed the service and the source is created
+    /// automatically when missing. On another node, the container would silently get an empty directory for
+    /// such a source.
+    ///
+    /// All other sources are expected to exist on every node. They need no record, because a missing source
+    /// makes the container fail to start.
     pub fn host_path_records(labels: &BTreeMap<String, String>, template: &TaskSpec) -> Vec<String> {
         let Some(dir) = labels.get(LABEL_DIR) else { return Vec::new() };
         // Reject separators in labels, which would let one application write another's records.

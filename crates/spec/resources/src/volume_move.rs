@@ -8,11 +8,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// A request to move a volume to another node, along with the volumes and services that must be colocated
-/// with it.
+/// A request to move a volume to another node. Any volumes and services that must share a node with that
+/// volume are moved too.
 ///
-/// The resource has the same name as the volume's record. Writing it again after the move finishes starts a
-/// new move, and removing it cancels the move.
+/// The request has the same name as the `volume` resource to move. Removing the request cancels the move. If
+/// the move has already finished, updating the request starts a new move.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct VolumeMove {
@@ -36,7 +36,7 @@ pub struct VolumeMoveStatus {
     pub target: NodeId,
     /// The names of the `volume` resources that move.
     pub records: Vec<String>,
-    /// The volumes that the records refer to.
+    /// The volumes that the entries of `Records` refer to.
     pub volumes: Vec<MovedVolume>,
     /// The names of the services and jobs that move with the volumes.
     pub services: Vec<String>,

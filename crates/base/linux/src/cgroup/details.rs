@@ -34,8 +34,8 @@ pub struct CpusetDetails {
     pub cpus: Vec<u32>,
     /// The NUMA nodes that the cgroup may allocate memory from.
     pub memory_nodes: Vec<u32>,
-    /// The remaining cpuset(7) settings, keyed by file name without the `cpuset.` prefix. All 0 on v2, which
-    /// lacks these files.
+    /// The cpuset(7) settings that have no field of their own. Each key is a file name without the `cpuset.`
+    /// prefix. On cgroup v2, these files do not exist and every value is 0.
     pub settings: BTreeMap<&'static str, i64>,
 }
 
@@ -126,7 +126,7 @@ fn cpuset(group: &Cgroup) -> CpusetDetails {
     }
 }
 
-/// Parses numbers such as `0-2,4` (cpuset(7), "List format").
+/// Parses a list of numbers and ranges, such as `0-2,4` (cpuset(7), "List format").
 fn list(text: &str) -> Vec<u32> {
     BitList::parse(text.trim()).map(|list| list.numbers().collect()).unwrap_or_default()
 }
@@ -151,8 +151,8 @@ fn counter(group: &Cgroup, prefix: &str) -> Counter {
     }
 }
 
-/// Parses lines such as `some avg10=0.00 avg60=0.00 avg300=0.00 total=0`. Older kernels have no `full` for
-/// the CPU.
+/// Parses a PSI file, which has lines such as `some avg10=0.00 avg60=0.00 avg300=0.00 total=0`. On older
+/// kernels, `cpu.pressure` has no `full` line.
 fn pressure(text: &str) -> Option<Pressure> {
     let stalls = |which: &str| {
         let mut stalls = Stalls::default();

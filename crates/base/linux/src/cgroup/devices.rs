@@ -38,7 +38,8 @@ impl DeviceAccess {
     /// All operations.
     pub const ALL: DeviceAccess = DeviceAccess { read: true, write: true, mknod: true };
 
-    /// Parses the letters `r`, `w` and `m`; `None` for any other letter.
+    /// Parses an access string such as `rwm`. Returns `None` if it contains a character other than `r`, `w`
+    /// or `m`.
     pub fn parse(text: &str) -> Option<DeviceAccess> {
         if !text.chars().all(|letter| "rwm".contains(letter)) {
             return None;
@@ -123,7 +124,8 @@ fn assemble(rules: &[DeviceRule]) -> Vec<Instruction> {
     program
 }
 
-/// Merges allow rules for the same device, so that separate `r` and `w` rules also permit `O_RDWR`.
+/// Merges the allow rules for each device into one rule. Without merging, separate `r` and `w` rules would
+/// not permit opening the device with `O_RDWR`.
 fn merged(rules: &[DeviceRule]) -> Vec<DeviceRule> {
     let mut all: Vec<DeviceRule> = Vec::with_capacity(rules.len());
     for rule in rules {

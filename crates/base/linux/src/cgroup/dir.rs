@@ -25,7 +25,8 @@ pub struct CgroupDir {
     pub mount: PathBuf,
 }
 
-/// Retry limit for recreating a parent that another process removes concurrently.
+/// Maximum number of attempts to create a cgroup directory. Retries are needed because another process may
+/// remove the parent directory concurrently.
 const MAX_CREATE_ATTEMPTS: u32 = 100;
 
 pub(super) fn create_dir(dir: &CgroupDir) -> Result<(), CgroupError> {
@@ -65,9 +66,11 @@ fn prepare(dir: &CgroupDir) -> Result<(), CgroupError> {
     }
 }
 
-/// Copies a cpuset `file` from the parent, because a v1 cpuset accepts no processes until it has CPUs and
-/// memory nodes (cpuset(7)). Recurses if the parent is empty too, as when another runtime has just created
-/// it.
+/// Copies the value of the cpuset control file `file` from the parent cgroup. A v1 cpuset accepts no
+/// processes until it has CPUs and memory nodes (cpuset(7)).
+///
+/// If the parent's value is empty, the parent is initialized first. That can happen when another runtime has
+/// just created the parent.
 fn inherit(path: &Path, file: &str, mount: &Path) -> Result<(), CgroupError> {
     let Some(parent) = path.parent().filter(|parent| parent.starts_with(mount)) else { return Ok(()) };
     let mut value = read(&parent.join(file))?;
@@ -120,8 +123,9 @@ pub(super) fn collect_processes(dir: &Path, pids: &mut Vec<i32>) {
     });
 }
 
-/// A cursor in a cgroup tree. A container can nest cgroups beyond `PATH_MAX`, so the cursor moves one level
-/// at a time using a single file descriptor.
+/// A cursor for traversing a cgroup tree. A container can nest cgroups so deeply that their paths exceed
+/// `PATH_MAX`. The cursor therefore avoids full paths. It holds one file descriptor and moves one level at a
+/// time.
 struct Walk {
     here: OwnedFd,
 }
@@ -163,13 +167,14 @@ impl Walk {
         pids.extend(text.unwrap_or_default().lines().filter_map(|line| line.parse::<i32>().ok()));
     }
 
-    /// Removes a child cgroup, waiting until `deadline` for exiting processes to leave it.
+    /// Removes a child cgroup. If the cgroup still contains processes, waits until `deadline` for them to
+    /// exit.
     fn remove(&self, child: &CStr, deadline: Instant) -> io::Result<()> {
         removed(deadline, || Ok(rustix::fs::unlinkat(&self.here, child, AtFlags::REMOVEDIR)?))
     }
 }
 
-/// Retries the removal of a leaf cgroup with backoff while it fails with `EBUSY`.
+/// Removes a leaf cgroup by calling `remove`, retrying on `EBUSY` with backoff until `deadline`.
 fn removed(deadline: Instant, mut remove: impl FnMut() -> io::Result<()>) -> io::Result<()> {
     let mut pause = Duration::from_micros(200);
     loop {

@@ -46,17 +46,18 @@ pub enum CgroupError {
         source: io::Error,
     },
     /// A limit requires a controller that is not available in any hierarchy.
-    #[error("the {controller} controller is required for {setting} but is not available on this host")]
+    #[error("cannot apply {setting} because the {controller} controller is not available on this host")]
     NoController {
         /// The requested setting.
         setting: String,
         /// The missing controller.
         controller: String,
     },
-    /// A `unified` setting requires a controller that is not attached to cgroup v2.
+    /// An entry in [`Limits::unified`](super::Limits::unified) requires a controller that is not available on
+    /// cgroup v2.
     #[error(
-        "unified: {file} requires the {controller} controller, which is not available on cgroup v2 on this \
-         host"
+        "unified cgroup setting {file} requires the {controller} controller, which is not available in \
+         this host's cgroup v2 hierarchy"
     )]
     NotUnified {
         /// Name of the requested control file.
@@ -64,8 +65,8 @@ pub enum CgroupError {
         /// The missing controller.
         controller: String,
     },
-    /// A `unified` key is not a plain file name.
-    #[error("unified: {0:?} is not a valid cgroup file name")]
+    /// A key in [`Limits::unified`](super::Limits::unified) is not a plain file name.
+    #[error("invalid unified cgroup setting: {0:?} is not a valid cgroup file name")]
     NotAFile(String),
     /// The new memory limit is below the current usage.
     #[error("unable to set memory limit to {limit} (current usage: {usage})")]

@@ -8,7 +8,7 @@ use crate::pseudo_file;
 /// The cgroup version of a hierarchy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
-    /// A v1 hierarchy for some controllers.
+    /// A cgroup v1 hierarchy, which holds a subset of the controllers.
     V1,
     /// The unified hierarchy.
     V2,
@@ -19,8 +19,8 @@ pub enum Version {
 pub struct Hierarchy {
     /// Whether this is a v1 or the v2 hierarchy.
     pub version: Version,
-    /// The attached controllers, or an entry such as `name=systemd` for a named hierarchy. On v2, the root's
-    /// `cgroup.controllers`.
+    /// The controllers attached to the hierarchy. A named v1 hierarchy has an entry such as `name=systemd`.
+    /// On v2, the list comes from the root cgroup's `cgroup.controllers` file.
     pub controllers: Vec<String>,
     /// The mount point, at or below `/sys/fs/cgroup`.
     pub mount: PathBuf,

@@ -20,17 +20,19 @@ pub struct Limits {
     pub pids: Option<i64>,
     /// Block I/O weights and throttling.
     pub block: BlockLimits,
-    /// Huge page limits, as a page size (such as `2MB`) and a limit in bytes.
+    /// Huge page limits. Each entry is a pair of a page size (such as `2MB`) and a limit in bytes.
     pub huge_pages: Vec<(String, u64)>,
     /// The `net_cls` class ID (v1 only).
     pub network_class: Option<u32>,
     /// `net_prio` priorities by interface name (v1 only).
     pub network_priorities: Vec<(String, u32)>,
-    /// RDMA limits, as a device name and its maximum numbers of HCA handles and HCA objects.
+    /// RDMA limits. Each entry holds a device name, the maximum number of HCA handles and the maximum number
+    /// of HCA objects.
     pub rdma: Vec<(String, Option<u32>, Option<u32>)>,
     /// Raw cgroup v2 values, keyed by control file name.
     pub unified: BTreeMap<String, String>,
-    /// Device rules in order. An empty list changes nothing.
+    /// Device access rules. If several rules match, the last matching rule wins. If the list is empty, the
+    /// cgroup keeps its current rules.
     pub devices: Vec<DeviceRule>,
 }
 
@@ -74,7 +76,8 @@ pub struct CpuLimits {
     pub cpus: Option<String>,
     /// The allowed memory nodes.
     pub mems: Option<String>,
-    /// The `cpu.idle` value: 1 schedules the cgroup like `SCHED_IDLE`.
+    /// The value for `cpu.idle`. If 1, the cgroup is scheduled at the lowest priority, like a `SCHED_IDLE`
+    /// task.
     pub idle: Option<i64>,
 }
 
@@ -115,7 +118,8 @@ pub struct BlockLimits {
 pub struct Setting {
     /// The controller that provides the file.
     pub controller: String,
-    /// File name and value pairs in order of preference. The first file that exists is written.
+    /// Alternative `(file name, value)` pairs, in order of preference. Only the first file that exists is
+    /// written.
     pub choices: Vec<(String, String)>,
     /// The behavior if none of the files exists.
     pub absence: IfMissing,
@@ -182,7 +186,8 @@ impl SettingList {
     }
 }
 
-/// Current limits that are needed to compute a partial update.
+/// The limits that a cgroup currently has. If an update omits a value that is needed, the current value is
+/// used.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CurrentLimits {
     /// The v2 `memory.max` value in bytes; `None` if unlimited or not read.

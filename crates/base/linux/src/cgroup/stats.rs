@@ -49,7 +49,7 @@ pub struct CpuStats {
     pub system: u64,
     /// Time per CPU in nanoseconds (v1 only).
     pub per_cpu: Vec<u64>,
-    /// Number of elapsed enforcement periods.
+    /// Number of CPU quota periods that have elapsed.
     pub periods: u64,
     /// Number of periods in which the cgroup was throttled.
     pub throttled_periods: u64,
@@ -74,7 +74,7 @@ pub struct MemoryStats {
     pub swap_limit: u64,
     /// The values of memory.stat.
     pub detail: BTreeMap<String, u64>,
-    /// Whether `detail` comes from v2.
+    /// Whether `detail` was read from cgroup v2, whose keys differ from those of v1.
     pub v2: bool,
 }
 
@@ -114,8 +114,9 @@ pub(super) fn refused_forks(group: &Cgroup) -> u64 {
     flat(&text).get("max").copied().unwrap_or(0)
 }
 
-/// Watches for OOM kills with an eventfd on v1 (Documentation/admin-guide/cgroup-v1/memory.rst, section 10),
-/// or with inotify on `memory.events` on v2.
+/// Returns a file descriptor for watching OOM kills. On cgroup v1, the descriptor is an eventfd
+/// (Documentation/admin-guide/cgroup-v1/memory.rst, section 10). On cgroup v2, the descriptor is an inotify
+/// watch on `memory.events`.
 pub(super) fn oom_watch(group: &Cgroup) -> Result<OwnedFd, CgroupError> {
     let missing =
         CgroupError::NoController { setting: "OOM notifications".into(), controller: "memory".into() };
@@ -157,7 +158,7 @@ pub(super) fn number(text: Option<String>) -> Option<u64> {
     text?.trim().parse().ok()
 }
 
-/// Parses lines of `key value`.
+/// Parses a control file that has one `key value` pair per line.
 fn flat(text: &str) -> BTreeMap<String, u64> {
     let pair = |line: &str| {
         let (key, value) = line.split_once(' ')?;

@@ -16,12 +16,12 @@ pub enum Kind {
     Signal,
 }
 
-/// A message. Missing fields are empty.
+/// A D-Bus message. Header fields that the message does not carry are empty or 0.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Message {
     /// The message type.
     pub kind: Kind,
-    /// The sender's serial number. Set only on received messages.
+    /// The serial number that the sender assigned to this message. Set only on received messages.
     pub serial: u32,
     /// The object path.
     pub path: String,

@@ -17,8 +17,9 @@ use crate::{
 /// Longest value for fsconfig(2), which copies at most 256 bytes including the terminating zero.
 const MAX_VALUE_LEN: usize = 255;
 
-/// Returns the name of the extended attribute that marks an opaque overlayfs directory. `trusted.*`
-/// attributes require root in the initial user namespace.
+/// Returns the name of the extended attribute that marks an overlayfs directory as opaque. In the initial
+/// user namespace, the name is `trusted.overlay.opaque`. Other user namespaces cannot use `trusted.*`
+/// attributes, so there the name is `user.overlay.opaque`.
 pub fn opaque_mark() -> &'static str {
     if userns::is_initial() { "trusted.overlay.opaque" } else { "user.overlay.opaque" }
 }
@@ -72,9 +73,10 @@ impl DetachedMount {
 
     /// Creates an overlay mount using a single `lowerdir` option, for kernels before 6.7.
     ///
-    /// The option is limited to 255 bytes, so layers are named by file descriptor number, relative to
-    /// `/proc/self/fd`. If they still do not fit, they are grouped into intermediate read-only overlays; the
-    /// kernel allows one level of nesting.
+    /// The option's value is limited to 255 bytes. To save space, each layer is opened and identified by its
+    /// file descriptor number, as a path relative to `/proc/self/fd`. If the list is still too long, groups
+    /// of layers are combined into intermediate read-only overlays. The kernel allows one level of such
+    /// nesting.
     ///
     /// # Errors
     ///
@@ -123,8 +125,8 @@ fn by_descriptors(
     made
 }
 
-/// Creates an overlay of ID-mapped layers (Linux 5.19). Before Linux 6.15 the layers must be attached, so a
-/// thread attaches them in a temporary mount namespace.
+/// Creates an overlay of ID-mapped layers, which requires Linux 5.19. Kernels before 6.15 reject detached
+/// mounts as layers, so a helper thread first attaches the layers in a temporary mount namespace.
 fn shifted(
     lower: &[PathBuf],
     upper: Option<(&Path, &Path)>,
@@ -187,7 +189,8 @@ fn open(path: &Path) -> Result<OwnedFd, MountError> {
         .map_err(|error| MountError::Bind { path: path.to_owned(), source: error.into() })
 }
 
-/// Changes only this thread's working directory to `/proc/self/fd`, and returns the previous one.
+/// Changes this thread's working directory to `/proc/self/fd` without affecting other threads. Returns the
+/// previous working directory.
 fn enter_descriptors() -> io::Result<OwnedFd> {
     super::unshare_file_system()?;
     let back = rustix::fs::open(".", OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
@@ -210,8 +213,8 @@ fn mount_named(
     DetachedMount::new("overlay", Some("overlay"), &parameters, 0)
 }
 
-/// Groups consecutive layers into read-only overlays that each fit in one `lowerdir` option. Returns an empty
-/// list if no grouping is needed.
+/// Combines consecutive layers into intermediate read-only overlays. Each group is small enough to be listed
+/// in one `lowerdir` option. If all layers already fit in one option, returns an empty list.
 fn grouped(lower: &mut Vec<OwnedFd>) -> Result<Vec<OwnedFd>, MountError> {
     let mut groups = Vec::new();
     while list(lower).len() > MAX_VALUE_LEN || (!groups.is_empty() && !lower.is_empty()) {

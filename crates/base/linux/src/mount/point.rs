@@ -1,4 +1,4 @@
-//! Lookup of the mount that contains a path, and of its propagation type.
+//! Finds the mount that contains a path, and reports that mount's propagation type.
 
 use std::{
     io,

@@ -69,7 +69,8 @@ impl Address {
     }
 }
 
-/// An address to restore after moving an interface to another namespace, which flushes its addresses.
+/// A saved interface address. The kernel removes an interface's addresses when the interface moves to another
+/// namespace, so they must be restored afterward.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedAddress {
     family: u8,
@@ -78,8 +79,8 @@ pub struct SavedAddress {
 }
 
 impl SavedAddress {
-    /// Parses an `RTM_NEWADDR` payload. Returns `None` unless it is a permanent, global-scope address of
-    /// `link` (RFC 3549, section 2.3.3.2).
+    /// Parses an `RTM_NEWADDR` payload (RFC 3549, section 2.3.3.2). Returns the address only if it belongs to
+    /// interface `link`, is permanent and has global scope.
     fn parse(payload: &[u8], link: u32) -> Option<SavedAddress> {
         let header = payload.get(..8)?;
         let all = || attributes(&payload[8..]);

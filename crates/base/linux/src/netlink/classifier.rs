@@ -1,5 +1,5 @@
-//! Traffic control classifiers: small BPF programs that classify packets by `tc_index`. This field survives
-//! bridging, routing, NAT and tunneling, and firewalls do not use it.
+//! Traffic control classifiers: small BPF programs that classify packets by their `tc_index` field. That
+//! field was chosen because it survives bridging, routing, NAT and tunneling, and firewalls do not use it.
 
 use super::qdisc::{Handle, header};
 use super::{CREATE, Message};
@@ -16,12 +16,13 @@ const PROG_TYPE_SCHED_CLS: u32 = 3;
 const TC_INDEX: i16 = 44;
 const ETH_P_ALL: u16 = 3;
 
-/// The action of a classifier.
+/// The action that a classifier applies to packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
-    /// Sets every packet's `tc_index` to this value and continues with the next classifier.
+    /// Sets every packet's `tc_index` to the given value, then passes the packet to the next classifier.
     Tag(u16),
-    /// Retags matching packets and redirects them through an IFB device, which reinjects them.
+    /// Changes the `tc_index` of matching packets and redirects the packets to an intermediate functional
+    /// block (IFB) device. After passing through the IFB device, the packets continue on their original path.
     Divert {
         /// The `tc_index` to match.
         from: u16,
@@ -30,7 +31,8 @@ pub enum Rule {
         /// Interface index of the IFB device.
         through: u32,
     },
-    /// Assigns each packet to the class whose ID is this handle plus the packet's `tc_index`.
+    /// Assigns each packet to a traffic class. The class ID is the sum of the given handle and the packet's
+    /// `tc_index`.
     Choose(Handle),
 }
 
@@ -94,8 +96,9 @@ impl Classifier {
         Ok(Self { rule, program: bpf::load(PROG_TYPE_SCHED_CLS, &program)? })
     }
 
-    /// Encodes a request to attach the classifier at `place`, replacing any existing one. `self` must stay
-    /// alive until the request is sent.
+    /// Encodes a request to attach this classifier at `place`. If a classifier is already attached there, it
+    /// is replaced. The request refers to a file descriptor that `self` owns, so `self` must stay alive until
+    /// the request is sent.
     pub fn add(&self, place: AttachPoint) -> Message {
         let mut m = place.message(RTM_NEWTFILTER, CREATE, 1, "add");
         m.attr_str(1, "bpf").nest(2, |m| {

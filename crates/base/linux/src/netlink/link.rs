@@ -36,8 +36,9 @@ const IFF_UP: u32 = 1;
 pub struct Mac(pub [u8; 6]);
 
 impl Mac {
-    /// Derives a MAC address from `ip` as Docker does: `02:42` followed by the IPv4 address. For IPv6, the
-    /// last four bytes are the XOR of the two halves of the interface identifier.
+    /// Derives a MAC address from `ip`. For IPv4, the result is `02:42` followed by the four address bytes,
+    /// as in Docker. For IPv6, the last 64 bits of the address are split into two halves, and the result is
+    /// `02:42` followed by the XOR of those halves.
     pub fn of_ip(ip: IpAddr) -> Self {
         let bits = match ip {
             IpAddr::V4(ip) => ip.to_bits(),
@@ -50,7 +51,7 @@ impl Mac {
         Self([0x02, 0x42, a, b, c, d])
     }
 
-    /// Parses six hex pairs joined by `:` or `-`.
+    /// Parses a MAC address written as six hexadecimal pairs separated by `:` or `-`.
     pub fn parse(text: &str) -> Option<Self> {
         let mut bytes = [0; 6];
         let mut parts = text.split([':', '-']);
@@ -86,7 +87,8 @@ pub enum OuterFragments {
 pub struct Peer<'a> {
     /// The peer's interface name.
     pub name: &'a str,
-    /// The namespace to create the peer in, or `None` for that of the first end.
+    /// The network namespace in which to create the peer. `None` puts both ends of the pair in the same
+    /// namespace.
     pub netns: Option<BorrowedFd<'a>>,
     /// The MAC address, or `None` for a random one.
     pub mac: Option<Mac>,
@@ -99,7 +101,8 @@ pub struct Peer<'a> {
 pub enum Kind<'a> {
     /// A bridge without spanning tree.
     Bridge,
-    /// A veth pair. Only the first end can be created up; doing so for the peer fails with `ENOTCONN`.
+    /// A veth pair. The peer is always created in the down state, because bringing it up in the same request
+    /// fails with `ENOTCONN`.
     Veth(Peer<'a>),
     /// A VXLAN device with MAC learning disabled.
     Vxlan {
@@ -111,11 +114,11 @@ pub enum Kind<'a> {
         local: IpAddr,
         /// Whether to reply to ARP requests for known neighbors instead of flooding them.
         proxy: bool,
-        /// Fragmentation of the outer packet.
+        /// Whether the outer (encapsulating) packets may be fragmented.
         fragments: OuterFragments,
     },
-    /// An intermediate functional block (IFB) device, which passes packets through its qdisc and reinjects
-    /// them.
+    /// An intermediate functional block (IFB) device. Packets that are redirected to the device pass through
+    /// its qdisc and then continue on their original path.
     Ifb,
     /// An 802.1Q VLAN on a parent link.
     Vlan {
@@ -131,7 +134,7 @@ pub enum Kind<'a> {
         /// `MACVLAN_MODE_*`: 1 private, 2 vepa, 4 bridge, 8 passthru.
         mode: u32,
     },
-    /// An ipvlan on a parent link, whose MAC address it shares.
+    /// An ipvlan device, which shares the MAC address of its parent link.
     Ipvlan {
         /// The parent's interface index.
         parent: u32,
@@ -268,7 +271,8 @@ pub struct Link {
     pub mac: Mac,
     /// Interface index of the bridge that the link is attached to, or 0.
     pub master: u32,
-    /// Interface index of the parent link or veth peer, in that link's namespace; 0 if there is none.
+    /// Interface index of the parent link or veth peer, or 0 if the link has neither. If the parent or peer
+    /// is in another network namespace, the index is valid only in that other namespace.
     pub parent: u32,
     /// Whether the link is administratively up.
     pub up: bool,
@@ -295,7 +299,8 @@ pub struct Change<'a> {
     pub name: Option<&'a str>,
     /// The new MAC address.
     pub mac: Option<Mac>,
-    /// The new alias, used to record the link's owner. The kernel ignores an alias given at creation.
+    /// The new alias, which records who owns the link. The alias must be set after the link is created,
+    /// because the kernel ignores an alias in the creation request.
     pub alias: Option<&'a str>,
     /// The namespace to move the link to.
     pub netns: Option<BorrowedFd<'a>>,
@@ -347,7 +352,7 @@ pub struct Port {
     pub hairpin: bool,
 }
 
-/// Encodes the settings of the bridge port `index`.
+/// Encodes a request to apply the settings in `port` to the bridge port with interface index `index`.
 pub fn configure_port(index: u32, port: Port) -> Message {
     let mut m = Message::new(RTM_SETLINK, 0, format!("configure bridge port {index}"));
     m.put(&link_header(index, 0, 0, AF_BRIDGE)).nest(IFLA_PROTINFO, |m| {
@@ -357,8 +362,8 @@ pub fn configure_port(index: u32, port: Port) -> Message {
     m
 }
 
-/// Encodes a request to disable bridge port `index` and flush its learned FDB entries. Unlike deleting the
-/// link, this completes immediately.
+/// Encodes a request to disable bridge port `index` and flush the forwarding entries that the bridge learned
+/// on that port. Disabling a port completes immediately, whereas deleting the link takes time.
 pub fn close_port(index: u32) -> Message {
     let mut m = Message::new(RTM_SETLINK, 0, format!("disable bridge port {index}"));
     m.put(&link_header(index, 0, 0, AF_BRIDGE)).nest(IFLA_PROTINFO, |m| {

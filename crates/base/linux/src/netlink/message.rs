@@ -27,7 +27,7 @@ impl Message {
         &self.operation
     }
 
-    /// Appends the fixed header of the message's family.
+    /// Appends raw bytes. Used for the fixed-size header, such as `ifinfomsg`, that precedes the attributes.
     pub fn put(&mut self, bytes: &[u8]) -> &mut Self {
         self.bytes.extend_from_slice(bytes);
         self.pad();
@@ -108,7 +108,8 @@ impl Message {
     }
 }
 
-/// Iterates over the attributes of a payload, after its fixed header.
+/// Iterates over the attributes in `bytes` as `(type, value)` pairs. `bytes` must start after the payload's
+/// fixed-size header.
 pub fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         if bytes.len() < 4 {
@@ -125,7 +126,7 @@ pub fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     })
 }
 
-/// Reads a 32-bit value in host order; zero if there are too few bytes.
+/// Reads a 32-bit value in host byte order. Returns 0 if `bytes` is too short.
 pub fn read_u32(bytes: &[u8]) -> u32 {
     bytes.get(..4).map_or(0, |b| u32::from_ne_bytes([b[0], b[1], b[2], b[3]]))
 }

@@ -1,5 +1,7 @@
-//! Neighbor entries (IP address → MAC) and forwarding database (FDB) entries of bridges and VXLAN devices
-//! (MAC → port or tunnel endpoint).
+//! Neighbor entries and forwarding database (FDB) entries.
+//!
+//! A neighbor entry maps an IP address to a MAC address. An FDB entry maps a MAC address to a bridge port or
+//! to a VXLAN tunnel endpoint.
 
 use super::link::Mac;
 use super::{CREATE, Error, Message, REPLACE, Socket, attributes, family, ip_bytes, read_ip, read_u32};
@@ -34,8 +36,8 @@ impl Neighbour {
         self.in_state(NUD_PERMANENT)
     }
 
-    /// Encodes a request to add or replace an entry in the `NUD_STALE` state, which the kernel uses
-    /// immediately and revalidates later.
+    /// Encodes a request to add or replace this entry and mark it as `NUD_STALE`. The kernel uses a stale
+    /// entry immediately and checks later that the entry is still valid.
     pub fn add_stale(&self) -> Message {
         self.in_state(NUD_STALE)
     }
@@ -68,8 +70,8 @@ pub struct FdbEntry {
     pub link: u32,
     /// The destination MAC address.
     pub mac: Mac,
-    /// The remote tunnel endpoint for an entry in the VXLAN device's FDB, or `None` for an entry in the
-    /// bridge's FDB.
+    /// The remote tunnel endpoint. If set, the entry belongs to the VXLAN device's FDB. If `None`, it belongs
+    /// to the bridge's FDB.
     pub tunnel: Option<IpAddr>,
 }
 
@@ -138,7 +140,8 @@ impl Socket {
         Ok(all)
     }
 
-    /// Lists the static entries for a VXLAN device, from both its own FDB and the bridge's.
+    /// Lists the static forwarding entries for the VXLAN device `link`. The result includes entries from the
+    /// device's own FDB and from the FDB of the bridge that the device is attached to.
     ///
     /// # Errors
     ///

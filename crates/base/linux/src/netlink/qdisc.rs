@@ -67,8 +67,8 @@ pub enum Qdisc {
 }
 
 impl Qdisc {
-    /// Encodes a request to add the qdisc. The request fails with `EEXIST` if one is already configured, or
-    /// with `ENOENT` if the kernel lacks this type.
+    /// Encodes a request to add the qdisc. The request fails with `EEXIST` if `parent` already has a qdisc,
+    /// or with `ENOENT` if the kernel does not support this qdisc type.
     pub fn add(self, link: u32, parent: Handle, handle: Handle) -> Message {
         let kind = match self {
             Self::Netem { .. } => "netem",
@@ -127,9 +127,11 @@ pub struct HtbClass {
 impl HtbClass {
     /// Encodes a request to add or update the class.
     pub fn add(self, link: u32, parent: Handle, handle: Handle) -> Message {
-        /// Burst allowance in ticks, so that a late timer does not reduce throughput.
+        /// How much an HTB class may send in one burst. The value is 10 ms of sending time, converted to
+        /// scheduler ticks. A burst lets the class catch up when a timer fires late.
         const BURST: u32 = (Duration::from_millis(10).as_nanos() / TICK) as u32;
-        /// Bytes per round-robin turn among classes of equal priority. Equals the maximum packet size.
+        /// Number of bytes that a class may send in one round-robin turn among classes of equal priority. Set
+        /// to the maximum packet size.
         const QUANTUM: u32 = 64 << 10;
         let mut m = Message::new(RTM_NEWTCLASS, CREATE, format!("add an HTB class to link {link}"));
         m.put(&header(link, handle, parent, 0)).attr_str(TCA_KIND, "htb").nest(TCA_OPTIONS, |m| {
@@ -149,8 +151,8 @@ impl HtbClass {
     }
 }
 
-/// Encodes a request to delete a qdisc. The kernel rejects it if the qdisc under `parent` has a different
-/// handle.
+/// Encodes a request to delete the qdisc under `parent`. If that qdisc's handle is not `handle`, the kernel
+/// rejects the request.
 pub fn delete(link: u32, parent: Handle, handle: Handle) -> Message {
     let mut m = Message::new(RTM_DELQDISC, 0, format!("delete a queueing discipline from link {link}"));
     m.put(&header(link, handle, parent, 0));
@@ -169,7 +171,8 @@ pub(super) fn header(link: u32, handle: Handle, parent: Handle, info: u32) -> Ve
     words(&[0, link, handle.0, parent.0, info])
 }
 
-/// Encodes a `struct tc_ratespec` with the Ethernet link layer, which needs no rate table.
+/// Encodes a rate in bits per second as a `struct tc_ratespec`. The link layer is set to Ethernet, so that
+/// the kernel does not need a rate table.
 fn rate_spec(bits: u64) -> Vec<u8> {
     [&[0, 1, 0, 0, 0, 0, 0, 0][..], &u32::try_from(bits / 8).unwrap_or(u32::MAX).to_ne_bytes()].concat()
 }

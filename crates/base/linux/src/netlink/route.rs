@@ -34,7 +34,7 @@ pub const LOCAL: u32 = 255;
 /// An entry in a kernel routing table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Route {
-    /// Destination; `0.0.0.0/0` is the default route.
+    /// The destination network address. With a `prefix` of 0, this is the default route.
     pub destination: IpAddr,
     /// The destination's prefix length in bits.
     pub prefix: u8,
@@ -170,7 +170,7 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Encodes a request to add the rule (EEXIST if it exists).
+    /// Encodes a request to add the rule. The request fails with `EEXIST` if the rule already exists.
     pub fn add(&self) -> Message {
         let mut m = Message::new(
             RTM_NEWRULE,

@@ -152,8 +152,9 @@ fn nat(m: &mut Message, kind: u32, family: Family, address: u32, port: Option<u3
     }
 }
 
-/// Returns the type and code for a `reject` expression. Single-family tables use ICMP or ICMPv6 codes; `inet`
-/// tables use `NFT_REJECT_ICMPX_*` codes, which the kernel translates per packet.
+/// Returns the type and code for a `reject` expression. An IPv4 table uses ICMP codes, and an IPv6 table uses
+/// ICMPv6 codes. An `inet` table uses `NFT_REJECT_ICMPX_*` codes, which the kernel translates to ICMP or
+/// ICMPv6 for each packet.
 fn reject_code(family: Family, what: Unreachable) -> (u32, u8) {
     match (family, what) {
         (Family::Inet, Unreachable::Port) => (2, 1),

@@ -1,5 +1,7 @@
-//! nf_tables expressions and a rule builder. Expressions load, compare or act on registers, and evaluation of
-//! a rule stops at the first failed comparison.
+//! nf_tables expressions and a rule builder.
+//!
+//! An expression loads a value into a register, compares a register, or performs an action. The kernel stops
+//! evaluating a rule at the first comparison that fails.
 
 use super::{Element, Family, Set, Type};
 use crate::netlink::ip_bytes;
@@ -51,7 +53,7 @@ pub enum MetaKey {
     InputName = 6,
     /// Name of the output interface.
     OutputName = 7,
-    /// Family of the packet: 2 IPv4, 10 IPv6.
+    /// The packet's address family: 2 for IPv4 or 10 for IPv6.
     Family = 15,
     /// Transport protocol.
     Protocol = 16,
@@ -69,7 +71,7 @@ pub enum Unreachable {
 /// The properties that [`Expr::Ct`] can read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CtKey {
-    /// The state (new, established, …) as bits.
+    /// The connection state (`ct state`), as a bit mask with flags such as new and established.
     State = 0,
     /// The packet's direction: 0 for original, 1 for reply.
     Direction = 1,
@@ -82,7 +84,7 @@ pub enum CtKey {
 /// An expression in an nf_tables rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Expr {
-    /// Loads a property of the packet.
+    /// Loads packet metadata, such as the input interface name, into a register.
     Meta {
         /// The property to load.
         key: MetaKey,
@@ -105,7 +107,7 @@ pub enum Expr {
         /// The destination register.
         to: u32,
     },
-    /// Loads a property of the connection.
+    /// Loads a property of the packet's conntrack entry into a register.
     Ct {
         /// The property to load.
         key: CtKey,
@@ -140,18 +142,21 @@ pub enum Expr {
         /// The bytes to load.
         value: Vec<u8>,
     },
-    /// Continues if the set contains the key (or does not, if inverted). With a map, also loads the value.
+    /// Looks up a key in a set or map. Evaluation of the rule continues only if the key is found. If `invert`
+    /// is set, evaluation continues only if the key is not found. A lookup in a map also loads the mapped
+    /// value into a register.
     Lookup {
         /// The set or map to search.
         set: SetRef,
         /// The register that holds the key.
         key: u32,
-        /// Register for the value. With a verdict map, 0 means that the verdict is applied.
+        /// The register that receives the mapped value. If the map's values are verdicts, use register 0,
+        /// which makes the kernel apply the verdict.
         to: Option<u32>,
         /// Whether to match keys that are not in the set.
         invert: bool,
     },
-    /// Loads the type of the destination address (2: local).
+    /// Loads the routing type of the destination address. The value 2 (`RTN_LOCAL`) means a local address.
     DestinationType {
         /// The destination register.
         to: u32,
@@ -207,11 +212,12 @@ pub enum Expr {
 
 /// Bits of `ct state`.
 pub mod state {
-    /// The packet belongs to no connection, and is invalid.
+    /// The packet is invalid: conntrack cannot associate it with a connection.
     pub const INVALID: u32 = 1;
-    /// The connection has seen replies.
+    /// The packet belongs to a connection that has had traffic in both directions.
     pub const ESTABLISHED: u32 = 2;
-    /// The packet is related to an existing connection, such as an ICMP error.
+    /// The packet is related to an existing connection. For example, the packet is an ICMP error about that
+    /// connection.
     pub const RELATED: u32 = 4;
     /// The first packet of a connection.
     pub const NEW: u32 = 8;
@@ -235,7 +241,8 @@ impl Rule {
         &self.0
     }
 
-    /// Returns the expressions without the family check, which is redundant in a single-family table.
+    /// Returns the rule's expressions without the check for the packet's address family. An IPv4-only or
+    /// IPv6-only table does not need that check.
     pub(super) fn exprs_of_one_family(&self) -> Vec<Expr> {
         let asks = |expr: &Expr| matches!(expr, Expr::Meta { key: MetaKey::Family, .. });
         let asked = self.0.iter().position(asks);
@@ -261,8 +268,8 @@ impl Rule {
         self.with(Expr::Meta { key: MetaKey::InputName, to: R0 }).compare(true, link_name(link))
     }
 
-    /// Matches packets whose input interface name starts with `prefix`. The encoding is compatible with
-    /// iptables.
+    /// Matches packets whose input interface name starts with `prefix`. The match is encoded in a form that
+    /// iptables can also read.
     #[must_use]
     pub fn input_like(self, prefix: &str) -> Self {
         self.with(Expr::Meta { key: MetaKey::InputName, to: R0 }).compare(true, prefix.as_bytes().to_vec())
@@ -308,7 +315,7 @@ impl Rule {
         self.with(Expr::Lookup { set: SetRef::Named(set.to_owned()), key: R0, to: None, invert: false })
     }
 
-    /// Matches packets of the given address family. Only the first call has an effect.
+    /// Matches packets of the given address family. Has no effect if the rule already has a family check.
     #[must_use]
     pub fn family(self, family: Family) -> Self {
         let load = Expr::Meta { key: MetaKey::Family, to: R0 };
@@ -357,14 +364,14 @@ impl Rule {
         rule.compare(true, network)
     }
 
-    /// Loads the destination address. Matches only packets of this family.
+    /// Restricts the rule to packets of `family` and loads their destination address into register `to`.
     #[must_use]
     pub fn load_daddr(self, family: Family, to: u32) -> Self {
         let offset = if family == Family::Ip6 { 24 } else { 16 };
         self.load_address(family, offset, to)
     }
 
-    /// Loads the source address. Matches only packets of this family.
+    /// Restricts the rule to packets of `family` and loads their source address into register `to`.
     #[must_use]
     pub fn load_saddr(self, family: Family, to: u32) -> Self {
         let offset = if family == Family::Ip6 { 8 } else { 12 };
@@ -441,8 +448,9 @@ impl Rule {
         self.with(Expr::Ct { key: CtKey::Direction, to: R0 }).compare(true, vec![1])
     }
 
-    /// Applies DNAT to packets of `family`, looking up the new address and port in `map`. The key is the
-    /// protocol and port, preceded by the destination address if `with_address` is set.
+    /// Applies DNAT to packets of `family`, looking up the new address and port in `map`. If `with_address`
+    /// is set, the lookup key is (destination address, protocol, destination port). Otherwise, the key is
+    /// (protocol, destination port).
     #[must_use]
     pub fn dnat_by(self, map: SetRef, family: Family, with_address: bool) -> Self {
         let rule = if with_address {
@@ -458,8 +466,8 @@ impl Rule {
         })
     }
 
-    /// Applies DNAT to one of `targets`, chosen at random per connection. All targets must have the same
-    /// address family.
+    /// Uses DNAT to send each connection to a randomly chosen address in `targets`. All targets must have the
+    /// same address family.
     #[must_use]
     pub fn dnat_random(self, targets: &[IpAddr]) -> Self {
         let family = targets.first().map_or(Family::Ip, |ip| Family::for_ip(*ip));

@@ -56,7 +56,7 @@ pub fn wait_within(child: &mut Child, limit: Duration) -> io::Result<ExitStatus>
 ///
 /// # Errors
 ///
-/// Fails if the command cannot be spawned, and otherwise like [`finish_within`].
+/// Fails if the command cannot be spawned or [`finish_within`] fails.
 pub fn output_within(command: &mut Command, limit: Duration) -> io::Result<Output> {
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     finish_within(&mut child, limit)

@@ -32,8 +32,8 @@ pub(super) fn proc_path(fd: BorrowedFd<'_>) -> String {
     format!("/proc/self/fd/{}", fd.as_raw_fd())
 }
 
-/// Lists the extended attribute names of `fd`, which may be opened with `O_PATH`. The list is empty if the
-/// filesystem does not support them.
+/// Lists the extended attribute names of `fd`, which may be opened with `O_PATH`. Returns an empty list if
+/// the filesystem does not support extended attributes.
 ///
 /// # Errors
 ///
@@ -58,8 +58,8 @@ pub fn list_xattrs(fd: BorrowedFd<'_>) -> io::Result<Vec<OsString>> {
     }
 }
 
-/// Reads an extended attribute of `fd`, which may be opened with `O_PATH`. Returns `None` if it is unset or
-/// unsupported.
+/// Reads an extended attribute of `fd`, which may be opened with `O_PATH`. Returns `None` if the attribute is
+/// unset or unsupported.
 ///
 /// # Errors
 ///

@@ -1,4 +1,4 @@
-//! Creation of files and directories through dangling symlinks.
+//! Creation of files and directories at paths that may contain dangling symlinks.
 
 use std::{
     io,
@@ -25,8 +25,9 @@ const MAX_SYMLINKS: usize = 40;
 impl Root {
     /// Opens `path` with `O_PATH`, creating it and its parent directories if necessary.
     ///
-    /// Symlinks are followed within the root even if they dangle, as `/etc/resolv.conf` does in many images.
-    /// Plain open(2) and mkdir(2) would fail on such paths.
+    /// If the path contains a dangling symlink, the symlink's target is created inside the root. For example,
+    /// `/etc/resolv.conf` is a dangling symlink in many images. Plain open(2) and mkdir(2) would fail on such
+    /// paths.
     ///
     /// # Errors
     ///
@@ -45,8 +46,8 @@ impl Root {
         Err(self.refused("open", &path, Errno::LOOP))
     }
 
-    /// Creates the missing components of `path`. At the first dangling symlink, stops and returns the path
-    /// with that symlink expanded.
+    /// Creates the missing components of `path`. If a component is a dangling symlink, stops there and
+    /// returns `path` with the symlink replaced by its target.
     fn create_or_follow(&self, path: &Path, missing: CreateAs) -> Result<Option<PathBuf>> {
         let parts: Vec<Component<'_>> =
             path.components().filter(|part| *part != Component::RootDir).collect();

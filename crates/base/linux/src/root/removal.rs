@@ -1,4 +1,5 @@
-//! Recursive removal of untrusted trees of any depth, without following symlinks or crossing mount points.
+//! Recursively removes untrusted directory trees, however deeply they are nested. Removal never follows
+//! symlinks or crosses mount points.
 
 use std::ffi::OsStr;
 use std::io;
@@ -29,8 +30,8 @@ pub fn remove_tree_at(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     }
 }
 
-/// Maximum recursion depth, which bounds stack and file descriptor usage. Deeper subtrees are moved to the
-/// top first.
+/// Maximum recursion depth, which bounds stack and file descriptor usage. A more deeply nested subtree is
+/// moved to the top directory of the tree and removed in a later pass.
 const REMOVE_DEPTH: usize = 128;
 
 /// Empties the directory `name` in `dir`.
@@ -44,8 +45,9 @@ fn empty_tree(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     Ok(())
 }
 
-/// Opens a directory in order to empty it. Rejects mount points, including bind mounts of the same
-/// filesystem, which a device number check would miss.
+/// Opens a directory so that its contents can be removed. Fails if the directory is a mount point. The check
+/// uses `RESOLVE_NO_XDEV`, because comparing device numbers would not detect a bind mount from the same
+/// filesystem.
 fn open_to_empty(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
     let resolve = ResolveFlags::NO_XDEV | ResolveFlags::NO_SYMLINKS | ResolveFlags::BENEATH;
     loop {

@@ -1,15 +1,16 @@
 //! Multiplexed system calls on i386.
 //!
-//! Socket and IPC calls are reachable both directly and through `socketcall(2)` or `ipc(2)`, whose first
-//! argument selects the call. A rule must cover both, or `socketcall` could bypass a filter that denies
-//! `socket`.
+//! A process can make a socket or IPC call either directly or through a multiplexer, `socketcall(2)` or
+//! `ipc(2)`. The multiplexer's first argument selects the call. A rule must cover both ways of making the
+//! call. Otherwise, a process could use `socketcall` to bypass a rule that denies `socket`.
 //!
-//! The real arguments of `socketcall` are in memory, where a filter cannot inspect them. As in libseccomp, a
-//! check of the call number replaces the rule's condition on the first argument.
+//! `socketcall` receives the selected call's arguments in memory, where a filter cannot inspect them. The
+//! rule's condition on the first argument is therefore replaced by a check of which call is selected.
+//! libseccomp does the same.
 
 use super::{Architecture, Comparison, Condition};
 
-/// `SYS_*` of linux/net.h, sorted by name.
+/// The `socketcall(2)` call numbers (`SYS_*` in linux/net.h), sorted by name.
 const SOCKET_CALLS: [(&str, u64); 20] = [
     ("accept", 5),
     ("accept4", 18),
@@ -33,7 +34,7 @@ const SOCKET_CALLS: [(&str, u64); 20] = [
     ("socketpair", 8),
 ];
 
-/// Calls of linux/ipc.h, sorted by name.
+/// The `ipc(2)` call numbers from linux/ipc.h, sorted by name.
 const IPC_CALLS: [(&str, u64); 12] = [
     ("msgctl", 14),
     ("msgget", 13),
@@ -55,8 +56,8 @@ pub(super) fn are_sorted() -> bool {
     sorted(&SOCKET_CALLS) && sorted(&IPC_CALLS)
 }
 
-/// Returns the multiplexer's system call number and the translated conditions, if `name` is multiplexed on
-/// `architecture`.
+/// Translates a rule for system call `name` into a rule for `socketcall(2)` or `ipc(2)`, and returns the new
+/// system call number and conditions. Returns `None` if `name` is not multiplexed on `architecture`.
 pub(super) fn via_multiplexer(
     architecture: Architecture,
     name: &str,

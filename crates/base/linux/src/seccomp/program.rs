@@ -1,5 +1,5 @@
-//! Classic BPF generation from position-independent fragments that are combined bottom-up, plus an
-//! interpreter for tests.
+//! Generates classic BPF programs by combining small position-independent fragments into larger fragments.
+//! Also contains a BPF interpreter for tests.
 
 use super::{Action, Comparison, CompileError, Condition, Decision};
 
@@ -116,8 +116,8 @@ fn high(value: u64) -> u32 {
     (value >> 32) as u32
 }
 
-/// A self-contained BPF instruction sequence. Jumps target either the fragment itself or the instruction
-/// immediately after it.
+/// A self-contained BPF instruction sequence. Every jump lands either inside the fragment or on the first
+/// instruction after the fragment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Fragment(Vec<Instruction>);
 
@@ -138,7 +138,7 @@ impl Fragment {
         self.0.extend(other.0);
     }
 
-    /// Runs this fragment only if the accumulator is `value`; otherwise continues after it.
+    /// Prepends a check to this fragment, so that the fragment runs only if the accumulator equals `value`.
     pub(super) fn guarded_by_equal(self, value: u32) -> Fragment {
         let length = self.0.len() as u32;
         // Conditional jumps are limited to 255 instructions; unconditional jumps are not.
@@ -147,7 +147,8 @@ impl Fragment {
         Fragment(all)
     }
 
-    /// Runs `below` if the accumulator is less than `pivot`, otherwise `from`. Both must end in a return.
+    /// Generates a branch that runs the fragment `below` if the accumulator is less than `pivot`, and the
+    /// fragment `from` if it is not. Both fragments must end in a return instruction.
     pub(super) fn branch(pivot: u32, below: Fragment, from: Fragment) -> Fragment {
         let mut all = match u8::try_from(below.0.len()) {
             Ok(length) => vec![Instruction { code: op::JGE, yes: length, no: 0, k: pivot }],
@@ -169,7 +170,7 @@ impl Fragment {
     }
 }
 
-/// The part of an argument that is compared.
+/// Whether conditions compare all 64 bits of a system call argument or only the low 32 bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Width {
     /// The low 32 bits.
@@ -179,7 +180,8 @@ pub(super) enum Width {
 }
 
 impl Width {
-    /// Returns whether `condition` masks out all compared bits and is therefore always true.
+    /// Returns whether `condition` is a masked comparison whose mask selects no bits at this width. Such a
+    /// condition is always true.
     pub(super) fn ignores(self, condition: &Condition) -> bool {
         match (self, condition.comparison) {
             (Width::Low, Comparison::MaskedEqual(mask)) => low(mask) == 0,
@@ -189,7 +191,8 @@ impl Width {
     }
 }
 
-/// Generates a binary search over `ranges`.
+/// Generates code that finds the system call number in `ranges` by binary search and applies that range's
+/// decision.
 pub(super) fn decide(ranges: &[(u32, Decision)], width: Width) -> Fragment {
     if let [(_, decision)] = ranges {
         return leaf(decision, width);
@@ -246,7 +249,8 @@ fn conditional(conditions: &[Condition], action: Action, width: Width) -> Vec<In
     code
 }
 
-/// Generates a 64-bit comparison from two 32-bit ones, starting with the high word.
+/// Generates code that compares a 64-bit argument in two steps. The code compares the high 32 bits first and
+/// then the low 32 bits.
 fn condition(condition: &Condition) -> Vec<(Instruction, JumpTarget, JumpTarget)> {
     use JumpTarget::{Fails, Holds, Next};
     let offset = OFFSET_ARGUMENTS + 8 * u32::from(condition.argument);

@@ -13,9 +13,9 @@ pub struct Entry {
     pub kind: Kind,
     /// Unix permission bits, including setuid, setgid and sticky (at most `0o7777`).
     pub mode: u32,
-    /// Owner's user ID. Stock clients send 0.
+    /// Owner's user ID. Standard Docker clients always send 0.
     pub uid: u32,
-    /// Owner's group ID. Stock clients send 0.
+    /// Owner's group ID. Standard Docker clients always send 0.
     pub gid: u32,
     /// Modification time.
     pub modified: Timestamp,
@@ -32,7 +32,7 @@ pub enum Kind {
     Directory,
     /// A symlink and its target, which may point outside the directory.
     Symlink(PathBuf),
-    /// A hard link to the earlier entry with this path.
+    /// A hard link. Holds the path of its target, which is an earlier entry in the transfer.
     HardLink(PathBuf),
     /// A block device, with its major and minor numbers.
     BlockDevice(u32, u32),

@@ -1,19 +1,21 @@
-//! Docker API types shared by containers, services and images: health checks, mounts and sets.
+//! Docker API types shared by containers, services and images, such as health checks and mounts.
 
 use crate::{is_zero, nullable};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// An empty JSON object, which Docker uses as the value in maps that represent sets.
+/// An empty JSON object. Docker encodes a set as a map in which every value is an empty object.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Empty {}
 
-/// A health check. Times are in nanoseconds; 0 means that the value is inherited or the default.
+/// A health check. Durations are in nanoseconds. If a field is 0, the inherited value applies, or the default
+/// if there is no value to inherit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct HealthConfig {
-    /// `[]` (inherited), `["NONE"]`, `["CMD", …]` or `["CMD-SHELL", line]`.
+    /// The check to run: `[]` inherits the check, `["NONE"]` disables it, `["CMD", …]` executes a command
+    /// directly, and `["CMD-SHELL", line]` runs a command line in a shell.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub test: Vec<String>,
     /// Interval between checks; default 30 s.

@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeviceRequest {
-    /// Device driver: `cdi` for fully qualified names (`nvidia.com/gpu=0`), otherwise a vendor such as
-    /// `nvidia`, or empty for any vendor.
+    /// Device driver. If the driver is `cdi`, devices are selected by fully qualified name, such as
+    /// `nvidia.com/gpu=0`. If the driver is empty, devices from any vendor match. Any other value is a vendor
+    /// name, such as `nvidia`.
     #[serde(deserialize_with = "nullable")]
     pub driver: String,
     /// Number of devices; -1 means all.
@@ -20,8 +21,8 @@ pub struct DeviceRequest {
     #[serde(rename = "DeviceIDs", deserialize_with = "nullable", serialize_with = "null_if_empty")]
     #[schemars(with = "Option<Vec<String>>")]
     pub device_ids: Vec<String>,
-    /// Alternative sets of required capabilities, one of which must match. A CDI device class, such as `gpu`,
-    /// counts as a capability.
+    /// Required capabilities, as a list of alternative sets. A device matches if it has every capability in
+    /// at least one set. The device's CDI class, such as `gpu`, counts as a capability.
     #[serde(deserialize_with = "nullable", serialize_with = "null_if_empty")]
     #[schemars(with = "Option<Vec<Vec<String>>>")]
     pub capabilities: Vec<Vec<String>>,
@@ -74,8 +75,8 @@ impl DeviceRequest {
         text.split_once('=').is_some_and(|(kind, _)| !kind.starts_with('/') && kind.contains('/'))
     }
 
-    /// Selects the requested devices from `there`, the ordered list of the host's fully qualified device
-    /// names.
+    /// Selects the host devices that satisfy this request. The `there` argument lists the fully qualified
+    /// names of the host's devices, in order.
     ///
     /// # Errors
     ///
@@ -126,8 +127,8 @@ impl DeviceRequest {
     }
 }
 
-/// Lists the devices of a kind without duplicates. A CDI spec may name the same device by both index and
-/// serial number.
+/// Lists the host's devices of the given `kind`. A CDI spec may name the same device twice, by index and by
+/// serial number. Such a device is listed only once.
 fn each(kind: &str, there: &[String]) -> Vec<String> {
     let ids = there.iter().filter_map(|name| name.strip_prefix(kind)?.strip_prefix('='));
     let ids: Vec<&str> = ids.filter(|id| *id != "all").collect();

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A health check. Fields that are `None` fall back to the image's value, then to the engine's default.
+/// A health check. If a field is `None`, the value from the image is used. If the image has no value either,
+/// the engine's default is used.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealthCheck {

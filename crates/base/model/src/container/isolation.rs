@@ -9,9 +9,9 @@ pub enum UserNamespace {
     /// The engine's default mode.
     #[default]
     Usual,
-    /// The engine's own user namespace.
+    /// Share the engine's user namespace.
     Host,
-    /// A namespace with an ID range that no other running container uses.
+    /// Use a separate user namespace, mapped to host IDs that no other running container uses.
     Private,
 }
 

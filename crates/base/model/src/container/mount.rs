@@ -19,7 +19,8 @@ pub struct ContainerMount {
     pub mode: String,
     /// Mount propagation mode.
     pub propagation: Propagation,
-    /// Whether the mount comes from `--tmpfs`, in which case `inspect` omits it from the list of mounts.
+    /// Whether `inspect` omits this mount from its list of mounts. Set for mounts that were requested with
+    /// `--tmpfs`.
     #[serde(default)]
     pub hidden: bool,
 }
@@ -36,7 +37,7 @@ pub enum MountSource {
         create: bool,
         /// Whether to exclude submounts.
         non_recursive: bool,
-        /// Treatment of submounts when the mount is read-only.
+        /// Whether a read-only mount also makes its submounts read-only.
         #[serde(default)]
         read_only: ReadOnlyDepth,
     },
@@ -101,17 +102,18 @@ impl ContainerMount {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReadOnlyDepth {
-    /// The mount and all its submounts.
+    /// The mount and all its submounts are read-only.
     #[default]
     All,
-    /// Only the top-level mount. Submounts keep the mode they have on the host.
+    /// Only the top-level mount is read-only. Submounts that are writable on the host stay writable.
     Top,
-    /// Like [`ReadOnlyDepth::All`], but new host mounts also do not propagate into the container.
+    /// Like [`ReadOnlyDepth::All`]. In addition, mounts created later on the host do not propagate into the
+    /// container.
     Sealed,
 }
 
-/// Mount propagation between host and container (mount_namespaces(7)). The `r` variants also apply to
-/// submounts.
+/// Mount propagation between host and container (mount_namespaces(7)). The modes whose names start with `r`
+/// are recursive, so they also apply to submounts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Propagation {

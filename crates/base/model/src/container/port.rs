@@ -26,7 +26,7 @@ pub struct Port {
 impl FromStr for Port {
     type Err = InvalidPort;
 
-    /// Parses `80/udp`. `80` alone means TCP.
+    /// Parses `PORT[/PROTOCOL]`, such as `80/udp`. The protocol defaults to TCP.
     fn from_str(text: &str) -> Result<Self, InvalidPort> {
         let invalid = || InvalidPort(text.to_owned());
         let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
@@ -63,7 +63,8 @@ impl From<Port> for String {
 pub struct HostPort {
     /// Host address, or `None` for all addresses.
     pub address: Option<IpAddr>,
-    /// Port range from which the first free port is allocated; `(0, 0)` means any free port.
+    /// Range of host ports. The first free port in the range is allocated. If the range is `(0, 0)`, any free
+    /// port may be allocated.
     pub ports: (u16, u16),
 }
 

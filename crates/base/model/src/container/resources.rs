@@ -42,13 +42,13 @@ pub struct Resources {
     /// Length of a CPU period in microseconds.
     #[serde(deserialize_with = "nullable")]
     pub cpu_period: i64,
-    /// CPU time in each period, in microseconds.
+    /// Maximum CPU time per `cpu_period`, in microseconds.
     #[serde(deserialize_with = "nullable")]
     pub cpu_quota: i64,
     /// Length of a real-time period in microseconds.
     #[serde(deserialize_with = "nullable")]
     pub cpu_realtime_period: i64,
-    /// Real-time CPU time in each period, in microseconds.
+    /// Maximum real-time CPU time per `cpu_realtime_period`, in microseconds.
     #[serde(deserialize_with = "nullable")]
     pub cpu_realtime_runtime: i64,
     /// Allowed CPUs: `0-2,4`.
@@ -71,7 +71,8 @@ pub struct Resources {
     /// Soft memory limit in bytes.
     #[serde(deserialize_with = "nullable")]
     pub memory_reservation: i64,
-    /// Combined memory and swap limit in bytes. -1 means unlimited swap; 0 means twice the memory limit.
+    /// Limit on the sum of memory and swap usage, in bytes. If the value is -1, swap is unlimited. If the
+    /// value is 0, the sum is limited to twice the memory limit.
     #[serde(deserialize_with = "nullable")]
     pub memory_swap: i64,
     /// Swappiness, 0 to 100. `None` or -1 means the kernel's default.
@@ -110,7 +111,7 @@ pub struct ThrottleDevice {
     pub rate: u64,
 }
 
-/// Weight of a block device.
+/// The container's relative I/O weight on one block device.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct WeightDevice {

@@ -1,4 +1,5 @@
-//! Shared sandboxes: a network namespace and listening sockets used by successive or concurrent containers.
+//! Shared sandboxes. A sandbox consists of a network namespace and listening sockets. Several containers can
+//! use the same sandbox, either at the same time or in succession.
 
 use super::Port;
 use crate::id::SandboxId;

@@ -11,7 +11,8 @@ use std::net::IpAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// A container spec. Settings for networks other than the primary one are passed separately.
+/// The configuration of a container. It includes the settings for the primary network only; settings for
+/// additional networks are passed separately.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Spec {
@@ -39,8 +40,8 @@ pub struct Spec {
     pub network: NetworkMode,
     /// MAC address on the primary network; empty means automatic.
     pub mac_address: String,
-    /// Published ports and their host bindings. A port without bindings is published on a free host port on
-    /// all addresses.
+    /// Published ports and their host bindings. If a port's list of bindings is empty, the engine picks a
+    /// free host port and listens on all host addresses.
     pub published: BTreeMap<Port, Vec<HostPort>>,
     /// Whether to also publish all exposed ports.
     pub publish_all: bool,
@@ -84,10 +85,12 @@ pub struct Spec {
     pub init: Option<bool>,
     /// Annotations for the runtime.
     pub annotations: BTreeMap<String, String>,
-    /// Whether the container is killed when the node's lease expires, even if the daemon is not running.
+    /// Whether the container is killed when the node's lease expires. The container is killed even if the
+    /// daemon is not running at that time.
     #[serde(skip_serializing_if = "crate::is_zero")]
     pub leased: bool,
-    /// Network namespace and listening sockets shared with the container's predecessors and successors.
+    /// The sandbox (network namespace and listening sockets) that this container shares with other
+    /// containers. When a container is replaced, the old and the new container use the same sandbox.
     #[serde(rename = "berth", skip_serializing_if = "Option::is_none")]
     pub shared_sandbox: Option<SharedSandbox>,
     /// User namespace mode.
@@ -99,8 +102,8 @@ pub struct Spec {
     /// Maximum size of the writable layer in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_limit: Option<u64>,
-    /// Fully qualified names of devices reserved exclusively for the running container, such as
-    /// `nvidia.com/gpu=0`.
+    /// Devices reserved for this container's exclusive use while it runs. Each entry is a fully qualified CDI
+    /// name, such as `nvidia.com/gpu=0`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reserved_devices: Vec<String>,
     /// Options as the client originally sent them.
@@ -117,7 +120,7 @@ pub struct ProcessConfig {
     pub env: Vec<String>,
     /// Executable and first arguments.
     pub entrypoint: Option<Vec<String>>,
-    /// Arguments appended to the entrypoint. Without an entrypoint, the first one is the executable.
+    /// Arguments appended to the entrypoint. If there is no entrypoint, the first argument is the executable.
     pub cmd: Option<Vec<String>>,
     /// Working directory.
     pub working_dir: String,
@@ -192,7 +195,8 @@ pub enum NetworkMode {
     None,
     /// The network namespace of another container, given by ID or name.
     Container(String),
-    /// A standalone sandbox, which can hold several containers and outlives them.
+    /// Use the network namespace of a standalone sandbox. Several containers can join the same sandbox. The
+    /// sandbox continues to exist after those containers are removed.
     Sandbox(SandboxId),
     /// The network with this name or ID.
     Named(String),
@@ -238,7 +242,7 @@ pub struct Dns {
     pub options: Vec<String>,
 }
 
-/// An address in a container's /etc/hosts.
+/// The address in an extra `/etc/hosts` entry (`--add-host`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HostAddress {
@@ -256,7 +260,7 @@ pub struct InvalidHostAddress(String);
 impl FromStr for HostAddress {
     type Err = InvalidHostAddress;
 
-    /// Parses `host-gateway`, or an address with or without brackets.
+    /// Parses an IP address, optionally in brackets, or the keyword `host-gateway`.
     fn from_str(text: &str) -> Result<Self, InvalidHostAddress> {
         match text.trim_matches(['[', ']']) {
             "host-gateway" => Ok(Self::Gateway),
@@ -316,7 +320,7 @@ impl fmt::Display for Link {
 pub struct VolumesFrom {
     /// ID or name of the container whose mounts are inherited.
     pub container: String,
-    /// Whether writable mounts stay writable.
+    /// Whether the inherited mounts keep their original access mode. If `false`, they are all read-only.
     pub rw: bool,
 }
 
@@ -417,9 +421,11 @@ pub struct Security {
 pub struct SecurityOptions {
     /// Whether to prevent processes from gaining privileges through `execve`.
     pub no_new_privileges: Option<bool>,
-    /// Whether the container may modify its own cgroups. If `None`, only privileged containers may.
+    /// Whether the container may modify its own cgroups. If `None`, the cgroups are writable only if the
+    /// container is privileged.
     pub writable_cgroups: Option<bool>,
-    /// Seccomp filter. `None` selects the default filter, or no filter for a privileged container.
+    /// The seccomp filter. If `None`, an unprivileged container gets the default filter, and a privileged
+    /// container gets no filter.
     pub seccomp: Option<Seccomp>,
     /// AppArmor profile name or `unconfined`. `None` selects the engine's profile.
     #[serde(skip_serializing_if = "Option::is_none")]

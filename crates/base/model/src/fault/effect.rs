@@ -23,7 +23,7 @@ string_enum! {
     Both = "both",
 }
 
-/// The response that replaces a real DNS response.
+/// The DNS failure that a fault injects in place of the real response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DnsAnswer {
     /// `NXDOMAIN`: the name does not exist.
@@ -41,7 +41,8 @@ pub enum DnsAnswer {
 pub enum Pressure {
     /// A fixed number of bytes.
     Bytes(u64),
-    /// Enough to raise usage to this fraction of the container's limit.
+    /// Allocate memory until the container's total usage reaches the given fraction of the container's memory
+    /// limit.
     UpTo(f64),
 }
 
@@ -71,10 +72,11 @@ pub enum Effect {
         answer: Option<DnsAnswer>,
         /// Delay added to each response.
         delay: Duration,
-        /// Affected names, in lowercase and with an optional `*.` prefix. Empty means all names.
+        /// The DNS names that the fault affects. Each name is lowercase and may start with `*.`. If the list
+        /// is empty, the fault affects all names.
         names: Vec<String>,
     },
-    /// Prevents files from growing on the mount that contains this path.
+    /// Simulates a full disk on the mount that contains this path, so that files cannot grow.
     DiskFull(String),
     /// Throttles disk I/O.
     DiskSlow {
@@ -98,7 +100,8 @@ pub enum Effect {
 }
 
 impl Effect {
-    /// Consumes the effect settings, which must specify exactly one effect.
+    /// Parses the effect, consuming its settings from the reader. Fails unless exactly one effect is
+    /// specified.
     pub(super) fn read(from: &mut Reader) -> Result<Self, InvalidFault> {
         let all = [Self::on_packets(from)?, Self::on_processes(from)?].concat();
         match all.as_slice() {
@@ -108,7 +111,10 @@ impl Effect {
             }
             [a, b, ..] => Err(InvalidFault::new(
                 "effect",
-                format!("cannot combine {a} and {b} in one fault; create two faults with the same target"),
+                format!(
+                    "cannot combine {a} and {b} in one fault. To apply both effects, create two faults \
+                     with the same target"
+                ),
             )),
         }
     }
@@ -169,7 +175,8 @@ impl Effect {
         Ok(self)
     }
 
-    /// Returns the traffic direction, or `None` if the effect cannot be filtered by peer and port.
+    /// If the effect can be restricted to certain peers and ports, returns the direction of the traffic that
+    /// it affects. Returns `None` for all other effects.
     pub fn direction(&self) -> Option<Direction> {
         match self {
             Self::Latency { .. } | Self::Duplicate(_) | Self::Reorder(_) => Some(Direction::In),
@@ -180,7 +187,8 @@ impl Effect {
         }
     }
 
-    /// Returns whether the effect is irreversible. Victims of such effects are chosen only once per round.
+    /// Returns whether the effect is irreversible, such as killing a process. For these effects, targets are
+    /// selected only once per injection round.
     pub fn is_once(&self) -> bool {
         matches!(self, Self::Kill(_) | Self::NodeDown)
     }
@@ -191,8 +199,9 @@ impl Effect {
             || matches!(self, Self::NodeDown | Self::Cpu(_) | Self::Memory(Pressure::Bytes(_)))
     }
 
-    /// Returns whether the two effects are mutually exclusive on a container. A process can have only one
-    /// tracer, and a cgroup only one I/O limit.
+    /// Returns whether `self` and `other` cannot be applied to the same container at the same time. Two
+    /// effects conflict if both need to trace the container's processes, or if both set the container's
+    /// cgroup I/O limit.
     pub fn excludes(&self, other: &Self) -> bool {
         let traces = |effect: &Self| matches!(effect, Self::Pause | Self::Clock(_) | Self::DiskFull(_));
         traces(self) && traces(other)
@@ -286,7 +295,8 @@ fn pressure(text: &str) -> Result<Pressure, InvalidValue> {
 }
 
 fn offset(text: &str) -> Result<i64, InvalidValue> {
-    /// 50 years, because many applications cannot handle times before 1970.
+    /// Maximum clock offset in seconds. It is limited to 50 years because many applications cannot handle
+    /// times before 1970.
     const MAX_OFFSET_SECS: u64 = 50 * 365 * 24 * 3600;
     let (sign, time) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
     let time = duration::parse(time)?;

@@ -14,7 +14,7 @@ use std::net::IpAddr;
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Victim {
-    /// Container ID. Unset if the victim is the node itself.
+    /// ID of the affected container. Unset if the fault affects the node itself.
     pub container: Option<ReportedContainerId>,
     /// Display name.
     pub name: String,
@@ -36,7 +36,7 @@ pub struct Injection {
     pub victim: Victim,
     /// Remote addresses whose traffic is affected. Unset means all addresses.
     pub peers: Option<Vec<Subnet>>,
-    /// End time, by the cluster clock.
+    /// Time at which the injection ends, according to the cluster clock.
     #[schemars(with = "crate::time::Time")]
     pub ends_at: Timestamp,
     /// The node's hostname.
@@ -44,7 +44,8 @@ pub struct Injection {
 }
 
 impl Injection {
-    /// Returns whether both values identify the same injection. Peers are ignored because they may change.
+    /// Returns whether `self` and `other` are the same injection. The `peers` field is not compared, because
+    /// it can change while the injection is active.
     pub fn is(&self, other: &Self) -> bool {
         (&self.fault, self.round, &self.victim.container)
             == (&other.fault, other.round, &other.victim.container)
@@ -57,9 +58,11 @@ impl Injection {
 pub struct InjectionRequest {
     /// Current time by the cluster clock.
     pub now: Timestamp,
-    /// Names of all unfinished faults, keyed by ID. The node needs them to stop faults locally.
+    /// Names of all unfinished faults, keyed by fault ID. The node uses this map when it is asked to stop a
+    /// fault locally.
     pub faults: BTreeMap<ResourceId, String>,
-    /// Injections to start or continue. All others are stopped, and none is started twice.
+    /// Injections that should be active on the node. The node stops any injection that is not listed, and
+    /// never starts the same injection twice.
     pub injections: Vec<Injection>,
 }
 
@@ -67,15 +70,16 @@ pub struct InjectionRequest {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeInventory {
-    /// Running, paused and restarting containers, plus standalone containers that exited during a fault.
+    /// The node's running, paused and restarting containers. The list also includes standalone containers
+    /// that exited while a fault was active.
     pub containers: Vec<ObservedContainer>,
     /// Active injections.
     pub injections: Vec<Injection>,
-    /// Injections that have ended or failed before the end of their round.
+    /// Injections that failed or ended early. Each injection is listed until the end of its injection round.
     pub past: Vec<Injection>,
     /// Faults that were stopped locally on this node.
     pub stopped: Vec<ResourceId>,
-    /// Per-service counts of the requests that the node's reverse proxy has forwarded since it started.
+    /// Request counts for each service, accumulated since the node's reverse proxy started.
     pub requests: BTreeMap<ServiceId, RequestCounts>,
 }
 
@@ -94,15 +98,17 @@ pub struct ObservedContainer {
     pub compose_service: Option<String>,
     /// The subset of the container's labels that the leader requested.
     pub labels: BTreeMap<String, String>,
-    /// Whether the container is running and passes its health check, if it has one.
+    /// Whether the container is running and healthy. A running container without a health check counts as
+    /// healthy.
     pub is_healthy: bool,
-    /// ID of the container or sandbox whose network namespace this container joined, if any.
+    /// If this container joined the network namespace of another container or a sandbox, the ID of that
+    /// container or sandbox.
     pub network_of: Option<SandboxId>,
     /// The container's addresses on each network.
     pub addresses: Vec<ObservedAddress>,
 }
 
-/// A container address, which is unique only within its network.
+/// A container's IP address, together with its network. The same IP address can occur on different networks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ObservedAddress {

@@ -4,23 +4,25 @@ use super::settings::{InvalidFault, InvalidValue, Reader, Settings, share};
 use super::{Effect, Selector};
 use std::time::Duration;
 
-/// Minimum round duration, which leaves time to query the nodes first.
+/// Minimum duration of an injection round. The nodes are queried before the fault is injected, so a round
+/// must be long enough for that query.
 const MIN_ROUND_DURATION: Duration = Duration::from_secs(1);
 /// Default round duration for the `kill` effect.
 const DEFAULT_SIGNAL_ROUND: Duration = Duration::from_secs(3);
-/// Limits on the number of probes and ports per fault.
+/// Maximum number of HTTP probes per fault.
 const MAX_PROBES: usize = 16;
 const MAX_PORTS: usize = 64;
 
 /// The effect, targets, schedule and budget of a fault.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Policy {
-    /// Containers or nodes that are eligible as victims.
+    /// Containers or nodes into which the fault may be injected.
     pub target: Selector,
-    /// Effect applied to each victim.
+    /// Effect applied to each selected container or node.
     pub effect: Effect,
-    /// Remote end of the affected traffic. `None` means any peer for containers, and all other nodes for
-    /// nodes.
+    /// Restricts the fault to traffic with the selected peers. If no peers are selected, the default depends
+    /// on the target. For a container, all traffic is affected. For a node, traffic with all other nodes is
+    /// affected.
     pub peer: Option<Selector>,
     /// Source or destination ports to match. Empty matches all packets.
     pub ports: Vec<u16>,
@@ -30,7 +32,7 @@ pub struct Policy {
     pub budget: Budget,
     /// HTTP probes to run while the fault is active.
     pub probes: Vec<Probe>,
-    /// Thresholds that the report checks.
+    /// Thresholds that the application must meet. The fault's report lists any violations.
     pub expectations: Expectations,
 }
 
@@ -39,7 +41,7 @@ pub struct Policy {
 pub struct Schedule {
     /// Delay before the first round.
     pub after: Duration,
-    /// The length of a round.
+    /// Duration of each round of fault injection.
     pub length: Duration,
     /// Interval between the starts of consecutive rounds.
     pub every: Duration,
@@ -54,7 +56,7 @@ pub struct Schedule {
 pub enum SchedulePhase {
     /// Before the first round.
     Before,
-    /// In the round with this number (1-based).
+    /// The injection round with this number (1-based) is in progress.
     Round(u64),
     /// Between rounds.
     Between,
@@ -76,7 +78,8 @@ pub enum Limit {
 /// The disruption budget of a fault.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Budget {
-    /// Maximum number of nodes, or tasks per service, that may be affected or unavailable at once.
+    /// Maximum number of targets that may be affected or unavailable at once. For a fault on nodes, this is a
+    /// number of nodes. For a fault on containers, it is a number of tasks per service.
     pub max: Limit,
     /// Minimum number of tasks per service that must remain healthy and unaffected.
     pub min_healthy: Limit,
@@ -96,7 +99,7 @@ pub struct Probe {
 /// Thresholds that the application is expected to meet during a fault.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Expectations {
-    /// Maximum fraction of requests that may fail during rounds.
+    /// Maximum fraction of requests that may fail while the fault is being injected.
     pub max_failed: Option<f64>,
     /// Maximum probe response time.
     pub max_answer_time: Option<Duration>,
@@ -149,19 +152,29 @@ impl Policy {
         let (on_nodes, effect) = (self.target.means_nodes(), &self.effect);
         let refuse = |key, reason: &str| Err(InvalidFault::new(key, reason));
         if !self.target.addresses.is_empty() {
-            return refuse("target", "address selectors are only valid for peers");
+            return refuse(
+                "target",
+                "address selectors are only valid for peers, not for the target. Select the target by \
+                 service, container, label or node",
+            );
         }
         if on_nodes && !effect.suits_nodes() {
             return refuse(
                 "target",
-                &format!("cannot apply {effect} to a node; add a container selector, such as service=web"),
+                &format!(
+                    "cannot apply {effect} to a node. To target containers instead, add a container \
+                     selector, such as service=web"
+                ),
             );
         }
         if !on_nodes && *effect == Effect::NodeDown {
             return refuse("target", "node-down accepts only node=NAME and node.label=KEY[=VALUE]");
         }
         if on_nodes && self.peer.as_ref().is_some_and(Selector::means_containers) {
-            return refuse("peer", "must select nodes or addresses when the target is a node");
+            return refuse(
+                "peer",
+                "when the target is a node, the peer must select nodes or addresses, not containers",
+            );
         }
         if self.budget.most(1) == 0 {
             return refuse("max", "must be greater than zero");
@@ -185,7 +198,10 @@ impl Schedule {
         let refuse = |key, reason| Err(InvalidFault::new(key, reason));
         let (length, duration) = match (length, every, duration) {
             (_, Some(_), None) => {
-                return refuse("duration", "a total duration is required for a repeating fault");
+                return refuse(
+                    "duration",
+                    "the fault repeats, so you must specify the total duration of all rounds",
+                );
             }
             (None, None, None) if matches!(effect, Effect::Kill(_)) => {
                 (DEFAULT_SIGNAL_ROUND, DEFAULT_SIGNAL_ROUND)
@@ -194,7 +210,9 @@ impl Schedule {
                 return refuse("for", "a duration is required, such as 30s");
             }
             (None, Some(every), Some(duration)) if matches!(effect, Effect::Kill(_)) => (every, duration),
-            (None, Some(_), _) => return refuse("for", "a round duration is required for a repeating fault"),
+            (None, Some(_), _) => {
+                return refuse("for", "the fault repeats, so you must specify how long each round lasts");
+            }
             (Some(length), _, Some(duration)) => (length, duration),
             (Some(one), None, None) | (None, None, Some(one)) => (one, one),
         };
@@ -221,7 +239,8 @@ impl Schedule {
         self.after + self.duration + self.recovery
     }
 
-    /// Returns the phase of a fault of the given age, and the time remaining in that phase.
+    /// Returns the phase that the fault is in and the time until that phase ends. `age` is the time since the
+    /// fault was created.
     pub fn at(&self, age: Duration) -> (SchedulePhase, Duration) {
         let Some(gone) = age.checked_sub(self.after) else {
             return (SchedulePhase::Before, self.after - age);
@@ -249,8 +268,8 @@ impl Limit {
         }
     }
 
-    /// Resolves the limit for a group of `size` members. Fractions round up, as in Kubernetes disruption
-    /// budgets.
+    /// Converts the limit to an absolute count for a group of `size` tasks or nodes. The result is rounded
+    /// up, as in Kubernetes disruption budgets.
     fn for_group_size(self, size: u64) -> u64 {
         match self {
             Self::Count(count) => count,
@@ -261,12 +280,13 @@ impl Limit {
 }
 
 impl Budget {
-    /// Returns how many members of a group of `size` may be affected or unavailable.
+    /// Returns how many members of a group may be affected or unavailable at the same time. `size` is the
+    /// number of tasks or nodes in the group.
     pub fn most(&self, size: u64) -> u64 {
         self.max.for_group_size(size)
     }
 
-    /// Returns how many members of a group of `size` must remain healthy and unaffected.
+    /// Returns how many out of `size` tasks must remain healthy and unaffected.
     pub fn least(&self, size: u64) -> u64 {
         self.min_healthy.for_group_size(size)
     }

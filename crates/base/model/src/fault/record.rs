@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 pub struct RequestCounts {
     /// Total number of requests.
     pub count: u64,
-    /// Number of requests with no response or a status of 500 or higher (400 or higher for probes).
+    /// Number of failed requests. A request fails if it gets no response or a status of 500 or higher. For
+    /// probes, a 4xx status also counts as a failure.
     pub failed: u64,
     /// Sum of all response times, in seconds.
     pub seconds: f64,
@@ -29,7 +30,8 @@ impl RequestCounts {
         self.slowest = self.slowest.max(other.slowest);
     }
 
-    /// Returns the increase since `before`. A lower count is treated as a counter reset.
+    /// Returns the increase since the earlier sample `before`. If the request count has decreased, the
+    /// counters are assumed to have been reset and `self` is returned unchanged.
     #[must_use]
     pub fn since(self, before: Self) -> Self {
         let Some(count) = self.count.checked_sub(before.count) else { return self };
@@ -42,8 +44,8 @@ impl RequestCounts {
         self.failed as f64 / self.count.max(1) as f64
     }
 
-    /// Formats the failure rate as a percentage rounded to two decimals. The result is `0%` only if no
-    /// request failed.
+    /// Formats the failure rate as a percentage rounded to two decimals. If any request failed, the result is
+    /// at least `0.01%`.
     pub fn failed_percent(&self) -> String {
         percent((self.failed_share() * 1e4).round().max(f64::from(self.failed > 0)) / 1e4)
     }
@@ -76,17 +78,17 @@ pub enum FaultEvent {
         /// Error message.
         detail: String,
     },
-    /// No victim has been selected in this round yet.
+    /// No container or node has been selected yet in the current injection round.
     HeldBack {
         /// Round number.
         round: u64,
-        /// Reason no victim was selected.
+        /// Reason why no container or node could be selected.
         detail: String,
     },
-    /// This node is the leader and has started monitoring health and requests. Monitoring pauses during
-    /// elections.
+    /// This node is the leader and has started monitoring health and requests. During a leader election, no
+    /// node does this monitoring.
     Watching,
-    /// A probe failed with an error that it had not reported before.
+    /// A probe failed with a new error. Repeated errors from the same probe are not recorded.
     ProbeFailed {
         /// Probe name.
         subject: String,
@@ -110,7 +112,7 @@ pub enum FaultEvent {
     Requests {
         /// Name of the probe or HTTP ingress service.
         subject: String,
-        /// Whether the sample was taken during a round.
+        /// Whether the sample was taken during a round of fault injection.
         in_round: bool,
         /// Request counts and response times.
         tally: RequestCounts,
@@ -122,7 +124,8 @@ pub enum FaultEvent {
 #[serde(rename_all = "PascalCase")]
 #[schemars(rename = "FaultRecordEntry")]
 pub struct Entry {
-    /// Event time, by the node's estimate of the cluster clock.
+    /// Time of the event. The node that recorded the event took the time from its own estimate of the cluster
+    /// clock.
     #[schemars(with = "crate::time::Time")]
     pub time: Timestamp,
     /// Hostname of the node that recorded the event.
@@ -140,7 +143,7 @@ pub struct RequestRow {
     pub subject: String,
     /// Requests made during rounds.
     pub in_rounds: RequestCounts,
-    /// Requests made before, between and after rounds.
+    /// Requests made outside the rounds of fault injection.
     pub otherwise: RequestCounts,
 }
 
@@ -156,7 +159,7 @@ pub struct HealthRow {
     pub lowest: u64,
     /// Final number of healthy containers.
     pub last: u64,
-    /// Time spent below the desired number, in seconds.
+    /// Total time during which fewer containers were healthy than desired, in seconds.
     pub seconds_short: f64,
 }
 

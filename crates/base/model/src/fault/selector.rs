@@ -8,10 +8,11 @@ use std::net::IpAddr;
 /// A required label key and, optionally, its required value.
 type Label = (String, Option<String>);
 
-/// A set of terms that selects containers or nodes.
+/// A filter that selects containers or nodes by name and label.
 ///
-/// As in Docker's filters, any one name and all labels must match. Node terms on their own select nodes.
-/// Combined with container terms, they restrict the selection to containers on those nodes.
+/// As in Docker's filters, an object must match at least one of the names and all of the labels. A selector
+/// that has only node criteria selects entire nodes. If it also has container criteria, it selects the
+/// matching containers on those nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selector {
     /// Names of services.
@@ -24,12 +25,14 @@ pub struct Selector {
     pub nodes: Vec<String>,
     /// Labels of nodes.
     pub node_labels: Vec<Label>,
-    /// Addresses selected in addition to the other matches. Valid only for peers.
+    /// IP address ranges to select in addition to the matching containers or nodes. Valid only in a peer
+    /// selector.
     pub addresses: Vec<Subnet>,
 }
 
 impl Selector {
-    /// Consumes and parses the terms of setting `key`. Returns `None` if there are none.
+    /// Removes the setting `key` from the reader and parses its values as a selector. Returns `None` if the
+    /// setting has no values.
     pub(super) fn read(from: &mut Reader, key: &str) -> Result<Option<Self>, InvalidFault> {
         let mut selector = Self::default();
         for term in from.list(key, |text| Ok::<_, InvalidFault>(text.to_owned()))? {
@@ -58,23 +61,25 @@ impl Selector {
         Ok(())
     }
 
-    /// Returns whether this selects containers.
+    /// Returns whether the selector targets containers, which is the case if it has a service, container or
+    /// label filter.
     pub fn means_containers(&self) -> bool {
         !(self.services.is_empty() && self.containers.is_empty() && self.labels.is_empty())
     }
 
-    /// Returns whether this selects entire nodes.
+    /// Returns whether the selector targets entire nodes rather than containers.
     pub fn means_nodes(&self) -> bool {
         !(self.means_containers() || self.nodes.is_empty() && self.node_labels.is_empty())
     }
 
-    /// Returns whether a node with the given names and label sets matches the node terms.
+    /// Returns whether a node with the given names and labels matches the selector's node criteria.
     pub fn fits_node(&self, names: &[&str], labels: &[&BTreeMap<String, String>]) -> bool {
         (self.nodes.is_empty() || self.nodes.iter().any(|name| names.contains(&name.as_str())))
             && has_all(&self.node_labels, labels)
     }
 
-    /// Returns whether a container matches the container terms. ID prefixes must have at least 12 digits.
+    /// Returns whether a container matches the selector's container criteria. An ID prefix matches only if it
+    /// has at least 12 digits.
     pub fn fits_container(
         &self,
         (id, name): (&str, &str),

@@ -40,38 +40,38 @@ const GROUP_MONITORING: &str = "Monitoring";
 #[rustfmt::skip]
 pub const KEYS: [Key; 33] = [
     key(GROUP_TARGETS, "target", "TERM", "Target selector: service=NAME, container=NAME, label=KEY[=VALUE], node=NAME or node.label=KEY[=VALUE]; may be repeated"),
-    key(GROUP_TARGETS, "max", "COUNT", "Maximum nodes, or tasks per service, affected or unavailable at once: a number, a percentage or all [default: 1]"),
-    key(GROUP_TARGETS, "min-healthy", "COUNT", "Minimum tasks per service to keep healthy and unaffected: a number or a percentage [default: 0]"),
+    key(GROUP_TARGETS, "max", "COUNT", "Maximum number of tasks per service that may be affected or unavailable at once. Specify a number, a percentage or 'all'. If the targets are nodes, the limit counts nodes instead of tasks [default: 1]"),
+    key(GROUP_TARGETS, "min-healthy", "COUNT", "Minimum number of tasks per service that must stay healthy and must not be affected by the fault. Specify a number or a percentage [default: 0]"),
     key(GROUP_EFFECTS, "latency", "TIME", "Delay inbound packets"),
     key(GROUP_EFFECTS, "loss", "PERCENT", "Drop a percentage of packets"),
     key(GROUP_EFFECTS, "duplicate", "PERCENT", "Duplicate a percentage of packets"),
     key(GROUP_EFFECTS, "reorder", "PERCENT", "Reorder a percentage of packets by delaying them 10 ms"),
     key(GROUP_EFFECTS, "bandwidth", "RATE", "Limit network bandwidth (e.g. 1mbit)"),
     key(GROUP_EFFECTS, "cut", "", "Drop all packets"),
-    key(GROUP_EFFECTS, "dns", "ANSWER", "Replace DNS responses with nxdomain, servfail, timeout or an address"),
+    key(GROUP_EFFECTS, "dns", "ANSWER", "Override DNS responses. Specify nxdomain, servfail, timeout, or the IP address to return"),
     key(GROUP_EFFECTS, "dns-delay", "TIME", "Delay DNS responses"),
     key(GROUP_EFFECTS, "disk-full", "PATH", "Simulate a full disk on the mount that contains this path"),
     key(GROUP_EFFECTS, "disk-rate", "SIZE", "Limit disk reads and writes (bytes per second)"),
     key(GROUP_EFFECTS, "disk-iops", "COUNT", "Limit disk reads and writes (operations per second)"),
-    key(GROUP_EFFECTS, "cpu", "COUNT", "Load the CPUs with this number of busy threads"),
-    key(GROUP_EFFECTS, "memory", "SIZE", "Consume a fixed amount of memory, or up to a percentage of the container's limit"),
+    key(GROUP_EFFECTS, "cpu", "COUNT", "Generate CPU load by running this many busy threads"),
+    key(GROUP_EFFECTS, "memory", "SIZE", "Consume memory. Specify a size to allocate that amount, or a percentage to raise usage to that share of the container's memory limit"),
     key(GROUP_EFFECTS, "clock", "OFFSET", "Skew the wall clock (e.g. +2h or -30s)"),
     key(GROUP_EFFECTS, "pause", "", "Suspend all processes"),
-    key(GROUP_EFFECTS, "kill", "SIGNAL", "Send a signal to the main process once per round (e.g. KILL or TERM)"),
+    key(GROUP_EFFECTS, "kill", "SIGNAL", "Send this signal (e.g. KILL or TERM) to the container's main process each time the fault is injected"),
     key(GROUP_EFFECTS, "node-down", "", "Isolate a node from all other nodes and kill its tasks"),
     key(GROUP_DETAILS, "jitter", "TIME", "Maximum random variation in latency"),
-    key(GROUP_DETAILS, "peer", "TERM", "Only affect traffic to or from this peer: a target selector or address=IP[/PREFIX]; may be repeated"),
+    key(GROUP_DETAILS, "peer", "TERM", "Only affect traffic to or from this peer. Use the same selectors as for the target, or address=IP[/PREFIX]. May be repeated"),
     key(GROUP_DETAILS, "port", "PORT", "Only affect TCP and UDP traffic to or from this port; may be repeated"),
-    key(GROUP_DETAILS, "direction", "DIRECTION", "Traffic direction for loss, bandwidth and cut: in, out or both [default: in for loss, otherwise both]"),
-    key(GROUP_DETAILS, "dns-name", "NAME", "Only affect DNS responses for this name or *.DOMAIN; may be repeated"),
+    key(GROUP_DETAILS, "direction", "DIRECTION", "Direction of the traffic to affect (in, out or both). Applies to the loss, bandwidth and cut effects [default: 'in' for loss, 'both' for bandwidth and cut]"),
+    key(GROUP_DETAILS, "dns-name", "NAME", "Only affect DNS responses for this name. Use *.DOMAIN to match subdomains. May be repeated"),
     key(GROUP_SCHEDULE, "for", "TIME", "Duration of each round"),
-    key(GROUP_SCHEDULE, "every", "TIME", "Interval between the starts of rounds [default: a single round]"),
+    key(GROUP_SCHEDULE, "every", "TIME", "Repeat the fault at this interval, measured from the start of one round to the start of the next round [default: a single round]"),
     key(GROUP_SCHEDULE, "duration", "TIME", "Total duration of the fault [default: one round]"),
-    key(GROUP_SCHEDULE, "after", "TIME", "Monitoring period before the first round"),
-    key(GROUP_MONITORING, "probe", "URL [HOST]", "Poll this http:// URL ten times per second, with an optional Host header; may be repeated"),
-    key(GROUP_MONITORING, "max-failed", "PERCENT", "Maximum acceptable percentage of failed requests during rounds"),
+    key(GROUP_SCHEDULE, "after", "TIME", "Time to monitor the targets before the fault is first injected"),
+    key(GROUP_MONITORING, "probe", "URL [HOST]", "Poll this http:// URL ten times per second. If HOST is given, send HOST as the Host header. May be repeated"),
+    key(GROUP_MONITORING, "max-failed", "PERCENT", "Maximum acceptable percentage of failed requests while the fault is injected"),
     key(GROUP_MONITORING, "max-answer-time", "TIME", "Maximum acceptable probe response time"),
-    key(GROUP_MONITORING, "recovery", "TIME", "Monitoring period after the fault, within which all tasks must recover"),
+    key(GROUP_MONITORING, "recovery", "TIME", "Time to keep monitoring after the fault ends. All tasks must recover within this time"),
 ];
 
 /// The error returned for invalid fault settings.
@@ -110,13 +110,13 @@ pub(super) enum InvalidValue {
     Count { text: String, most: u64 },
     #[error("invalid percentage {0:?}: expected 0% to 100%, such as 5%")]
     Percentage(String),
-    #[error("expected a number, a percentage or all, not {0:?}")]
+    #[error("invalid limit {0:?}: expected a number, a percentage or `all`")]
     Limit(String),
     #[error("{0:?} is not an absolute path")]
     Path(String),
     #[error("{0:?} is not a valid port")]
     Port(String),
-    #[error("expected nxdomain, servfail, timeout or an address, not {0:?}")]
+    #[error("invalid DNS response {0:?}: expected nxdomain, servfail, timeout or an address")]
     DnsAnswer(String),
     #[error("expected a domain name or *.DOMAIN, not {0:?}")]
     DnsName(String),
@@ -124,7 +124,10 @@ pub(super) enum InvalidValue {
     ClockOffset(String),
     #[error("expected one of {}, not {text:?}", .known.join(", "))]
     Signal { text: String, known: &'static [&'static str] },
-    #[error("expected http://HOST[:PORT][/PATH], optionally followed by a space and a hostname, not {0:?}")]
+    #[error(
+        "invalid probe {0:?}: expected http://HOST[:PORT][/PATH], optionally followed by a space and a \
+         hostname"
+    )]
     Probe(String),
     #[error(
         "invalid selector {0:?}: expected service=NAME, container=NAME, label=KEY[=VALUE], node=NAME or \
@@ -151,8 +154,11 @@ impl<'de> Deserialize<'de> for Settings {
                 Value::Array(all) => all.into_iter().map(text).collect(),
                 one => text(one).map(|one| vec![one]),
             };
-            let odd =
-                || serde::de::Error::custom(format!("{key}: expected a string, a number, or a list of them"));
+            let odd = || {
+                serde::de::Error::custom(format!(
+                    "{key}: expected a string, a number, or a list of strings and numbers"
+                ))
+            };
             let values = values.ok_or_else(odd)?;
             Ok((key, values))
         };
@@ -160,7 +166,8 @@ impl<'de> Deserialize<'de> for Settings {
     }
 }
 
-/// A reader that consumes each setting as it is parsed. Leftover settings do not apply to the fault's effect.
+/// A parser for fault settings. Reading a setting removes it from the map. A setting that is still in the map
+/// after parsing does not apply to the fault's effect, so it is rejected.
 pub(super) struct Reader(BTreeMap<String, Vec<String>>);
 
 impl Reader {

@@ -29,15 +29,24 @@ fn what_is_no_fault_is_refused_with_its_key() {
         ("target service=a; for 1s", "effect: an effect is required"),
         ("target service=a; for 1s; cut; pause", "effect: cannot combine cut and pause"),
         ("target service=a; cut", "for: a duration is required"),
-        ("target service=a; cut; for 1s; every 1m", "duration: a total duration is required"),
+        (
+            "target service=a; cut; for 1s; every 1m",
+            "duration: the fault repeats, so you must specify the total",
+        ),
         ("target service=a; cut; for 2m; every 1m; duration 1h", "every: must not be shorter"),
         ("target service=a; cut; for 200h", "for: 200h exceeds the maximum of seven days"),
         ("cut; for 1s", "target: a target is required"),
         ("target web; cut; for 1s", "target: invalid selector \"web\""),
-        ("target address=10.0.0.1; cut; for 1s", "target: address selectors are only valid for peers"),
+        (
+            "target address=10.0.0.1; cut; for 1s",
+            "target: address selectors are only valid for peers, not for the target. Select the target by service, container, label or node",
+        ),
         ("target node=n; pause; for 1s", "target: cannot apply pause to a node"),
         ("target service=a; node-down; for 1s", "target: node-down accepts only"),
-        ("target node=n; cut; peer service=a; for 1s", "peer: must select nodes or addresses"),
+        (
+            "target node=n; cut; peer service=a; for 1s",
+            "peer: when the target is a node, the peer must select nodes or addresses",
+        ),
         ("target service=a; pause; for 1s; jitter 1ms", "jitter: does not apply to pause"),
         ("target service=a; latency 1s; for 1s; direction out", "direction: does not apply"),
         ("target service=a; latency 1ms; jitter 2ms; for 1s", "jitter: must not exceed"),
@@ -46,7 +55,10 @@ fn what_is_no_fault_is_refused_with_its_key() {
         ("target service=a; kill STOP; for 1s", "kill: expected one of"),
         ("target service=a; cut; for 1s; max 0%", "max: must be greater than zero"),
         ("target service=a; cut; for 1s; for 2s", "for: accepts only one value"),
-        ("target service=a; cut; for 1s; probe https://a", "probe: expected http://"),
+        (
+            "target service=a; cut; for 1s; probe https://a",
+            "probe: invalid probe \"https://a\": expected http://",
+        ),
         ("target service=a; cut; fr 1s", "fr: unknown setting"),
     ] {
         let said = policy(text).unwrap_err();

@@ -89,7 +89,7 @@ string_enum! {
     /// The job's schedule.
     #[default]
     Schedule = "schedule",
-    /// The completion of upstream runs.
+    /// The run was triggered because the jobs that it depends on finished.
     Dependency = "dependency",
     /// A manual request.
     Request = "request",
@@ -113,10 +113,11 @@ pub struct Run {
     pub number: u64,
     /// Trigger that created the run.
     pub cause: Cause,
-    /// Root run of the dependency graph, possibly this run. If unset, the run does not trigger dependent
-    /// jobs.
+    /// The first run in the chain of dependent runs that this run belongs to. If this run is the first, the
+    /// field holds this run's own ID. If the field is unset, this run does not trigger dependent jobs.
     pub origin: Option<RunId>,
-    /// Nominal scheduled time. All runs in a dependency graph share the root run's value.
+    /// Time for which the run was scheduled. A run triggered by another job inherits this time from the first
+    /// run in the dependency chain.
     #[schemars(with = "crate::time::Time")]
     pub due: Timestamp,
     /// Time at which the run became eligible to start. The deadline is measured from this time.
@@ -135,12 +136,13 @@ pub struct Run {
     /// Upstream runs that this run depends on.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<UpstreamRun>,
-    /// Shards, which are assigned when the run starts.
+    /// The shards into which the run's work is split. Empty until the run starts.
     pub shards: Vec<Shard>,
-    /// Number of tasks created for the run. Counting them changes the run's version with each new task, so a
-    /// replayed plan is rejected.
+    /// Number of tasks created for the run. Creating a task increments this counter, which changes the run's
+    /// version. A second attempt to create the same task would be based on the old version, so the store
+    /// rejects that attempt.
     pub tasks: u64,
-    /// Whether a webhook notification is pending.
+    /// Whether a webhook notification about this run has yet to be sent.
     #[serde(rename = "Untold", skip_serializing_if = "std::ops::Not::not")]
     pub unnotified: bool,
 }
@@ -160,7 +162,7 @@ pub struct UpstreamRun {
     pub job: String,
     /// Number of the upstream run.
     pub run: u64,
-    /// Root run of the upstream run's dependency graph.
+    /// The first run in the upstream run's dependency chain.
     pub origin: RunId,
     /// Final state of the upstream run.
     pub state: RunState,
@@ -186,13 +188,15 @@ pub struct Shard {
     /// Opaque value passed to the job's process.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub parameter: String,
-    /// Node to which the shard is pinned, if the job runs on every node.
+    /// If the job runs one shard on every node, the node that this shard must run on.
     #[serde(rename = "NodeID", skip_serializing_if = "NodeId::is_empty")]
     pub node_id: NodeId,
-    /// Number of the earlier run in which the shard succeeded, if this run retries only failed shards.
+    /// If this run retries an earlier run and the shard has already succeeded, the number of the run in which
+    /// the shard succeeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub done_in: Option<u64>,
-    /// Failure reason of the current attempt, kept while its task is being stopped.
+    /// The reason why the current attempt failed. The shard keeps the reason in this field while it waits for
+    /// the attempt's task to stop.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verdict: Option<String>,
     /// Attempts, oldest first. Only finished attempts are stored, but API responses also include the current

@@ -14,21 +14,22 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// Maximum number of shards per run. A run is a single store object that is rewritten whenever a shard
-/// finishes.
+/// Maximum number of shards per run. The limit is needed because a run is stored as a single object, which is
+/// rewritten whenever a shard finishes.
 pub const MAX_SHARDS: usize = 1000;
 /// Maximum length of a label value, in bytes.
 const MAX_LABEL_LEN: usize = 64 << 10;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Maximum value of a duration setting, which keeps timestamp arithmetic from overflowing.
 const MAX_DURATION: Duration = DAY.saturating_mul(3650);
-/// Default deadline for jobs that drop missed runs. It is long enough to cover a leader election.
+/// Default start deadline for a job whose policy is to drop missed runs. The deadline is long enough that a
+/// leader election does not cause a run to be dropped.
 const DROP_MISSED_DEADLINE: Duration = Duration::from_secs(10);
 const SETTING_NAMES: &str = "schedule, zone, after, overlap, missed, deadline, retries, backoff, timeout, priority, shards, \
                      parallel, failover, resident, keep, keep-for, webhook";
 
 string_enum! {
-    /// The policy for a run that is due while an earlier run is unfinished.
+    /// The policy that applies when a new run becomes due before the previous run has finished.
     Overlap, "overlap":
     /// Run both concurrently.
     Allow = "allow",
@@ -47,7 +48,7 @@ string_enum! {
     All = "all",
     /// Start only the latest missed run, if it is still within its deadline.
     Last = "last",
-    /// Drop missed runs by using a deadline of a few seconds.
+    /// Drop runs that cannot start within a few seconds of their scheduled time.
     Drop = "drop",
 }
 
@@ -73,15 +74,16 @@ pub struct Dependency {
     pub on: Condition,
 }
 
-/// The mechanism that triggers a run in a warm container.
+/// How a resident job is told to start a run. The container of a resident job is already running when the run
+/// starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase", rename_all_fields = "PascalCase")]
 pub enum ResidentTrigger {
-    /// A line written to the container's stdin.
+    /// The run is triggered by writing a line to the container's stdin.
     Stdin,
     /// An HTTP POST request.
     Http {
-        /// The port in the container.
+        /// Container port to which the HTTP request is sent.
         port: u16,
         /// Request path, with an optional query string.
         path: String,
@@ -96,13 +98,14 @@ pub struct JobSpec {
     pub schedule: String,
     /// Time zone for schedule expressions that do not specify one.
     pub zone: String,
-    /// Upstream jobs. This job runs once each of them has finished a run.
+    /// Jobs that this job depends on. This job runs after all of them have finished a run.
     pub after: Vec<Dependency>,
-    /// Policy for a run that is due while an earlier run is unfinished.
+    /// The policy that applies when a new run becomes due before the previous run has finished.
     pub overlap: Overlap,
     /// Catch-up policy for missed runs.
     pub missed: Missed,
-    /// Maximum delay after which a run may still start.
+    /// Maximum time by which the start of a run may be delayed. If the run has not started within this time,
+    /// it counts as missed.
     #[serde(with = "duration::text")]
     #[schemars(with = "String")]
     pub deadline: Duration,
@@ -126,9 +129,11 @@ pub struct JobSpec {
     pub parallel: usize,
     /// Whether interrupted shards are restarted.
     pub failover: bool,
-    /// Whether a shard restarts only after its previous attempt is confirmed to have stopped.
+    /// If `true`, a new attempt for a shard starts only after the previous attempt is confirmed to have
+    /// stopped.
     pub singleton: bool,
-    /// Trigger mechanism for warm containers. Unset if each attempt runs in its own container.
+    /// If the job is resident, how to start a run in its containers. A resident job keeps its containers
+    /// running between runs. If the field is unset, each attempt starts a new container.
     pub resident: Option<ResidentTrigger>,
     /// Number of runs to retain in the history.
     pub keep: usize,
@@ -152,7 +157,10 @@ pub enum InvalidJob {
         reason: InvalidSetting,
     },
     /// A shard list was specified for a global job.
-    #[error("label {PREFIX}shards: not allowed for a global job, which has one shard per node")]
+    #[error(
+        "label {PREFIX}shards: not allowed for a global job, because a global job always has one shard per \
+         node"
+    )]
     GlobalWithShards,
     /// The replica count is not a valid shard count.
     #[error("invalid replica count for a job: {0}")]
@@ -166,7 +174,7 @@ pub enum InvalidSetting {
     #[error("unknown setting: expected one of {SETTING_NAMES}")]
     Unknown,
     /// The value is too long, or contains a NUL byte.
-    #[error("expected at most {MAX_LABEL_LEN} bytes and no NUL bytes")]
+    #[error("the value must be at most {MAX_LABEL_LEN} bytes long and must not contain NUL bytes")]
     Bytes,
     /// The value is not one of the setting's keywords.
     #[error(transparent)]
@@ -186,8 +194,8 @@ pub enum InvalidSetting {
     },
     /// The value is not a duration in the allowed range.
     #[error(
-        "invalid duration {text:?}: expected a value with a unit, such as 90s, 1h30m or 7d, between {} and \
-         ten years",
+        "invalid duration {text:?}: expected a value between {} and ten years, with a unit (such as 90s, \
+         1h30m or 7d)",
         duration::format(*least)
     )]
     Duration {
@@ -347,7 +355,8 @@ fn is_name(text: &str) -> bool {
     (1..=63).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
 }
 
-/// Parses a comma-separated list of `NAME` or `NAME<mark>TEXT` entries.
+/// Parses a comma-separated list. Each entry is a name, optionally followed by the separator character `mark`
+/// and a value.
 fn named(text: &str, mark: char) -> Result<Vec<(&str, Option<&str>)>, InvalidSetting> {
     let (mut seen, mut all) = (BTreeSet::new(), Vec::new());
     for part in text.split(',').map(str::trim) {

@@ -1,4 +1,5 @@
-//! Discovers a type's JSON fields by deserializing it, so that tests can compare them with an expected list.
+//! Lists the JSON fields that a type accepts, so that tests can compare them with an expected list. The
+//! fields are discovered with a deserializer that records each field requested.
 
 use super::Error;
 use serde::de::value::StrDeserializer;

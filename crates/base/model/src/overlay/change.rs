@@ -1,5 +1,5 @@
-//! Incremental updates to the overlay network state. The size of a diff is independent of the unchanged
-//! state.
+//! Incremental updates to the overlay network state. The size of an update depends only on what changed, not
+//! on the size of the whole state.
 
 use super::{
     IngressPort, IngressState, OverlayEndpoint, OverlayNetwork, OverlayState, ServiceVip, Transport,
@@ -18,11 +18,11 @@ pub enum OverlayChange {
     Same,
     /// A replacement for the entire state.
     Whole(Option<Box<OverlayState>>),
-    /// Some networks, or the mesh, have changed.
+    /// An incremental change to individual networks or to the routing mesh.
     Parts {
         /// Networks that were added, removed or reconfigured.
         networks: ListChange<Shared<OverlayNetwork>>,
-        /// Endpoint and service changes in the remaining networks.
+        /// Endpoint and service changes in the networks whose settings are unchanged.
         members: Vec<MembersChange>,
         /// Changes to the routing mesh.
         mesh: MeshChange,
@@ -37,7 +37,7 @@ pub struct MembersChange {
     services: ListChange<Shared<ServiceVip>>,
 }
 
-/// The changes in the mesh.
+/// The difference between two states of the routing mesh.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum MeshChange {
     /// A replacement for the entire mesh, used when its nodes change.

@@ -19,7 +19,7 @@ pub struct ContainerSpec {
     /// Labels of the container.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Entrypoint, which overrides the image's.
+    /// Entrypoint to use instead of the image's entrypoint.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub command: Vec<String>,
     /// Arguments to the entrypoint.
@@ -58,7 +58,7 @@ pub struct ContainerSpec {
     /// Stop signal.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub stop_signal: String,
-    /// Time between stop signal and SIGKILL in nanoseconds.
+    /// Time to wait after the stop signal before sending SIGKILL, in nanoseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop_grace_period: Option<i64>,
     /// Health check.
@@ -108,30 +108,33 @@ pub struct ContainerSpec {
     )]
     #[schemars(with = "crate::empty_as_none::OrEmpty<PullPolicy>")]
     pub pull_policy: Option<PullPolicy>,
-    /// Pinned image ID (Gantry extension). A name may later refer to another image, and locally built images
-    /// are not in any registry.
+    /// ID of the exact image to run (Gantry extension). The image name is not sufficient, for two reasons.
+    /// The name may later refer to a different image. Also, the name of a locally built image cannot be
+    /// looked up in a registry.
     #[serde(
         rename = "GantryImageID",
         deserialize_with = "nullable",
         skip_serializing_if = "String::is_empty"
     )]
     pub image_id: String,
-    /// Container name for the newest task on each node; empty means the task name (Gantry extension).
+    /// Custom container name (Gantry extension). On each node, only the service's newest task gets this name.
+    /// If empty, the container is named after its task.
     #[serde(
         rename = "GantryContainerName",
         deserialize_with = "nullable",
         skip_serializing_if = "String::is_empty"
     )]
     pub container_name: String,
-    /// TCP ports that a container without a health check must listen on before it counts as running and
-    /// receives requests (Gantry extension).
+    /// TCP ports that the container must listen on to count as ready (Gantry extension). The ports are
+    /// checked only if the container has no health check. Until the container is ready, the task does not
+    /// count as running and receives no requests.
     #[serde(
         rename = "GantryReadyPorts",
         deserialize_with = "nullable",
         skip_serializing_if = "Vec::is_empty"
     )]
     pub ready_ports: Vec<u16>,
-    /// Container options that Docker services do not support (Gantry extension).
+    /// Additional container options that Docker supports only for standalone containers (Gantry extension).
     #[serde(rename = "GantryHostConfig", skip_serializing_if = "Option::is_none")]
     pub host: Option<Box<HostOptions>>,
     /// Post-start and pre-stop hooks (Gantry extension).
@@ -145,7 +148,8 @@ impl ContainerSpec {
         self.mounts.iter().filter(|mount| mount.r#type == "image").map(|mount| mount.source.as_str())
     }
 
-    /// Returns whether `name` matches the custom container name for any slot.
+    /// Returns whether `name` matches the custom container name. A `{{.Task.Slot}}` placeholder in the custom
+    /// name matches any slot number.
     pub fn may_be_called(&self, name: &str) -> bool {
         let Some((before, after)) = self.container_name.split_once("{{.Task.Slot}}") else {
             return self.container_name == name;
@@ -261,7 +265,7 @@ pub struct FileTarget {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SecretReference {
-    /// The file in the container.
+    /// Path, owner and mode of the file that holds the secret in the container.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<FileTarget>,
     /// Secret ID.
@@ -275,7 +279,7 @@ pub struct SecretReference {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ConfigReference {
-    /// The file in the container.
+    /// Path, owner and mode of the file that holds the config in the container.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<FileTarget>,
     /// Set if the config is used only by the runtime and is not mounted as a file.

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Signals that applications conventionally use for their own purposes.
+/// Signals that may trigger a handover. Only signals that applications conventionally use for their own
+/// purposes are allowed.
 const SIGNALS: [&str; 4] = ["SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH"];
 
 /// The sockets and state that a task hands over to its successor.
@@ -33,12 +34,13 @@ impl Handover {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Transfer {
-    /// Mechanism used to request the state.
+    /// Mechanism used to ask the old process to hand over its state.
     pub ask: HandoverTrigger,
-    /// Time allowed for the new process to become ready, in nanoseconds. The old process keeps serving in the
-    /// meantime.
+    /// Maximum time for the new process to become ready, in nanoseconds. The old process keeps serving
+    /// requests while the new process starts.
     pub start: i64,
-    /// Time allowed for the transfer once the new process is ready, in nanoseconds.
+    /// Maximum time for transferring state from the old process to the new process, in nanoseconds. The time
+    /// starts when the new process is ready.
     pub timeout: i64,
 }
 
@@ -51,16 +53,16 @@ pub enum HandoverTrigger {
     Signal(String),
     /// An HTTP POST request.
     Http {
-        /// The port in the container.
+        /// Container port to which the handover request is sent.
         port: u16,
         /// Request path.
         path: String,
     },
 }
 
-/// A string that is not a [`HandoverTrigger`].
+/// The error returned when a [`HandoverTrigger`] cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid trigger {text:?}: expected one of {} or an HTTP port and path, such as http:8080/handover", SIGNALS.join(", "))]
+#[error("invalid trigger {text:?}: expected either a signal ({}) or an HTTP port and path, such as http:8080/handover", SIGNALS.join(", "))]
 pub struct InvalidTrigger {
     text: String,
 }

@@ -7,8 +7,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Container options that Docker services lack. Names and formats follow `HostConfig` (`ContainerConfig` for
-/// the domain name). Options that services already support are rejected here.
+/// Container options that are not available in Docker's service spec.
+///
+/// The fields have the same names and formats as in Docker's `HostConfig`. The exception is the domain name,
+/// which comes from `ContainerConfig`. If the service spec already has a field for an option, use that field.
+/// Setting such an option in this object is an error.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase", remote = "Self")]
 #[schemars(!remote)]
@@ -19,8 +22,8 @@ pub struct HostOptions {
     /// Security options: `no-new-privileges`, `seccomp=…`, `apparmor=…` or `label=…`.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub security_opt: Vec<String>,
-    /// Network namespace to join instead of attaching to networks: `service:NAME` or `container:ID` on the
-    /// same node.
+    /// The container whose network namespace the task joins, given as `service:NAME` or `container:ID`. That
+    /// container must be on the same node as the task. The task then has no network attachments of its own.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub network_mode: String,
     /// Links to external containers on the primary network, as `NAME[:ALIAS]`.
@@ -29,7 +32,8 @@ pub struct HostOptions {
     /// Container paths at which to mount the node's API socket.
     #[serde(rename = "APISockets", deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub api_sockets: Vec<String>,
-    /// Containers on the same node whose mounts are inherited: `service:NAME[:ro]` or `container:ID[:ro]`.
+    /// Containers from which to inherit mounts, as `service:NAME[:ro]` or `container:ID[:ro]`. They must be
+    /// on the same node as the task.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub volumes_from: Vec<String>,
     /// IPC namespace mode: `private`, `shareable`, `host`, `service:NAME`, `container:ID` or `none`.
@@ -77,12 +81,14 @@ crate::flatten_fields!(HostOptions: resources);
 const SERVICE_PREFIX: &str = "service:";
 
 impl HostOptions {
-    /// Returns the names of the services that must have a container running on the same node.
+    /// Returns the service name from each `service:NAME` reference in these options. Each referenced service
+    /// must have a running container on the task's node.
     pub fn companions(&self) -> impl Iterator<Item = &str> {
         self.shared_with(SERVICE_PREFIX)
     }
 
-    /// Returns the names or IDs of the containers that must be on the same node.
+    /// Returns the container name or ID from each `container:ID` reference in these options. Each referenced
+    /// container must be on the task's node.
     pub fn containers(&self) -> impl Iterator<Item = &str> {
         self.shared_with("container:")
     }
@@ -94,7 +100,8 @@ impl HostOptions {
         modes.into_iter().map(String::as_str).chain(mounts).filter_map(move |text| text.strip_prefix(kind))
     }
 
-    /// Returns a copy in which `container` has resolved each `service:NAME` reference to `container:ID`.
+    /// Returns a copy with each `service:NAME` reference replaced by `container:ID`. The `container` callback
+    /// maps a service name to a container ID.
     ///
     /// # Errors
     ///
@@ -144,7 +151,7 @@ pub struct Hook {
     /// Whether to run with all capabilities.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "std::ops::Not::not")]
     pub privileged: bool,
-    /// Working directory; empty means the container's.
+    /// Working directory of the hook. If empty, the container's working directory is used.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub working_dir: String,
     /// Additional environment variables.
@@ -156,7 +163,8 @@ string_enum! {
     /// The policy for pulling a task's image.
     #[derive(Default)]
     PullPolicy, "pull policy":
-    /// Pull for every task if the registry is reachable, as Docker services do.
+    /// If the registry is reachable, pull the image every time a task starts. Docker services behave this
+    /// way.
     #[default]
     Always = "always",
     /// Pull only if the node does not have the image.

@@ -7,15 +7,15 @@ use crate::string_enum::string_enum;
 pub const LIFECYCLE_LABEL: &str = "gantry.lifecycle";
 
 string_enum! {
-    /// The rules for containers that are unhealthy, were stopped, or belong to a failed update.
+    /// Determines how a service handles unhealthy containers, stopped containers and failed updates.
     #[derive(Default)]
     Lifecycle, "lifecycle":
     /// Unhealthy and stopped containers are replaced, and a failed update is rolled back as configured.
     #[default]
     Swarm = "swarm",
-    /// Unhealthy containers keep running, and stopped containers stay stopped. An update is not rolled back
-    /// once the new version may have written data. Containers on a lost node are replaced regardless of the
-    /// restart policy.
+    /// Unhealthy containers keep running, and stopped containers stay stopped. If an update fails and the new
+    /// version may already have written data, the update is not rolled back. If a node is lost, its
+    /// containers are replaced regardless of the restart policy.
     Compose = "compose",
     /// Like `compose`, but containers on a lost node are not replaced.
     Once = "once",

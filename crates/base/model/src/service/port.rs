@@ -54,7 +54,7 @@ pub struct PortConfig {
     pub protocol: Transport,
     /// Container port.
     pub target_port: u16,
-    /// Port on the nodes; 0 assigns one automatically, starting at 30000.
+    /// Port to publish on the nodes. If 0, a free port is assigned automatically, starting at 30000.
     #[serde(deserialize_with = "nullable")]
     pub published_port: u16,
     /// Whether the port is published on every node or only on nodes that run tasks.
@@ -64,8 +64,8 @@ pub struct PortConfig {
     #[serde(rename = "GantryHostIP", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "crate::empty_as_none::OrEmpty<IpAddr>")]
     pub host_ip: Option<IpAddr>,
-    /// End of a range that starts at `PublishedPort`, from which the first free port is chosen. Valid only in
-    /// requests and never stored (Gantry extension).
+    /// Last port in a range of candidate ports that starts at `PublishedPort` (Gantry extension). The first
+    /// free port in the range is published. This field is valid only in requests and is never stored.
     #[serde(rename = "GantryLastPort", skip_serializing_if = "Option::is_none")]
     pub last_port: Option<u16>,
 }

@@ -12,7 +12,7 @@ pub struct ResourceRequirements {
     /// Limits for the task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limits: Option<TaskResources>,
-    /// Resources that must be free on the node.
+    /// Resources reserved for the task. The task is scheduled only on a node that has them available.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reservations: Option<TaskResources>,
 }
@@ -27,7 +27,7 @@ pub struct TaskResources {
     /// Memory in bytes.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub memory_bytes: i64,
-    /// Number of processes (only for limits).
+    /// Maximum number of processes. Applies only to limits, not to reservations.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "is_zero")]
     pub pids: i64,
     /// Generic resources (only for reservations).

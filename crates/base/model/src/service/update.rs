@@ -67,7 +67,7 @@ impl UpdateState {
         matches!(self, Self::Completed | Self::RollbackCompleted)
     }
 
-    /// Returns whether the update or rollback is paused until the service changes again.
+    /// Returns whether the update or rollback is paused. The pause lasts until the service is changed again.
     pub const fn is_paused(self) -> bool {
         matches!(self, Self::Paused | Self::RollbackPaused)
     }
@@ -103,7 +103,7 @@ impl UpdateConfig {
     /// Default monitoring period for a new task.
     const DEFAULT_MONITOR: Duration = Duration::from_secs(5);
 
-    /// Returns the default settings (one task at a time) with their values made explicit.
+    /// Returns the default update settings, which replace one task at a time. Every field is set explicitly.
     pub fn standard() -> Self {
         Self {
             parallelism: 1,

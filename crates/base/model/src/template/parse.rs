@@ -6,7 +6,7 @@ use serde_json::Value;
 /// Maximum nesting depth, which bounds recursion. Realistic templates never reach it.
 const MAX_DEPTH: usize = 100;
 
-/// A piece of text, or an action between braces.
+/// A segment of a template: literal text or a `{{ ... }}` action.
 enum Piece {
     Text(String),
     Action(Vec<Token>),
@@ -193,7 +193,8 @@ fn number(text: &str) -> Result<(Token, &str), Error> {
 
 type Pieces = std::iter::Peekable<std::vec::IntoIter<Piece>>;
 
-/// Parses nodes up to the next `end` or `else` action, and also returns that action's tokens.
+/// Parses template nodes until it reaches an `end` action, an `else` action or the end of the input. Returns
+/// the parsed nodes. If parsing stopped at an action, also returns that action's tokens.
 fn block(pieces: &mut Pieces, depth: usize) -> Result<(Vec<Node>, Option<Vec<Token>>), Error> {
     if depth > MAX_DEPTH {
         return Err(syntax("blocks are nested too deeply"));

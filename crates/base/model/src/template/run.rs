@@ -5,10 +5,12 @@ use serde_json::{Value, json};
 use std::cell::Cell;
 use std::fmt::Display;
 
-/// Budget in bytes for all values produced by one execution. The daemon runs untrusted templates, and even a
-/// short one can repeatedly double a string or nest loops.
+/// Maximum total size in bytes of the values produced by one template execution. The daemon runs untrusted
+/// templates, and even a short template can exhaust resources by repeatedly doubling a string or nesting
+/// loops.
 const MAX_TOTAL_BYTES: usize = 32 << 20;
-/// Fixed cost of each value or step, in addition to its string length.
+/// Fixed cost in bytes of each value and each evaluation step. Strings additionally cost their length. All
+/// costs count toward `MAX_TOTAL_BYTES`.
 const BASE_COST: usize = 32;
 
 fn fail(text: impl Into<String>) -> Error {
@@ -55,7 +57,10 @@ impl<E: Display> Run<'_, E> {
     fn spend(&self, bytes: usize) -> Result<(), Error> {
         let left = self.left.get().checked_sub(bytes);
         self.left.set(left.ok_or_else(|| {
-            fail(format!("execution processes more than {} MiB of data", MAX_TOTAL_BYTES >> 20))
+            fail(format!(
+                "execution exceeded the size limit: a template cannot process more than {} MiB of data",
+                MAX_TOTAL_BYTES >> 20
+            ))
         })?);
         Ok(())
     }
@@ -210,8 +215,8 @@ impl<E: Display> Run<'_, E> {
     }
 }
 
-/// Resolves a field path, falling back to case-insensitive matches because Go field names (`ID`) and JSON
-/// keys (`Id`) can differ in case.
+/// Looks up a field path in `value`. If a name has no exact match, the lookup ignores case. This is needed
+/// because templates use Go field names, such as `ID`, while the data has JSON keys, such as `Id`.
 fn descend(value: &Value, names: &[String]) -> Result<Value, Error> {
     let mut value = value;
     for name in names {

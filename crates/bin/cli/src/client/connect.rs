@@ -35,8 +35,8 @@ pub async fn connect(host: &Host) -> Result<Box<dyn Stream>> {
     }
 }
 
-/// Spawns `ssh` and uses its stdin and stdout as the connection. The process exits when the connection closes
-/// and prints its own errors.
+/// Spawns `ssh` and uses its stdin and stdout as the connection. `ssh` prints its own error messages, and
+/// exits when the connection is closed.
 fn through_ssh(ssh: &Ssh) -> io::Result<Box<dyn Stream>> {
     // Use sockets rather than pipes because they support half-close.
     let pair = || {

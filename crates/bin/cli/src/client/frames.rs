@@ -14,8 +14,8 @@ use std::marker::PhantomData;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_util::io::StreamReader;
 
-/// Maximum frame size in bytes. dockerd writes at most 32 KiB, but a malicious peer could force a 4 GiB
-/// allocation.
+/// Maximum frame size in bytes. Without a limit, a malicious peer could force a 4 GiB allocation. Frames from
+/// dockerd are at most 32 KiB.
 const MAX_FRAME: usize = 16 << 20;
 /// Maximum size in bytes of one JSON document in a stream.
 const MAX_DOCUMENT: usize = 64 << 20;
@@ -59,7 +59,7 @@ pub async fn copy_framed(
     }
 }
 
-/// Copies unframed output until EOF.
+/// Copies a raw (not multiplexed) output stream until EOF.
 pub async fn copy_raw(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
     let mut buffer = vec![0; 32 * 1024];
     loop {

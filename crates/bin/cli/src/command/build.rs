@@ -153,14 +153,14 @@ pub struct Arguments {
 pub enum BuildOutcome {
     /// The image that was built.
     Image(BuiltImage),
-    /// The result of a subrequest such as `--call=check`.
+    /// The result of analyzing the Dockerfile without building, as with `--call=check`.
     Report(Report),
 }
 
 /// Output destinations and progress mode of a build.
 struct OutputOptions {
     outputs: Outputs,
-    /// The subrequest to run instead of a build, if any.
+    /// If the user passed `--call` or `--check`, the Dockerfile analysis to run instead of a build.
     question: Option<Subrequest>,
     mode: Mode,
 }
@@ -198,9 +198,10 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             arguments.report_image(&image, &wanted)
         }
         (BuildOutcome::Report(report), Some(question)) => question.answer(&report),
-        (BuildOutcome::Report(report), None) => {
-            Err(Error::Stream(format!("unexpected report from the daemon: {}", report.text)))
-        }
+        (BuildOutcome::Report(report), None) => Err(Error::Stream(format!(
+            "expected the build to produce an image, but the daemon returned this report instead: {}",
+            report.text
+        ))),
     }
 }
 
@@ -236,8 +237,8 @@ impl OutputOptions {
         let is_split = outputs.files.iter().any(|output| !output.form.is_image());
         if is_split && options::platforms(&arguments.platform, &variable)?.len() > 1 {
             return Err(Error::invalid(
-                "local and tar outputs support only one platform: build each platform separately or use \
-                 docker buildx build",
+                "local and tar outputs support only one platform. Build each platform separately, or use \
+                 `docker buildx build`",
             ));
         }
         let is_asked =
@@ -250,8 +251,10 @@ impl OutputOptions {
         Ok(OutputOptions { outputs, question, mode: arguments.mode()? })
     }
 
-    /// Exports the image to the file outputs. `known` holds the IDs of the images that existed before the
-    /// build.
+    /// Exports the image to each `--output` destination that is a file or directory.
+    ///
+    /// `known` lists the IDs of the images that existed before the build. Cleanup after the export does not
+    /// remove these images.
     async fn deliver(&self, image: &BuiltImage, known: &[String], context: &Context) -> Result<()> {
         let all = async {
             for output in &self.outputs.files {
@@ -357,7 +360,7 @@ async fn gateway(context: &Context) -> Result<String> {
     let configured = network.list("IPAM.Config").iter().map(|config| config.text("Gateway"));
     let found = configured.map(str::to_owned).find(|gateway| !gateway.is_empty());
     found.ok_or_else(|| {
-        Error::invalid("--add-host: cannot resolve host-gateway: the default network has no gateway")
+        Error::invalid("--add-host: cannot resolve host-gateway because the default network has no gateway")
     })
 }
 

@@ -40,7 +40,7 @@ pub enum Config {
     Rm(rm::Arguments),
 }
 
-/// The kind of object that a command operates on.
+/// Whether a command operates on secrets or configs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Data {
     /// A swarm secret.

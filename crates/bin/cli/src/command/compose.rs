@@ -167,7 +167,8 @@ impl UnsupportedArgs {
 }
 
 impl Action {
-    /// Returns whether the action supports `--dry-run` or is read-only.
+    /// Returns whether this subcommand accepts `--dry-run`. A subcommand accepts the flag if it supports dry
+    /// runs or if it never changes anything.
     fn can_be_dry(&self) -> bool {
         use Action::{
             Config, Create, Down, Events, Images, Logs, Ls, Port, Ps, Releases, Rollback, Stats, Top, Up,
@@ -328,11 +329,11 @@ impl Files {
     fn check(&self) -> Result<()> {
         let ansi = "colored output is not supported; omit this flag";
         let json = "use `gantry compose ps --format json` for machine-readable status";
-        let names =
-            "containers are named shop-web-1, not shop_web_1; set `container_name` to override the name";
+        let names = "generated container names always use hyphens (shop-web-1, not shop_web_1). To choose a different name, set `container_name`";
         if self.parallel.is_some_and(|number| number > 0) {
             eprintln!(
-                "WARNING: --parallel has no effect: each node starts as many containers at once as it can"
+                "WARNING: --parallel has no effect because each node starts as many containers in parallel \
+                 as possible"
             );
         }
         refuse(&[
@@ -346,7 +347,8 @@ impl Files {
         Files { project_name: Some(name), ..Files::default() }
     }
 
-    /// Builds the project load request for `services`, or for all services if empty.
+    /// Builds a request to load the Compose project with the given `services`. An empty list selects all
+    /// services.
     fn request(self, services: Vec<String>) -> Result<Request> {
         let here = || std::env::current_dir().map_err(Error::io("get the current directory"));
         let dir = self.dir.map_or_else(here, Ok)?;
@@ -373,8 +375,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     files.check()?;
     if arguments.dry_run && !arguments.action.can_be_dry() {
         return Err(Error::invalid(
-            "--dry-run is supported only by `up`, `create`, `rollback` and `down`; run `gantry compose ps` \
-             to see the current state",
+            "--dry-run is supported only by `up`, `create`, `rollback` and `down`. To see the current \
+             state, run `gantry compose ps`",
         ));
     }
     match arguments.action {
@@ -420,24 +422,25 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         Action::Config(config) => config::run(*config, files, context).await,
         Action::Bridge(words) => words.refuse(
             "bridge",
-            "not supported: Gantry runs Compose files on a cluster directly; use `docker compose bridge` \
-             to convert them for Kubernetes",
+            "not supported, because Gantry runs Compose files on a cluster without converting them. To \
+             convert Compose files for Kubernetes, use `docker compose bridge`",
         ),
         Action::Alpha(words) => words.refuse(
             "alpha",
-            "experimental Docker commands are not supported; run `gantry compose config` to see the \
-             resolved configuration",
+            "experimental Docker commands are not supported. To see the resolved configuration, run \
+             `gantry compose config`",
         ),
     }
 }
 
-/// Warns about unset variables, which would otherwise silently truncate values such as a password containing
-/// `$`.
+/// Prints a warning for each unset variable. If a value such as a password contains a literal `$`, the text
+/// after the `$` is read as a variable name and replaced by an empty string. The warning lets the user notice
+/// this.
 fn warn(unset: &[String]) {
     for name in unset {
         eprintln!(
-            "WARNING: the variable {name} is not set, defaulting to an empty string; use $$ for a literal \
-             dollar sign"
+            "WARNING: the variable {name} is not set, defaulting to an empty string. If you meant a \
+             literal dollar sign, write $$"
         );
     }
 }

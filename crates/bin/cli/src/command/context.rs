@@ -98,7 +98,9 @@ fn export(name: &str, file: Option<PathBuf>, choice: &EndpointOptions) -> Result
     if file == Path::new("-") {
         let mut out = std::io::stdout();
         if out.is_terminal() {
-            return Err(Error::invalid("refusing to write an archive to a terminal: specify a file"));
+            return Err(Error::invalid(
+                "refusing to write an archive to a terminal. Specify an output file instead",
+            ));
         }
         return out
             .write_all(&packed)
@@ -157,8 +159,8 @@ fn switch(name: &str, choice: &EndpointOptions) -> Result<()> {
     eprintln!("Current context is now {name:?}");
     if choice.current() != name {
         eprintln!(
-            "Warning: DOCKER_HOST, GANTRY_HOST or DOCKER_CONTEXT is set and overrides the current context. \
-             Unset it or use --context."
+            "Warning: an environment variable (DOCKER_HOST, GANTRY_HOST or DOCKER_CONTEXT) overrides the \
+             current context. To use this context, unset the variable or pass --context."
         );
     }
     Ok(())

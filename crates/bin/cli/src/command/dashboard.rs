@@ -45,7 +45,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let listener = listen(arguments.port).await?;
     let port = listener.local_addr().map_err(|source| io_error("get the listening port", source))?.port();
     let address = format!("http://localhost:{port}/#token={}", link.token);
-    println!("The link is valid for one browser. Press Ctrl-C to stop.\nThe dashboard is at {address}");
+    println!(
+        "The link can be used in only one browser. Press Ctrl-C to stop.\nThe dashboard is at {address}"
+    );
     let _page = if arguments.no_browser { None } else { open(&address) };
     loop {
         let (browser, _) =
@@ -69,10 +71,11 @@ async fn listen(port: Option<u16>) -> Result<TcpListener> {
     }
 }
 
-/// Opens `address` in a browser if a desktop session is available.
+/// If a desktop session is available, opens `address` in a browser.
 ///
-/// Command lines are visible to other users, so the URL is passed through a temporary redirect page, which is
-/// deleted when the returned value is dropped.
+/// Other users on this machine can read the browser's command line, so `address` is not passed as an
+/// argument. Instead, the browser opens a temporary page that redirects to `address`. Dropping the returned
+/// value deletes that page.
 pub fn open(address: &str) -> Option<tempfile::NamedTempFile> {
     let has_desktop = ["DISPLAY", "WAYLAND_DISPLAY"].iter().any(|name| std::env::var_os(name).is_some());
     let mut page = has_desktop.then(|| tempfile::Builder::new().suffix(".html").tempfile().ok())??;

@@ -79,7 +79,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         ];
         if let Some((flag, _)) = alone.iter().find(|(_, is_given)| *is_given) {
             return Err(Error::invalid(format!(
-                "{flag} cannot be used when the source has a Compose file: set it in that file instead"
+                "{flag} cannot be used when the source has a Compose file. Set the equivalent option in \
+                 the Compose file instead"
             )));
         }
         let files = Files::of_dir(&source.dir, source.name);
@@ -95,8 +96,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
     for name in recipe.copied_secrets(&source.dir) {
         eprintln!(
-            "WARNING: the Dockerfile copies {name} with the whole build context; add it to .dockerignore \
-             to keep it out of the image"
+            "WARNING: the Dockerfile copies {name} into the image along with the rest of the build \
+             context. To keep the file out of the image, add the file to .dockerignore"
         );
     }
     let mut arguments = arguments;
@@ -176,8 +177,8 @@ async fn report_address(name: &str, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Returns the application name that `gantry deploy` would use for the current directory, if it is deployable
-/// and `files` is empty.
+/// Returns the application name that `gantry deploy` would use for the current directory. Returns `None` if
+/// Compose `files` were specified or the directory contains nothing deployable.
 pub fn name_here(files: &[String]) -> Option<String> {
     let dir = std::env::current_dir().ok().filter(|_| files.is_empty())?;
     Recipe::find(&dir).ok()?;

@@ -1,5 +1,6 @@
-//! Helpers for commands with multiple operands. Every operand is attempted and every error reported, and the
-//! command fails if any operand failed.
+//! Helpers for commands that act on several objects. If the operation fails for one object, the command
+//! prints the error and continues with the next object. At the end, the command fails if there were any
+//! errors.
 
 use crate::client::TypedEndpoint;
 use crate::context::Context;

@@ -82,7 +82,7 @@ pub enum Kind {
     Config,
 }
 
-/// Object types in Docker's name lookup order.
+/// Object types, in the order in which `docker inspect` searches them for a name.
 const KINDS: [(Kind, &str); 11] = [
     (Kind::Container, "container"),
     (Kind::Image, "image"),
@@ -179,7 +179,8 @@ pub async fn typed(arguments: KindArgs, kind: Kind, context: &Context) -> Result
     print(&found, &missing, arguments.format.as_deref())
 }
 
-/// Prints objects, and reports missing ones. A missing object makes the command fail.
+/// Prints the objects in `found` to stdout and the error messages in `missing` to stderr. Fails if `missing`
+/// is not empty.
 pub fn print(found: &[Value], missing: &[String], format: Option<&str>) -> Result<()> {
     // Docker's inspect prints a single array, whereas other commands print one object per line.
     let text =
@@ -191,7 +192,7 @@ pub fn print(found: &[Value], missing: &[String], format: Option<&str>) -> Resul
     if missing.is_empty() { Ok(()) } else { Err(Error::Several(missing.len())) }
 }
 
-/// Renders objects as an indented array (the default), as JSON lines, or with a Go template.
+/// Renders objects as an indented JSON array (the default), as JSON lines, or with a Go template.
 pub fn render(found: &[Value], format: Option<&str>) -> Result<String> {
     match format {
         None | Some("") => Ok(indented(&found) + "\n"),

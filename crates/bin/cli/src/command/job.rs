@@ -81,7 +81,7 @@ async fn graph(run: &Run, context: &Context) -> Result<Vec<Run>> {
     context.client.call(JobRunGraph { id: run.job.clone(), run: run.number.to_string() }).await
 }
 
-/// Fetches a run by number, or the latest run for `last`.
+/// Fetches one run of `job`. `run` is either a run number or `last` for the most recent run.
 async fn find_run(job: &str, run: &str, context: &Context) -> Result<Run> {
     context.client.call(InspectJobRun { id: job.into(), run: run.into() }).await
 }
@@ -93,7 +93,7 @@ pub(super) fn local(time: Option<Timestamp>, zone: &str) -> String {
         .unwrap_or_default()
 }
 
-/// Formats the time elapsed from `started` to `ended`, or to now if still running.
+/// Formats the time elapsed from `started` to `ended`, or to the current time if `ended` is `None`.
 fn took(started: Option<Timestamp>, ended: Option<Timestamp>) -> String {
     let Some(started) = started else { return String::new() };
     let millis = ended.unwrap_or_else(Timestamp::now).as_millisecond() - started.as_millisecond();

@@ -9,7 +9,8 @@ use gantry_endpoints::applications::MoveTask;
 /// Arguments of `gantry live-migrate`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Maximum time the task may stay frozen before it is resumed on its original node
+    /// Maximum time that the task may stay frozen. If the migration takes longer, the task resumes on its
+    /// original node
     #[arg(long, default_value = "1m", value_name = "DURATION")]
     timeout: String,
     /// Only display the new task ID

@@ -20,7 +20,7 @@ use serde_json::Value;
 /// Subcommands of `gantry maintenance`.
 #[derive(Debug, Subcommand)]
 pub enum Maintenance {
-    /// Schedule a window: its nodes are drained beforehand and reactivated afterward
+    /// Schedule a maintenance window during which nodes are drained
     Create(Arguments),
     /// Display detailed information on one or more windows
     Inspect(KindArgs),
@@ -38,7 +38,8 @@ pub enum Maintenance {
     Update(Arguments),
 }
 
-/// Arguments of `create` and `update`. Field names double as setting keys.
+/// Arguments of `gantry maintenance create` and `update`. Each flag is serialized as a setting whose key is
+/// the field name.
 #[derive(Debug, Args, Serialize)]
 pub struct Arguments {
     /// Window name
@@ -59,10 +60,10 @@ pub struct Arguments {
     /// Select nodes by constraint (e.g. node.labels.rack==7)
     #[arg(long, value_name = "CONSTRAINT")]
     constraint: Vec<String>,
-    /// How long before the window to start draining (default 10m)
+    /// Start draining the nodes this long before the window begins (default 10m)
     #[arg(long, value_name = "TIME")]
     drain: Option<String>,
-    /// How long before the drain to stop scheduling new tasks on the nodes (default 10m)
+    /// Stop scheduling new tasks on the nodes this long before draining starts (default 10m)
     #[arg(long, value_name = "TIME")]
     pause: Option<String>,
 }
@@ -101,14 +102,14 @@ impl Maintenance {
         match i64::try_from(window.nodes.len()) {
             Ok(0) => eprintln!("WARNING: no node matches the window's constraints"),
             Ok(count) if count == info.int("Swarm.Nodes") => {
-                eprintln!("WARNING: this window drains all nodes, so no tasks can run during it");
+                eprintln!("WARNING: this window drains all nodes, so no tasks can run until the window ends");
             }
             // The user may not be allowed to read volumes.
             _ => {
                 for service in bound_services(&window.nodes, context).await.unwrap_or_default() {
                     eprintln!(
-                        "WARNING: {service} will be down during the window unless you move its data to \
-                         another node"
+                        "WARNING: {service} will be down during the window unless you move the service's \
+                         data to another node"
                     );
                 }
             }

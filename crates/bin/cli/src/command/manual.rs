@@ -15,7 +15,7 @@ pub struct Arguments {
     dir: PathBuf,
 }
 
-/// Writes `gantry.1`, `gantry-run.1`, `gantry-container-ls.1` and so on.
+/// Writes one man page per command, such as `gantry.1`, `gantry-run.1` and `gantry-container-ls.1`.
 pub fn run(arguments: &Arguments, mut command: clap::Command) -> Result<()> {
     command.build();
     write(&command, arguments).map_err(Error::io(format!("write man pages to {}", arguments.dir.display())))

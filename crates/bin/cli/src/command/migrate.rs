@@ -14,7 +14,7 @@ use gantry_endpoints::node::{
 use gantry_model::secret::DataSpec;
 use std::path::{Path, PathBuf};
 
-const NEXT_STEPS_HINT: &str = "To revert to Docker, run `gantry migrate --back`.\nTo make the migration permanent and free Docker's disk space, run `gantry migrate --finish`. Do not purge the Docker package before that.";
+const NEXT_STEPS_HINT: &str = "To revert to Docker, run `gantry migrate --back`.\nTo make the migration permanent and free Docker's disk space, run `gantry migrate --finish`. Do not purge the Docker package until you have run `gantry migrate --finish`.";
 
 /// Arguments of `gantry migrate`.
 #[derive(Debug, Args)]
@@ -25,7 +25,8 @@ pub struct Arguments {
     /// Revert to Docker, keeping the current contents of volumes
     #[arg(long, conflicts_with = "finish")]
     back: bool,
-    /// Root directory of Docker's containerd [default: that of the Docker-managed or system containerd]
+    /// Root directory of the containerd instance that Docker uses [default: the Docker-managed or system
+    /// containerd root]
     #[arg(long, value_name = "DIR", requires = "engine")]
     containerd_root: Option<PathBuf>,
     /// Data root of a stopped Docker daemon [default: from /etc/docker/daemon.json, or /var/lib/docker]
@@ -37,7 +38,8 @@ pub struct Arguments {
     /// Move the volumes to Gantry and remove Docker's images and containers (irreversible)
     #[arg(long)]
     finish: bool,
-    /// With --back, remove containers and services created since the migration that use migrated objects
+    /// When used with --back, also remove containers and services created since the migration if they use a
+    /// migrated object
     #[arg(short, long, requires = "back")]
     force: bool,
     /// Format the plan or status as "json"
@@ -85,7 +87,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
     let is_open = status.as_ref().is_some_and(|status| status.phase == Phase::Switched);
     if arguments.back {
-        let question = "The containers will be returned to Docker. New data in volumes is kept; data written elsewhere will be lost.";
+        let question = "The containers will be returned to Docker. Data written to volumes since the migration will be kept. Data written outside volumes since the migration will be lost.";
         if is_open && !arguments.agrees(question)? {
             return Err(Error::Exit(1));
         }
@@ -145,7 +147,8 @@ impl Arguments {
     }
 }
 
-/// Reads and encodes a secret. Errors omit the file name in case the user passed the secret value by mistake.
+/// Reads a secret from `file` and encodes it. Error messages do not include `file`, because the user may have
+/// passed the secret itself instead of a file name.
 fn read_secret(name: &str, file: &str) -> Result<String> {
     let content = std::fs::read(file).map_err(Error::io(format!("read the file for secret {name}")))?;
     Ok(DataSpec::encoded(&content))
@@ -239,13 +242,17 @@ fn describe(status: Option<&Status>) -> String {
     );
     match status.phase {
         Phase::Switching => {
-            format!("Migrating {things} from Docker ({root}); started at {since}.")
+            format!("Migrating {things} from Docker ({root}). The migration started at {since}.")
         }
         Phase::Switched => {
             format!("Migrated {things} from Docker ({root}) at {since}.\n{NEXT_STEPS_HINT}")
         }
-        Phase::Returning => format!("Returning {things} to Docker ({root}); started at {since}."),
-        Phase::Finishing => format!("Removing Docker's remaining data from {root}; started at {since}."),
+        Phase::Returning => {
+            format!("Returning {things} to Docker ({root}). The rollback started at {since}.")
+        }
+        Phase::Finishing => {
+            format!("Removing Docker's remaining data from {root}. The removal started at {since}.")
+        }
         Phase::Finished => format!("The migration from Docker ({root}) was finished at {since}."),
     }
 }

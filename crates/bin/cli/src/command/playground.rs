@@ -39,7 +39,7 @@ pub struct Name {
 pub struct Up {
     #[command(flatten)]
     name: Name,
-    /// Number of nodes. The first three are managers; a single node does not start a cluster
+    /// Number of nodes. The first three nodes are managers. If there is only one node, no cluster is created
     #[arg(long, default_value_t = 3)]
     nodes: usize,
     /// Additional flag for every daemon, such as --daemon-flag=--log-level=debug
@@ -88,7 +88,9 @@ fn down(name: &str) -> Result<()> {
     playground::down(name)?;
     match was_up {
         true => table::line(&format!("Removed the playground {name}.")),
-        false => eprintln!("WARNING: playground {name:?} is not running; use --name to select another one"),
+        false => eprintln!(
+            "WARNING: playground {name:?} is not running. To remove a different playground, use --name"
+        ),
     }
     Ok(())
 }

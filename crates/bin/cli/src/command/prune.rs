@@ -116,7 +116,7 @@ pub enum PruneTarget {
     Volumes,
     /// Cached build step results.
     BuildCache,
-    /// All of the above, with volumes included only on request.
+    /// Containers, images, networks and the build cache. Volumes are included only with `--volumes`.
     System,
 }
 
@@ -164,7 +164,7 @@ pub async fn run(request: impl Into<Request>, what: PruneTarget, context: &Conte
     let is_by_age = request.common.filter.iter().any(|filter| filter.starts_with("until="));
     if is_by_age && (what == PruneTarget::Volumes || request.volumes) {
         return Err(Error::invalid(
-            "the \"until\" filter is not supported for volumes: filter them by label",
+            "the \"until\" filter is not supported for volumes. Use a label filter instead",
         ));
     }
     if !request.common.force && !prompt::confirmed(&warning(what, &request))? {
@@ -227,7 +227,8 @@ const BUILD_CACHE: Step = Step {
     head: "Deleted build cache objects:",
 };
 
-/// Returns the prune steps for a target. Containers come first because they keep the other objects in use.
+/// Returns the prune steps for a target. Containers are pruned first, because objects that a container uses
+/// cannot be pruned.
 fn steps(what: PruneTarget, volumes: bool) -> &'static [Step] {
     match what {
         PruneTarget::Containers => &[CONTAINERS],

@@ -43,7 +43,8 @@ pub enum QosClass {
     Update(Arguments),
 }
 
-/// Arguments of `create` and `update`. Field names double as setting keys.
+/// Arguments for creating or updating a QoS class. Each flag is serialized as a setting whose key is the
+/// field name.
 #[derive(Debug, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Arguments {
@@ -71,13 +72,14 @@ pub struct Arguments {
     /// Maximum disk operations per second per task, for reads and writes separately
     #[arg(long, value_name = "COUNT")]
     disk_iops: Option<String>,
-    /// Disk latency target; other workloads are throttled while it is exceeded (cgroup v2)
+    /// Target for disk latency. While the latency is above the target, other workloads are throttled (cgroup
+    /// v2)
     #[arg(long, value_name = "TIME")]
     disk_latency: Option<String>,
     /// CPU shares (relative weight; other tasks have 1024)
     #[arg(long, value_name = "WEIGHT")]
     cpu_shares: Option<String>,
-    /// Memory reserved per task and reclaimed last (cgroup v2)
+    /// Memory per task that the kernel reclaims only as a last resort (cgroup v2)
     #[arg(long, value_name = "SIZE")]
     memory_protection: Option<String>,
 }

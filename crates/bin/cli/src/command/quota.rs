@@ -19,7 +19,7 @@ use serde::Serialize;
 pub enum Quota {
     /// Create a quota for services and jobs labeled gantry.owner=OWNER
     Create(Arguments),
-    /// Display detailed information on one or more owners
+    /// Display detailed quota information for one or more owners
     Inspect(KindArgs),
     /// List owners with their usage and limits
     #[command(visible_alias = "list")]
@@ -35,25 +35,29 @@ pub enum Quota {
     Update(Arguments),
 }
 
-/// Arguments of `create` and `update`. Field names double as setting keys.
+/// Arguments of `gantry quota create` and `update`. Each flag is serialized as a setting whose key is the
+/// field name.
 #[derive(Debug, Args, Serialize)]
 pub struct Arguments {
     /// Owner name
     #[serde(skip)]
     owner: String,
-    /// Maximum total CPUs of the owner's tasks (each service must then set --limit-cpu)
+    /// Maximum total CPUs for the owner's tasks. With this quota, each of the owner's services must set
+    /// --limit-cpu
     #[arg(long, value_name = "NUMBER", visible_alias = "cpus")]
     cpu: Option<String>,
-    /// Maximum total memory of the owner's tasks (each service must then set --limit-memory)
+    /// Maximum total memory for the owner's tasks. With this quota, each of the owner's services must set
+    /// --limit-memory
     #[arg(long, value_name = "SIZE")]
     memory: Option<String>,
-    /// Maximum total storage of the owner's tasks (each volume must then set the "size" option)
+    /// Maximum total storage for the owner's tasks. With this quota, each volume must set the "size" option
     #[arg(long, value_name = "SIZE")]
     storage: Option<String>,
     /// Maximum number of services and jobs
     #[arg(long, value_name = "COUNT")]
     services: Option<String>,
-    /// Fair-share weight when the cluster is full, from 1 to 1000 (default 1)
+    /// Relative weight that determines the owner's share of resources when the cluster is full, from 1 to
+    /// 1000 (default 1)
     #[arg(long, value_name = "NUMBER")]
     weight: Option<String>,
 }
@@ -105,19 +109,22 @@ fn metrics(QuotaStatus { used, limits, .. }: &QuotaStatus) -> [Metric; 4] {
     ]
 }
 
-/// Returns warnings for exceeded limits and for services that the quota cannot account for.
+/// Returns the warnings for a quota. There is one warning for each quota limit that the owner exceeds. There
+/// is also one warning for each service that lacks a resource limit, because the quota cannot be enforced for
+/// such a service.
 fn warnings(status: &QuotaStatus) -> impl Iterator<Item = String> {
     let owner = &status.name;
     let above = metrics(status).into_iter().filter_map(move |Metric { column, used, limit, format }| {
         let limit = limit.filter(|limit| used > *limit)?;
         let (field, text) = (column.to_lowercase(), format!("{} of {}", format(used), format(limit)));
         Some(format!(
-            "{owner} is over its {field} quota ({text}): running tasks continue, but no new ones will start"
+            "{owner} is over its {field} quota ({text}). Running tasks will continue, but no new tasks \
+             will start"
         ))
     });
     let unbounded = status.unbounded.iter();
     above.chain(unbounded.map(|name| {
-        format!("service {name} lacks a resource limit, so it can use more than the quota accounts for")
+        format!("service {name} lacks a resource limit, so the service can use more resources than are counted toward the quota")
     }))
 }
 

@@ -72,8 +72,8 @@ impl GrantChanges {
     }
 }
 
-/// Applies additions and removals to a list. Removing an absent item is an error, so that a typo cannot
-/// silently leave a permission in place.
+/// Applies additions and removals to a list. Fails if an item in `remove` is not in the list. Without this
+/// check, a user who mistyped a permission would wrongly believe that it had been removed.
 fn changed<T: PartialEq + Clone + Display, C: FromIterator<T>>(
     noun: &str,
     old: impl IntoIterator<Item = T>,
@@ -84,7 +84,7 @@ fn changed<T: PartialEq + Clone + Display, C: FromIterator<T>>(
     if let Some(missing) = remove.iter().find(|one| !all.contains(one)) {
         let there = if all.is_empty() { "none".to_owned() } else { joined(&all) };
         return Err(Error::invalid(format!(
-            "cannot remove {noun} {missing}: not assigned (current: {there})"
+            "cannot remove {noun} {missing} because that {noun} is not assigned (currently assigned: {there})"
         )));
     }
     all.retain(|one| !remove.contains(one));
@@ -105,7 +105,8 @@ fn created<S>(shown: &RecordView<S>) -> String {
     shown.created_at.map_or_else(|| "built in".to_owned(), |time| units::ago(Timestamp::now(), Some(time)))
 }
 
-/// Creates a record, first initializing a single-node cluster if the node is standalone.
+/// Creates an access control object, such as a user or role. If the node is not in a cluster, first
+/// initializes a single-node cluster.
 async fn create(name: &str, request: impl TypedEndpoint, context: &Context) -> Result<()> {
     ensure_cluster(context).await?;
     context.client.call(request).await?;
@@ -113,8 +114,11 @@ async fn create(name: &str, request: impl TypedEndpoint, context: &Context) -> R
     Ok(())
 }
 
-/// Updates a record, failing if it was modified concurrently. `write` builds the request from the name,
-/// version and new record.
+/// Reads an access control object, applies `change` and writes it back. Fails if the object was modified
+/// concurrently.
+///
+/// `read` builds the read request. `write` builds the update request from the object's name, version and new
+/// contents.
 async fn update<S, R, W>(
     name: &str,
     read: fn(String) -> R,

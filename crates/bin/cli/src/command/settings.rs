@@ -1,4 +1,5 @@
-//! Helpers for quotas, QoS classes and maintenance windows, each of which is a named map of settings.
+//! Helpers for quotas, QoS classes and maintenance windows. Each of these objects consists of a name and a
+//! map of settings.
 
 use crate::json::JsonPath;
 use crate::table::ListOptions;
@@ -26,7 +27,8 @@ impl Listing {
     }
 }
 
-/// Merges flags into `settings`. A repeated flag becomes a list, and an empty value removes the setting.
+/// Applies command-line flags to `settings`. If a flag is given several times, its values are joined into a
+/// list. If a flag's value is empty, the corresponding setting is removed.
 pub fn merged(name: &str, mut settings: Settings, flags: &impl Serialize) -> NamedSettings {
     for (key, value) in json!(flags).pairs("") {
         let text = match value {

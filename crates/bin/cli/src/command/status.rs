@@ -15,7 +15,8 @@ pub const EXIT_UNKNOWN: u8 = 3;
 
 /// Maximum number of alerts shown in detail, chosen to fit on one screen.
 const MAX_SHOWN_ALERTS: usize = 10;
-/// Maximum number of additional alerts listed by ID only.
+/// Maximum number of additional alerts that are listed only by ID. This list follows the alerts that are
+/// shown in detail.
 const MAX_NAMED_ALERTS: usize = 20;
 
 /// Arguments of `gantry status`.
@@ -27,7 +28,7 @@ const MAX_NAMED_ALERTS: usize = 20;
   3  The status could not be determined")]
 pub struct Arguments {}
 
-/// Prints the status and exits with the corresponding code.
+/// Prints the cluster status and exits with a code that reflects that status.
 pub async fn run(_: Arguments, context: &Context) -> Result<()> {
     let report = context.client.call(GetStatus {}).await?;
     table::out(&render(&report, Timestamp::now()));
@@ -65,7 +66,9 @@ fn headline(report: &StatusReport, firing: &[&Alert]) -> String {
             )
         }
         None if report.is_worker => {
-            format!("{alerts} This node is a worker; run this command on a manager for the cluster status.")
+            format!(
+                "{alerts} This node is a worker. To see the cluster status, run this command on a manager."
+            )
         }
         None => alerts,
     }
@@ -95,7 +98,8 @@ fn render(report: &StatusReport, now: Timestamp) -> String {
             .map(|alert| format!("{}/{}", alert.rule, alert.about))
             .collect();
         ids.extend((hidden.len() > MAX_NAMED_ALERTS).then(|| "…".to_owned()));
-        let more = format!("{} more ({}). To list all: `gantry alert ls`", hidden.len(), ids.join(", "));
+        let more =
+            format!("{} more ({}). To list all alerts, run `gantry alert ls`", hidden.len(), ids.join(", "));
         lines.extend([String::new(), more]);
     }
     // Summaries can quote container output, so strip control characters to prevent escape sequence injection.
@@ -160,7 +164,8 @@ CRITICAL ContainerFails: web on node2 (started 5 minutes ago)
 "
         );
         let many = render(&report(&[Severity::Warning; 12], &[]), now);
-        let more = "2 more (ContainerFails/web, ContainerFails/web). To list all: `gantry alert ls`\n";
+        let more =
+            "2 more (ContainerFails/web, ContainerFails/web). To list all alerts, run `gantry alert ls`\n";
         assert!(many.ends_with(more), "{many}");
     }
 

@@ -22,7 +22,7 @@ use gantry_endpoints::cluster::FinalizeUpgrade;
 /// Subcommands of `gantry swarm`.
 #[derive(Debug, Subcommand)]
 pub enum Swarm {
-    /// Raise the feature version after upgrading all nodes (prevents downgrading)
+    /// Enable the new version's cluster features after upgrading all nodes (prevents downgrading)
     FinalizeUpgrade,
     /// Back up the swarm state, encrypted with the store key
     Backup(backup::Arguments),
@@ -36,7 +36,7 @@ pub enum Swarm {
     JoinToken(join_token::Arguments),
     /// Leave the swarm
     Leave(leave::Arguments),
-    /// Recover a swarm that has lost quorum or its etcd store, reporting possible data loss
+    /// Recover a swarm that lost quorum or its etcd store (data may be lost)
     Repair(repair::Arguments),
     /// Restore the swarm state from a backup
     Restore(restore::Arguments),

@@ -58,8 +58,9 @@ impl Volume {
     }
 }
 
-/// Returns the hostname of the node that a volume is bound to, unless that is the connected node. Also
-/// returns `None` if the daemon cannot tell, for example because it is a worker.
+/// If a volume is bound to a node other than the one the client is connected to, returns that node's
+/// hostname. Returns `None` if the daemon cannot look up the binding, for example because the daemon runs on
+/// a worker.
 async fn bound_elsewhere(name: &str, context: &Context) -> Option<String> {
     let volumes = context.client.call(ListBoundVolumes {}).await.ok()?;
     let node_id = volumes.into_iter().find(|volume| volume.name == name)?.node_id;

@@ -4,7 +4,8 @@ use super::Finding;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// January 1, 2025. With an earlier clock, every peer would reject the certificates that this node issues.
+/// Earliest plausible system time (January 1, 2025). A node whose clock shows an earlier time would issue
+/// certificates that every peer rejects.
 const MIN_VALID_TIME: Duration = Duration::from_secs(1_735_689_600);
 const GIB: u64 = 1 << 30;
 
@@ -13,7 +14,7 @@ pub fn findings(data_root: &Path) -> Vec<Finding> {
     std::iter::once(clock()).chain(disk(data_root)).collect()
 }
 
-/// Returns the warning shown when an unprivileged user checks a rootful daemon.
+/// Returns the warning shown when a non-root user runs `gantry doctor` for a daemon that runs as root.
 pub fn not_root() -> Finding {
     Finding::warn(
         "host user",
@@ -29,7 +30,7 @@ fn clock() -> Finding {
         return Finding::fail(
             "host clock",
             "set to a date before 2025",
-            "certificates are rejected, so the node cannot join or stay in a cluster",
+            "the wrong date causes certificates to be rejected, so the node cannot join or stay in a cluster",
             "set the clock and run an NTP client (systemd-timesyncd, chrony)",
         );
     }
@@ -38,8 +39,8 @@ fn clock() -> Finding {
         Ok(false) => Finding::warn(
             "host clock",
             "not synchronized",
-            "log timestamps are not comparable across nodes, and large drift causes certificates to be \
-             rejected",
+            "log timestamps from different nodes cannot be compared. If the clock drifts far enough, \
+             certificates are rejected",
             "run an NTP client (systemd-timesyncd, chrony)",
         ),
         Err(reason) => Finding::warn(
@@ -83,7 +84,7 @@ fn disk(data_root: &Path) -> Vec<Finding> {
         Finding::warn(
             "host inodes",
             what,
-            "creating files will fail even if there is free space",
+            "when the inodes run out, creating files will fail even if the disk has free space",
             "remove images, or recreate the file system with more inodes",
         )
     } else {
@@ -110,7 +111,8 @@ fn file_system(place: &Path) -> Finding {
         "nfs" | "overlay" => Finding::warn(
             "host file system",
             what,
-            "containers cannot start: overlayfs does not support an upper directory on this file system",
+            "containers cannot start because overlayfs cannot store a container's writable layer on this \
+             file system",
             "put the data root (--data-root) on a local ext4, xfs or btrfs file system",
         ),
         "tmpfs" => Finding::warn(

@@ -11,7 +11,7 @@ const CONTROLLERS: &[(&str, &str)] = &[
     ("cpu", "--cpus and --cpu-shares"),
     ("cpuset", "--cpuset-cpus and --cpuset-mems"),
     ("memory", "--memory, and the memory column of stats"),
-    ("pids", "--pids-limit, so a fork bomb in a container can take down the host"),
+    ("pids", "--pids-limit (without this limit, a fork bomb in a container can take down the host)"),
 ];
 
 /// Runs the kernel checks that do not require root.
@@ -36,7 +36,7 @@ fn version() -> Finding {
     Finding::fail(
         "kernel version",
         format!("{release} is older than 6.5"),
-        "containers cannot start: overlayfs lacks the mount options that Gantry uses",
+        "containers cannot start because overlayfs in this kernel lacks the mount options that Gantry uses",
         "install a newer kernel (Debian 12: linux-image-amd64 from bookworm-backports)",
     )
 }
@@ -53,7 +53,7 @@ fn namespaces() -> Vec<Finding> {
             "kernel namespaces",
             format!("missing: {}", missing.join(", ")),
             "containers cannot start",
-            "use a kernel with CONFIG_NAMESPACES and these namespace types",
+            "use a kernel built with CONFIG_NAMESPACES and with support for the missing namespace types",
         )
     }];
     if !Path::new("/proc/self/ns/user").exists() {
@@ -124,13 +124,14 @@ fn pidfd() -> Finding {
             "kernel pidfd",
             reason.to_string(),
             "containers cannot start",
-            "use Linux 5.4 or newer, outside any sandbox that blocks pidfd_open(2)",
+            "use Linux 5.4 or newer, and do not run Gantry in a sandbox that blocks pidfd_open(2)",
         ),
     }
 }
 
 fn cgroups() -> Vec<Finding> {
-    let remedy = "mount the cgroup file systems (without systemd, install the Debian package cgroupfs-mount)";
+    let remedy =
+        "mount the cgroup file systems. On a Debian host without systemd, install the package cgroupfs-mount";
     let hierarchies = match Hierarchies::detect() {
         Ok(hierarchies) if hierarchies.layout() != Layout::None => hierarchies,
         Ok(_) => {
@@ -162,8 +163,8 @@ fn cgroups() -> Vec<Finding> {
             &format!("cgroups {controller}"),
             "the controller is missing",
             &format!("not available: {lost}"),
-            "enable it at boot (kernel parameter cgroup_enable=NAME) or in the parent's \
-             cgroup.subtree_control",
+            "either boot with the kernel parameter cgroup_enable=NAME, or add the controller to the parent \
+             cgroup's cgroup.subtree_control file",
         ));
     }
     found

@@ -14,8 +14,8 @@ use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
 /// Bytes of VXLAN encapsulation: the IPv4, UDP, VXLAN and Ethernet headers.
 const VXLAN_OVERHEAD: u32 = 50;
 
-/// Runs the network checks. Port checks are skipped while the daemon is running, since it may hold the ports
-/// itself.
+/// Runs the network checks. If `daemon_runs` is true, skips the check for free ports, because the running
+/// daemon may be using those ports.
 pub fn findings(daemon_runs: bool) -> Vec<Finding> {
     let mut found = tries();
     found.push(forwarding());
@@ -28,7 +28,8 @@ pub fn findings(daemon_runs: bool) -> Vec<Finding> {
     found
 }
 
-/// A check's name, the features that depend on it, and its test function.
+/// A network check, as a tuple of (check name, features that need the check to pass, function that runs the
+/// check).
 type Probe = (&'static str, &'static str, fn() -> Result<(), Error>);
 
 fn tries() -> Vec<Finding> {
@@ -63,7 +64,7 @@ fn tries() -> Vec<Finding> {
                 "network namespace",
                 chain(&reason),
                 "containers cannot have isolated networks",
-                "run this as root; use a kernel with CONFIG_NET_NS",
+                "run gantry doctor as root, on a kernel with CONFIG_NET_NS",
             )];
         }
     };
@@ -77,8 +78,7 @@ fn tries() -> Vec<Finding> {
 }
 
 fn lacks(name: &str, purpose: &str, reason: &str) -> Finding {
-    let remedy =
-        "load the module (bridge, veth, vxlan, nf_tables with nft_chain_nat) or use a kernel that has it";
+    let remedy = "load the missing kernel module, or use a kernel that includes the module. Gantry needs bridge, veth, vxlan, nf_tables and nft_chain_nat";
     Finding::fail(name, reason, &format!("not available: {purpose}"), remedy)
 }
 
@@ -100,8 +100,8 @@ fn forwarding() -> Finding {
         _ => Finding::warn(
             "network forwarding",
             "net.ipv4.ip_forward is off",
-            "containers have no outbound connectivity while forwarding is off; the daemon enables it, but \
-             other software may disable it again",
+            "while IP forwarding is off, containers have no outbound connectivity. The daemon turns \
+             forwarding on, but other software may turn forwarding off again",
             "set net.ipv4.ip_forward=1 in /etc/sysctl.d",
         ),
     }
@@ -115,13 +115,15 @@ fn reverse_path() -> Finding {
     Finding::warn(
         "network rp_filter",
         format!("strict on {}", strict.join(", ")),
-        "routing mesh packets are dropped: they keep the client's source address and arrive on a different \
-         interface than replies would use",
-        "set net.ipv4.conf.all.rp_filter to 0 or 2; the daemon sets loose mode (2) on its own interfaces",
+        "strict reverse path filtering drops routing mesh packets, because the packets arrive on one \
+         interface while the route back to the client uses a different interface",
+        "set net.ipv4.conf.all.rp_filter to 0 (off) or 2 (loose). The daemon already sets loose mode on \
+         the interfaces that the daemon creates",
     )
 }
 
-/// Returns an interface's effective `rp_filter` mode: the maximum of its own value and that of `all`.
+/// Returns an interface's effective `rp_filter` mode, which is the higher of its own sysctl value and
+/// `net.ipv4.conf.all.rp_filter`.
 fn rp_filter(name: &str) -> u8 {
     let value = |name: &str| {
         sysctl::read(&format!("net/ipv4/conf/{name}/rp_filter"))
@@ -142,9 +144,10 @@ fn bridge_filter() -> Finding {
         Ok("1") => Finding::warn(
             "network br_netfilter",
             "bridged packets are filtered by the host's IP firewall",
-            "a host firewall that drops forwarded packets also drops traffic between containers on the \
-             same network",
-            "set net.bridge.bridge-nf-call-iptables=0 unless something else needs it (Kubernetes does)",
+            "if the host firewall drops forwarded packets, the firewall also drops traffic between \
+             containers on the same network",
+            "set net.bridge.bridge-nf-call-iptables=0, unless other software such as Kubernetes needs \
+             bridged packets to be filtered",
         ),
         _ => Finding::ok("network br_netfilter", "bridged packets bypass the host's IP firewall"),
     }
@@ -166,7 +169,8 @@ fn uplink() -> Finding {
         Ok(Some((name, mtu))) => Finding::warn(
             "network uplink",
             format!("{name} has an MTU of {mtu}"),
-            "the overlay network MTU is below the 1280 bytes that IPv6 and some applications require",
+            "after the VXLAN overhead is subtracted, overlay networks have an MTU below 1280 bytes. IPv6 \
+             and some applications require at least 1280 bytes",
             "raise the MTU of the link between the nodes",
         ),
         Ok(None) => Finding::warn(
@@ -201,7 +205,8 @@ fn ports() -> Vec<Finding> {
             "network port 2377",
             "tcp port 2377",
             tcp,
-            "swarm init and swarm join fail unless --listen-addr specifies another port",
+            "`gantry swarm init` and `gantry swarm join` will fail unless --listen-addr specifies another \
+             port",
         ),
         finding(
             "network port 4789",

@@ -1,5 +1,5 @@
-//! Checks based on the daemon's API: reachability, warnings, alerts and the results of data path probes
-//! between nodes.
+//! Checks that query the daemon's API. They report whether the daemon is reachable, which warnings and alerts
+//! are active, and whether data path probes between nodes succeed.
 
 use super::Finding;
 use crate::client::Client;
@@ -15,7 +15,8 @@ const WARNINGS: [(WarningKind, &str, &str, &str); 6] = [
         WarningKind::IgnoredSetting,
         "daemon setting",
         "the setting is ignored",
-        "optionally remove the setting from the daemon's configuration file or flags",
+        "no action is required. To silence this warning, remove the setting from the daemon's \
+         configuration file or flags",
     ),
     (
         WarningKind::DiskSpace,
@@ -33,23 +34,24 @@ const WARNINGS: [(WarningKind, &str, &str, &str); 6] = [
         WarningKind::SignaturePolicy,
         "daemon signatures",
         "every pull fails",
-        "correct the file; no daemon restart is needed",
+        "correct the signature policy file. You do not need to restart the daemon",
     ),
     (
         WarningKind::DeviceSpec,
         "daemon devices",
         "containers cannot use these devices",
-        "correct the file, or regenerate it with the vendor's tool",
+        "correct the CDI spec file, or regenerate the file with the device vendor's tool",
     ),
     (
         WarningKind::StalledLogs,
         "daemon logs",
-        "log lines are dropped when the buffer is full, or 24 hours after their container exits",
+        "log lines that cannot be delivered are buffered. Buffered lines are dropped when the buffer is \
+         full, or 24 hours after the container exits",
         "start the log receiver, or change the container's log options",
     ),
 ];
 
-/// Information fetched from the daemon, or the error if it is unreachable.
+/// Information fetched from the daemon, or the connection error if the daemon is unreachable.
 pub struct Daemon {
     info: Result<Value, Error>,
     nodes: Option<Vec<Value>>,
@@ -122,14 +124,15 @@ impl Daemon {
             }
         }
         let Some(nodes) = &self.nodes else {
-            let what = "this node is a worker; run on a manager to check the paths between nodes";
+            let what = "this node is a worker. To check connectivity between nodes, run `gantry doctor` on a manager";
             return vec![Finding::ok("cluster", what)];
         };
         nodes.iter().flat_map(|node| node_findings(node, nodes)).collect()
     }
 }
 
-/// Converts an alert about the HTTP ingress, certificates, jobs or clocks to a finding.
+/// Converts an alert to a `gantry doctor` finding. Handles only alerts about the HTTP ingress, certificates,
+/// jobs or clocks.
 fn of_alert(alert: &Alert) -> Option<Finding> {
     let (what, remedy) = (alert.summary.clone(), alert.advice.clone());
     match alert.rule.as_str() {
@@ -154,7 +157,7 @@ fn of_alert(alert: &Alert) -> Option<Finding> {
         }
         "CertificateOrderFailed" => {
             let cost =
-                "browsers show a security warning for the host unless an older certificate is still valid";
+                "if the host has no older certificate that is still valid, browsers show a security warning";
             Some(Finding::warn("HTTP ingress certificate", what, cost, &remedy))
         }
         _ => None,
@@ -204,10 +207,10 @@ fn node_findings(node: &Value, all: &[Value]) -> Vec<Finding> {
                 Some(trouble) => Finding::fail(
                     &label,
                     text(&trouble["Detail"]),
-                    "connections to tasks on the other node by name, virtual IP or published port fail, or \
-                     hang on large packets",
-                    "open udp port 4789 between the nodes in every firewall and security group, and use \
-                     the same MTU along the whole path",
+                    "connections to tasks on the other node fail, or hang when they send large packets. \
+                     This affects connections by name, by virtual IP and by published port",
+                    "open udp port 4789 in every firewall and security group between the nodes. Also make \
+                     sure that every link between the nodes uses the same MTU",
                 ),
             }
         })

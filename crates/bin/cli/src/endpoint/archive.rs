@@ -22,14 +22,14 @@ pub fn pack(entry: &Entry) -> io::Result<Vec<u8>> {
     archive.into_inner()
 }
 
-/// Reads a context from a tar archive, keeping the name stored in it.
+/// Reads a context from a tar archive. The returned context has the name recorded in the archive.
 pub fn unpack(input: impl Read) -> io::Result<Entry> {
     let mut bytes = Vec::new();
     if input.take(MAX_ARCHIVE_SIZE + 1).read_to_end(&mut bytes)? as u64 > MAX_ARCHIVE_SIZE {
         return Err(io::Error::other("the archive is larger than 10 MiB"));
     }
     if bytes.starts_with(b"PK\x03\x04") {
-        return Err(io::Error::other("zip files are not supported: repack the contents with tar"));
+        return Err(io::Error::other("zip files are not supported. Repack the contents as a tar archive"));
     }
     // The Docker CLI does not pad the last tar block.
     bytes.resize(bytes.len().next_multiple_of(512), 0);

@@ -13,7 +13,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// Name of the daemon endpoint in a context. Other tools may add their own endpoints.
+/// Key under which a context stores the daemon's endpoint. Other tools may store their own endpoints in the
+/// same context.
 pub const ENDPOINT: &str = "docker";
 /// Name of a context's metadata file.
 pub const META: &str = "meta.json";
@@ -155,8 +156,9 @@ impl Store {
         self.write(entry)
     }
 
-    /// Writes a context. The metadata is written after the TLS files so that a new context appears
-    /// atomically. Stale files are removed last so that an interrupted update cannot disable TLS.
+    /// Writes a context to disk. Writes the TLS files before the metadata, so a new context becomes visible
+    /// only when it is complete. Removes stale files last, so an interrupted update cannot leave the context
+    /// without TLS.
     pub fn write(&self, entry: &Entry) -> Result<()> {
         let tls = self.tls_dir(&entry.name);
         for (endpoint, files) in &entry.files {
@@ -201,8 +203,8 @@ fn check_name(name: &str) -> Result<()> {
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "context name {name:?} is invalid: it must start with a letter or digit and consist of at least \
-         two letters, digits or _.+- characters"
+        "context name {name:?} is invalid. A name must be at least two characters long and must start with \
+         a letter or digit. The allowed characters are letters, digits and _.+-"
     )))
 }
 

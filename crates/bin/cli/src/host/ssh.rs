@@ -21,14 +21,19 @@ pub enum InvalidSsh {
     /// The port is not a valid number.
     #[error("the port must be a number from 0 to 65535")]
     Port,
-    /// A component is empty or contains characters that `ssh` or a shell could interpret.
-    #[error("user, host and socket may only contain letters, digits and -_.:/@%+")]
+    /// A part of the SSH address is empty or contains characters that have a special meaning to `ssh` or a
+    /// shell.
+    #[error(
+        "the username, hostname and socket path may only contain letters, digits and the characters -_.:/@%+"
+    )]
     Characters,
 }
 
 impl Ssh {
-    /// Parses the part after `ssh://`. Only safe characters are accepted, because imported contexts are
-    /// untrusted and the values reach both `ssh` and the remote shell.
+    /// Parses the part of an address after `ssh://`.
+    ///
+    /// Rejects characters that `ssh` or the remote shell could interpret, because the address may come from
+    /// an untrusted imported context.
     pub fn parse(text: &str) -> Result<Ssh, InvalidSsh> {
         let (authority, socket) = text.split_at(text.find('/').unwrap_or(text.len()));
         let (user, place) =

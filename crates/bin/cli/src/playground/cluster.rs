@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 /// Maximum number of managers. Further nodes join as workers.
 const MANAGERS: usize = 3;
 const PORT: u16 = gantry_model::ports::CLUSTER;
-/// Heartbeat period in nanoseconds. It is shorter than Docker's 5 s so that lost nodes are detected sooner.
+/// Heartbeat period in nanoseconds. Playgrounds use a shorter period than Docker's default of 5 s to detect
+/// failed nodes sooner.
 const HEARTBEAT_NANOS: u64 = 2_000_000_000;
 
 /// Initializes the cluster on the first node and joins the others to it.
@@ -81,7 +82,8 @@ pub(super) fn wait_for_answer(node: &Node, limit: Duration) -> Result<(), Error>
     Ok(())
 }
 
-/// Pings the daemon, checking only the status because the response is not JSON.
+/// Returns whether the daemon responds to a ping. Only the HTTP status is checked, because the response body
+/// is not JSON.
 fn answers_text(node: &Node) -> bool {
     block_on(async { Client::new(Host::Unix(node.socket.clone())).send(Call::get("/_ping")).await.is_ok() })
 }
@@ -102,13 +104,14 @@ fn request(
     outcome.map_err(|error| Error::Request { operation, node: node.hostname.clone(), reason: chain(&error) })
 }
 
-/// Runs a future on a dedicated thread and runtime, so that it can be called from async code.
+/// Runs a future to completion on a dedicated thread with its own runtime, which makes this function safe to
+/// call from async code.
 fn block_on<T: Send>(future: impl Future<Output = T> + Send) -> T {
     std::thread::scope(|scope| {
         let work = scope.spawn(|| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             // This fails only on resource exhaustion, which is not recoverable.
-            runtime.unwrap_or_else(|e| panic!("failed to start a runtime: {e}")).block_on(future)
+            runtime.unwrap_or_else(|e| panic!("failed to start the async runtime: {e}")).block_on(future)
         });
         work.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })

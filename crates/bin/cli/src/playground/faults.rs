@@ -8,7 +8,8 @@ use std::net::Ipv4Addr;
 
 /// The IP protocol number of UDP.
 const UDP: u8 = 17;
-/// Netfilter hook priority `NF_IP_PRI_RAW`, so that fault rules run before other packet processing.
+/// Netfilter hook priority of the fault injection rules (`NF_IP_PRI_RAW`). At this priority, the rules run
+/// before other packet processing.
 const RAW_PRIORITY: i32 = -300;
 
 impl Playground {

@@ -1,5 +1,5 @@
-//! Starts and stops playground processes: the pause processes that hold namespaces, and the daemons inside
-//! them.
+//! Starts and stops a playground's pause processes and daemons. The pause processes keep namespaces alive,
+//! and the daemons run inside those namespaces.
 
 use super::{Error, Node, failed};
 use gantry_linux::cgroup::{Cgroup, Hierarchies};
@@ -64,8 +64,8 @@ pub fn hold() -> ! {
     }
 }
 
-/// Starts a pause process in a new network namespace, and also in new mount and UTS namespaces if `hostname`
-/// is given.
+/// Starts a pause process in a new network namespace. If `hostname` is given, the process also gets new mount
+/// and UTS namespaces.
 pub(super) fn start_holder(gantry: &Path, log: &Path, hostname: Option<&str>) -> Result<ProcessId, Error> {
     on_thread(|| {
         let kinds = if hostname.is_some() {
@@ -96,7 +96,8 @@ pub(super) fn start_inside(
     })
 }
 
-/// Moves the calling thread, which must be short-lived, into the namespaces of `holder`.
+/// Moves the calling thread into the namespaces of `holder`. Call this only on a temporary thread, because
+/// the thread stays in those namespaces.
 fn enter(holder: &ProcessId) -> Result<(), Error> {
     let open = |kind: &str| {
         let path = format!("/proc/{}/ns/{kind}", holder.pid);
@@ -156,7 +157,8 @@ pub(super) fn spawn(program: &Path, args: &[String], log: &Path) -> Result<Proce
     Ok(recorded)
 }
 
-/// Kills a node's daemon, helpers, monitors and containers, but not its pause process.
+/// Kills a node's daemon, helper processes, container monitors and containers. The node's pause process keeps
+/// running.
 pub(super) fn end_node(node: &Node) -> Result<(), Error> {
     let of_node = |pid: i32| {
         pid != node.holder.pid && (shares_mounts(pid, node.holder.pid) || in_cgroup(pid, &node.cgroup))
@@ -170,7 +172,8 @@ pub(super) fn end_strays(name: &str) -> Result<(), Error> {
     end_all(|pid| in_cgroup(pid, &prefix))
 }
 
-/// Kills matching processes until none remain. Repeats because a monitor may spawn a process between scans.
+/// Kills every process for which `chosen` returns true. A container monitor may spawn a new process during a
+/// scan, so the scan repeats until no process matches.
 fn end_all(chosen: impl Fn(i32) -> bool) -> Result<(), Error> {
     for _ in 0..20 {
         let found: Vec<ProcessId> = pids()
@@ -193,7 +196,8 @@ fn end_all(chosen: impl Fn(i32) -> bool) -> Result<(), Error> {
     Err(failed("kill the node's processes")(io::Error::other("new processes keep appearing")))
 }
 
-/// Thaws a process's cgroup. Under cgroup v1, a frozen process does not act on any signal, including SIGKILL.
+/// Thaws a process's cgroup so that the process can be killed. Under cgroup v1, even SIGKILL has no effect
+/// while a process is frozen.
 fn thaw(pid: i32) {
     let text = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
     let Some((_, path)) = text.lines().find_map(|line| line.split_once(":freezer:")) else { return };
@@ -222,7 +226,8 @@ fn in_cgroup(pid: i32, prefix: &str) -> bool {
     text.lines().filter_map(|l| l.splitn(3, ':').nth(2)).any(|path| path.starts_with(&marked))
 }
 
-/// Returns the name prefix shared by the parent cgroups of a playground's nodes.
+/// Returns a playground's cgroup name prefix. Each node of the playground has a parent cgroup whose name
+/// starts with this prefix.
 pub(super) fn cgroup_prefix(name: &str) -> String {
     // The trailing dash prevents matching playgrounds whose names start with `name`.
     format!("gantry-playground-{name}-")

@@ -63,7 +63,9 @@ pub fn weight(text: &str) -> Result<WeightDevice> {
         .filter(|w| *w == 0 || (10..=1000).contains(w));
     match (found, weight) {
         (Some((path, _)), Some(weight)) => Ok(WeightDevice { path: path.to_owned(), weight }),
-        _ => Err(Error::invalid(format!("invalid weight for device: {text}: expected /dev/path:10…1000"))),
+        _ => Err(Error::invalid(format!(
+            "invalid weight for device: {text}: expected /dev/path:WEIGHT, with a weight from 10 to 1000"
+        ))),
     }
 }
 

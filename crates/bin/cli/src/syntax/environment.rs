@@ -3,8 +3,8 @@
 use crate::error::{Error, Result};
 use std::path::Path;
 
-/// Collects environment variables from files and flags. A bare name takes its value from the CLI's
-/// environment, and is skipped if unset.
+/// Collects environment variables from files and flags. If an entry has no `=VALUE` part, the value comes
+/// from the CLI's own environment. If the variable is not set there either, the entry is skipped.
 pub fn environment(flags: &[String], files: &[std::path::PathBuf]) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for file in files {

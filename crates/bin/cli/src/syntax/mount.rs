@@ -114,12 +114,13 @@ pub fn absolute(path: &str) -> Result<String> {
     Ok(clean.to_string_lossy().into_owned())
 }
 
-/// A `--volume` argument: a bind (`source:target[:options]`) or, without a source, an anonymous volume.
+/// A parsed `--volume` argument. An argument of the form `source:target[:options]` is a bind. An argument
+/// without a source is an anonymous volume.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Volume {
     /// An entry for `HostConfig.Binds`.
     Bind(String),
-    /// A container path for `Config.Volumes`.
+    /// An anonymous volume, given by its mount path in the container. Sent in `Config.Volumes`.
     Anonymous(String),
 }
 

@@ -103,7 +103,7 @@ pub fn service_ports(text: &str) -> Result<Vec<PortConfig>> {
     let published = parse(text)?;
     if !published.ip.is_empty() {
         return Err(Error::invalid(format!(
-            "hostip is not supported in {text:?}: a service publishes on every node"
+            "hostip is not supported in {text:?}: service ports are published on every node"
         )));
     }
     let (first, last) = published.container;

@@ -1,5 +1,6 @@
-//! `gantry registry gc`: runs garbage collection on demand. If a registry is serving the directory, the
-//! request is sent to it. Otherwise this process operates on the directory directly.
+//! `gantry registry gc` runs garbage collection on demand. If a registry is serving the directory, the
+//! command asks that registry to run the collection. If no registry is running, the command runs the
+//! collection itself.
 //!
 //! A running registry listens on a control socket with mode 0600 in its directory. It reads a one-line JSON
 //! request and writes a one-line response when the collection has finished.
@@ -24,13 +25,13 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
 
 const SOCKET: &str = "control.sock";
-/// Name of the file that records the S3 bucket last used with the directory.
+/// Name of a file in the registry's directory. The file records which S3 bucket the registry last used.
 const STORAGE_FILE: &str = "storage";
 /// Maximum size of a request line in bytes.
 const MAX_REQUEST_SIZE: u64 = 4096;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Garbage collection options. `None` selects the registry's own setting.
+/// Garbage collection options. A field that is `None` defaults to the registry's configured value.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct GcRequest {
     grace: Option<Duration>,
@@ -58,8 +59,8 @@ impl From<GcReport> for GcResponse {
     }
 }
 
-/// Returns the control socket's path through `/proc/self/fd`, to stay within the length limit for socket
-/// paths.
+/// Returns a path to the control socket of the form `/proc/self/fd/N/...`, because the real path may exceed
+/// the length limit for Unix socket paths.
 fn socket_in(dir: &std::fs::File) -> PathBuf {
     format!("/proc/self/fd/{}/{SOCKET}", dir.as_raw_fd()).into()
 }
@@ -143,8 +144,8 @@ enum GcError {
     Open(#[from] super::RegistryError),
 }
 
-/// Sends the request to the running registry. If there is none, collects in this process while holding the
-/// directory lock.
+/// Asks the registry that is serving `dir` to run garbage collection. If no registry is running, locks the
+/// directory and runs garbage collection in this process.
 fn collect(dir: &Path, order: GcRequest) -> Result<GcResponse, GcError> {
     let shown = || dir.to_path_buf();
     let opened = std::fs::File::open(dir).map_err(|error| GcError::Dir(shown(), error))?;
@@ -207,11 +208,11 @@ pub(super) fn record_storage(dir: &Path, bucket: Option<&Address>) -> std::io::R
 pub fn command() -> clap::Command {
     clap::Command::new("gantry registry gc")
         .override_usage("gantry registry gc [OPTIONS]")
-        .about("Remove unreferenced content from a registry, whether it is running or not. A running registry also does this every hour")
-        .arg(option("data", "DIR", "Registry data directory, also with S3 storage; a daemon uses <data-root>/registry [default: /var/lib/gantry-registry]"))
-        .arg(option("keep-untagged", "AGE", "Remove an untagged image after this time, such as 30d, 12h or 0s"))
+        .about("Remove unreferenced content from a registry. This command works whether or not the registry is running. A running registry also collects garbage automatically every hour")
+        .arg(option("data", "DIR", "Registry data directory. The command needs this directory even if images are stored in S3. If the registry is embedded in a daemon, specify <data-root>/registry [default: /var/lib/gantry-registry]"))
+        .arg(option("keep-untagged", "AGE", "How long to keep untagged images before removing them, such as 30d, 12h or 0s"))
         .arg(option("keep-last", "NUMBER", "Keep this many untagged images per repository, regardless of age"))
-        .arg(option("grace", "AGE", "Keep content pushed within this period [default: 6h, or 0s if the registry is not running]"))
+        .arg(option("grace", "AGE", "Do not remove content that was pushed less than AGE ago [default: 6h if the registry is running, otherwise 0s]"))
         .after_help("Without --keep-untagged and --keep-last, the registry's own settings apply. If it has none, untagged images are kept.
 
 Examples:
@@ -249,7 +250,7 @@ pub(super) fn main(args: &[String]) -> ExitCode {
                 println!("Removed {uploads} abandoned upload(s) from the bucket");
             }
             if spared > 0 {
-                println!("Kept {spared} blob(s) that may belong to pushes in progress (--grace)");
+                println!("Kept {spared} blob(s) that may belong to pushes in progress (see --grace)");
             }
             ExitCode::SUCCESS
         }

@@ -16,7 +16,8 @@ pub struct Defaults {
     pub cgroup_namespace: Option<CgroupNamespace>,
     /// Addresses that `host-gateway` resolves to in `/etc/hosts`, at most one per IP family.
     pub host_gateways: Vec<IpAddr>,
-    /// Whether the default bridge is disabled (`--bridge none`), leaving its containers without connectivity.
+    /// Whether the default bridge is disabled (`--bridge none`). If true, containers on the default network
+    /// have no connectivity.
     pub bridge_is_off: bool,
     /// Driver options of the default bridge network.
     pub bridge: BTreeMap<String, String>,
@@ -33,7 +34,7 @@ pub struct Defaults {
 }
 
 impl Defaults {
-    /// Applies one setting. Returns `false` if `name` does not belong to this group.
+    /// Applies one setting. Returns `false` if `name` is not a container or network default.
     pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         let text = || (!value.is_empty()).then(|| value.to_owned());
         match name {

@@ -5,12 +5,16 @@
 use super::flags::{option, switch};
 use clap::Arg;
 
-/// A `daemon.json` key, the values accepted silently (`*` for any), and the explanation given for other
-/// values.
+/// Describes a setting that only dockerd implements. The fields are:
+///
+/// 1. The setting's `daemon.json` key.
+/// 2. The values that Gantry accepts without a warning. `*` matches any value.
+/// 3. The explanation to include in the warning about any other value.
 type Row = (&'static str, &'static [&'static str], &'static str);
 
 const NO_CONTAINERD: &str = "Gantry does not use containerd";
-const THROUGH_BRIDGE: &str = "the default network always uses its bridge as the gateway";
+const THROUGH_BRIDGE: &str =
+    "the gateway of the default network is always the address of that network's bridge";
 const RAFT: &str = "election timing is derived from --cluster-heartbeat-ms";
 const REALTIME: &str =
     "real-time CPU budgets are set per container (--cpu-rt-runtime), not on the parent cgroup";
@@ -18,9 +22,13 @@ const REALTIME: &str =
 const ROWS: &[Row] = &[
     ("allow-direct-routing", &["false"], "container addresses are reachable only from this host"),
     ("allow-nondistributable-artifacts", &["*"], ""),
-    ("api-cors-header", &[], "the API does not send CORS headers; use a reverse proxy to add them"),
-    ("bridge", &[], "the default network always uses its own bridge"),
-    ("builder", &[], "the build cache is pruned by age and size according to the gc setting"),
+    (
+        "api-cors-header",
+        &[],
+        "the API does not send CORS headers. To add CORS headers, put a reverse proxy in front of the API",
+    ),
+    ("bridge", &[], "the default network always uses a bridge that Gantry creates"),
+    ("builder", &[], "use the `gc` setting instead to limit the age and size of the build cache"),
     ("containerd", &[], NO_CONTAINERD),
     ("containerd-namespace", &["moby"], NO_CONTAINERD),
     ("containerd-plugin-namespace", &["plugins.moby"], NO_CONTAINERD),
@@ -43,7 +51,8 @@ const ROWS: &[Row] = &[
     (
         "iptables",
         &["true"],
-        "container networks require firewall rules, which Gantry keeps in a separate nftables table",
+        "Gantry always creates firewall rules because container networks require them. The rules are kept \
+         in a separate nftables table",
     ),
     ("live-restore", &["true"], "containers always keep running while the daemon is down"),
     ("max-concurrent-downloads", &["3"], "download concurrency is not configurable"),
@@ -73,8 +82,11 @@ const ROWS: &[Row] = &[
     ("features", &["containerd-snapshotter=true"], "this feature is not supported"),
 ];
 
-/// Checks a dockerd-only setting. Returns `None` if `name` is not one, `Some(None)` if the value is accepted
-/// silently, and otherwise the warning.
+/// Checks the value of a setting that only dockerd implements. Returns:
+///
+/// - `None` if `name` is not a dockerd-only setting.
+/// - `Some(None)` if the value needs no warning.
+/// - `Some(Some(warning))` if Gantry does not behave as the value requests.
 pub(super) fn otherwise(name: &str, value: &str) -> Option<Option<String>> {
     let (_, fine, instead) = ROWS.iter().find(|(key, ..)| *key == name)?;
     let asks_for_nothing = value.is_empty() || (name == "features" && value.ends_with("=false"));

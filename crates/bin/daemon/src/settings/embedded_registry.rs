@@ -9,7 +9,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Default time for which a pull-through cache keeps an image after its last pull.
+/// Default retention period for images in a pull-through cache, measured from the time an image was last
+/// pulled.
 const DEFAULT_CACHE_TTL: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Registry settings, from the daemon's `--registry-…` flags or the flags of `gantry registry`.
@@ -54,12 +55,12 @@ pub struct TokenIssuer {
     pub service: Option<String>,
     /// Required issuer of the tokens.
     pub issuer: Option<String>,
-    /// PEM file with the certificates (or public keys) of the signer.
+    /// PEM file with the certificates or public keys used to verify token signatures.
     pub certificate: Option<PathBuf>,
 }
 
 impl EmbeddedRegistrySettings {
-    /// Applies one setting. Returns `false` if `name` does not belong to this group.
+    /// Applies one setting. Returns `false` if `name` is not a setting of the built-in registry.
     pub(crate) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         let text = || Some(value.to_owned());
         match name {
@@ -127,7 +128,8 @@ impl EmbeddedRegistrySettings {
         match (&self.cache_of, self.keep_unused, self.untagged) {
             (None, Some(_), _) => Err(SettingsError::RegistryFlags("--keep-unused needs --cache-of")),
             (Some(_), _, Some(_)) => Err(SettingsError::RegistryFlags(
-                "a pull-through cache uses --keep-unused, not --keep-untagged or --keep-last",
+                "--keep-untagged and --keep-last cannot be used with --cache-of. To control how long a \
+                 pull-through cache keeps images, use --keep-unused instead",
             )),
             _ => Ok(()),
         }
@@ -152,14 +154,14 @@ pub(crate) fn flags(prefix: &str) -> Vec<Arg> {
         option(
             "storage",
             "s3://BUCKET/PREFIX",
-            "Store the registry's images in S3, using the standard AWS credential sources. Append \
-             ?endpoint=URL&region=NAME&ca=FILE for an S3-compatible server",
+            "Store the registry's images in S3. Credentials are read from the standard AWS sources. To use \
+             an S3-compatible server, append ?endpoint=URL&region=NAME&ca=FILE to the location",
         ),
         switch("no-redirect", "Serve blobs through the registry instead of redirecting to presigned S3 URLs"),
         switch(
             "read-only",
-            "Make the registry read-only. Any number of read-only registries can share a bucket with one \
-             writable registry",
+            "Make the registry read-only. An S3 bucket can be shared by one writable registry and any \
+             number of read-only registries",
         ),
         option(
             "cache-of",
@@ -174,26 +176,28 @@ pub(crate) fn flags(prefix: &str) -> Vec<Arg> {
         option(
             "replicate-to",
             "HOST[/PATH]",
-            "Remote registry to which all images, pushes and deletions are replicated, repeatable",
+            "Replicate all images to this remote registry, including later pushes and deletions. May be \
+             repeated",
         ),
         option(
             "remote-auth",
             "FILE",
-            "Credentials for upstream and replica registries, in the config.json format written by `docker \
-             login`",
+            "Path to a file of credentials for upstream and replica registries. The file uses the \
+             config.json format that `docker login` writes",
         ),
         option("tls-cert", "FILE", "Path to the registry's TLS certificate chain, reloaded on change"),
         option("tls-key", "FILE", "Path to the registry's TLS key"),
         option(
             "htpasswd",
             "FILE",
-            "Path to an htpasswd file of registry users (htpasswd -B), reloaded on change",
+            "Path to a file of registry users, created with `htpasswd -B`. The registry reloads the file \
+             when the file changes",
         ),
         switch("anonymous-pull", "Allow pulls from the registry without authentication"),
         option(
             "keep-untagged",
             "AGE",
-            "Remove untagged images from the registry after this time, such as 30d or 12h [default: never]",
+            "How long the registry keeps untagged images, such as 30d or 12h [default: forever]",
         ),
         option(
             "keep-last",
@@ -212,7 +216,7 @@ pub(crate) fn flags(prefix: &str) -> Vec<Arg> {
 }
 
 fn remote(name: &str, value: &str) -> Result<Remote, SettingsError> {
-    let expected = "HOST[:PORT][/PATH], where the host has a dot or a port; use --insecure-registry for HTTP and --remote-auth (daemon: --registry-remote-auth) for credentials";
+    let expected = "HOST[:PORT][/PATH], where HOST must contain a dot or be followed by a port. To connect over plain HTTP, use --insecure-registry. To supply credentials, use --remote-auth (--registry-remote-auth for the daemon)";
     // Strip any credentials so that they do not appear in the error.
     Remote::parse(value).ok_or_else(|| bad(name, value.rsplit('@').next().unwrap_or_default(), expected))
 }

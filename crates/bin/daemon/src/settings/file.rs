@@ -1,4 +1,5 @@
-//! Parser for `daemon.json`, which holds the same settings as the flags under Docker's key names.
+//! Parser for `daemon.json`. The file accepts the same settings as the command line and uses Docker's key
+//! names.
 
 use super::{Pair, SettingsError};
 use serde_json::Value;
@@ -7,7 +8,7 @@ use std::path::{Path, PathBuf};
 /// The optional configuration file that the packaged systemd units refer to.
 const SYSTEM_CONFIG_PATH: &str = "/etc/gantry/daemon.json";
 
-/// Returns the path of the current user's default configuration file, which is optional.
+/// Returns the path of the current user's default configuration file. The file does not have to exist.
 pub(super) fn usual() -> PathBuf {
     if rustix::process::geteuid().is_root() {
         return SYSTEM_CONFIG_PATH.into();
@@ -19,8 +20,9 @@ pub(super) fn usual() -> PathBuf {
 /// Alternative `daemon.json` keys and the settings that they map to.
 const RENAMED: [(&str, &str); 1] = [("host-gateway-ip", "host-gateway-ips")];
 
-/// Keys that Gantry used up to commit 1108bca9, with their current names. Upgrades must not require editing
-/// `daemon.json`, because that would prevent a rollback.
+/// Renamed `daemon.json` keys, as (old name, current name) pairs. Gantry used the old names up to commit
+/// 1108bca9. The old names are still accepted so that the same file also works after a rollback to an older
+/// version.
 const LEGACY_KEYS: [(&str, &str); 7] = [
     ("front-access-log", "http-ingress-access-log"),
     ("front-listen", "http-ingress-listen"),
@@ -55,7 +57,7 @@ pub(super) fn read(path: &Path, warnings: &mut Vec<String>) -> Result<Vec<Pair>,
         let name =
             RENAMED.iter().chain(&LEGACY_KEYS).find(|(old, _)| *old == key).map_or(key, |(_, new)| new);
         if LEGACY_KEYS.contains(&(key, name)) && parsed.contains_key(name) {
-            warnings.push(format!("{key} has no effect, because {name} is set; remove {key}"));
+            warnings.push(format!("{key} has no effect, because {name} is set and takes precedence. Remove {key} from the configuration file"));
             continue;
         }
         if !super::flags::known(name) {
@@ -107,7 +109,8 @@ fn flatten(key: &str, value: &Value, pairs: &mut Vec<Pair>, warnings: &mut Vec<S
                 match given("path") {
                     Some(path) => pairs.push((key.to_owned(), format!("{name}={}", scalar(path)))),
                     None => warnings.push(format!(
-                        "runtime {name} cannot be used: it has no path, and {} requires containerd",
+                        "runtime {name} cannot be used because the runtime has no `path` field. The given \
+                         configuration ({}) requires containerd",
                         runtime
                     )),
                 }
@@ -116,7 +119,8 @@ fn flatten(key: &str, value: &Value, pairs: &mut Vec<Pair>, warnings: &mut Vec<S
                     .filter(|field| given("path").and(given(field)).is_some());
                 warnings.extend(unused.map(|field| {
                     format!(
-                        "{field} of runtime {name} has no effect: Gantry supplies the runtime's arguments"
+                        "{field} of runtime {name} has no effect because Gantry chooses the arguments that \
+                         it passes to the runtime"
                     )
                 }));
             }

@@ -5,8 +5,8 @@
 use super::{Pair, SettingsError, dockerd, embedded_registry};
 use clap::{Arg, ArgAction, Command};
 
-/// Command-line-only flags, which select the daemon's mode or configuration file. They have no effect in
-/// daemon.json.
+/// Flags that are valid only on the command line, because they select the daemon's mode or configuration
+/// file. They have no effect in `daemon.json`.
 pub const FLAG_ONLY: [&str; 4] = ["config-file", "validate", "halt", "handover"];
 
 /// Returns a repeatable flag that takes a value.
@@ -19,7 +19,7 @@ pub(crate) fn option(long: &str, value: &'static str, help: &'static str) -> Arg
         .allow_hyphen_values(true)
 }
 
-/// Returns a boolean flag. As in Docker, it takes a value only after `=`.
+/// Returns a boolean flag. As in Docker, an explicit value must be written as `--flag=VALUE`.
 pub(crate) fn switch(long: &str, help: &'static str) -> Arg {
     option(long, "BOOL", help)
         .num_args(0..=1)
@@ -89,8 +89,8 @@ fn storage() -> Vec<Arg> {
         option(
             "gc",
             "KEY=VALUE",
-            "Garbage collection setting, such as high=85, low=80, image-age=90d, keep-labels=KEY[=VALUE] \
-             or enabled=false, repeatable (docs/guides/garbage-collection.md)",
+            "Set a garbage collection option, such as high=85, low=80, image-age=90d, \
+             keep-labels=KEY[=VALUE] or enabled=false. May be repeated (docs/guides/garbage-collection.md)",
         ),
         option("feature", "NAME=BOOL", "Enable or disable a daemon feature (buildkit or cdi), repeatable")
             .id("features"),
@@ -121,19 +121,26 @@ fn api() -> Vec<Arg> {
         option(
             "otlp-endpoint",
             "URL",
-            "Send logs and traces to an OpenTelemetry collector (OTLP over HTTP, JSON)",
+            "Send logs and traces to the OpenTelemetry collector at this URL, using OTLP over HTTP with \
+             JSON encoding",
         ),
-        option("alert-webhook", "URL", "Webhook URL that receives alerts in Alertmanager format, repeatable")
-            .id("alert-webhooks"),
+        option(
+            "alert-webhook",
+            "URL",
+            "Send alerts to this webhook URL in Alertmanager format. May be repeated",
+        )
+        .id("alert-webhooks"),
         option(
             "alert-rules",
             "FILE",
-            "Path to a file of alert rules and thresholds, reloaded on change (docs/guides/alerts.md)",
+            "Path to a file of alert rules and thresholds. The daemon reloads the file when the file \
+             changes (docs/guides/alerts.md)",
         ),
         option(
             "job-trace",
             "FILE|URL",
-            "JSON Lines file or postgres:// URL to which a manager writes job events (docs/guides/jobs.md)",
+            "If this node is a manager, write job events to this destination. Specify the path of a JSON \
+             Lines file or a postgres:// URL (docs/guides/jobs.md)",
         ),
         option(
             "dashboard-listen",
@@ -143,7 +150,8 @@ fn api() -> Vec<Arg> {
         option(
             "dashboard-tls-cert",
             "FILE",
-            "Path to the dashboard's TLS certificate (required unless it listens on a loopback address)",
+            "Path to the dashboard's TLS certificate. Required unless the dashboard listens on a loopback \
+             address",
         ),
         option("dashboard-tls-key", "FILE", "Path to the dashboard's TLS key"),
         option("dashboard-htpasswd", "FILE", "Path to an htpasswd file of dashboard users (htpasswd -B)"),
@@ -157,7 +165,8 @@ fn containers() -> Vec<Arg> {
         option(
             "default-runtime",
             "NAME",
-            "Default OCI runtime for containers [default: gantry-runtime, also called runc]",
+            "Default OCI runtime for containers. The name runc is an alias for gantry-runtime [default: \
+             gantry-runtime]",
         ),
         option(
             "runtime-path",
@@ -180,7 +189,8 @@ fn containers() -> Vec<Arg> {
         option(
             "stop-timeout",
             "SECONDS",
-            "Default number of seconds between a container's stop signal and SIGKILL [default: 10]",
+            "Default number of seconds to wait after sending a container's stop signal before sending \
+             SIGKILL [default: 10]",
         ),
         switch("no-new-privileges", "Set no-new-privileges by default for new containers"),
         option(
@@ -191,10 +201,10 @@ fn containers() -> Vec<Arg> {
         option(
             "userns-remap",
             "USER[:GROUP]",
-            "User whose /etc/subuid range is used for user namespace remapping, or `default` \
-             (docs/guides/isolation.md)",
+            "Enable user namespace remapping, which maps container UIDs to this user's range in \
+             /etc/subuid. Specify a user or `default` (docs/guides/isolation.md)",
         ),
-        switch("selinux-enabled", "Enable SELinux support, labeling each container with its own categories"),
+        switch("selinux-enabled", "Enable SELinux support and give each container its own MCS categories"),
         option(
             "default-ipc-mode",
             "MODE",
@@ -239,7 +249,8 @@ fn networks() -> Vec<Arg> {
         option(
             "host-gateway-ip",
             "ADDRESS",
-            "IP address that host-gateway resolves to in --add-host, at most one per IP family",
+            "IP address to substitute for the special value host-gateway in --add-host. Specify at most \
+             one IPv4 address and one IPv6 address",
         )
         .id("host-gateway-ips"),
         option(
@@ -264,7 +275,8 @@ fn registries() -> Vec<Arg> {
         option(
             "insecure-registry",
             "HOST|CIDR",
-            "Allow plain HTTP or an unverified certificate for a registry, repeatable",
+            "Allow connections to this registry over plain HTTP or without certificate verification. May \
+             be repeated",
         )
         .id("insecure-registries"),
         option("registry-mirror", "URL", "URL of a Docker Hub mirror, repeatable").id("registry-mirrors"),
@@ -276,9 +288,9 @@ fn registries() -> Vec<Arg> {
         option(
             "certs-dir",
             "DIR",
-            "Directory with a HOST[:PORT] subdirectory per registry, containing CAs (*.crt) and client \
-             certificates (NAME.cert, NAME.key), repeatable [default: /etc/gantry/certs.d, \
-             /etc/docker/certs.d]",
+            "Directory of registry certificates, with one subdirectory named HOST[:PORT] per registry. A \
+             subdirectory holds CA certificates (*.crt) and client certificates (NAME.cert, NAME.key). May \
+             be repeated [default: /etc/gantry/certs.d, /etc/docker/certs.d]",
         ),
         option("http-proxy", "URL", "Proxy URL for outgoing HTTP traffic (overrides HTTP_PROXY)"),
         option("https-proxy", "URL", "Proxy URL for outgoing HTTPS traffic (overrides HTTPS_PROXY)"),
@@ -304,23 +316,27 @@ fn http_ingress() -> Vec<Arg> {
         option(
             "http-ingress-listen",
             "ADDRESS",
-            "Address on which the HTTP ingress accepts plain HTTP requests, or off [default: [::]:80]",
+            "Address on which the HTTP ingress accepts plain HTTP requests. Specify 'off' to disable this \
+             listener [default: [::]:80]",
         ),
         option(
             "http-ingress-tls-listen",
             "ADDRESS",
-            "Address on which the HTTP ingress accepts HTTPS requests, or off [default: [::]:443]",
+            "Address on which the HTTP ingress accepts HTTPS requests. Specify 'off' to disable this \
+             listener [default: [::]:443]",
         ),
         option("http-ingress-access-log", "FILE", "Path to the HTTP ingress access log"),
         option(
             "acme-email",
             "ADDRESS",
-            "Contact email for the ACME account; enables automatic certificate issuance and renewal",
+            "Contact email for the ACME account. Setting this flag enables automatic certificate issuance \
+             and renewal",
         ),
         option(
             "acme-server",
             "URL",
-            "ACME directory URL; a private CA for it can be added under --certs-dir [default: Let's Encrypt]",
+            "ACME directory URL. If the ACME server uses a private CA, add the CA certificate to the \
+             certificate directory (see --certs-dir) [default: Let's Encrypt]",
         ),
     ]
 }
@@ -337,20 +353,21 @@ fn cluster() -> Vec<Arg> {
         option(
             "node-generic-resource",
             "KIND=NUMBER|NAME",
-            "Advertise a user-defined node resource that tasks can reserve, repeatable \
-             (docs/guides/devices.md)",
+            "Advertise a user-defined resource on this node so that tasks can reserve the resource. May be \
+             repeated (docs/guides/devices.md)",
         )
         .id("node-generic-resources"),
         option(
             "network-rate",
             "[LINK=]RATE",
-            "Bandwidth of the node's network link, from which QoS classes reserve \
-             (docs/guides/qos-classes.md)",
+            "Bandwidth of the node's network link. QoS classes reserve their guaranteed bandwidth from \
+             this total (docs/guides/qos-classes.md)",
         ),
         option(
             "cluster-heartbeat-ms",
             "MS",
-            "Cluster heartbeat interval in milliseconds, which also sets the election timeout (for testing)",
+            "Cluster heartbeat interval in milliseconds. The election timeout is derived from this \
+             interval. Intended for testing",
         ),
         option("label", "KEY=VALUE", "Set a key=value label on the daemon, repeatable").id("labels"),
     ]
@@ -361,11 +378,19 @@ fn systemd() -> Vec<Arg> {
         option(
             "delegated-cgroup",
             "PATH",
-            "Cgroup for processes that outlive the daemon: containers, their monitors, the DNS resolver \
-             and the reverse proxy",
+            "Cgroup for the processes that keep running when the daemon stops (containers, container \
+             monitors, the DNS resolver and the reverse proxy)",
         ),
-        switch("handover", "Move a stopped daemon's helper processes into the delegated cgroup and exit"),
-        switch("halt", "Stop all containers, as on host shutdown, and exit (the daemon must not be running)"),
+        switch(
+            "handover",
+            "Move helper processes into the cgroup given by --delegated-cgroup, then exit. Use this flag \
+             after the daemon has stopped",
+        ),
+        switch(
+            "halt",
+            "Stop all containers as if the host were shutting down, then exit. The daemon must not be \
+             running",
+        ),
     ]
 }
 

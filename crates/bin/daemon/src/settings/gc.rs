@@ -8,7 +8,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 const KEYS: &str = "enabled, high, low, warn, interval, min-age, scratch-min-age, image-age, container-age, \
                     volume-age, build-cache-age, build-cache-size, keep-labels or also";
 
-/// Applies one setting. Returns `false` if `name` does not belong to this group.
+/// Applies one setting. Returns `false` if `name` is not a garbage collection setting.
 pub(super) fn apply(gc: &mut GcSettings, name: &str, value: &str) -> Result<bool, SettingsError> {
     match name {
         "gc" => pair(name, value, "key=value").and_then(|(key, value)| set(gc, key, value)).map(|()| true),
@@ -51,7 +51,8 @@ fn set(gc: &mut GcSettings, key: &str, value: &str) -> Result<(), SettingsError>
     Ok(())
 }
 
-/// Reads the build cache size from dockerd's `builder` setting. Returns `false` if it does not specify one.
+/// Reads the build cache size from dockerd's `builder` setting. Returns `false` if the setting contains no
+/// size.
 fn take_dockers(gc: &mut GcSettings, builder: &str) -> bool {
     let builder: serde_json::Value = serde_json::from_str(builder).unwrap_or_default();
     let keys = ["defaultMaxUsedSpace", "defaultKeepStorage", "defaultReservedSpace"];
@@ -64,7 +65,7 @@ fn take_dockers(gc: &mut GcSettings, builder: &str) -> bool {
 pub(super) fn check(gc: &GcSettings) -> Result<(), SettingsError> {
     match gc.low <= gc.high {
         true => Ok(()),
-        false => Err(bad("gc low", &gc.low.to_string(), "a threshold no greater than high")),
+        false => Err(bad("gc low", &gc.low.to_string(), "a threshold no greater than the `high` threshold")),
     }
 }
 

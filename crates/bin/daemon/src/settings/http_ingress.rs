@@ -36,7 +36,7 @@ impl Default for HttpIngressSettings {
 }
 
 impl HttpIngressSettings {
-    /// Applies one setting. Returns `false` if `name` does not belong to this group.
+    /// Applies one setting. Returns `false` if `name` is not an HTTP ingress setting.
     pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         match name {
             "http-ingress-listen" => self.listen = address(name, value)?,
@@ -61,7 +61,7 @@ fn address(name: &str, value: &str) -> Result<Option<SocketAddr>, SettingsError>
     let address = port.or_else(|_| value.parse());
     address
         .map(Some)
-        .map_err(|_| bad(name, value, "an address with a port such as 192.0.2.1:80, a port, or off"))
+        .map_err(|_| bad(name, value, "ADDRESS:PORT (such as 192.0.2.1:80), a port number, or off"))
 }
 
 #[cfg(test)]

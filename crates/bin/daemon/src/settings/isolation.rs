@@ -13,7 +13,8 @@ pub struct Isolation {
     pub resources: Vec<GenericResource>,
     /// The network link and bandwidth available for reservation by tasks.
     pub link_rate: Option<LinkRate>,
-    /// Owner of the subordinate IDs used for user namespace remapping: `default`, `user` or `user:group`.
+    /// The account whose subordinate IDs are used for user namespace remapping. The value is `default`, a
+    /// user name, or `user:group`.
     pub remap: Option<String>,
     /// Whether to apply SELinux labels to containers, if the host supports SELinux.
     pub selinux: bool,
@@ -58,14 +59,15 @@ impl Settings {
         self.isolation.is_rootless.then(|| rootless::PauseDir::new(&self.run_root))
     }
 
-    /// Returns whether containers get cgroups. A rootless daemon cannot write to the default parent cgroup.
+    /// Returns whether the daemon creates cgroups for containers. A rootless daemon cannot write to the
+    /// default parent cgroup, so a rootless daemon creates cgroups only if it has a different parent cgroup.
     pub fn has_cgroups(&self) -> bool {
         !self.isolation.is_rootless || self.cgroup_parent != CGROUP_PARENT
     }
 }
 
 impl Isolation {
-    /// Applies one setting. Returns `false` if `name` does not belong to this group.
+    /// Applies one setting. Returns `false` if `name` is not a resource reservation or isolation setting.
     pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         match name {
             "node-generic-resources" => value.split(',').try_for_each(|one| self.offer(name, one))?,
@@ -85,7 +87,7 @@ impl Isolation {
                 return Err(bad(
                     name,
                     value,
-                    "no value, because remapping is not supported in rootless mode",
+                    "an empty value, because user namespace remapping is not supported in rootless mode",
                 ));
             }
             "userns-remap" => self.remap = (!value.is_empty()).then(|| value.to_owned()),
@@ -100,7 +102,12 @@ impl Isolation {
             old.kind() == new.kind() && (*old == new || old.name().is_none() || new.name().is_none())
         };
         if self.resources.iter().any(clashes) {
-            return Err(bad(name, text, "either a single count or distinct names for each kind"));
+            return Err(bad(
+                name,
+                text,
+                "each resource kind to have either a single count (such as gpu=2) or distinct names (such \
+                 as gpu=a and gpu=b)",
+            ));
         }
         self.resources.push(new);
         Ok(())

@@ -5,17 +5,21 @@ use std::collections::BTreeMap;
 /// Docker's Linux log drivers that Gantry does not support.
 const UNSUPPORTED_DRIVERS: [&str; 2] = ["awslogs", "gcplogs"];
 
-/// Log file options. They apply to `json-file`, `local` and the cache of other drivers, regardless of the
-/// default driver.
+/// Names of the log options that configure log files. These options apply even if a container does not use
+/// the default log driver. For drivers other than `json-file` and `local`, the options configure the local
+/// log cache.
 pub(crate) const FILE_OPTIONS: [&str; 3] = ["max-size", "max-file", "compress"];
 
-/// Unsets an unsupported Docker log driver and returns a warning. Keeping it as the default would make every
-/// container fail.
+/// If the configured default log driver is unsupported, falls back to `json-file` and returns a warning.
+/// Without the fallback, every container would fail.
 pub(super) fn settle(driver: &mut Option<String>, options: &mut BTreeMap<String, String>) -> Option<String> {
     driver.take_if(|name| name.is_empty());
     let name = driver.take_if(|name| UNSUPPORTED_DRIVERS.contains(&name.as_str()))?;
     options.retain(|key, _| FILE_OPTIONS.contains(&key.as_str()));
-    Some(format!("log-driver={name} has no effect: containers log to json-file"))
+    Some(format!(
+        "log-driver={name} has no effect because that driver is not supported. Containers log to json-file \
+         instead"
+    ))
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ pub struct PluginSettings {
 }
 
 impl PluginSettings {
-    /// Applies one setting. Returns `false` if `name` does not belong to this group.
+    /// Applies one setting. Returns `false` if `name` is not a plugin setting.
     pub(super) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         match name {
             "authorization-plugins" => self.authorization.push(value.to_owned()),

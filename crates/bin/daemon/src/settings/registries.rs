@@ -36,7 +36,7 @@ const PROXIES: [(&str, &str); 3] =
     [("http-proxy", "HTTP_PROXY"), ("https-proxy", "HTTPS_PROXY"), ("no-proxy", "NO_PROXY")];
 
 impl RegistryAccess {
-    /// Applies one setting. Returns `false` if `name` does not belong to this group.
+    /// Applies one setting. Returns `false` if `name` is not a registry client setting.
     pub(crate) fn apply(&mut self, name: &str, value: &str) -> Result<bool, SettingsError> {
         match name {
             "insecure-registries" => self.insecure.push(value.to_owned()),
@@ -57,8 +57,8 @@ impl RegistryAccess {
         Ok(true)
     }
 
-    /// Returns the proxy setting for `variable`, trying the flag, the environment variable and then its
-    /// lowercase form.
+    /// Returns the proxy setting for `variable`, such as `HTTP_PROXY`. The daemon's flag takes precedence,
+    /// followed by the uppercase and then the lowercase environment variable.
     fn proxy(&self, variable: &str) -> String {
         let place = PROXIES.iter().position(|(_, name)| *name == variable);
         match place.and_then(|place| self.proxies[place].as_ref()) {

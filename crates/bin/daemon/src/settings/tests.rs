@@ -98,7 +98,9 @@ fn legacy_keys_are_read_from_the_file_and_current_keys_take_precedence() {
     assert_eq!(both.dashboard.listen, "127.0.0.1:2".parse().ok());
     assert_eq!(
         both.warnings,
-        ["panel-listen has no effect, because dashboard-listen is set; remove panel-listen"]
+        [
+            "panel-listen has no effect, because dashboard-listen is set and takes precedence. Remove panel-listen from the configuration file"
+        ]
     );
     assert!(matches!(run(&["--panel-listen=127.0.0.1:1"]), Err(SettingsError::Usage(_))));
 }

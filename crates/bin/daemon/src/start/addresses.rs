@@ -20,8 +20,8 @@ pub(crate) fn addresses(settings: &Settings, node: &str) -> Vec<String> {
     api.chain(dashboard).collect()
 }
 
-/// Returns a listener's URL for remote clients, preferring a DNS name from the certificate so that
-/// verification succeeds.
+/// Returns the URL at which remote clients can reach a listener. Prefers a DNS name from the listener's
+/// certificate so that TLS verification succeeds.
 fn far(scheme: &str, address: &str, certificate: &Path, node: &str) -> Option<String> {
     if gantry_http_client::is_loopback(address) {
         return None;
@@ -34,7 +34,9 @@ fn far(scheme: &str, address: &str, certificate: &Path, node: &str) -> Option<St
     Some(format!("{scheme}://{host}:{port}"))
 }
 
-/// Returns the certificate's longest DNS name that matches `node`. One certificate may cover all managers.
+/// Returns this node's DNS name from a certificate. A shared certificate may list all managers, so a name
+/// matches only if the whole name or its first label equals `node`. If several names match, returns the
+/// longest.
 fn name_in(certificate: &Path, node: &str) -> Option<String> {
     let certificate = CertificateDer::from_pem_file(certificate).ok()?;
     let (_, certificate) = x509_parser::parse_x509_certificate(&certificate).ok()?;

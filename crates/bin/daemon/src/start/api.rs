@@ -1,4 +1,4 @@
-//! Derives the API server's settings from the daemon's.
+//! Derives the API server's settings from the daemon settings.
 
 use crate::settings::{RegistryAccess, Settings};
 use crate::signatures;

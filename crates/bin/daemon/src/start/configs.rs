@@ -142,7 +142,7 @@ pub(super) fn network_config(settings: &Settings) -> Result<NetworkConfig, Start
                 return Err(SettingsError::BadValue {
                     name: "--default-address-pool".to_owned(),
                     value: format!("base={base},size={}", pool.size),
-                    expected: "a size no smaller than the base prefix length",
+                    expected: "`size` to be greater than or equal to the prefix length of `base`",
                 });
             }
             Ok(AddressPool { base, size: pool.size })

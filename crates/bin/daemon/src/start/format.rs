@@ -1,8 +1,9 @@
-//! The format version of all files in the data and runtime directories that are not versioned individually
-//! (docs/internals/formats.md).
+//! Tracks the format version of the data directory. This version applies to every data file and runtime file
+//! that does not carry its own version (docs/internals/formats.md).
 //!
-//! Code that reads these files deletes any it cannot parse, assuming an interrupted write. The daemon must
-//! therefore reject a newer version's directory before reading them.
+//! If the daemon cannot parse a file, it assumes that a write was interrupted and deletes the file. Files in
+//! a newer format would be deleted by mistake, so the daemon checks the version before reading any other
+//! file.
 
 use super::{StartError, file, replace};
 use gantry_model::error::chain;
@@ -10,12 +11,13 @@ use gantry_model::format::{self, FormatHeader};
 use std::io;
 use std::path::Path;
 
-/// Current format version. Increment it when an older daemon would misread one of these files.
+/// Current format version of the data directory. Increment the version whenever a change would cause an older
+/// daemon to misread an unversioned file.
 const FORMAT: u32 = 1;
 const FILE: &str = "format.json";
 
-/// Rejects a data directory with a newer format, and otherwise records the current format in it. The caller
-/// must hold the directory lock.
+/// Records the current format version in the data directory. Fails if the directory already has a newer
+/// format. The caller must hold the directory lock.
 pub fn claim(dir: &Path) -> Result<(), StartError> {
     let path = dir.join(FILE);
     match std::fs::read(&path) {

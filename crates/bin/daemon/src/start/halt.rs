@@ -76,8 +76,8 @@ fn needs(one: &ContainerView, other: &ContainerView) -> bool {
         || matches!(&one.spec.network, NetworkMode::Container(name) if is_other(name))
 }
 
-/// Splits items into batches so that dependents stop before their dependencies. Cycles end up in the last
-/// batch.
+/// Groups items into batches, in the order in which the batches must be stopped. Each item is stopped before
+/// the items that it depends on. Items in a dependency cycle are placed in the last batch.
 fn waves<T: Copy>(mut left: Vec<T>, needs: impl Fn(T, T) -> bool) -> Vec<Vec<T>> {
     let mut waves = Vec::new();
     while !left.is_empty() {

@@ -31,7 +31,7 @@ use tokio::sync::mpsc;
 /// The builder's directory under the data root, accessible only to the daemon's user.
 const BUILDS_DIR: &str = "builds";
 
-/// The core subsystems that run containers, on which all others depend.
+/// The core subsystems that run containers. All other subsystems depend on them.
 struct Node<'s> {
     settings: &'s Settings,
     id: String,
@@ -94,7 +94,10 @@ impl<'s> Node<'s> {
         if let Err(error) =
             gantry_migration::link_socket(&settings.data_root, engine_config.api_socket.as_deref())
         {
-            tracing::warn!(error = gantry_model::error::chain(&error), "failed to link the Docker socket");
+            tracing::warn!(
+                error = gantry_model::error::chain(&error),
+                "failed to create the symlink from Docker's socket path to Gantry's socket"
+            );
         }
         let (images, networks, engine) = open_engine(settings, engine_config, network_config).await?;
         registries.refusals = Some(crate::signatures::report_refusals(engine.clone()));
@@ -288,7 +291,7 @@ pub(super) async fn open_engine(
     Ok((images, networks, engine))
 }
 
-/// Returns the daemon ID, generating it and saving it in the data directory on first use.
+/// Returns the daemon ID stored in the data directory. If no ID is stored yet, generates and saves a new ID.
 fn identity(data_root: &Path) -> Result<String, StartError> {
     let path = data_root.join("daemon-id");
     match std::fs::read_to_string(&path) {

@@ -1,9 +1,9 @@
 //! Moves helper processes (monitors, the resolver and the reverse proxy) out of the systemd unit's cgroup so
-//! that they can outlive the daemon.
+//! that the helpers can outlive the daemon.
 //!
-//! Helpers are not moved when they are spawned, because migrating a process takes milliseconds and blocks
-//! cgroup creation, which would delay every container start. Instead, they are moved periodically, and again
-//! by the unit (`--handover`) after the daemon exits for any reason.
+//! Moving a process takes milliseconds and blocks cgroup creation. Moving each helper as it is spawned would
+//! therefore delay every container start, so the daemon moves helpers periodically. After the daemon exits
+//! for any reason, the systemd unit runs `--handover` to move the remaining helpers.
 
 use gantry_linux::cgroup::{Cgroup, CgroupDir, CgroupError, Hierarchies, Version};
 use std::fs;
@@ -28,7 +28,8 @@ pub struct HelperCgroup {
 }
 
 impl HelperCgroup {
-    /// Creates the helper cgroup under `delegated` and moves the delegated cgroup's own processes into it.
+    /// Creates the helper cgroup under the cgroup `delegated`. Processes that are directly in `delegated` are
+    /// moved into the helper cgroup.
     ///
     /// # Errors
     ///
@@ -100,7 +101,7 @@ fn of_systemd(cgroup: &Cgroup) -> Option<PathBuf> {
     cgroup.dirs().iter().find(is_used).map(|dir| dir.path.clone())
 }
 
-/// Returns the PIDs in a cgroup directory, excluding its descendants.
+/// Returns the PIDs of the processes in a cgroup, excluding processes in its child cgroups.
 fn members(dir: Option<PathBuf>) -> Vec<i32> {
     let text = dir.and_then(|dir| fs::read_to_string(dir.join("cgroup.procs")).ok());
     text.unwrap_or_default().lines().filter_map(|line| line.parse().ok()).collect()

@@ -109,7 +109,8 @@ async fn session<T>(leader: &str, config: &Arc<ClientConfig>, number: u32, turn:
     }
 }
 
-/// Sends a heartbeat every `period` and, like a real agent, immediately after applying a message.
+/// Sends a heartbeat every `period`. Like a real agent, also sends a heartbeat immediately after applying a
+/// message from the leader.
 async fn beat(
     mut client: DispatcherClient<Channel>,
     id: &str,
@@ -142,7 +143,8 @@ async fn report(
     Ok(())
 }
 
-/// All tasks in a full assignment, or the added and changed tasks in a delta.
+/// The tasks in an assignment message. A full assignment lists all tasks. A delta lists only the tasks that
+/// were added or changed.
 #[derive(Deserialize)]
 struct Tasks {
     #[serde(default, rename = "Tasks", alias = "put")]

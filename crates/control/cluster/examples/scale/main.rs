@@ -27,9 +27,9 @@ use std::time::{Duration, Instant};
 
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// A lost node's tasks are rescheduled after four intervals.
+/// Agent heartbeat interval. The tasks of a lost node are rescheduled after four intervals.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1500);
-/// Each service owns 1/20 of the tasks, and 1/20 of the nodes fail.
+/// Divisor that sizes the benchmark steps: each service owns 1/20 of the tasks, and 1/20 of the nodes fail.
 const SAMPLE_DIVISOR: u32 = 20;
 const IDLE_DURATION: Duration = Duration::from_secs(10);
 const WRITE_DURATION: Duration = Duration::from_secs(5);
@@ -195,7 +195,8 @@ fn nodes_in(state: &State, wanted: NodeState) -> usize {
     state.nodes().iter().filter(|node| node.status.state == wanted).count()
 }
 
-/// Returns whether the ready nodes hold exactly `count` active tasks, all in state `least` or later.
+/// Returns whether exactly `count` active tasks are assigned to ready nodes and every task has reached the
+/// state given by `least`.
 fn have(state: &State, count: u32, least: TaskState) -> bool {
     let ready = || state.nodes().iter().filter(|node| node.status.state == NodeState::Ready);
     let mut tasks = ready().flat_map(|node| state.tasks_of_node(&node.id));
@@ -203,8 +204,8 @@ fn have(state: &State, count: u32, least: TaskState) -> bool {
         && (least == TaskState::Assigned || tasks.all(|task| task.status.state >= least))
 }
 
-/// Polls until `is_reached` holds. Polling is limited to about 5% of the time because it counts toward the
-/// leader's CPU usage.
+/// Polls until `is_reached` returns `true`. Polling adds to the leader's CPU usage, which the benchmark
+/// measures. This function therefore spends at most about 5% of its time polling.
 async fn until(cluster: &Cluster, is_reached: impl Fn(&State) -> bool) -> Outcome {
     let (begun, mut led) = (Instant::now(), Instant::now());
     while begun.elapsed() < Duration::from_secs(600) {

@@ -22,7 +22,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Keystore labels for sealing the snapshot and log records. They are part of the on-disk format.
+/// Keystore labels under which the snapshot and the log records are encrypted. The labels are part of the
+/// on-disk format.
 const ASSIGNMENT_SEAL_LABEL: &str = "this node's orders";
 const RECORD_SEAL_LABEL: &str = "a change of this node's orders";
 /// Format version of both the snapshot and the log records.
@@ -189,8 +190,8 @@ impl PersistedState {
     }
 }
 
-/// Persists status changes until the agent stops. Assignments are persisted by the worker before it applies
-/// them.
+/// Writes task status changes to disk until the agent stops. New assignments do not trigger a write here,
+/// because the worker saves each assignment before applying it.
 pub async fn keep(agent: Agent) {
     let mut changes = agent.shared.reports.changes();
     loop {
@@ -201,7 +202,7 @@ pub async fn keep(agent: Agent) {
         tokio::time::sleep(WRITE_BATCH_DELAY).await;
         changes.borrow_and_update();
         if let Err(error) = save(&agent).await {
-            tracing::error!(%error, "failed to persist task statuses; they will be stale if this node restarts");
+            tracing::error!(%error, "failed to save task statuses to disk. If this node restarts, the node will load outdated statuses");
         }
     }
 }

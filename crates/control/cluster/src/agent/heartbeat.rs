@@ -26,8 +26,8 @@ impl HeartbeatSender {
         }
     }
 
-    /// Sends a heartbeat and waits for the reply. Not cancel safe: after cancellation, the next call would
-    /// receive the previous heartbeat's reply.
+    /// Sends a heartbeat and waits for the reply. This method is not cancel safe. If a call is canceled, the
+    /// next call would receive the reply meant for the canceled call.
     pub async fn beat(&mut self, request: HeartbeatRequest) -> Result<HeartbeatReply, Status> {
         match self {
             Self::Calls(client) => Ok(client.heartbeat(request).await?.into_inner()),

@@ -4,10 +4,11 @@ use crate::executor::Executor;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Maximum heartbeat interval on a node with singletons, chosen so that most of the lease remains if the
-/// leader fails.
+/// Maximum heartbeat interval on a node that runs singleton tasks. Each heartbeat renews the node's lease. If
+/// the leader fails, a recently renewed lease still has most of its time left.
 pub const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
-/// Smallest lease extension that is applied, and the minimum remaining time needed to start a singleton.
+/// Lease extensions shorter than this duration are ignored. A singleton task also needs at least this much
+/// remaining lease time to start.
 const MIN_EXTENSION: Duration = Duration::from_secs(1);
 
 /// Lease expiry time, shared between clones.
@@ -23,7 +24,7 @@ impl Lease {
         match executor.extend_lease(until) {
             Ok(()) => drop(self.0.send_replace(Some(until))),
             Err(error) => {
-                tracing::error!(%error, "failed to extend the lease; singleton tasks on this node will be stopped")
+                tracing::error!(%error, "failed to extend this node's lease. When the lease expires, singleton tasks on this node will be stopped")
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Streams task logs to the leader on request, and removes the logs of runs that were pruned from the
-//! history.
+//! Streams task logs to the leader on request. Also removes the logs of job runs that were pruned from the
+//! job history.
 
 use super::Agent;
 use crate::error::{Error, Result};
@@ -21,8 +21,8 @@ use tonic::transport::Channel;
 const BATCH_SIZE: usize = 64;
 /// Number of batches buffered for a slow reader.
 const BACKLOG: usize = 8;
-/// Minimum interval between sweeps. A slow sweep extends it to `SWEEP_IDLE_FACTOR` times the sweep's
-/// duration.
+/// Minimum interval between log cleanup sweeps. The actual interval is the larger of this minimum and
+/// `SWEEP_IDLE_FACTOR` times the duration of the previous sweep.
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 const SWEEP_IDLE_FACTOR: u32 = 200;
 /// Maximum number of run IDs per `PastRuns` RPC.
@@ -93,8 +93,8 @@ async fn read(agent: &Agent, task: &Task, order: &NodeLogRequest) -> Messages {
     }))
 }
 
-/// Periodically removes the logs of pruned runs until the agent stops. Queries the leader because only
-/// managers have the run history.
+/// Periodically removes the logs of job runs that are no longer in the job history. Only managers store the
+/// history, so each sweep asks the leader which runs were pruned. Runs until the agent stops.
 pub async fn sweep(agent: Agent) {
     let executor = &agent.shared.config.executor;
     let sweeps = async {
@@ -107,7 +107,9 @@ pub async fn sweep(agent: Agent) {
             for runs in logged.chunks(MAX_RUNS_PER_CALL) {
                 match past(&agent, runs).await {
                     Ok(runs) => executor.forget_runs(runs).await,
-                    Err(error) => tracing::debug!(%error, "failed to query pruned runs; keeping their logs"),
+                    Err(error) => {
+                        tracing::debug!(%error, "failed to check whether job runs have been pruned, so this node keeps the logs of those runs for now")
+                    }
                 }
             }
         }

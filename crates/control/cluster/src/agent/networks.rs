@@ -1,5 +1,5 @@
-//! Reconciles this node's networks with its assignment. This runs concurrently with tasks, so a task never
-//! waits for network changes that it does not need.
+//! Reconciles this node's networks with its assignment. Reconciliation runs concurrently with task startup,
+//! so a task never waits for network changes that it does not need.
 
 use super::Agent;
 use std::time::Duration;
@@ -7,8 +7,8 @@ use std::time::Duration;
 /// Delay before retrying a failed reconciliation.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Reconciles networks after each assignment that the worker applies, until the agent stops. Changes arriving
-/// during a pass are coalesced into the next one.
+/// Reconciles this node's networks each time the worker applies an assignment, until the agent stops.
+/// Assignments that arrive during a pass are handled together in the next pass.
 pub async fn run(agent: Agent) {
     let mut followed = agent.shared.followed.subscribe();
     // The worker may have published an index before this task subscribed.

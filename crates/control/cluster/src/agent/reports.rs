@@ -7,8 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
-/// States before `Ready` are only reported if they last this long. No decision depends on them, and each
-/// report costs an entry in the replicated log.
+/// Delay before reporting a task state that precedes `Ready`. If the task advances within this time, the
+/// early state is never reported.
+///
+/// The managers do not act on these early states, and each report adds an entry to the replicated log.
 const TRANSIENT_STATE_DELAY: Duration = Duration::from_millis(100);
 
 /// Status reports for all tasks on this node.
@@ -45,8 +47,8 @@ impl Reports {
         self.lock().known.get(task).cloned()
     }
 
-    /// Records a status. Transitions to an earlier state are ignored, and a repeated state keeps its original
-    /// timestamp.
+    /// Records a task's status. If the new state precedes the recorded state, ignores the status. If the two
+    /// states are equal, keeps the recorded timestamp.
     pub fn put(&self, task: &TaskId, mut status: TaskStatus) {
         {
             let mut inner = self.lock();
@@ -88,7 +90,8 @@ impl Reports {
         self.lock().known.clone()
     }
 
-    /// Marks all statuses as unsent, because a new leader may not have received them.
+    /// Marks all task statuses to be sent again. After a leader change, the new leader may be missing
+    /// statuses that were sent earlier.
     pub fn resend(&self) {
         {
             let mut inner = self.lock();

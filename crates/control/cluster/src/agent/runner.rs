@@ -18,19 +18,21 @@ use tokio::task::JoinHandle;
 /// Delay before retrying a failed stop or removal.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Minimum time that a task keeps running after a stop request, so that all nodes can remove it from their
-/// virtual IPs and the routing mesh. The leader sends the stop request together with the new endpoints, but
-/// nodes apply them at different times.
+/// Minimum time that a task keeps running after a stop request. The leader sends the stop request and the
+/// updated endpoint list together, but each node applies the list at a different time. The delay lets every
+/// node remove the task from its virtual IPs and the routing mesh.
 pub(super) const MIN_DRAIN_DELAY: Duration = Duration::from_millis(500);
 /// Maximum time to wait for traffic to drain, so that a hung node cannot block an update indefinitely.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Watches the store index up to which all nodes have applied network changes.
+/// Watches the progress of network updates across the cluster. Every node has applied all network changes up
+/// to the watched store index.
 #[derive(Debug, Clone)]
 pub struct SettledIndex(pub watch::Receiver<u64>);
 
 impl SettledIndex {
-    /// Waits until no node routes traffic to a task whose stop was requested at `index`.
+    /// Waits until all nodes have stopped routing traffic to a task. `index` is the store index at which the
+    /// task was asked to stop.
     async fn wait_drained(&mut self, index: u64) {
         let begun = Instant::now();
         tokio::time::sleep(MIN_DRAIN_DELAY).await;
@@ -40,11 +42,11 @@ impl SettledIndex {
     }
 }
 
-/// Local tasks with writable data that have been asked to stop but have not stopped yet.
+/// Local tasks that have been asked to stop but may still be writing data.
 ///
-/// A task does not start while one of these shares its data, so a container and its successor never write
-/// concurrently. The two may belong to different services, and the old task may already be deleted from the
-/// store.
+/// If a new task shares data with a task in this set, the new task waits before starting. The two tasks
+/// therefore never write concurrently. This rule applies even if the tasks belong to different services, or
+/// if the old task has already been deleted from the store.
 #[derive(Debug, Clone, Default)]
 pub struct StoppingWriters(watch::Sender<BTreeMap<TaskId, Task>>);
 
@@ -68,7 +70,8 @@ impl StoppingWriters {
     }
 }
 
-/// A goal, and the index of the assignment that contained it.
+/// A new goal for a runner. `goal` is the lifecycle stage that the task should reach. `index` is the store
+/// index of the assignment that set the goal.
 #[derive(Debug, Clone, Copy)]
 struct GoalUpdate {
     goal: Goal,
@@ -93,8 +96,8 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// Spawns a runner for a task. If the task has a `previous` runner, the new one first waits for it to
-    /// remove its container and status.
+    /// Spawns a runner for a task. If the task has a `previous` runner, the new runner waits until the
+    /// previous runner has removed the old container and status.
     pub fn start(
         task: Shared<Task>,
         controller: Arc<dyn TaskController>,
@@ -124,7 +127,8 @@ impl Runner {
         }
     }
 
-    /// Advances the goal. Does nothing unless `goal` is later than the current one.
+    /// Sets the lifecycle stage that the task should reach. Has no effect unless `goal` is a later stage than
+    /// the current goal.
     pub fn want(&self, goal: Goal, index: u64) {
         self.goal_update.send_if_modified(|now| {
             let further = goal > now.goal;
@@ -190,8 +194,8 @@ impl Driver {
         self.reports.forget(&id);
     }
 
-    /// Runs the task until it exits, fails or is asked to stop, adopting any container left by a previous
-    /// daemon.
+    /// Runs the task until the task exits, fails or is asked to stop. If the task already has a container
+    /// from before a daemon restart, reuses that container.
     async fn live(&mut self, id: &TaskId) -> RunOutcome {
         let before = self.reports.get(id).map_or(TaskState::New, |status| status.state);
         let found = self.controller.adopt().await;
@@ -348,8 +352,8 @@ impl Driver {
         self.goal_update.borrow().goal >= Goal::Stop
     }
 
-    /// Waits until the goal is at least `goal`. Never returns if the sender is closed, since the runner is
-    /// then about to be dropped.
+    /// Waits until the task's requested lifecycle stage is `goal` or later. If the goal channel closes, this
+    /// method never returns. A closed channel means that the runner is about to be dropped.
     async fn reached(&mut self, goal: Goal) {
         if self.goal_update.wait_for(|now| now.goal >= goal).await.is_err() {
             std::future::pending::<()>().await;

@@ -23,10 +23,11 @@ use tokio::sync::watch;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-/// Minimum and maximum reconnect backoff. A node must catch up within two seconds after a partition heals.
+/// Minimum and maximum reconnect backoff. The values are low because a node must catch up within two seconds
+/// after a network partition heals.
 const RECONNECT_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
-/// Interval for checking whether other nodes have become unresponsive. A change triggers an immediate
-/// heartbeat.
+/// How often the agent checks which other nodes are unresponsive. If the set of unresponsive nodes has
+/// changed, the agent sends a heartbeat immediately.
 const SILENT_NODES_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval for checking whether the node description has changed.
 const DESCRIBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -58,7 +59,8 @@ pub async fn run(agent: Agent) {
         if last.elapsed() > DISCONNECTED_WARNING_DELAY && !std::mem::replace(&mut complained, true) {
             tracing::warn!(
                 reason,
-                "cannot reach the swarm leader; tasks, DNS names and networks keep their current state"
+                "cannot reach the swarm leader. Until the leader is reachable, this node keeps its current \
+                 tasks, DNS names and networks"
             );
         } else {
             tracing::debug!(reason, "no session with the leader");
@@ -82,7 +84,8 @@ pub async fn run(agent: Agent) {
     }
 }
 
-/// Returns a random 50-100% of `pause`, so that thousands of agents do not reconnect simultaneously.
+/// Returns a random duration between 50% and 100% of `pause`, so that thousands of agents do not reconnect
+/// simultaneously.
 fn jittered(pause: Duration) -> Duration {
     let draw = crate::identity::random::<1>().map_or(0, |bytes| u32::from(bytes[0]));
     pause / 2 + pause * draw / 512
@@ -177,7 +180,7 @@ fn take(agent: &Agent, channel: &Channel, mut message: SessionMessage, period: &
         }
         Ok(None) => {}
         Err(error) => {
-            tracing::error!(%error, "failed to decode the leader's assignment; keeping the previous one")
+            tracing::error!(%error, "failed to decode the new assignment from the leader, so this node keeps the previous assignment")
         }
     }
     if message.settled > 0 {
@@ -198,8 +201,9 @@ fn take(agent: &Agent, channel: &Channel, mut message: SessionMessage, period: &
     }
 }
 
-/// Returns the full assignment that results from `message`, or `None` if it carries neither an assignment nor
-/// a delta.
+/// Returns the node's assignment as updated by `message`. A full assignment in the message replaces the
+/// current assignment. A delta is applied to the current assignment. If the message contains neither, returns
+/// `None`.
 fn assignment(agent: &Agent, message: &SessionMessage) -> serde_json::Result<Option<Assignment>> {
     if !message.assignment.is_empty() {
         return crate::json::from_slice(&message.assignment).map(Some);
@@ -292,8 +296,9 @@ async fn silence_changes(agent: &Agent, told: &[NodeId]) {
     }
 }
 
-/// Waits until the next heartbeat is due and returns the period, or `None` if the session has ended. Period
-/// updates from the leader do not reset the timer.
+/// Waits until the next heartbeat is due, which is one heartbeat period after `last`. If the leader changes
+/// the period during the wait, the new period applies. Returns the period, or `None` if the session has
+/// ended.
 async fn due(last: Instant, period: &mut watch::Receiver<Duration>) -> Option<Duration> {
     loop {
         let now = *period.borrow_and_update();

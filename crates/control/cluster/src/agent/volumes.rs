@@ -1,5 +1,5 @@
-//! Reports this node's volume inventory to the managers, and checks with them before a volume or image is
-//! removed.
+//! Reports this node's volume inventory to the managers, and asks the managers whether a volume or image is
+//! safe to remove.
 
 use super::Agent;
 use crate::error::{Error, Result};
@@ -47,7 +47,7 @@ fn users(reply: &Payload) -> Result<Descriptions> {
 }
 
 impl Agent {
-    /// Sends the inventory if it has changed.
+    /// Sends the volume inventory to the managers if it has changed since the last report.
     pub(crate) async fn report_volumes(&self) -> Result<()> {
         // Hold the lock so that inventories are delivered in order.
         let mut reported = self.shared.reported_volumes.lock().await;

@@ -22,7 +22,8 @@ struct Worker {
     agent: Agent,
     hostname: String,
     runners: BTreeMap<TaskId, Runner>,
-    /// Runners of tasks that are no longer assigned. Restoring the store can bring such a task back.
+    /// Runners of tasks that are no longer assigned to this node. The worker keeps track of these runners
+    /// because restoring a backup can assign the same task to this node again.
     removing: BTreeMap<TaskId, Runner>,
     writers: StoppingWriters,
     move_client: MoveClient,
@@ -102,7 +103,7 @@ impl Worker {
         let assignment = &received.assignment;
         // Persist the assignment first so that every running task can be recovered after a crash.
         if let Err(error) = disk::save(&self.agent).await {
-            tracing::error!(%error, "failed to persist the assignment; it will be stale if this node restarts");
+            tracing::error!(%error, "failed to save the leader's assignment to disk. If this node restarts, the node will load an outdated assignment");
         }
         let before = self.before.as_ref().and_then(|before| before.assignment.overlay.as_ref());
         if let Some(overlay) = assignment.overlay.as_ref().filter(|overlay| before != Some(overlay)) {
@@ -134,8 +135,10 @@ impl Worker {
         self.agent.shared.applied.send_replace(listed);
     }
 
-    /// Passes the latest assignment's volume moves to the executor. An assignment loaded from disk is
-    /// skipped: it may be stale and must not lift a fence or delete a copy.
+    /// Passes the latest assignment's volume moves to the executor.
+    ///
+    /// An assignment loaded from disk is skipped because it may be stale. Acting on it could wrongly unfence
+    /// a volume or delete a copy of its data.
     async fn follow_moves(&mut self) {
         let Some(received) = self.before.clone().filter(|received| received.index > 0) else { return };
         let moves = &received.assignment.volume_moves;
@@ -207,8 +210,8 @@ impl Worker {
         self.runners.insert(task.id.clone(), runner);
     }
 
-    /// Reports the status of a standalone container's attachment task: attached once its network is known on
-    /// this node, and detached once it is asked to stop.
+    /// Reports the status of an attachment task, which connects a standalone container to a cluster network.
+    /// If the task has been asked to stop, reports "detached". Until then, reports "attached".
     fn attachment(&self, task: &Task, goal: Goal) {
         let (state, message) = if goal >= Goal::Stop {
             (TaskState::Shutdown, "detached")

@@ -1,5 +1,5 @@
-//! Deltas between two assignments of a node. Adding a service to a network with a thousand others produces a
-//! single entry. Performs no I/O.
+//! Deltas between two assignments of a node. For example, adding one service to a network that already has a
+//! thousand services produces a delta with a single entry. This module performs no I/O.
 
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::list::ListChange;

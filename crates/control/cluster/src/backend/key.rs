@@ -18,7 +18,8 @@ const PREFIX: &str = "GANTRYSTORE-1-";
 const FORMAT: u8 = 1;
 /// zstd level, kept low because compression is on the write path.
 const COMPRESSION_LEVEL: i32 = 1;
-/// JSON up to this size is compressed in one shot, at a tenth of the cost of setting up a stream.
+/// Size threshold in bytes for streaming compression. JSON up to this size is compressed in a single call,
+/// because setting up a streaming encoder costs ten times as much as that call.
 const MAX_ONE_SHOT_BYTES: usize = 128 << 10;
 
 /// The store key of a cluster.
@@ -63,8 +64,9 @@ impl StoreKey {
         derive(&self.0, "name")[..8].iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Compresses and encrypts a value with a subkey derived from `name`. Per-name subkeys prevent swapping
-    /// values and limit how often each key is used.
+    /// Compresses and encrypts a value with a subkey derived from `name`. Because each name has its own
+    /// subkey, a value encrypted under one name cannot be passed off under a different name. Separate subkeys
+    /// also limit how often each key is used.
     pub fn seal(&self, name: &str, value: &impl Serialize) -> Result<Vec<u8>> {
         let operation = || format!("seal {name}");
         let packed = pack(value).map_err(|e| Error::from_cause(operation(), &e))?;
@@ -78,10 +80,10 @@ impl StoreKey {
     pub fn unseal<T: DeserializeOwned>(&self, name: &str, sealed: &[u8]) -> Result<T> {
         let damaged = |reason: &str| Error::invalid(format!("failed to read {name}: {reason}"));
         let Some((&FORMAT, sealed)) = sealed.split_first() else {
-            return Err(damaged("it is corrupt or was written by a newer Gantry release"));
+            return Err(damaged("the data is corrupt or was written by a newer Gantry release"));
         };
         let packed = decrypt(&self.for_value(name), &[FORMAT], sealed)
-            .ok_or_else(|| damaged("it is corrupt or was encrypted with a different store key"))?;
+            .ok_or_else(|| damaged("the data is corrupt or was encrypted with a different store key"))?;
         let text = zstd::decode_all(packed.as_slice()).map_err(|e| damaged(&e.to_string()))?;
         crate::json::from_slice(&text).map_err(|e| damaged(&e.to_string()))
     }

@@ -59,7 +59,8 @@ pub(super) fn condition(node: &Node) -> (LocalNodeState, String) {
     }
 }
 
-/// Builds the error for a stopped Raft node, whose state is stale and cannot be written.
+/// Builds the error that requests receive while Raft is stopped on this manager. Until Raft restarts, the
+/// manager has stale state and cannot accept writes.
 pub(super) fn raft_stopped(reason: &str) -> Error {
     Error::unavailable(format!("Raft stopped on this manager and is being restarted: {reason}"))
 }
@@ -198,8 +199,9 @@ impl Cluster {
                     && (request.force_new_cluster || node.settings().is_single_node()) =>
             {
                 return Err(Error::precondition(
-                    "cannot use --store: this node already has swarm state; omit it and then run `gantry \
-                     swarm store move`, or run `gantry swarm repair --store`",
+                    "cannot use --store because this node already has swarm state. To change the store: \
+                     (1) repeat the command without --store, (2) run `gantry swarm store move`. \
+                     Alternatively, run `gantry swarm repair --store`",
                 ));
             }
             Membership::Inside(node) if request.force_new_cluster => {
@@ -261,8 +263,8 @@ impl Cluster {
         }
     }
 
-    /// Commits the cluster's first batch, and only then persists the settings that mark this node as a
-    /// member.
+    /// Commits the first batch of a new cluster. After the commit succeeds, saves the settings that mark this
+    /// node as a cluster member.
     async fn bootstrap(&self, node: &Node, founding: BootstrapData, settings: &Settings) -> Result<()> {
         let manager = node.manager().ok_or_else(Error::not_manager)?;
         if let Some(raft) = manager.store.embedded() {
@@ -319,7 +321,7 @@ impl Cluster {
         Ok(manager.store.id().clone())
     }
 
-    /// Restarts the local manager with new addresses as the store's only member.
+    /// Restarts the local manager with new addresses, making it the store's only member.
     pub(super) async fn continue_at(&self, node: &Node, settings: Settings) -> Result<Manager> {
         let old = node.manager().ok_or_else(Error::not_manager)?;
         let present = old.store.description().clone();
@@ -338,7 +340,8 @@ impl Cluster {
         self.restart_single_node(node, settings, rewrite).await
     }
 
-    /// Stops the node, runs `change` on its files and restarts it as the only known manager.
+    /// Stops the node, calls `change` to modify the node's state files, and restarts the node. After the
+    /// restart, the node's list of known managers contains only this node.
     pub(super) async fn restart_single_node(
         &self,
         node: &Node,
@@ -568,8 +571,8 @@ pub(super) fn first_identity(
     NodeIdentity::new(authority.root_pem.clone(), certificate, key_pem).map_err(failed)
 }
 
-/// Waits until this node has a session with the leader. A manager also waits until it is a store member and
-/// is listed as a manager.
+/// Waits until this node has a session with the leader. If this node is a manager, also waits until the node
+/// has joined the store and the cluster lists the node as a manager.
 pub(super) async fn wait_joined(node: &Node) -> Result<()> {
     let mut link = node.agent().link();
     let joined = async {
@@ -629,7 +632,7 @@ fn leave_warning(manager: &Manager) -> String {
         String::from("You are attempting to leave the swarm on a node that is participating as a manager. ");
     let (all, reachable) = (manager.store.voters().len(), manager.store.reachable().len());
     if manager.store.embedded().is_none() {
-        text.push_str("The swarm state remains in etcd. Once no manager is left, it can only be read with the key from `gantry swarm store key`. Use `--force` to ignore this message.");
+        text.push_str("The swarm state remains in etcd. After the last manager leaves, the state can only be read with the key from `gantry swarm store key`. Use `--force` to ignore this message.");
         return text;
     }
     if all <= 1 {

@@ -1,5 +1,5 @@
-//! This node's view of the RBAC policy. Managers read it from the store and workers from their assignment,
-//! without any RPC.
+//! This node's view of the RBAC policy. Managers read the policy from the store, and workers read it from
+//! their assignment, so no RPC is needed.
 
 use super::Cluster;
 use gantry_planner::assignment::RbacRecords;

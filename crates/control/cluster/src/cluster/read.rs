@@ -1,5 +1,6 @@
-//! Read operations. Any manager serves them from its local state once that includes all previously
-//! acknowledged writes. Reads also work without a leader.
+//! Read operations. Any manager can serve a read from its local copy of the state. The manager first waits
+//! until that copy includes all acknowledged writes. If there is no leader, the manager serves the copy as it
+//! is.
 
 use super::Cluster;
 use crate::config::SwarmInfo;
@@ -60,7 +61,8 @@ impl Cluster {
         Ok(public_service(find::service(&state, reference)?.as_ref()))
     }
 
-    /// Lists all tasks, including network attachments, sorted by ID and with registry credentials removed.
+    /// Lists all tasks, sorted by ID. The list includes network attachment tasks. Registry credentials are
+    /// removed from the returned tasks.
     ///
     /// # Errors
     ///
@@ -157,7 +159,7 @@ impl Cluster {
         Ok(state.secrets().sorted().into_iter().map(|secret| public_secret(secret)).collect())
     }
 
-    /// Looks up a secret by ID, name or unique ID prefix, without its data.
+    /// Looks up a secret by ID, name or unique ID prefix. The result omits the secret's data.
     ///
     /// # Errors
     ///
@@ -201,8 +203,8 @@ impl Cluster {
             .await
     }
 
-    /// Streams the logs of a run, or only of the named `shards`. In follow mode, the stream ends when the run
-    /// finishes.
+    /// Streams the logs of a job run. If `shards` is not empty, streams only the logs of those shards. In
+    /// follow mode, the stream ends when the run finishes.
     ///
     /// # Errors
     ///
@@ -229,8 +231,8 @@ impl Cluster {
     }
 }
 
-/// Returns `node` with its manager status refreshed from the backend. The stored status may be stale or
-/// written by a former leader.
+/// Returns a copy of `node` with the current manager status from the store backend. The status saved in the
+/// node object may be stale, or a former leader may have written that status.
 fn as_seen(manager: &Manager, node: &Node) -> Node {
     let mut node = node.clone();
     let leader = manager.store.leader();

@@ -1,7 +1,8 @@
 //! Backups and disaster recovery.
 //!
-//! A restore starts from a backup, and a repair from a surviving manager's state. Both start a new generation
-//! with this node as the only member. Other managers switch to it when they discover it.
+//! A restore starts from a backup, whereas a repair starts from a surviving manager's state. Both create a
+//! new store generation with this node as the only member. The other managers switch to the new generation
+//! when they discover it.
 
 mod repair;
 mod restore;
@@ -25,8 +26,7 @@ use serde::{Deserialize, Serialize};
 /// Backup file prefix. It is followed by the key fingerprint, a line feed and the sealed payload.
 const MAGIC: &str = "gantry swarm backup ";
 const SEAL_LABEL: &str = "the backup";
-const REJOIN_HINT: &str =
-    "it will discard its own state and rejoin. If it is permanently lost, demote and remove it.";
+const REJOIN_HINT: &str = "that manager will discard its own state and rejoin the swarm. If that manager is permanently lost, demote the node and then remove the node.";
 
 #[derive(Serialize, Deserialize)]
 struct Backup {
@@ -81,8 +81,9 @@ fn seconds(time: Timestamp) -> String {
     format!("{time:.0}")
 }
 
-/// Fences the old store so that its leader acknowledges no more writes. An unreachable leader switches over
-/// once it discovers the new generation.
+/// Records in the old store that `generation` has replaced it, so that the old store's leader stops
+/// acknowledging writes. If that leader is unreachable, the leader keeps using the old store until it
+/// discovers the new generation.
 async fn supersede(old: &Manager, generation: u64) {
     let store = old.store.description();
     let ended = match &store.etcd {
@@ -112,8 +113,8 @@ impl Cluster {
         blocking(move || backup.write()).await
     }
 
-    /// Restarts this node from `state` in a new generation stored at `place`. On failure, the node is left
-    /// unchanged.
+    /// Restarts this node with a new store generation, which is initialized from `state` and located at
+    /// `place`. On failure, the node is left unchanged.
     pub(super) async fn continue_with(
         &self,
         node: &Node,

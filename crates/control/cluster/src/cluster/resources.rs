@@ -14,7 +14,7 @@ use gantry_resources::silence::Silences;
 use gantry_resources::{RawResource, Resource, ResourceKey};
 use std::sync::Arc;
 
-/// Maximum attempts at a status update that conflicts with concurrent writes.
+/// Maximum number of attempts to update a status when the update conflicts with concurrent writes.
 const MAX_STATUS_ATTEMPTS: usize = 10;
 
 impl Cluster {
@@ -39,7 +39,8 @@ impl Cluster {
         self.write_resource(Request::RemoveResource(key)).await.map(drop)
     }
 
-    /// Returns all alert silences. On a worker this queries the leader, and the caller must apply a timeout.
+    /// Returns all alert silences. A worker has to fetch the silences from the leader, so the caller must
+    /// apply a timeout.
     ///
     /// # Errors
     ///
@@ -103,7 +104,8 @@ impl Cluster {
         }
     }
 
-    /// Raises the cluster's feature version to that of this release. Nodes cannot be downgraded afterward.
+    /// Raises the cluster's feature version to the version that this Gantry release supports. Afterward,
+    /// nodes cannot be downgraded to an older release.
     ///
     /// # Errors
     ///
@@ -132,8 +134,8 @@ impl Cluster {
         }
     }
 
-    /// Sends a request that leaders at feature version 0 cannot parse, and returns an upgrade hint if it
-    /// fails on such a leader.
+    /// Sends a write request that older releases (feature version 0) do not support. If the leader is too old
+    /// to parse the request, adds an upgrade hint to the error.
     pub(super) async fn write_resource(&self, request: Request) -> Result<Reply> {
         self.write(request).await.map_err(|error| {
             let Ok(manager) = self.manager() else { return error };
@@ -143,8 +145,8 @@ impl Cluster {
                     if state.feature_version() == 0 && node.description.engine.feature_version == 0 =>
                 {
                     Error::precondition(format!(
-                        "the leader (node {}) runs an older release that does not support this request: \
-                         upgrade it first",
+                        "the leader (node {}) runs an older release that does not support this request. \
+                         Upgrade Gantry on the leader first",
                         node.description.hostname
                     ))
                 }

@@ -33,8 +33,8 @@ impl Cluster {
         Ok(manager.store.id().clone())
     }
 
-    /// Tears down the single-node cluster before joining a swarm. Fails if that would discard services or
-    /// RBAC records.
+    /// Tears down the single-node cluster so that this node can join a swarm. Fails if the single-node
+    /// cluster has services or RBAC records, because they would be lost.
     pub(super) async fn give_up(&self, node: &Node) -> Result<()> {
         if let Some(manager) = node.manager() {
             let state = manager.store.read();
@@ -50,8 +50,9 @@ impl Cluster {
             }
             if !state.rbac().is_empty() {
                 return Err(Error::precondition(
-                    "cannot join the swarm: this node has users, roles or sockets of its own; remove them \
-                     first, or run \"docker swarm init\" and join the other nodes to this one",
+                    "cannot join the swarm: this node has users, roles or sockets of its own. To join, \
+                     remove those objects first. To keep those objects instead: (1) run \"docker swarm \
+                     init\" on this node, (2) join the other nodes to this node",
                 ));
             }
         }
@@ -61,7 +62,8 @@ impl Cluster {
 
 fn has_services(names: &str) -> Error {
     Error::precondition(format!(
-        "cannot join the swarm: this node runs services of its own: {names}; remove them first, or run \
-         \"docker swarm init\" and join the other nodes to this one"
+        "cannot join the swarm: this node runs services of its own: {names}. To join, remove those \
+         services first. To keep the services instead: (1) run \"docker swarm init\" on this node, (2) join \
+         the other nodes to this node"
     ))
 }

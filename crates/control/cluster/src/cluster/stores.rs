@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 
 /// Timeout for all managers to switch to a new store.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to wait for evidence that a move succeeded when the leader's response is lost.
+/// If the leader's response to a store move is lost, how long to poll the store to find out whether the move
+/// succeeded.
 const LOST_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
 async fn collect_info(manager: &Manager) -> Result<StoreInfo> {
@@ -61,8 +62,8 @@ impl Cluster {
         collect_info(&self.any_manager()?).await
     }
 
-    /// Returns the quorum size. Returns `None` on non-managers and with etcd, where a single manager can
-    /// write.
+    /// Returns the number of managers needed for a quorum. Returns `None` if this node is not a manager. Also
+    /// returns `None` if the store is etcd, because etcd does not depend on a quorum of managers.
     pub fn majority(&self) -> Option<usize> {
         let store = self.any_manager().ok()?.store;
         store.embedded().map(|_| store.voters().len() / 2 + 1)
@@ -132,7 +133,8 @@ impl Cluster {
         Ok(store)
     }
 
-    /// Polls until `is_wanted` holds. On timeout, returns the last observed store info as the error.
+    /// Polls the store's status until `is_wanted` returns `true`. On timeout, returns the last observed
+    /// status as the error.
     async fn await_store(
         &self,
         limit: Duration,

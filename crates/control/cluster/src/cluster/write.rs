@@ -1,5 +1,5 @@
-//! Write operations. They are forwarded to the leader, and their results are visible on this node by the time
-//! they return.
+//! Write operations. Each write is forwarded to the leader. When a write method returns, the change is
+//! already visible on this node.
 
 use super::Cluster;
 use crate::config::Rotate;
@@ -174,8 +174,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Fails if the node does not exist, `version` is stale, or a demotion would lose quorum or the last
-    /// manager. Also fails if this node is not a manager or there is no leader.
+    /// Fails if the node does not exist or `version` is stale, or if the update would break quorum or demote
+    /// the last manager. Also fails if this node is not a manager or there is no leader.
     pub async fn update_node(&self, reference: &str, version: Version, spec: NodeSpec) -> Result<()> {
         let id = self.node(reference).await?.id;
         self.write(Request::UpdateNode { id, version, spec }).await.map(drop)
@@ -185,8 +185,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Fails if the target does not exist, is a manager, or is not down and `force` is unset. Also fails if
-    /// this node is not a manager or there is no leader.
+    /// Fails if the target node does not exist or is a manager. Without `force`, the target node must be
+    /// down. Also fails if this node is not a manager or there is no leader.
     pub async fn remove_node(&self, reference: &str, force: bool) -> Result<()> {
         let id = self.node(reference).await?.id;
         self.write(Request::RemoveNode { id, force }).await.map(drop)
@@ -322,8 +322,9 @@ impl Cluster {
         self.inside()?.agent().detach(task.clone()).await
     }
 
-    /// Returns the cluster network attachments of local containers. They come from the persisted assignment,
-    /// so no manager is needed, even after a restart.
+    /// Returns the attachments of local containers to cluster networks. The attachments come from this node's
+    /// assignment, which is saved on disk. This method therefore works without a manager, even after a
+    /// restart.
     ///
     /// # Errors
     ///

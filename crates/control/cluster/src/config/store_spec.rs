@@ -46,7 +46,8 @@ impl Address {
         let (hosts, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         if !path.chars().all(|c| c.is_ascii_alphanumeric() || "/-_.".contains(c)) {
             return Err(invalid(
-                "the prefix may only contain letters, digits and /-_. (list members as HOST:PORT,HOST:PORT)",
+                "the key prefix (the path of the URL) may only contain letters, digits and the characters \
+                 /-_. To specify several etcd members, list them before the path as HOST:PORT,HOST:PORT",
             ));
         }
         let member =

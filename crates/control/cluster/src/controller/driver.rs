@@ -17,20 +17,26 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-/// Backoff after a write conflict. It is short because the winning write is about to become visible.
+/// Delay before retrying after a write conflict. A short delay is enough, because the conflicting write will
+/// soon appear in the local state.
 const CONFLICT_BACKOFF: Duration = Duration::from_millis(5);
-/// The backoff after any other failure.
+/// Backoff after a failure other than a write conflict.
 const ERROR_BACKOFF: Duration = Duration::from_millis(200);
-/// Upper bound for both backoffs, which grow linearly with consecutive failures.
+/// Maximum delay before retrying after a conflict or an error. Up to this limit, the delay grows linearly
+/// with the number of consecutive failures.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
-/// Maximum idle time, so that a clock jump cannot stall the cluster.
+/// Maximum time that a controller sleeps between steps. The limit ensures that a clock jump cannot stall the
+/// cluster.
 const MAX_SLEEP: Duration = Duration::from_secs(30);
 /// Maximum number of new tasks per batch (about 1 MB).
 const MAX_NEW_TASKS: usize = 1000;
-/// Idle time after a CPU-bound plan without changes, as a multiple of the planning time. Without it, status
-/// reports from large services would keep a CPU fully busy.
+/// Throttles CPU-bound controllers. If a plan produces no changes, the controller sleeps for the planning
+/// time multiplied by this factor. Without the sleep, status reports from large services would cause constant
+/// replanning and saturate a CPU.
 const IDLE_FACTOR: u32 = 5;
-/// Bounds for the idle delay. Shorter delays are skipped and longer ones are capped.
+/// Bounds on how long a controller sleeps after a plan that produced no changes. If the computed delay is
+/// below the minimum, the controller does not sleep. If the delay is above the maximum, the controller sleeps
+/// for the maximum.
 const IDLE_DELAY_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 type Start = Arc<dyn Fn(Term, Failures) -> BoxFuture<'static, ()> + Send + Sync>;
@@ -53,8 +59,8 @@ pub struct ControllerFailure {
 }
 
 impl Controllers {
-    /// Registers a controller. `new` constructs it for every term, including one in progress, and again after
-    /// a panic.
+    /// Registers a controller. `new` is called to construct the controller at the start of each leadership
+    /// term, and again after a panic. If this node is already the leader, the controller starts immediately.
     pub fn register<C: Controller>(&self, new: impl Fn(&Term) -> C + Send + Sync + 'static) {
         let new = Arc::new(new);
         let start = move |term: Term, failures: Failures| {
@@ -101,7 +107,8 @@ impl Controllers {
     }
 }
 
-/// Runs a controller. Returns only if planning panics on a blocking thread.
+/// Runs a controller's reconciliation loop indefinitely. Returns only if [`Controller::plan`] panics on a
+/// blocking thread.
 async fn drive<C: Controller>(mut controller: C, term: &Term, failures: &Failures) {
     let mut store = StoreWatch(term.manager.store.watch());
     // A panic of the previous instance counts as a failure.
@@ -148,7 +155,11 @@ struct Idle {
     until: Instant,
 }
 
-/// Result of a step: the idle period (`None` if changes were written), or an error and its backoff.
+/// The result of one controller step:
+///
+/// - `Ok(None)` if the step wrote changes.
+/// - `Ok(Some(idle))` if the step wrote nothing. `idle` says how long to wait before the next step.
+/// - `Err((error, delay))` if the step failed. The driver retries after `delay`.
 type Outcome = Result<Option<Idle>, (Error, Duration)>;
 
 async fn step<C: Controller>(
@@ -199,10 +210,11 @@ async fn write(term: &Term, changes: Vec<Change>) -> Result<(), ProposeError> {
     Ok(())
 }
 
-/// Splits a plan into batches.
+/// Splits a plan's changes into store batches.
 ///
-/// A plan is normally one batch. New service tasks beyond [`MAX_NEW_TASKS`] go into extra batches so that
-/// other writes can interleave. If those batches are lost, the next plan fills the empty slots.
+/// A plan is normally one batch. If it creates more than [`MAX_NEW_TASKS`] service tasks, the rest go into
+/// extra batches so that other writes can run in between. If an extra batch is not committed, the next plan
+/// creates the missing tasks.
 fn batches(changes: Vec<Change>) -> Vec<Vec<Change>> {
     let (mut batches, mut count) = (vec![Vec::new()], 0);
     for change in changes {

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use tokio::task::{Id, JoinError, JoinSet};
 
-/// A set of background tasks, each keyed by the object that it works on. Dropping the set aborts them, so
-/// they never outlive the controller's term.
+/// A controller's background tasks. Each task's key identifies the object that the task works on. Dropping
+/// the set aborts all tasks, so no task outlives the leadership term.
 pub struct Tasks<K, T = ()> {
     set: JoinSet<T>,
     keys: HashMap<Id, K>,
@@ -31,7 +31,7 @@ impl<K, T: Send + 'static> Tasks<K, T> {
         std::mem::take(&mut self.finished)
     }
 
-    /// Returns the keys of the tasks that had not finished at the last [`Tasks::take_finished`].
+    /// Returns the keys of the tasks that were still running when [`Tasks::take_finished`] was last called.
     pub fn running(&self) -> impl Iterator<Item = &K> {
         self.keys.values()
     }

@@ -47,11 +47,11 @@ impl Term {
         self.clock_sync.get_or_init(|| self.learn_time()).await;
     }
 
-    /// Waits for clock readings from the other managers if any jobs exist.
+    /// Waits for clock readings from the other managers, if the cluster has any jobs. The stored clock skews
+    /// may be outdated, for example if the local clock changed across a reboot.
     ///
-    /// The local clock may have changed since its skew was recorded, for example across a reboot. Managers
-    /// that do not report get a reading based on their recorded skew, which later changes to the local clock
-    /// do not affect.
+    /// If a manager does not report in time, its reading is estimated as the cluster time plus its stored
+    /// skew. Later changes to the local clock do not affect the estimate.
     async fn learn_time(&self) {
         let store = &self.manager.store;
         let is_unheard = |id: &NodeId| id != store.id() && store.clocks().ahead(id).is_none();
@@ -69,7 +69,7 @@ impl Term {
     }
 }
 
-/// Notifies a controller of batches applied since its last observation.
+/// Notifies a controller when the store has changed since the controller last observed it.
 pub struct StoreWatch(pub(super) watch::Receiver<u64>);
 
 impl StoreWatch {

@@ -1,5 +1,5 @@
-//! An etcd client that uses one member at a time and fails over to the next. Any request may be retried, so
-//! all must be idempotent.
+//! An etcd client that uses one etcd member at a time and fails over to the next. Every request must be
+//! idempotent because it may be retried.
 
 use super::proto::auth_client::AuthClient;
 use super::proto::compare::{Expected, Target};
@@ -34,7 +34,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 
-/// Delay before trying the next member in parallel with earlier connection attempts.
+/// Delay before connecting to the next etcd member. Earlier connection attempts continue in parallel.
 const STAGGER_DELAY: Duration = Duration::from_millis(100);
 /// Timeout for one request, or for connecting and authenticating.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -97,7 +97,8 @@ impl Client {
         &self.shared.address.prefix
     }
 
-    /// Atomically runs `then` if all conditions in `when` hold, or else `otherwise`.
+    /// Runs an atomic transaction. If all conditions in `when` hold, etcd executes the operations in `then`.
+    /// If any condition fails, etcd executes the operations in `otherwise`.
     pub async fn txn(&self, when: Vec<Compare>, then: Vec<Op>, otherwise: Vec<Op>) -> Result<TxnOutcome> {
         let wrap = |ops: Vec<Op>| ops.into_iter().map(|op| RequestOp { request: Some(op) }).collect();
         let txn = TxnRequest { compare: when, success: wrap(then), failure: wrap(otherwise) };
@@ -142,8 +143,9 @@ impl Client {
         self.call(CALL_TIMEOUT, grant).await
     }
 
-    /// Renews a lease and returns the start of its new TTL, or `None` if it has expired. Fails over if a
-    /// member takes longer than `limit`.
+    /// Renews a lease. Returns the time at which the renewal was sent, from which the caller can compute the
+    /// new expiry. If the lease has already expired, returns `None`. If an etcd member does not respond
+    /// within `limit`, tries a different member.
     pub async fn renew(&self, id: i64, limit: Duration) -> Result<Option<Instant>> {
         let renew = |connection: Connection| async move {
             let (sent, request) = (Instant::now(), connection.request(stream::iter([LeaseId { id }])));
@@ -238,7 +240,8 @@ impl Client {
         made
     }
 
-    /// Connects to a member and verifies that it has quorum and grants read access.
+    /// Connects to an etcd member. Verifies that the member is part of a quorum and that this client has read
+    /// access.
     async fn connect(&self, member: usize) -> Result<Connection, MemberError> {
         let Shared { spec, address, tls, .. } = &*self.shared;
         let ((host, port), tls) = (address.members[member].clone(), tls.clone());
@@ -289,7 +292,7 @@ enum MemberError {
     Transport(tonic::transport::Error),
     #[error("{}", reason(.0))]
     Status(Status),
-    #[error("{} (does it expect TLS? see --store-cacert)", reason(.0))]
+    #[error("{} (if etcd requires TLS, set --store-cacert)", reason(.0))]
     MayNeedTls(Status),
 }
 
@@ -301,10 +304,10 @@ enum ServerError {
     Other,
 }
 
-/// Classifies an etcd server error and returns it with its message, or `None` for transport errors.
+/// Returns the kind and message of an etcd server error. If `status` is a transport error, returns `None`.
 ///
-/// Several errors share a gRPC code, so this matches on the message, as the official client does
-/// (`rpctypes/error.go`).
+/// Several etcd errors share the same gRPC code, so the kind is derived from the message text. The official
+/// client does the same (`rpctypes/error.go`).
 fn server_error(status: &Status) -> Option<(ServerError, &str)> {
     let text = status.message().strip_prefix("etcdserver: ")?;
     let kind = match text {
@@ -316,7 +319,8 @@ fn server_error(status: &Status) -> Option<(ServerError, &str)> {
     Some((kind, text))
 }
 
-/// Returns whether a retry with another member or a new token may succeed.
+/// Returns whether a failed request may succeed if it is retried on another etcd member or with a new auth
+/// token.
 fn may_pass(status: &Status) -> bool {
     is_transport(status)
         || status.code() == Code::Unauthenticated
@@ -339,9 +343,10 @@ fn waiting(failures: &[(String, MemberError)]) -> Error {
 fn refusal(member: &str, status: &Status) -> Error {
     if matches!(server_error(status), Some((ServerError::NoSpace, _))) {
         return Error::internal(
-            "etcd has exceeded its space quota and rejects writes: free space with `etcdctl compact`, \
-             `etcdctl defrag` and `etcdctl alarm disarm`, and set --auto-compaction-retention to prevent a \
-             recurrence; or run `gantry swarm repair --store embedded` to continue without etcd",
+            "etcd has exceeded its space quota and rejects writes. To recover, run (1) `etcdctl compact`, \
+             (2) `etcdctl defrag`, (3) `etcdctl alarm disarm`. To keep etcd from filling up again, set \
+             etcd's --auto-compaction-retention flag. To continue without etcd instead, run `gantry swarm \
+             repair --store embedded`",
         );
     }
     if status.code() == Code::OutOfRange {
@@ -371,7 +376,7 @@ pub struct Watch {
 /// Why a watch has ended.
 #[derive(Debug, thiserror::Error)]
 pub enum WatchError {
-    /// The next revision has been compacted.
+    /// The next revision that the watch needs was removed by etcd compaction.
     #[error("the revision has been compacted")]
     Compacted,
     /// etcd canceled the watch.
@@ -405,7 +410,8 @@ impl Watch {
     }
 }
 
-/// Returns the exclusive range end for all keys under `dir`, which ends with a slash.
+/// Returns the exclusive upper bound of the key range that covers every key under `dir`. `dir` must end with
+/// a slash.
 pub fn end_of(dir: &str) -> String {
     format!("{}0", dir.strip_suffix('/').unwrap_or(dir))
 }
@@ -421,7 +427,8 @@ pub fn range(from: &str, to: &str, limit: i64, revision: i64) -> Op {
     Op::RequestRange(RangeRequest { key: from.to_owned(), range_end: to.to_owned(), limit, revision })
 }
 
-/// Builds an operation that writes a key. The key expires with `lease` unless that is 0.
+/// Builds an operation that writes a key. If `lease` is nonzero, etcd deletes the key when that lease
+/// expires.
 pub fn put(key: &str, value: impl Into<Vec<u8>>, lease: i64) -> Op {
     Op::RequestPut(PutRequest { key: key.to_owned(), value: value.into(), lease })
 }

@@ -1,5 +1,5 @@
-//! A manager's on-disk copy of the state in etcd. It is not needed for normal operation, but detects an etcd
-//! rollback and serves as a starting point for a repair.
+//! A manager's on-disk copy of the state stored in etcd. Normal operation does not need the copy. The manager
+//! uses the copy to detect that etcd was rolled back. A repair also starts from the copy.
 
 use super::Shared;
 use super::replica::{Replica, Snapshot};
@@ -12,20 +12,23 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const FILE: &str = "copy";
-/// File holding the highest index seen. It is cheap to write, so it stays current even when the copy lags.
+/// Name of the file that holds the highest log index this manager has seen. The file is cheap to write, so it
+/// stays current even when the on-disk copy of the state lags behind.
 const HIGHEST_INDEX_FILE: &str = "seen";
 /// Minimum interval between copies.
 const MIN_COPY_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between copies while etcd is healthy, as a multiple of the time that a copy takes.
+/// Limits how often the on-disk copy is rewritten while etcd is healthy. The delay after each write is the
+/// write's duration multiplied by this factor. For example, a 10 ms write is followed by a 1 s delay.
 const COPY_IDLE_FACTOR: u32 = 100;
 
-/// Writes the copy to `dir`. Performs blocking I/O.
+/// Writes the on-disk copy of the state to `dir`. Performs blocking I/O.
 pub fn write(dir: &Path, key: &StoreKey, replica: &Replica) -> Result<()> {
     files::replace(&dir.join(FILE), &key.seal(FILE, &replica.snapshot())?)
         .map_err(|e| Error::from_cause("save a local copy of the etcd state", &e))
 }
 
-/// Reads the copy, or returns an empty replica if it is missing or unreadable. Performs blocking I/O.
+/// Reads the on-disk copy of the state from `dir`. Returns an empty replica if the file is missing or
+/// unreadable. Performs blocking I/O.
 pub fn read(dir: &Path, key: &StoreKey) -> Replica {
     let Ok(sealed) = std::fs::read(dir.join(FILE)) else { return Replica::default() };
     key.unseal::<Snapshot>(FILE, &sealed).map(Replica::from).unwrap_or_else(|error| {
@@ -34,12 +37,13 @@ pub fn read(dir: &Path, key: &StoreKey) -> Replica {
     })
 }
 
-/// Reads the highest recorded index, or 0 if there is none. Performs blocking I/O.
+/// Returns the highest log index that this manager has seen, as saved in the directory `dir`. If no index was
+/// saved, returns 0. Performs blocking I/O.
 pub fn seen(dir: &Path) -> u64 {
     std::fs::read_to_string(dir.join(HIGHEST_INDEX_FILE)).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-/// Refreshes the copy periodically and once more at shutdown.
+/// Rewrites the on-disk copy of the state periodically, and once more at shutdown.
 pub async fn run(shared: Arc<Shared>, dir: PathBuf) {
     let (mut written, mut due) = (shared.view().replica.mark, Instant::now());
     let mut seen = shared.view().seen;

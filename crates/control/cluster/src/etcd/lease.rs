@@ -1,4 +1,6 @@
-//! A manager's etcd lease and the markers attached to it: presence, leadership and halt.
+//! Maintains a manager's etcd lease and markers. A marker is an etcd key that expires together with the
+//! lease. Markers announce that the manager is running, that the manager is the leader, or that the manager
+//! has halted writes.
 
 use super::client::{absent, delete, leased, put};
 use super::tree::Marker;
@@ -7,7 +9,7 @@ use crate::error::Result;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Renews the lease and reconciles its markers in a loop.
+/// Keeps this manager's etcd lease alive and updates the coordination keys attached to it.
 pub async fn run(shared: Arc<Shared>) {
     loop {
         let outcome = beat(&shared).await;

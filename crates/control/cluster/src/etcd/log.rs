@@ -1,5 +1,5 @@
-//! The only task that modifies a manager's replica. It tails the log in etcd and, on the leader, appends to
-//! it.
+//! The background task that applies the log in etcd to this manager's replica. No other task modifies the
+//! replica. On the leader, this task also appends new records to the log.
 
 use super::client::{Watch, WatchError};
 use super::proto::Event;
@@ -43,7 +43,7 @@ enum ReloadReason {
 struct Log {
     shared: Arc<Shared>,
     proposals: mpsc::UnboundedReceiver<Proposal>,
-    /// Bytes of records seen since the last snapshot.
+    /// Total size in bytes of the log records seen since the last snapshot.
     unsaved: usize,
     /// The in-progress snapshot write.
     saving: JoinSet<()>,
@@ -70,8 +70,8 @@ pub async fn run(shared: Arc<Shared>, proposals: mpsc::UnboundedReceiver<Proposa
 }
 
 impl Log {
-    /// Syncs the replica to the current revision and starts a watch there, so etcd compaction cannot cause
-    /// gaps.
+    /// Syncs the replica to etcd's current revision and starts watching from that revision, so that etcd
+    /// compaction cannot cause missed events.
     async fn read_anew(&mut self) -> Result<Watch> {
         let shared = &self.shared;
         let read = async {
@@ -84,7 +84,7 @@ impl Log {
                 return error;
             }
             shared.change(|view| view.is_sound = false);
-            Error { message: format!("{error}; run `gantry swarm repair`, or `gantry swarm store move` if another manager is the leader"), ..error }
+            Error { message: format!("{error}. If another manager is the leader, run `gantry swarm store move`. If no other manager is the leader, run `gantry swarm repair`"), ..error }
         })?;
         shared.publish(replica);
         shared.change(|view| {
@@ -104,15 +104,15 @@ impl Log {
                 (view.knows_more, view.markers) = (true, overview.markers.iter().cloned().collect())
             });
             return Err(Error::precondition(format!(
-                "etcd has lost {} of the changes seen by this manager; it may have been restored from a \
-                 backup",
+                "etcd has lost {} of the changes that this manager has already seen. A possible cause is \
+                 that etcd was restored from a backup",
                 known - there
             )));
         }
         if own.mark.index > 0 {
             match tree.catch_up(own, overview).await {
                 Err(error) if error.kind != ErrorKind::Unavailable => {
-                    tracing::debug!(%error, "failed to catch up from the log; loading the snapshot")
+                    tracing::debug!(%error, "failed to update the local state from the log in etcd, so this manager is loading the snapshot instead")
                 }
                 done => return done,
             }
@@ -175,7 +175,8 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the proposals in one transaction. A dropped proposal fails with "no leader".
+    /// Writes the proposals in one transaction. If a proposal is dropped without a reply, its sender gets a
+    /// "no leader" error.
     async fn append(&mut self, mut group: Vec<Proposal>) -> Result<(), ReloadReason> {
         let shared = Arc::clone(&self.shared);
         let Some(lease) = shared.leading_lease() else {
@@ -216,8 +217,9 @@ impl Log {
         Ok(())
     }
 
-    /// Starts a snapshot once the log is long enough. The log must also be larger than the previous snapshot,
-    /// so that snapshots never dominate the write volume.
+    /// Starts a snapshot if two conditions hold. First, enough entries have been logged since the previous
+    /// snapshot. Second, those entries together are larger than the previous snapshot. The second condition
+    /// prevents snapshots from making up most of the data written to etcd.
     fn save_if_due(&mut self) {
         while self.saving.try_join_next().is_some() {}
         let (view, timing) = (self.shared.view(), &self.shared.timing);

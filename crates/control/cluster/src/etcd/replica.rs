@@ -7,7 +7,8 @@ use gantry_planner::change::RejectedBatch;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A position in the log. The stamp distinguishes logs that diverged from the same etcd backup.
+/// A position in the log, consisting of an index and a random stamp. After etcd is restored from a backup,
+/// different records can have the same index. The stamp distinguishes those records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPosition {
     /// Index of the last entry.
@@ -42,9 +43,9 @@ pub struct Record {
 pub struct Replica {
     /// Last applied position.
     pub mark: LogPosition,
-    /// Store members at that position.
+    /// Store members as of the last applied log entry.
     pub members: Members,
-    /// Cluster state at that position.
+    /// Cluster state as of the last applied log entry.
     pub state: Arc<State>,
 }
 
@@ -88,7 +89,7 @@ impl Replica {
             Error::internal(format!("failed to apply the etcd log after index {place}: {reason}"))
         };
         if record.after != self.mark {
-            return Err(strange("the next record belongs to a diverged history".into()));
+            return Err(strange("the next record does not follow from this manager's last record, which indicates a diverged history".into()));
         }
         for entry in &record.entries {
             self.apply(entry).map_err(|refused| strange(refused.reason.to_string()))?;

@@ -28,25 +28,29 @@ use std::time::Duration;
 const MAX_VALUE_BYTES: usize = 512 << 10;
 /// Maximum number of values per range response.
 const PAGE_SIZE: i64 = 64;
-/// First byte of a value that points to chunks. Sealed data starts with a different byte.
+/// First byte of an etcd value whose data is stored in separate chunks. A value that holds its encrypted data
+/// directly never starts with this byte.
 const CHUNKED_TAG: u8 = b'@';
 const SNAPSHOT: &str = "snapshot";
 const LIVE: &str = "live/";
 const LOG: &str = "live/log/";
 const MARKERS: &str = "live/notes/";
 
-/// Small coordination keys. All except `Saved` and `Successor` expire with their writer's lease.
+/// Small etcd keys that managers use for coordination. All markers except `Saved` and `Successor` expire with
+/// the lease of the manager that wrote them.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Marker {
     /// Holds the leader's ID.
     Leader,
-    /// Holds the ID of a manager whose state is ahead of etcd. Blocks all writes while it exists.
+    /// Indicates that a manager has newer state than etcd. The value is that manager's ID. While this marker
+    /// exists, all writes are blocked.
     Halt,
     /// Indicates that the given manager is running.
     Present(NodeId),
     /// Holds the [`SnapshotInfo`] as JSON.
     Saved,
-    /// Holds the generation that superseded this one in a repair or restore. Blocks all further writes.
+    /// Indicates that a repair or restore has replaced this store generation. The value is the new
+    /// generation's number. This marker blocks all further writes to the old generation.
     Successor,
 }
 
@@ -61,7 +65,7 @@ pub struct SnapshotInfo {
 
 /// A parsed key under `live/`.
 pub enum LiveKey {
-    /// The record that ends with this index.
+    /// The key of the log record whose last entry has this index.
     Record(u64),
     /// A coordination marker.
     Marker(Marker),
@@ -83,13 +87,13 @@ impl Overview {
         self.markers.iter().any(|(note, _)| *note == Marker::Successor)
     }
 
-    /// Returns the ID of any running manager.
+    /// Returns the ID of an arbitrary running manager, or `None` if no manager is running.
     pub fn present(&self) -> Option<&NodeId> {
         self.markers.iter().find_map(|(note, _)| if let Marker::Present(id) = note { Some(id) } else { None })
     }
 }
 
-/// One generation in etcd. Clones share the connection.
+/// A handle to the etcd keys of one store generation. Clones share the connection.
 #[derive(Clone)]
 pub struct Tree {
     /// The etcd client.
@@ -127,7 +131,8 @@ impl Tree {
         Ok(Self { client, key: access.key.clone(), generation, cluster })
     }
 
-    /// Finds the latest generation that ever had a leader, which skips those left by interrupted moves.
+    /// Finds the latest store generation that has ever had a leader. This rule skips the leftovers of an
+    /// interrupted store move, because no leader was elected in such a generation.
     pub async fn newest(access: &Access) -> Result<Option<Self>> {
         let tree = Self::new(access, 0)?;
         let heads = format!("{}heads/", tree.cluster);
@@ -180,7 +185,7 @@ impl Tree {
         }))
     }
 
-    /// Returns the name under which a value is sealed.
+    /// Returns the name from which a value's encryption subkey is derived.
     fn sealed_as(&self, name: &str) -> String {
         format!("{}/{name}", self.generation)
     }
@@ -201,7 +206,8 @@ impl Tree {
         self.client.txn(vec![absent(&self.head())], ops, Vec::new()).await.map(drop)
     }
 
-    /// Fences the generation against writes from any leader. Does nothing if it has been deleted.
+    /// Marks this store generation as superseded so that no leader can write to it. Does nothing if the
+    /// generation has been deleted.
     pub async fn supersede(&self, by: u64) -> Result<()> {
         let note = put(&self.marker(&Marker::Successor), by.to_string(), 0);
         self.client.txn(vec![absent(&self.head())], Vec::new(), vec![note]).await.map(drop)
@@ -274,8 +280,8 @@ impl Tree {
         self.key.unseal(&self.sealed_as(name), &self.whole(found.value, revision).await?)
     }
 
-    /// Appends a record if the log head is unchanged and `lease` still owns the leader key. Returns its size
-    /// in bytes, or `None` if it was not appended.
+    /// If the log head is unchanged and `lease` still owns the leader key, appends `record` to the log.
+    /// Returns the record's size in bytes. If the record was not appended, returns `None`.
     pub async fn append(&self, record: &Record, end: LogPosition, lease: i64) -> Result<Option<usize>> {
         let name = format!("{LOG}{}", number(end.index));
         let sealed = self.key.seal(&self.sealed_as(&name), record)?;
@@ -295,8 +301,8 @@ impl Tree {
         Ok((answer.held || answer.found.first().and_then(mark_of) == Some(end)).then_some(size))
     }
 
-    /// Writes a snapshot and deletes the records that it covers, provided the `Saved` marker still equals
-    /// `before`.
+    /// Writes a snapshot and deletes the log records that it covers. The write is a compare-and-swap: it
+    /// takes effect only if the `Saved` marker still has the value `before`.
     pub async fn save(&self, replica: &Replica, before: Vec<u8>) -> Result<()> {
         let index = replica.mark.index;
         let mut ops = self.stage_snapshot(replica).await?;
@@ -317,8 +323,8 @@ impl Tree {
         Ok(vec![put(&self.path(SNAPSHOT), value, 0), put(&self.marker(&Marker::Saved), note, 0)])
     }
 
-    /// Returns the etcd value for `sealed`. Oversized data is uploaded in chunks, and the value points to
-    /// them.
+    /// Returns the etcd value that represents the encrypted data `sealed`. Data too large for one value is
+    /// first uploaded in chunks, and the returned value refers to those chunks.
     async fn stage(&self, sealed: Vec<u8>, index: u64) -> Result<Vec<u8>> {
         if sealed.len() <= MAX_VALUE_BYTES {
             return Ok(sealed);
@@ -338,7 +344,8 @@ impl Tree {
         Ok([&[CHUNKED_TAG], dir.as_bytes()].concat())
     }
 
-    /// Reassembles the sealed data for a value. Missing chunks are detected during decryption.
+    /// Returns the encrypted data for an etcd value. If the value refers to chunks, fetches and joins the
+    /// chunks. This method does not check for missing chunks, because incomplete data fails to decrypt later.
     async fn whole(&self, value: Vec<u8>, revision: i64) -> Result<Vec<u8>> {
         let Some((&CHUNKED_TAG, dir)) = value.split_first() else { return Ok(value) };
         let mut from = self.path(&String::from_utf8_lossy(dir));

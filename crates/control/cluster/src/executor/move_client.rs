@@ -15,7 +15,8 @@ use tokio_util::sync::CancellationToken;
 /// Timeout for the leader to commit a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Client for the leader and other nodes, valid for the lifetime of one agent. Cheap to clone.
+/// The client through which the executor contacts the leader and other nodes during a volume move. Valid
+/// until the agent stops, and cheap to clone.
 #[derive(Clone)]
 pub struct MoveClient {
     streams: StreamDialer,
@@ -28,12 +29,12 @@ impl MoveClient {
         Self { streams: StreamDialer::new(credentials, calls.clone()), calls, stop }
     }
 
-    /// Opens a stream to `service` on node `peer`. `addr` is the peer's listen address, or empty if it has
-    /// none.
+    /// Opens a stream to `service` on node `peer`. `addr` is the peer's listen address, or empty if the peer
+    /// is not listening.
     ///
     /// # Errors
     ///
-    /// Fails if the peer is unreachable both directly and through a manager.
+    /// Fails if the peer cannot be reached either directly or through a manager.
     pub async fn open_stream(&self, peer: &NodeId, addr: &str, service: &str) -> Result<NodeStream> {
         self.streams.open(peer, addr, service).await
     }

@@ -1,7 +1,7 @@
 //! On-disk storage of the node identity.
 //!
-//! The CA certificate has its own file. The node key and certificate share another, so a renewal is one
-//! atomic rename. The key is encrypted with the [`Keystore`]'s data key.
+//! The CA certificate has its own file. The node key and certificate share a second file, so a renewal
+//! replaces both with one atomic rename. The key is encrypted with the [`Keystore`]'s data key.
 
 use super::keystore::{Keystore, KeystoreError};
 use super::{IdentityError, Subject, ca};

@@ -26,8 +26,8 @@ use std::sync::Arc;
 const FILE: &str = "data-key.json";
 /// Version of the file's format.
 const FORMAT: u32 = 1;
-/// First byte of sealed data. JSON, PEM and zstd start with other bytes, which identifies unsealed data from
-/// older versions.
+/// First byte of sealed (encrypted) data. JSON, PEM and zstd data never start with this byte, so unencrypted
+/// files from older versions can be recognized.
 const SEALED_TAG: u8 = 1;
 /// Length of the header: the tag byte and the data key number.
 const HEADER_LEN: usize = 1 + size_of::<u32>();
@@ -116,7 +116,8 @@ pub enum KeystoreError {
 struct KeyFile {
     format: u32,
     locked: bool,
-    /// Base64-encoded data keys by number, encrypted with the unlock key if `locked` is set.
+    /// Maps each key number to a base64-encoded data key. If `locked` is true, the data keys are encrypted
+    /// with the unlock key.
     keys: BTreeMap<u32, String>,
 }
 
@@ -200,7 +201,8 @@ impl Keystore {
         Ok(Self { shared: Arc::new(Shared { file, keys: RwLock::new(keys) }) })
     }
 
-    /// Returns whether the current unlock key equals `key`. `None` matches an unlocked keystore.
+    /// Returns whether `key` is the keystore's current unlock key. If `key` is `None`, returns whether the
+    /// keystore has no unlock key.
     pub fn is_locked_by(&self, key: Option<&UnlockKey>) -> bool {
         self.shared.keys.read().unlock.as_ref() == key
     }
@@ -224,8 +226,8 @@ impl Keystore {
         Ok(())
     }
 
-    /// Encrypts `plain` with the latest data key. The label `what` is authenticated and must be passed again
-    /// to unseal the result.
+    /// Encrypts `plain` with the latest data key. `what` is a label for the data and is used as additional
+    /// authenticated data. Decryption succeeds only with the same label.
     ///
     /// # Errors
     ///

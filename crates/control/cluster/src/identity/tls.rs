@@ -1,5 +1,5 @@
-//! TLS configurations for inter-node connections. Certificate renewal replaces them without affecting open
-//! connections.
+//! TLS configurations for connections between nodes. Renewing the node certificate replaces the
+//! configurations. Connections that are already open are not affected.
 
 use super::files::NodeIdentity;
 use super::{IdentityError, ca};

@@ -89,7 +89,8 @@ pub fn generate_pair(root_der: &[u8]) -> Result<JoinTokens, IdentityError> {
     })
 }
 
-/// Returns the role granted by `presented`, or `None` if it matches neither token. Compares in constant time.
+/// Returns the node role that the join token `presented` grants. If the token is neither the manager token
+/// nor the worker token, returns `None`. The comparison runs in constant time.
 pub fn role_of(presented: &str, tokens: &JoinTokens) -> Option<NodeRole> {
     let manager = equal(presented.trim(), &tokens.manager);
     let worker = equal(presented.trim(), &tokens.worker);

@@ -1,5 +1,5 @@
-//! Scales services on request load and resource usage reported by nodes, and on custom metrics. Nodes
-//! immediately report requests for a service that is scaled to zero.
+//! Scales services based on the request load and resource usage that nodes report, and on custom metrics.
+//! When a request arrives for a service that is scaled to zero, the node reports it immediately.
 
 use crate::controller::{Controller, Step, StoreWatch, Tasks, Term};
 use crate::error::Result;
@@ -116,7 +116,8 @@ impl Controller for Autoscalers {
         Step::polling(state.persistent_services().filter_map(scale).collect(), now, POLL_INTERVAL)
     }
 
-    /// Writes each service separately, so that a conflict on one does not delay the others.
+    /// Commits each service's scaling change separately, so that a write conflict on one service does not
+    /// delay the others.
     async fn apply(&mut self, term: &Term, effects: Vec<Self::Effect>) -> Result<()> {
         let mut result = Ok(());
         for (id, scale) in effects {

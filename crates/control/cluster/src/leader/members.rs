@@ -51,8 +51,8 @@ impl Controller for MembershipController {
                 }
                 Action::HandOver => {
                     tracing::warn!(
-                        "this manager can reach etcd, but most nodes cannot reach this manager; \
-                         transferring leadership"
+                        "transferring leadership because most nodes cannot reach this manager, even though \
+                         this manager can still reach etcd"
                     );
                     drop(term.manager.store.hand_over().await);
                     tokio::time::sleep(POLL_INTERVAL).await;
@@ -83,8 +83,8 @@ async fn set_status(manager: &Manager, id: &NodeId, wanted: Option<ManagerStatus
         .map_err(Into::into)
 }
 
-/// Returns whether this leader holds its etcd lease but is partitioned from most nodes. Such a leader would
-/// wrongly mark them all as down.
+/// Returns whether this leader can reach etcd but cannot reach most of the nodes. Such a leader keeps its
+/// etcd lease, so it would stay the leader and wrongly mark the unreachable nodes as down.
 fn is_cut_off(term: &Term) -> bool {
     if term.manager.store.embedded().is_some() {
         return false;
@@ -111,7 +111,7 @@ async fn remove(manager: &Manager, id: &NodeId) {
     let result = if id == manager.store.id() {
         manager.store.hand_over().await
     } else if !manager.store.can_lose(id) && manager.store.voters().contains(id) {
-        return tracing::debug!(node = %id, "deferring removal of a demoted manager from Raft until there is a quorum without it");
+        return tracing::debug!(node = %id, "cannot remove a demoted manager from Raft yet, because the remaining managers would not have a quorum");
     } else {
         manager.store.remove_member(id).await
     };

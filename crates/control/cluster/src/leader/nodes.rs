@@ -19,7 +19,8 @@ const RECENT_CONTACT_WINDOW: Duration = Duration::from_secs(2);
 
 pub struct NodeHealth {
     detector: FailureDetector,
-    /// Start of the period in which this leader has processed heartbeats without stalling.
+    /// Time since which this leader has been processing heartbeats without interruption. Reset after the
+    /// leader stalls.
     listening: Instant,
     /// When the last step ended.
     idle_since: Instant,
@@ -30,7 +31,7 @@ pub struct Heartbeats {
     evidence: Evidence,
     /// Nodes that have missed too many heartbeats.
     late: Vec<NodeId>,
-    /// Nodes with singletons whose lease has expired.
+    /// Nodes that run singleton tasks and have an expired lease.
     expired: Vec<NodeId>,
     /// How far each node's clock is ahead of the cluster's, in milliseconds.
     skews: Vec<(NodeId, i64)>,
@@ -40,7 +41,7 @@ pub struct Heartbeats {
 pub enum Action {
     MarkDead(NodeId),
     MarkLate(Vec<NodeId>),
-    /// Releases a node's singletons for rescheduling.
+    /// Allows a node's singleton tasks to be rescheduled on other nodes.
     Fence(NodeId, Vec<Change>),
     /// Records clock skews, for the next leader and for operators.
     RecordClocks(Vec<Change>),
@@ -100,8 +101,8 @@ impl Controller for NodeHealth {
         Step::polling(actions, now, (heard.period / 4).clamp(POLL_INTERVAL_RANGE.0, POLL_INTERVAL_RANGE.1))
     }
 
-    /// Applies the actions without returning errors, because a backoff would delay failure detection for
-    /// other nodes.
+    /// Applies the actions. Always returns `Ok`, even if an action fails. An error would make the controller
+    /// back off, which would delay detecting failures of other nodes.
     async fn apply(&mut self, term: &Term, actions: Vec<Action>) -> Result<()> {
         let manager = &term.manager;
         for action in actions {
@@ -118,7 +119,7 @@ impl Controller for NodeHealth {
                     // in the store.
                     manager.sessions.dismiss(&id);
                     if has_lease_expired(term, &id) && manager.store.propose(changes).await.is_ok() {
-                        tracing::warn!(node = %id, "node lease expired; rescheduling its singletons");
+                        tracing::warn!(node = %id, "node lease expired; rescheduling the node's singleton tasks");
                     }
                 }
                 Action::RecordClocks(changes) => {
@@ -137,13 +138,15 @@ impl Controller for NodeHealth {
     }
 }
 
-/// Returns whether an unresponsive node's singletons are guaranteed to have stopped.
+/// Returns whether an unresponsive node's lease has expired, which guarantees that its singleton tasks have
+/// stopped.
 fn has_lease_expired(term: &Term, id: &NodeId) -> bool {
     let renewed = term.manager.sessions.last_lease(id).map(|renewed| renewed.elapsed());
     lease::has_expired(renewed, term.since.elapsed(), term.manager.timing.election)
 }
 
-/// Collects node-to-node reachability. Raft traffic from a manager also counts as contact with the leader.
+/// Collects reports on which nodes can reach each other. If the leader receives Raft traffic from a manager,
+/// that manager counts as reachable.
 fn evidence(term: &Term) -> Evidence {
     // Fast path: the leader sees no unresponsive nodes.
     if term.manager.sessions.silent_at(term.manager.store.id()).is_none_or(|silent| silent.is_empty()) {
@@ -156,7 +159,7 @@ fn evidence(term: &Term) -> Evidence {
 }
 
 async fn give_up(term: &Term, id: &NodeId) {
-    let message = "unreachable from most other nodes; not even its kernel responds";
+    let message = "unreachable from most other nodes: the host does not respond to network probes";
     mark(term, id, message, |node| {
         let was_gone = std::mem::replace(&mut node.status.gone, true);
         !was_gone || node.status.state != NodeState::Down
@@ -170,8 +173,8 @@ async fn miss(term: &Term, id: &NodeId, limit: Duration, is_late: impl Fn(&Node)
     mark(term, id, &message, |node| node.status.state != NodeState::Down && is_late(node)).await;
 }
 
-/// Returns a hint to append to a missed-heartbeat message. If the node's kernel still responds, the host
-/// itself has not failed.
+/// Returns a suffix for the message about a node's missed heartbeats. If the node's kernel still responds,
+/// the suffix says that the host may be up. If the kernel does not respond, the suffix is empty.
 fn diagnosis(term: &Term, id: &NodeId) -> String {
     let store = &term.manager.store;
     if term.manager.sessions.silent_at(store.id()).is_none_or(|silent| silent.contains(id)) {
@@ -179,7 +182,10 @@ fn diagnosis(term: &Term, id: &NodeId) -> String {
     }
     let own = store.members().into_iter().find(|member| member.node_id == *store.id());
     let addr = own.map(|member| member.addr).unwrap_or_default();
-    format!(", but the host may be up: its daemon is not running, or its TCP traffic to {addr} is blocked")
+    format!(
+        ", but the host may be up. Either the node's daemon is not running, or the node's TCP traffic to \
+         {addr} is blocked"
+    )
 }
 
 /// Marks a node as down if `is_due` returns true. `is_due` may also modify the node.

@@ -1,5 +1,6 @@
-//! Notifies sessions of store changes. Only affected nodes are woken, so the cost is independent of cluster
-//! size.
+//! Notifies agent sessions of store changes. Notifications are sent in rounds, and each round covers all
+//! changes since the previous round. A round wakes only the sessions of affected nodes, so its cost does not
+//! depend on the cluster size.
 
 use crate::config::RemoteManager;
 use crate::controller::{Controller, Step, StoreWatch, Term};
@@ -8,21 +9,24 @@ use gantry_planner::State;
 use jiff::Timestamp;
 use std::time::{Duration, Instant};
 
-/// Delay accrued by each round as a multiple of its duration, capped at the debounce interval.
+/// Multiplier for throttling notifications. Each notification round adds a delay equal to the round's
+/// duration times this factor. A single round adds at most one debounce interval.
 const IDLE_FACTOR: u32 = 100;
-/// Number of debounce intervals that can accrue before throttling starts. Starting a task takes several
-/// consecutive changes, and none should be delayed.
+/// Burst allowance of the notification throttle, in debounce intervals. Notifications are sent immediately
+/// until the accumulated delay exceeds this allowance. Short bursts, such as the store changes that start a
+/// task, are therefore not slowed down.
 const BURST: u32 = 4;
 
 /// Rate limiter for notification rounds, which coalesces a busy cluster's changes into fewer messages.
 struct Throttle {
     debounce: Duration,
-    /// Time at which all accrued delay has elapsed.
+    /// Time at which the burst allowance is fully restored.
     even: Instant,
 }
 
 impl Throttle {
-    /// Records a round and returns the delay from its start until the next round.
+    /// Records a notification round that started at `begun` and lasted for `took`. Returns the minimum time
+    /// between `begun` and the start of the next round.
     fn after(&mut self, begun: Instant, took: Duration) -> Duration {
         self.even = self.even.max(begun) + (took * IDLE_FACTOR).min(self.debounce);
         (self.even - begun).saturating_sub(self.debounce * BURST)
@@ -39,7 +43,8 @@ pub struct Notifier {
     next: Instant,
 }
 
-/// Effect that wakes the sessions affected by the latest changes, or all sessions.
+/// Effect that wakes the agent sessions affected by the latest changes. If `is_for_all` is set, it wakes
+/// every session.
 pub struct Announce {
     is_for_all: bool,
 }

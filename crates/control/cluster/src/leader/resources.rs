@@ -9,7 +9,8 @@ use std::convert::Infallible;
 
 #[derive(Default)]
 pub struct ResourceCollector {
-    /// The resources and feature version as of the last no-op plan.
+    /// The resources and feature version seen by the last garbage collection pass that found nothing to
+    /// remove. The controller skips further passes until either value changes.
     clean: Option<(Resources, u32)>,
 }
 

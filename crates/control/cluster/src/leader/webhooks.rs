@@ -20,7 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after the first failed delivery. It doubles with each retry.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-/// Time after a run ends at which its undelivered notification is dropped.
+/// Time limit for delivering a notification, measured from the end of the job run. After that, the
+/// notification is dropped.
 const MAX_MESSAGE_AGE: Duration = Duration::from_secs(600);
 
 /// Controller that delivers notifications, one at a time per job.

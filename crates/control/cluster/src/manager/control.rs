@@ -39,8 +39,8 @@ impl ControlService {
         Ok(subject)
     }
 
-    /// Authorizes like [`Self::admit`], and also requires that the caller is still a manager. A demoted
-    /// manager's certificate stays valid for months.
+    /// Authorizes a request like [`Self::admit`], and also checks that the caller is still a manager. The
+    /// extra check is needed because a demoted manager's certificate stays valid for months.
     fn admit_manager<T>(&self, request: &Request<T>) -> Result<(), Status> {
         self.admit(request)?;
         self.admit_peer(request)
@@ -97,8 +97,8 @@ impl Control for ControlService {
         let store = &self.manager.store;
         if generation != store.description().generation {
             return Err(status(Error::precondition(format!(
-                "the joining manager has not switched to the swarm's store ({}); this requires a release \
-                 with `gantry swarm store`",
+                "the joining manager has not switched to the swarm's store ({}). To switch stores, the \
+                 joining manager must run a Gantry release that supports `gantry swarm store`",
                 store.description().url()
             ))));
         }

@@ -1,5 +1,5 @@
-//! The dispatcher sends each agent its assignment and receives its heartbeats, reports and logs. Only the
-//! leader serves it.
+//! The dispatcher sends each agent its assignment and receives the agent's heartbeats, reports and logs. Only
+//! the leader serves these RPCs.
 
 use super::Manager;
 use super::writes::commit;
@@ -34,7 +34,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// Number of messages buffered for a slow agent.
 const BACKLOG: usize = 16;
-/// Maximum attempts at a node update that conflicts with concurrent writes.
+/// Maximum number of attempts to update a node when the update conflicts with concurrent writes.
 const MAX_ATTEMPTS: usize = 8;
 
 /// Size limit of a volume inventory, enough for 20,000 volumes. The inventory is part of the node object and
@@ -46,7 +46,7 @@ pub struct DispatcherService {
     manager: Manager,
 }
 
-/// An agent's network request for a standalone container.
+/// An agent's request to attach a standalone container to a cluster network, or to detach it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AttachCall {
@@ -82,8 +82,8 @@ impl Manager {
         self.timing.agent_heartbeat.unwrap_or(by_spec)
     }
 
-    /// Updates the assignments to the current state and wakes the affected sessions, or all sessions if
-    /// `is_for_all` is set.
+    /// Brings the node assignments up to date with the store, and wakes the sessions of the affected nodes.
+    /// If `is_for_all` is true, wakes all sessions.
     pub fn announce(&self, is_for_all: bool) {
         self.assignments.advance(&self.store.read(), |index, concerned| {
             self.sessions.announce(index, if is_for_all { AffectedNodes::All } else { concerned });
@@ -117,8 +117,8 @@ impl Manager {
         if supported < needed {
             return Err(status::refusal(
                 Error::precondition(format!(
-                    "node {} supports feature version {supported}, but the cluster requires {needed}: \
-                     upgrade Gantry on that node",
+                    "node {} supports feature version {supported}, but the cluster requires {needed}. \
+                     Upgrade Gantry on that node",
                     description.hostname
                 )),
                 None,
@@ -140,7 +140,8 @@ impl Manager {
         .map_err(|e| self.refused(e))
     }
 
-    /// Returns node `id` after checking that it is in the cluster and that this manager is the leader.
+    /// Returns the node with the given ID. Fails if this manager is not the leader or if the node is not in
+    /// the cluster.
     fn admit(&self, id: &NodeId) -> Result<Arc<Node>, Status> {
         if !self.store.leads() {
             return Err(self.not_leading());
@@ -203,8 +204,9 @@ struct SentState {
     assignment: Option<Assignment>,
     managers: Vec<KnownManager>,
     role: String,
-    /// Indexes of messages that asked a running task to stop. Each is kept until the node is notified that
-    /// all nodes have applied it.
+    /// Pending stop requests for tasks that may still be receiving traffic. Each request is identified by its
+    /// store index. Once all nodes have applied that index, the leader notifies the task's node and removes
+    /// the entry.
     stops: Vec<u64>,
 }
 
@@ -246,8 +248,9 @@ impl SentState {
         news
     }
 
-    /// Adds the index that all nodes have applied if this node is waiting for it. Returns whether it was
-    /// added.
+    /// Tells the node when a draining task can be stopped. `settled` is the store index that all nodes have
+    /// applied. If the node has a pending stop request at or below that index, adds `settled` to `message`.
+    /// Returns whether `message` was changed.
     fn take_settled(&mut self, message: &mut SessionMessage, settled: u64) -> bool {
         let before = self.stops.len();
         self.stops.retain(|index| *index > settled);
@@ -318,8 +321,8 @@ impl SessionTask {
         manager.sessions.close(node, session);
     }
 
-    /// Builds the node's next message, or `Some(None)` if it is up to date. Returns `None` if the node was
-    /// removed or the term has ended.
+    /// Builds the next session message for the node. If there is nothing new to send, returns `Some(None)`.
+    /// If the node was removed or this manager is no longer the leader, returns `None`.
     fn next_message(&self, told: &mut SentState, settled: u64) -> Option<Option<SessionMessage>> {
         let manager = &self.manager;
         let (state, assignment) = manager.assignments.for_node(&self.node, told.revision.as_ref())?;
@@ -346,7 +349,7 @@ impl SessionTask {
     }
 }
 
-/// Waits until all nodes have applied `index`. Never returns if it is `None`.
+/// Waits until all nodes have applied the store index `index`. Waits forever if `index` is `None`.
 async fn wait_for_index(settled: &mut watch::Receiver<u64>, index: Option<&u64>) {
     match index {
         Some(index) => drop(settled.wait_for(|settled| settled >= index).await),

@@ -60,14 +60,16 @@ pub async fn run(manager: Manager, sender: broadcast::Sender<ClusterEvent>) {
     }
 }
 
-/// Waits until this manager has caught up, so that log replay produces no events.
+/// Waits until this manager has caught up with the leader. Without this wait, replaying the log would emit
+/// events for old changes.
 async fn until_current(manager: &Manager) {
     while manager.write(Request::Read).await.is_err() {
         tokio::time::sleep(manager.timing.debounce).await;
     }
 }
 
-/// Returns the events between two states, in time proportional to the number of changes.
+/// Returns the events that describe the changes from `old` to `new`. The running time is proportional to the
+/// number of changes.
 fn compare(old: &State, new: &State) -> Vec<ClusterEvent> {
     let mut events = Events::default();
     events.add("network", new.networks().changes(old.networks()), |n| &n.network.spec.name, |_, _| None);
@@ -99,7 +101,8 @@ fn run_event(Changed { before, now }: Changed<'_, Run>) -> Option<ClusterEvent> 
     })
 }
 
-/// Detects spec and label changes. Status updates produce no event.
+/// Returns `Some` if a resource's spec or labels changed. Returns `None` for a status-only update, which
+/// produces no event.
 fn resource_changes(old: &StoredResource, new: &StoredResource) -> Option<Differences> {
     (old.raw.spec != new.raw.spec || old.raw.metadata.labels != new.raw.metadata.labels)
         .then(Differences::default)
@@ -148,8 +151,8 @@ impl Differences {
 struct Events(Vec<ClusterEvent>);
 
 impl Events {
-    /// Adds an event for each change. `update` returns an update's attributes, or `None` to suppress the
-    /// event.
+    /// Adds an event for each changed object. For an updated object, the `update` callback supplies the
+    /// event's attributes. If the callback returns `None`, no event is added for that object.
     fn add<T: Keyed>(
         &mut self,
         kind: &'static str,

@@ -66,7 +66,8 @@ impl IdentityService {
     }
 }
 
-/// Builds the object for a newly admitted node. Its description is filled in by its first session.
+/// Builds the store object for a newly admitted node. The description is filled in when the node's agent
+/// first connects.
 pub fn new_node(id: NodeId, role: NodeRole, availability: Availability) -> Node {
     Node {
         id,

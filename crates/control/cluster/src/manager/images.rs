@@ -1,5 +1,5 @@
-//! Serves this node's images to other nodes, since application images are built on one node and run on many.
-//! Also reports which of a node's images are still needed.
+//! Serves this node's images to other nodes, because an application image is built on one node but runs on
+//! many nodes. A node can also ask this service which of its images the cluster still needs.
 
 use super::Manager;
 use crate::error::Error;

@@ -1,4 +1,5 @@
-//! Service and task logs. The leader requests logs from the nodes, and any manager can read them.
+//! Collects service and task logs. The leader fetches the logs from the nodes, and other managers read them
+//! through the leader.
 
 use super::Manager;
 use crate::error::{Error, Result};
@@ -24,7 +25,7 @@ use tokio_stream::wrappers::ReceiverStream;
 const BACKLOG: usize = 64;
 /// Delay before retrying an unresponsive node or leader.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// How long a followed log stream waits for a new leader.
+/// How long a log stream in follow mode waits for a new leader.
 const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A client's request for logs.
@@ -34,7 +35,8 @@ pub struct LogRequest {
     pub services: Vec<ServiceId>,
     /// Individual tasks to read.
     pub tasks: Vec<TaskId>,
-    /// Run whose attempts to read. Overrides `services` and `tasks`.
+    /// If set, reads the logs of every attempt of this job run. The `services` and `tasks` fields are then
+    /// ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<RunId>,
     /// Names of the run's shards to read; empty means all.
@@ -47,8 +49,8 @@ pub struct LogRequest {
     pub marks: LogCursors,
 }
 
-/// Per-task resume positions: the timestamp of the last delivered message and the number of messages
-/// delivered with that timestamp.
+/// The position at which to resume each task's log. A position consists of the timestamp of the last
+/// delivered message and a count. The count is the number of delivered messages that have that timestamp.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct LogCursors(BTreeMap<TaskId, (Timestamp, u64)>);
 
@@ -79,7 +81,8 @@ pub struct NodeLogRequest {
 }
 
 impl LogRequest {
-    /// Returns the matching tasks that are not in `asked`.
+    /// Returns the tasks that match this request and whose logs have not been requested yet. `asked` lists
+    /// the tasks whose logs have already been requested.
     fn open_tasks(&self, state: &State, asked: &BTreeSet<TaskId>) -> Vec<Task> {
         let is_new = |task: &Task| !asked.contains(&task.id);
         match &self.run {
@@ -151,7 +154,7 @@ impl Manager {
             match self.logs_of_leader(request).await {
                 Err(error) if began.elapsed() > LEADER_WAIT_TIMEOUT => {
                     return Err(Error::unavailable(format!(
-                        "log stream closed: no leader is available: {error}"
+                        "log stream closed because no leader is available: {error}"
                     )));
                 }
                 Err(_) => {}
@@ -230,7 +233,7 @@ async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Send
                 }
                 // The request is retried when the node reconnects.
                 Err(error) if request.options.follow => {
-                    tracing::debug!(%node, %error, "no logs from a node yet")
+                    tracing::debug!(%node, %error, "failed to request logs from a node. The request will be retried when the node reconnects")
                 }
                 Err(error) => drop(sender.send(missing(&state, &node, ids, &error.message)).await),
             }
@@ -271,7 +274,8 @@ async fn ask_nodes(manager: Manager, mut request: LogRequest, sender: mpsc::Send
     }
 }
 
-/// Builds error entries for tasks whose logs are unavailable, so that the logs are not mistaken for empty.
+/// Builds a log entry with an error message for each task whose logs are unavailable, so that users do not
+/// assume that the task produced no output.
 fn missing(state: &State, node: &NodeId, tasks: Vec<(TaskId, TaskState)>, reason: &str) -> Vec<LogMessage> {
     let name = state.node(node).map_or(node.as_str(), |node| &node.description.hostname);
     let note = |(task_id, _)| LogMessage {

@@ -30,8 +30,8 @@ impl RaftService {
 
     /// Checks that the caller has a manager certificate and has not been removed from the cluster.
     ///
-    /// The caller's current role is not checked: with stale state, this node could reject the very leader
-    /// that would update it.
+    /// The caller's current role is not checked. If this node's state were stale, such a check could reject
+    /// the leader, and the node would never catch up.
     fn admit<T>(&self, request: &Request<T>) -> Result<&Embedded, Status> {
         let subject = status::manager(request)?;
         self.manager.check_not_revoked(&subject.node_id).map_err(status::status)?;
@@ -45,11 +45,12 @@ impl RaftService {
         })
     }
 
-    /// Authorizes like [`Self::admit`] for RPCs that only a member with a complete log may serve.
+    /// Authorizes a request like [`Self::admit`], but also rejects it while this manager is still waiting to
+    /// become a member. Used for RPCs that require a complete log, such as voting.
     fn admit_to_vote<T>(&self, request: &Request<T>) -> Result<&Embedded, Status> {
         let store = self.admit(request)?;
         if store.rejoin_guard().is_waiting() {
-            let text = "this manager cannot vote until its membership appears in its log";
+            let text = "this manager cannot vote yet, because it has not received the Raft log entry that adds this manager as a member";
             return Err(status::status(Error::unavailable(text)));
         }
         Ok(store)

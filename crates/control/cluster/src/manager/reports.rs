@@ -1,5 +1,5 @@
-//! Group commit for agent reports. Reports that arrive while a batch is in flight go into the next one, so
-//! the batch rate depends on store latency rather than on the number of nodes.
+//! Commits agent reports in batches. While a batch is being committed, new reports are collected for the next
+//! batch. The number of commits per second therefore depends on store latency and not on the number of nodes.
 
 use crate::backend::ProposeError;
 use crate::store::Store;

@@ -32,27 +32,30 @@ pub struct Sessions {
 #[derive(Default)]
 struct Inner {
     sessions: HashMap<NodeId, Session>,
-    /// Time of each node's last heartbeat. It outlives the session so that a restarting daemon gets its grace
-    /// period.
+    /// Time of each node's last heartbeat. An entry is kept after the session closes, so that a node whose
+    /// daemon is restarting gets the full grace period.
     heard: HashMap<NodeId, Instant>,
-    /// When each node's lease was last renewed. Kept after the node is dismissed.
+    /// Time at which each node's lease was last renewed. An entry is kept even after its node goes down or
+    /// leaves.
     leased: HashMap<NodeId, Instant>,
     readers: BTreeMap<String, Reader>,
-    /// Index of each node's last spec change under this leader. Complete from index `leads_from` onward.
+    /// For each node, the store index at which the node's spec last changed. The map covers only changes that
+    /// this leader has seen, starting at index `leads_from`.
     specified: BTreeMap<NodeId, u64>,
     leads_from: Option<u64>,
     /// Each node's latest service load report.
     loads: HashMap<NodeId, (Timestamp, Vec<ServiceLoad>)>,
     /// Index of the last state announced to the sessions.
     announced: u64,
-    /// Settled index of each node that lags behind `announced`, slowest first.
+    /// Nodes that have not yet applied all network changes up to the store index `announced`. Each entry
+    /// holds the index that the node has reached, so the slowest node sorts first.
     progress: BTreeSet<(u64, NodeId)>,
 }
 
 struct Session {
     id: String,
-    /// `None` until the first message is queued. That message carries the session ID and must not be
-    /// overtaken.
+    /// Sender for the session's stream. It is `None` until the first message is queued, because that message
+    /// carries the session ID and must arrive before any other.
     sender: Option<SessionSender>,
     end: CancellationToken,
     /// Peers that this node reported as unresponsive in its last heartbeat.
@@ -67,14 +70,17 @@ struct Session {
 struct Progress {
     /// Index of the last state that may affect this node.
     concerned: u64,
-    /// Index up to which the node has been sent all updates, or `None` once `concerned` has been processed.
+    /// Store index up to which updates have been sent to the node. `None` if no updates are left to send.
     notified: Option<u64>,
-    /// Messages not yet applied by the node, as (message index, index that was fully sent before it).
+    /// Messages that the leader has sent but the node has not applied yet. Each entry is `(index, previous)`,
+    /// where `index` is the message's store index. Until the node applies the message, the node is up to date
+    /// only through store index `previous`.
     open: VecDeque<(u64, u64)>,
 }
 
 impl Progress {
-    /// Returns the index up to which the node's networks match the store, or `None` if it is fully caught up.
+    /// Returns the store index up to which the node has applied network changes, or `None` if the node is
+    /// fully caught up.
     fn settled(&self) -> Option<u64> {
         self.open.front().map(|(_, before)| *before).or(self.notified)
     }
@@ -116,8 +122,8 @@ impl Sessions {
         self.inner.lock()
     }
 
-    /// Registers a session, closing any previous one for the node. Returns the notifier that signals possible
-    /// updates.
+    /// Registers a new session for `node`. If the node already has a session, closes the old session. Returns
+    /// a notifier that fires when there may be updates to send to the node.
     pub fn open(&self, node: NodeId, id: String, end: CancellationToken) -> Arc<Notify> {
         let (news, silent, progress) = (Arc::<Notify>::default(), BTreeSet::new(), Progress::default());
         let session = Session { id, sender: None, end, silent, progress, notify: Arc::clone(&news) };
@@ -130,7 +136,8 @@ impl Sessions {
         news
     }
 
-    /// Records that a session has sent its first message, which allows other tasks to send on it.
+    /// Records that a session's first message has been sent. From then on, other tasks may send messages on
+    /// the session.
     pub fn greeted(&self, node: &NodeId, id: &str, sender: SessionSender) {
         if let Some(session) = self.lock().sessions.get_mut(node).filter(|session| session.id == id) {
             session.sender = Some(sender);
@@ -155,7 +162,8 @@ impl Sessions {
         }
     }
 
-    /// Wakes the sessions affected by the state at `index`. All others are considered up to date.
+    /// Announces that the store has reached `index`, and wakes the sessions of the nodes in `concerned`.
+    /// Nodes that are not in `concerned` count as already up to date.
     pub fn announce(&self, index: u64, concerned: AffectedNodes) {
         let mut inner = self.lock();
         let before = std::mem::replace(&mut inner.announced, index);
@@ -174,8 +182,8 @@ impl Sessions {
         self.publish(&inner);
     }
 
-    /// Records that a session has processed the state at `index`. `news` means that the node was sent a
-    /// message that it has yet to apply.
+    /// Records that a session has checked the state at store index `index` for updates. `news` is true if the
+    /// check produced a message for the node. That message stays pending until the node applies it.
     pub fn looked(&self, node: &NodeId, id: &str, index: u64, news: bool) {
         self.advance(node, id, |progress| {
             if news {
@@ -207,12 +215,13 @@ impl Sessions {
         self.settled.send_if_modified(|settled| std::mem::replace(settled, all) != all);
     }
 
-    /// Subscribes to the index up to which all connected nodes have applied network changes.
+    /// Subscribes to the progress of network updates. Every connected node has applied all network changes up
+    /// to the published store index.
     pub fn settled(&self) -> watch::Receiver<u64> {
         self.settled.subscribe()
     }
 
-    /// Closes session `id` unless the node has already replaced it.
+    /// Closes session `id`. Does nothing if the node has since opened a newer session.
     pub fn close(&self, node: &NodeId, id: &str) {
         let mut inner = self.lock();
         if inner.has_session(node, id) {
@@ -244,13 +253,14 @@ impl Sessions {
         inner.leads_from = None;
     }
 
-    /// Records the index from which this leader has seen every node spec change.
+    /// Records the store index at which this manager began leading. This leader has seen every change to a
+    /// node spec since that index.
     pub fn leads_from(&self, index: u64) {
         self.lock().leads_from = Some(index);
     }
 
-    /// Returns the oldest node version known to have the current spec, falling back to the current version
-    /// `now`.
+    /// Returns the oldest version of the node object that is known to have the current spec. `now` is the
+    /// node object's current version. If this leader has no history for the node, returns `now`.
     pub fn specified(&self, node: &NodeId, now: u64) -> u64 {
         let inner = self.lock();
         inner.specified.get(node).copied().or(inner.leads_from).unwrap_or(now).min(now)
@@ -261,7 +271,8 @@ impl Sessions {
         self.lock().specified.insert(node, index);
     }
 
-    /// Records a heartbeat. Returns false if the session is not known here.
+    /// Records a heartbeat and renews the node's lease. Returns `false` if `id` is not the node's current
+    /// session.
     pub fn heard(&self, node: &NodeId, id: &str) -> bool {
         let mut inner = self.lock();
         let known = inner.has_session(node, id);
@@ -288,7 +299,8 @@ impl Sessions {
         }
     }
 
-    /// Subscribes to a counter that increments when a node reports requests waiting for a task.
+    /// Subscribes to a counter that signals waiting requests. When a node reports requests that are waiting
+    /// for a task to start, the counter increases.
     pub fn load_changes(&self) -> watch::Receiver<u64> {
         self.waiting.subscribe()
     }

@@ -38,18 +38,20 @@ pub enum Step {
         after: u64,
         /// Initial members of the new store.
         members: Members,
-        /// The digest of the leader's seed.
+        /// Digest of the new store's initial state, as computed by the leader.
         digest: String,
     },
 }
 
-/// Wraps a move failure in an error kind that the forwarding manager does not retry.
+/// Wraps the error from a failed store move and marks the error as not retryable. If another manager
+/// forwarded the move request, that manager then does not resend the request.
 fn not_moved(error: Error) -> Error {
     Error::precondition(format!("the state was not moved and remains in the current store: {error}"))
 }
 
 impl Manager {
-    /// Moves the state to another store. Leader only. The move continues if the caller is canceled.
+    /// Moves the cluster state to another store. Call this method only on the leader. Dropping the returned
+    /// future does not cancel the move.
     pub async fn move_store(&self, to: StoreSpec, dry_run: bool) -> Result<()> {
         let store = Description::asked(&to, StoreKey::from_state(&self.store.read())?)?;
         if store.etcd.is_none() && self.store.embedded().is_some() {
@@ -67,8 +69,8 @@ impl Manager {
         }
     }
 
-    /// Marks this store as superseded by a generation that another manager created. This is the final step of
-    /// a move.
+    /// Marks this store as replaced by `generation`, which another manager created. Commits the same final
+    /// batch as a store move does.
     pub async fn supersede(&self, generation: u64) -> Result<()> {
         commit(self.store.freeze().await?, generation).await?;
         Ok(())
@@ -130,7 +132,8 @@ impl Manager {
             return Err(error);
         }
         Err(Error::unavailable(format!(
-            "{error}; a move requires all managers, so demote any that are permanently lost"
+            "{error}. Moving the store requires all managers to be reachable. If a manager is permanently \
+             lost, demote that manager first"
         )))
     }
 
@@ -149,7 +152,8 @@ impl Manager {
         let own = seed.state.clone();
         if blocking(move || digest(&own)).await? != expected {
             return Err(Error::precondition(
-                "its state differs from the leader's; check that both run the same release",
+                "the manager's state differs from the leader's state. Check that the manager and the \
+                 leader run the same Gantry release",
             ));
         }
         self.store_dir.prepare(&store, &seed).await
@@ -164,6 +168,7 @@ async fn commit(frozen: FreezeGuard<'_>, generation: u64) -> Result<u64, Propose
 
 fn not_known() -> Error {
     Error::internal(
-        "the leader was interrupted during the move; the state is intact in either the old or the new store",
+        "the leader was interrupted during the move, so the move may or may not have finished. The state \
+         is intact in either the old store or the new store",
     )
 }

@@ -1,4 +1,5 @@
-//! Exchange of store identity and replication progress between managers. Works without a leader.
+//! RPCs with which managers ask each other which store they use and how much of the log they have replicated.
+//! These RPCs work without a leader.
 
 use super::Manager;
 use crate::backend::LogProgress;

@@ -1,6 +1,8 @@
-//! Reverse tunnels to any node: to its API for this manager's clients, and to its stream handler for other
-//! nodes. The node may not be directly reachable, so the leader forwards an invitation and the node connects
-//! back to the waiting manager.
+//! Reverse tunnels from a manager to any node. A manager's clients use tunnels to reach a node's API. Other
+//! nodes use tunnels to reach a node's stream handler.
+//!
+//! The manager may be unable to connect to the target node directly. Instead, the leader sends the node an
+//! invitation, and the node connects back to the waiting manager.
 //!
 //! API tunnels grant no extra privileges, because a manager's clients can already run any service on any
 //! node. Workers must never obtain an API tunnel; see [`tunnel_name`].
@@ -26,7 +28,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// Timeout for a node to connect back.
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(10);
-/// Interval for resending a pending invitation, which is lost if the node is replacing its session.
+/// Interval for resending a pending tunnel invitation. An invitation is lost if it is sent while the node is
+/// replacing its session.
 const RESEND_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Pending invitations by tunnel name.
@@ -43,7 +46,8 @@ impl Invitations {
         self.0.lock()
     }
 
-    /// Removes and returns a pending tunnel, but only for the invited node.
+    /// If `node` was invited to open the given tunnel, removes the tunnel from the pending list and returns
+    /// the tunnel. For any other node, returns `None`.
     fn take(&self, tunnel: &str, node: &NodeId) -> Option<PendingTunnel> {
         let mut waiting = self.lock();
         waiting.get(tunnel).filter(|waiting| waiting.node == *node)?;

@@ -1,7 +1,8 @@
-//! Validation and commit of user writes on the leader.
+//! Validates and commits user writes on the leader.
 //!
-//! Writes are serialized, so validated conditions still hold when a write is proposed. Object versions detect
-//! concurrent changes by the planner or agents.
+//! User writes run one at a time, so no other user write can change the state between validation and commit.
+//! The planner and the agents can still write concurrently. Those conflicts are detected by comparing object
+//! versions.
 
 pub mod attachments;
 pub mod data;
@@ -22,7 +23,8 @@ use gantry_planner::validate::ValidationError;
 use gantry_planner::{Change, ChangeError, Object, State, application, kinds, live_migration, upgrade};
 use std::sync::Arc;
 
-/// Maximum attempts at an unversioned write that conflicts with concurrent changes.
+/// Maximum number of attempts for a write that conflicts with concurrent changes. Applies to writes for which
+/// the client gave no object version.
 const MAX_ATTEMPTS: usize = 10;
 
 /// Executes one write on the leader. Errors use the wording that Docker clients expect; see
@@ -92,7 +94,9 @@ async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
     }
 }
 
-/// Runs `check` and proposes its changes under the write lock, retrying on conflicts.
+/// Validates and commits a write while holding the write lock. The `check` callback validates the request
+/// against the current state and returns the changes to commit. After a write conflict, `check` runs again
+/// with the new state.
 pub(crate) async fn commit<T>(
     manager: &Manager,
     check: impl Fn(&Arc<State>) -> Result<(Vec<Change>, T)>,

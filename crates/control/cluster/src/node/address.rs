@@ -16,8 +16,8 @@ pub fn listen(text: &str) -> Result<SocketAddr> {
     })
 }
 
-/// Widens an IPv4 wildcard `listen` address to the dual-stack IPv6 wildcard if `advertise` is an IPv6
-/// address.
+/// If `listen` is `0.0.0.0` and `advertise` is an IPv6 address, returns `[::]` with the same port, so that
+/// the node also accepts IPv6 connections. In all other cases, returns `listen` unchanged.
 pub fn listen_for(listen: SocketAddr, advertise: SocketAddr) -> SocketAddr {
     if listen.ip() == Ipv4Addr::UNSPECIFIED && advertise.is_ipv6() {
         return SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), listen.port());
@@ -25,7 +25,8 @@ pub fn listen_for(listen: SocketAddr, advertise: SocketAddr) -> SocketAddr {
     listen
 }
 
-/// Returns the local address for connecting to a socket bound to `listen`, mapping wildcards to loopback.
+/// Returns the address at which this host can connect to its own listener. If `listen` is a wildcard address,
+/// the result uses the loopback address instead.
 pub fn reachable(listen: SocketAddr) -> SocketAddr {
     let ip = match listen.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -35,8 +36,9 @@ pub fn reachable(listen: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, listen.port())
 }
 
-/// Resolves the advertise address. Defaults to a specific `listen` address, or else the source address for
-/// reaching `peer`.
+/// Returns the address to advertise to other nodes. If `text` is not empty, parses the address from `text`.
+/// If `text` is empty, falls back to `listen`. A wildcard in `listen` is replaced by the local address from
+/// which this host reaches `peer`.
 pub fn advertise(text: &str, listen: SocketAddr, peer: Option<&str>) -> Result<SocketAddr> {
     if !text.is_empty() {
         let address = ip(text).map(|ip| SocketAddr::new(ip, listen.port())).or_else(|| parse(text));
@@ -55,7 +57,7 @@ pub fn advertise(text: &str, listen: SocketAddr, peer: Option<&str>) -> Result<S
         return Ok(listen);
     }
     let ip = outgoing(peer).ok_or_else(|| {
-        Error::invalid("could not choose an IP address to advertise since this system has no route to others - specify one with --advertise-addr")
+        Error::invalid("could not choose an IP address to advertise since this system has no route to other hosts - specify an address with --advertise-addr")
     })?;
     Ok(SocketAddr::new(ip, listen.port()))
 }
@@ -97,7 +99,8 @@ fn parse(text: &str) -> Option<SocketAddr> {
     text.parse::<SocketAddr>().ok().or_else(|| ip(text).map(|ip| SocketAddr::new(ip, DEFAULT_PORT)))
 }
 
-/// Returns the source address that the kernel selects for `peer`. Connecting a UDP socket sends no packets.
+/// Returns the source address that the kernel would use to reach `peer`. The address is found by connecting a
+/// UDP socket, which sends no packets.
 fn outgoing(peer: Option<&str>) -> Option<IpAddr> {
     // Both addresses are reserved for documentation (RFC 5737, RFC 3849). Any address reached through the
     // default route would work.

@@ -1,5 +1,6 @@
-//! Detects that the cluster has moved to a newer store generation, either from the final batch in the local
-//! store or by querying other managers. New managers discover their store the same way.
+//! Detects that the cluster has moved to a newer store generation. A manager learns of the move either from
+//! the last batch in its own store or by asking other managers. A new manager uses the same mechanism to find
+//! the current store.
 
 use super::Node;
 use crate::backend::blocking;
@@ -13,10 +14,12 @@ use tokio::sync::watch;
 
 /// Polling interval for the local store.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Polling interval for other managers while this one is detached or a peer is unreachable.
+/// Interval for polling the other managers while this manager has no leader, is not a store member, or cannot
+/// reach a peer.
 const PEER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Publishes to `found` each discovered store whose generation is newer than the local manager's.
+/// Searches for stores whose generation is newer than the generation that this manager uses. Sends the
+/// description of each such store to the `found` channel.
 pub async fn search(node: &Node, found: watch::Sender<Description>) {
     let (mut asked, mut guide) = (None, None);
     loop {
@@ -66,8 +69,9 @@ fn is_detached(node: &Node, manager: &Manager) -> bool {
     manager.store.leader().is_none() || !node.is_member()
 }
 
-/// Returns the managers that may have a newer generation. A leader checks its unreachable peers, which may
-/// have been repaired or restored without it.
+/// Returns the managers that may be using a newer store generation. Unreachable peers are included even if
+/// this manager is the leader. A user may have run a repair or restore on a peer while the peer was
+/// unreachable.
 fn suspects(node: &Node, manager: &Manager) -> BTreeSet<RemoteManager> {
     let (is_astray, reachable) = (is_detached(node, manager), manager.store.reachable());
     let known = node.shared.calls.managers().into_iter().chain(manager.peers());

@@ -27,7 +27,7 @@ pub struct Admission {
     pub identity: NodeIdentity,
     /// Managers discovered while joining.
     pub managers: Vec<RemoteManager>,
-    /// The requested manager address through which the join succeeded.
+    /// The address of the manager that accepted the join, as given in the join request.
     pub remote: String,
 }
 
@@ -38,7 +38,7 @@ fn refused(error: IdentityError) -> Error {
     }
 }
 
-/// Requests a certificate from the managers until one is issued.
+/// Tries each manager in the join request until a node certificate is issued.
 pub async fn admission(request: &JoinRequest) -> Result<Admission> {
     let token = JoinToken::parse(&request.token).map_err(refused)?;
     if request.remote_addrs.iter().all(String::is_empty) {

@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 pub(super) struct StreamListener(Mutex<Option<(CancellationToken, JoinHandle<()>)>>);
 
 impl StreamListener {
-    /// Starts listening if not already doing so. While the address cannot be bound, managers relay the
-    /// streams instead.
+    /// Starts listening for streams from other nodes, unless the listener is already running. If the address
+    /// cannot be bound, other nodes can still open streams through a manager's relay.
     pub async fn open(&self, node: &Node) {
         if self.0.lock().is_some() {
             return;

@@ -19,8 +19,9 @@ use tokio::sync::watch;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Delay after a failed pass.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Delay before restarting a manager after a fatal Raft error. On a full disk each restart succeeds briefly,
-/// and the error must stay visible in between.
+/// Delay before restarting a manager after a fatal Raft error. If the disk is full, each restart briefly
+/// appears to succeed and then fails again. The delay keeps the error visible long enough for users to see
+/// it.
 const MANAGER_RESTART_DELAY: Duration = Duration::from_secs(5);
 
 pub async fn run(node: Node) {
@@ -45,7 +46,7 @@ async fn supervise(node: Node, mut successors: watch::Receiver<Description>) {
         let pause = match step {
             Ok(()) => POLL_INTERVAL,
             Err(error) => {
-                tracing::warn!(%error, "failed to reconcile this node's role and certificate; retrying");
+                tracing::warn!(%error, "failed to bring this node's role and certificate up to date; retrying");
                 RETRY_DELAY
             }
         };
@@ -58,7 +59,8 @@ async fn supervise(node: Node, mut successors: watch::Receiver<Description>) {
     }
 }
 
-/// Restarts the manager on `successor` if that is a newer generation.
+/// Restarts the manager with the store `successor`, if that store has a newer generation than the current
+/// store.
 async fn follow(node: &Node, successor: Description) -> Result<()> {
     let is_behind = |manager: &Manager| manager.store.description().generation < successor.generation;
     let Some(manager) = node.manager().filter(is_behind) else { return Ok(()) };
@@ -125,8 +127,8 @@ async fn step(node: &Node, wanted: Option<NodeRole>, renewal: &mut SystemTime) -
     remember(node).await
 }
 
-/// Syncs the keystore's unlock key with the cluster's. The keystore is unlocked on workers and when autolock
-/// is off.
+/// Updates the keystore to use the cluster's current unlock key. On workers, and when autolock is off, the
+/// keystore has no unlock key.
 async fn lock(node: &Node) -> Result<()> {
     let manager = node.manager();
     let wanted = match &manager {
@@ -170,8 +172,8 @@ async fn save_identity(node: &Node, identity: NodeIdentity, operation: &str) -> 
         .map_err(|e| Error::from_cause(operation, &e))
 }
 
-/// Restarts the manager from disk after Raft stopped on a log write failure. Until that succeeds, the stopped
-/// manager stays in place to report the error.
+/// Restarts the manager from the state on disk. Called after Raft has stopped because a log write failed.
+/// Until the restart succeeds, the node keeps the stopped manager so that clients can see the error.
 async fn restart_manager(node: &Node, stopped: &Manager, reason: &str) -> Result<()> {
     if !stopped.stopped().is_cancelled() {
         tracing::error!(error = %reason, "Raft stopped on this manager; restarting it");
@@ -216,7 +218,9 @@ async fn renew(node: &Node) -> Result<()> {
     let fresh = NodeIdentity::new(current.root_pem.clone(), reply.certificate_pem, key_pem)
         .map_err(|e| Error::from_cause(operation, &e))?;
     if fresh.subject.node_id != current.subject.node_id {
-        return Err(Error::internal("the leader signed a certificate for another node"));
+        return Err(Error::internal(
+            "the leader returned a renewed certificate that was issued for another node instead of this node",
+        ));
     }
     save_identity(node, fresh.clone(), operation).await?;
     tracing::debug!(role = fresh.subject.role.as_str(), "renewed the node certificate");

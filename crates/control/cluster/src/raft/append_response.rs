@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub enum AppendResponse {
     /// All entries were appended.
     Success,
-    /// The follower lacks the entry preceding the request.
+    /// The follower lacks the log entry that precedes the entries in the request.
     Conflict,
     /// The follower has seen a higher vote.
     HigherVote(VoteOf<Types>),
@@ -27,8 +27,11 @@ impl From<AppendResult<Types>> for AppendResponse {
 }
 
 impl AppendResponse {
-    /// Converts the response for the entries after `previous` up to `last`. Returns `None` for a conflict at
-    /// the start of the log, which cannot legitimately occur.
+    /// Converts the response to openraft's result type. `previous` is the log ID just before the request's
+    /// first entry. `last` is the ID of the request's last entry.
+    ///
+    /// If the follower reports a conflict although `previous` is `None`, returns `None`. A correct follower
+    /// never sends that response.
     pub fn result(
         self,
         previous: Option<LogIdOf<Types>>,

@@ -31,8 +31,8 @@ const COMMITTED: &str = "committed";
 const FORMAT_KEY: &str = "format";
 /// Version of the file's format.
 const FORMAT_VERSION: u32 = 1;
-/// Maximum delay before flushing the commit index. It need not be durable, so it is normally written with the
-/// next group.
+/// Maximum delay before the commit index is flushed to disk. Losing the latest commit index in a crash is
+/// harmless. The writer therefore waits up to this long to flush the index together with other writes.
 const IDLE_FLUSH_DELAY: Duration = Duration::from_millis(200);
 /// How long to wait for a previous holder to release the file lock.
 const FILE_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -156,8 +156,8 @@ impl Log {
         self.size.subscribe()
     }
 
-    /// Empties the log as if everything up to `last` had been purged. Keeps the vote so that no term is
-    /// reused. Performs blocking I/O.
+    /// Empties the log and records `last` as the last purged entry. The saved Raft vote is kept, so the node
+    /// never reuses a term number. Performs blocking I/O.
     pub fn reset(self, last: LogId) -> io::Result<()> {
         let bytes = json(&last)?;
         let (answer, answered) = oneshot::channel();
@@ -197,7 +197,7 @@ impl Entries {
         self.0.lock().last()
     }
 
-    /// Applies all entries after the index of `state`.
+    /// Applies to `state` every log entry that it does not include yet.
     pub fn apply_to(&self, state: &mut State) {
         let shared = self.0.lock();
         for (index, kept) in shared.entries.range(state.index() + 1..) {

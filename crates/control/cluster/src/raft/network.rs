@@ -1,5 +1,5 @@
-//! Raft RPCs to other managers. TLS verifies the peer's node ID, so a different node that took over its
-//! address is rejected.
+//! Raft RPCs to other managers. TLS verifies the peer's node ID, so the connection fails if a different node
+//! has taken over the peer's address.
 
 use super::append_response::AppendResponse;
 use super::state_machine::{Snapshot, SnapshotMeta};
@@ -29,20 +29,22 @@ use tokio::time::error::Elapsed;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-/// Header carrying the caller's store generation. Older releases omit it and only support generation 0.
+/// gRPC header that carries the caller's store generation. Older releases do not send this header, and they
+/// always use generation 0.
 pub const GENERATION_HEADER: &str = "gantry-generation";
 /// Size of each snapshot chunk.
 const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 /// Minimum RPC timeout. openraft suggests one heartbeat interval, which is too short for slow disks, high
 /// latency or heavy load.
 const MIN_CALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Additional timeout per request byte. Without it, a large entry would time out and be resent forever.
+/// Time added to the RPC timeout for each byte in the request. With a fixed timeout, a large log entry would
+/// time out on every attempt and be resent forever.
 const TIMEOUT_PER_BYTE: Duration = Duration::from_micros(1);
 /// Delay before retrying an unresponsive node.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Factory for [`Peer`] clients. Clients for the same node share a link, except that snapshots use a separate
-/// one to avoid delaying other RPCs.
+/// Factory for [`Peer`] clients. Clients for the same node share a connection. Snapshots use a separate
+/// connection so that they do not delay other RPCs.
 #[derive(Clone)]
 pub struct Network {
     dialer: Dialer,
@@ -50,7 +52,7 @@ pub struct Network {
     links: Arc<Mutex<Links>>,
 }
 
-/// The links in use, by node, address and purpose.
+/// Open connections to other managers, keyed by node ID, address and purpose.
 type Links = BTreeMap<(NodeId, String, Purpose), Weak<Link>>;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,7 +62,7 @@ enum Purpose {
 }
 
 impl Network {
-    /// Creates a network for the given store generation.
+    /// Creates the Raft client factory for the given store generation.
     pub fn new(dialer: Dialer, generation: u64) -> Self {
         Self { dialer, generation, links: Arc::default() }
     }
@@ -106,7 +108,8 @@ pub struct SnapshotHead {
 }
 
 impl Peer {
-    /// Returns a gRPC client, waiting up to `limit` for a new link to connect.
+    /// Returns a gRPC client for the peer, waiting up to `limit` if the connection is still being
+    /// established.
     async fn client(&self, limit: Duration) -> Result<RaftClient<Channel>, RPCError<Types>> {
         let channel = self
             .link

@@ -15,8 +15,8 @@ use openraft::type_config::alias::CommittedLeaderIdOf;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Rewrites a stopped manager's store so that it is the only member, treating every log entry as committed.
-/// Performs blocking I/O.
+/// Rewrites a stopped manager's store to make that manager the only member. Every log entry is treated as
+/// committed. Performs blocking I/O.
 pub fn only_member(dir: &Path, keystore: &Keystore, id: &NodeId, addr: &str) -> Result<()> {
     let saved = Disk::new(dir, keystore.clone()).read()?;
     let (covered, mut state) = saved.map(|(meta, state)| (meta.last_log_id, state)).unwrap_or_default();
@@ -30,8 +30,8 @@ pub fn only_member(dir: &Path, keystore: &Keystore, id: &NodeId, addr: &str) -> 
     begin(dir, keystore, log, last, Seed { state, members: Members::from([(id.clone(), addr.to_owned())]) })
 }
 
-/// Seeds a new generation in an empty directory and returns the state as read back from disk. Performs
-/// blocking I/O.
+/// Writes the initial Raft files of a new store generation to an empty directory. Then reads the state back
+/// from those files and returns that state. Performs blocking I/O.
 pub fn write_seed(dir: &Path, keystore: &Keystore, seed: Seed) -> Result<State> {
     let log = Log::open(&dir.join("log.redb"), keystore.clone())?;
     // Term 0 precedes the first election.
@@ -40,8 +40,8 @@ pub fn write_seed(dir: &Path, keystore: &Keystore, seed: Seed) -> Result<State> 
     Ok(Disk::new(dir, keystore.clone()).read()?.map(|(_, state)| state).unwrap_or_default())
 }
 
-/// Writes a snapshot and then empties the log. After a crash in between, the old log still exists and a retry
-/// gives the same result.
+/// Writes a snapshot and then empties the log. This order is crash safe: if the process dies between the two
+/// steps, the old log still exists and a retry gives the same result.
 fn begin(dir: &Path, keystore: &Keystore, log: Log, last: LogIdOf<Types>, seed: Seed) -> Result<()> {
     let voters = seed.members.keys().cloned().collect();
     let member = |(id, addr)| (id, Member { addr, incarnation: String::new() });

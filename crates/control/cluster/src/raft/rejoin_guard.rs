@@ -1,15 +1,16 @@
-//! Keeps a manager that starts without a log from voting under an ID that Raft may already know.
+//! Prevents a manager that starts with an empty log from voting, because Raft may still know its ID from an
+//! earlier membership.
 //!
-//! Raft requires each member to retain its log and vote. A node that was demoted and promoted again, or that
-//! lost its log, has neither. During log replay it first sees its old memberships, so it could vote for
-//! candidates that lack committed entries. If it was once the only member, it could even elect itself and
-//! roll those entries back.
+//! Raft requires each member to retain its log and vote. A node has lost both if it was demoted and promoted
+//! again, or if its log file is gone. While it replays the log, the node first sees its old memberships, so
+//! it could vote for candidates that lack committed entries. If it was once the only member, it could even
+//! elect itself and roll those entries back.
 //!
-//! Such a manager therefore generates a random *incarnation*, which the leader records in the membership. The
-//! node neither votes nor campaigns until that incarnation appears in its own log.
+//! Such a manager therefore generates a random ID, called an *incarnation*, which the leader records in the
+//! membership. The node neither votes nor campaigns until that incarnation appears in its own log.
 //!
-//! This never withholds a needed vote: the leader only promotes the node to voter after it has replicated
-//! that membership entry.
+//! The guard never withholds a vote that is needed for quorum, because the leader promotes the node to voter
+//! only after the node has received that membership entry.
 
 use super::Raft;
 use crate::error::{Error, Result};
@@ -32,8 +33,8 @@ pub struct RejoinGuard {
 }
 
 impl RejoinGuard {
-    /// Reads the marker file in `dir`. Creates it if it is missing and `beginning` indicates a blank log.
-    /// Performs blocking I/O.
+    /// Reads the marker file in `dir`. If the file is missing and the log is empty (`beginning` is `true`),
+    /// creates the file with a new incarnation. Performs blocking I/O.
     pub fn open(dir: &Path, beginning: bool) -> Result<Self> {
         let file = dir.join(FILE);
         let operation = || format!("initialize the rejoin marker {}", file.display());
@@ -60,18 +61,19 @@ impl RejoinGuard {
         Ok(Self { incarnation, file, waiting })
     }
 
-    /// Returns the incarnation to record in the membership, which is empty if the node already had a log.
+    /// Returns the random incarnation ID that the leader should record in the membership. The ID is empty if
+    /// the node started with an existing log.
     pub fn incarnation(&self) -> &str {
         &self.incarnation
     }
 
-    /// Returns whether the node's membership has yet to appear in its log.
+    /// Returns whether this node is still waiting for its membership entry to appear in its own log.
     pub fn is_waiting(&self) -> bool {
         self.waiting.load(Ordering::Acquire)
     }
 
-    /// Waits for this incarnation to appear in the log, then enables voting and elections. Returns early if
-    /// Raft stops.
+    /// Waits until this node's log contains a membership with the node's current incarnation ID. Then allows
+    /// the node to vote and to start elections. If Raft stops first, returns early.
     pub async fn until_member(self: std::sync::Arc<Self>, raft: Raft, id: NodeId) {
         let mut metrics = raft.metrics();
         loop {
@@ -91,7 +93,7 @@ impl RejoinGuard {
         }
         self.waiting.store(false, Ordering::Release);
         raft.runtime_config().elect(true);
-        tracing::debug!(node = %id, "membership confirmed in the Raft log; voting enabled");
+        tracing::debug!(node = %id, "this manager can now vote, because the Raft log confirms that this manager is a member");
     }
 
     /// Removes the marker file from `dir` during a recovery. Performs blocking I/O.

@@ -22,19 +22,23 @@ use std::thread::{self, ScopedJoinHandle};
 const OBJECTS_PER_LINE: usize = 500;
 /// Nesting depth of the state's arrays.
 const LIST_DEPTH: usize = 2;
-/// Maximum number of parser threads. More would only wait for the thread that merges their results.
+/// Maximum number of parser threads. Additional threads would not help, because a single thread merges the
+/// results.
 const MAX_THREADS: usize = 8;
 /// Heap preallocation in bytes, enough for the objects in a typical line.
 const LINE_CAPACITY: usize = 4 << 20;
 
-/// Writes `document` as JSON split into lines. Its last field must be an object whose trailing fields are
-/// arrays.
+/// Writes `document` as JSON that is split into lines. The last field of `document` must be an object. Within
+/// that object, all array fields must come after the other fields. The module documentation shows an example.
 pub fn write(to: impl Write, document: &impl Serialize) -> io::Result<()> {
     Ok(document.serialize(&mut serde_json::Serializer::with_formatter(to, LineFormatter::default()))?)
 }
 
-/// Parses the first line as the document, then each array line as an object containing only that array.
-/// Passes those parts to `add` in input order.
+/// Reads a JSON document that was split into lines.
+///
+/// Parses the first line as type `D`. The following lines contain array elements. Each line of elements is
+/// wrapped in an object that has the array as its only field, and is parsed as type `P`. Calls `add` in input
+/// order to merge each `P` into the document.
 pub fn read<D: DeserializeOwned, P: DeserializeOwned + Send>(
     text: impl BufRead,
     mut add: impl FnMut(&mut D, P),
@@ -71,7 +75,7 @@ pub fn read<D: DeserializeOwned, P: DeserializeOwned + Send>(
     })
 }
 
-/// Returns a line's trailing `"name":[`, if any.
+/// If `line` ends by opening an array, returns that `"name":[` suffix.
 fn opening(line: &[u8]) -> Option<Vec<u8>> {
     line.ends_with(b"[").then(|| line.rsplit(|byte| *byte == b',').next().unwrap_or(line).to_vec())
 }

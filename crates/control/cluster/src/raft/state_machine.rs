@@ -29,9 +29,9 @@ pub type Snapshot = SnapshotOf<Types, Bytes>;
 const SNAPSHOT_SEAL_LABEL: &str = "a snapshot of Raft";
 /// Latest snapshot format version. Version 3 added resources.
 const FORMAT: u32 = 3;
-/// Bytes that introduce `state`, the file's last field.
+/// The JSON text that precedes the value of `state`, the last field in the snapshot file.
 const STATE_FIELD_PREFIX: &[u8] = br#","state":"#;
-/// Compression level of zstd. Snapshots are written often and read rarely.
+/// zstd compression level. It is low because snapshots are written often and read rarely.
 const COMPRESSION_LEVEL: i32 = 1;
 
 /// Contents of the snapshot file, stored as compressed JSON in the [`snapshot_lines`] layout.
@@ -107,8 +107,8 @@ struct Position {
 }
 
 impl StateMachine {
-    /// Creates a state machine from the snapshot on disk. Leaving this to openraft would needlessly rewrite
-    /// the snapshot. Performs blocking I/O.
+    /// Creates a state machine from the snapshot on disk. This function loads the snapshot itself. If
+    /// openraft loaded the snapshot, openraft would also rewrite the file needlessly. Performs blocking I/O.
     pub fn open(disk: Disk) -> Result<Self> {
         let saved = disk.read()?;
         let machine = Self {

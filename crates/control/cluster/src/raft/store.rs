@@ -23,8 +23,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Log size allowance per task in large clusters, about a quarter of a task's snapshot size. With a fixed
-/// limit, snapshots would dominate a growing cluster's writes.
+/// Bytes of Raft log allowed per task. A large cluster takes a snapshot when the log exceeds this value times
+/// the number of tasks. The value is about a quarter of a task's size in a snapshot. With a fixed limit,
+/// snapshots would make up most disk writes as the cluster grows.
 const LOG_BYTES_PER_TASK: usize = 256;
 
 /// A manager's embedded Raft backend.
@@ -83,7 +84,7 @@ impl Embedded {
         self.raft.trigger().elect(false).await.map_err(|e| Error::from_cause("start the first election", &e))
     }
 
-    /// Returns the guard that tracks whether this node is waiting for membership.
+    /// Returns the guard that tracks whether this node is waiting to be added to the Raft group.
     pub fn rejoin_guard(&self) -> &RejoinGuard {
         &self.rejoin_guard
     }
@@ -103,12 +104,14 @@ impl Embedded {
         compact(&self.raft).await;
     }
 
-    /// Reads the Raft metrics without cloning them, since this runs for every agent heartbeat.
+    /// Calls `read` with a reference to the Raft metrics. Avoids cloning the metrics because every agent
+    /// heartbeat calls this method.
     fn metrics<T>(&self, read: impl FnOnce(&RaftMetrics<Types>) -> T) -> T {
         read(&self.raft.metrics().borrow_watched())
     }
 
-    /// Returns the time since the last evidence of a leader with quorum.
+    /// On the leader, returns the time since a quorum last responded. On other managers, returns the time
+    /// since the last message from the leader.
     fn silence(&self, metrics: &RaftMetrics<Types>) -> Duration {
         if metrics.state == ServerState::Leader {
             return metrics.last_quorum_acked.map_or(Duration::ZERO, |at| at.elapsed());
@@ -126,7 +129,7 @@ impl Embedded {
     async fn remove_node(&self, id: &NodeId) {
         let change = ChangeMembers::RemoveNodes(BTreeSet::from([id.clone()]));
         if let Err(error) = self.raft.change_membership(change, false).await {
-            tracing::warn!(node = %id, error = %chain(&error), "failed to remove the learner left by an unsuccessful manager join");
+            tracing::warn!(node = %id, error = %chain(&error), "a manager did not finish joining, and removing that manager from the list of Raft learners failed");
         }
     }
 }
@@ -177,7 +180,7 @@ impl Backend for Embedded {
         })
     }
 
-    /// Returns the leader, unless it has lost quorum or contact with this node.
+    /// Returns the leader, or `None` if the leader has lost quorum or has not contacted this node recently.
     fn elected(&self) -> Option<NodeId> {
         self.metrics(|metrics| {
             let leader = metrics.current_leader.as_ref()?;
@@ -300,8 +303,8 @@ impl Backend for Embedded {
     }
 }
 
-/// Compacts the log whenever it exceeds its size limit, until the log is closed. An entry count limit is not
-/// enough, because one spec can be 1 MB.
+/// Compacts the Raft log whenever the log exceeds its size limit in bytes. Limiting only the number of
+/// entries would not bound the size, because a single spec can be 1 MB. Runs until the log is closed.
 async fn keep_small(raft: Raft, machine: StateMachine, mut size: watch::Receiver<usize>, largest: usize) {
     let is_large = |bytes: &usize| *bytes > largest.max(machine.state().tasks().len() * LOG_BYTES_PER_TASK);
     while size.wait_for(is_large).await.is_ok() {

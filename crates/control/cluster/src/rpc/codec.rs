@@ -5,10 +5,10 @@ use std::marker::PhantomData;
 use tonic::codec::BufferSettings;
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
-/// Initial per-stream buffer size. tonic's 8 KiB default would account for a quarter of the leader's memory
-/// per agent.
+/// Initial buffer size for each stream. With tonic's default of 8 KiB, the buffers would make up a quarter of
+/// the memory that the leader uses for each agent.
 const INITIAL_BUFFER_BYTES: usize = 512;
-/// Size up to which ready messages are batched. Matches tonic's default.
+/// Number of bytes to collect from queued messages before sending them as one batch. Matches tonic's default.
 const YIELD_THRESHOLD: usize = 32 << 10;
 
 /// A Protobuf codec with small initial buffers.

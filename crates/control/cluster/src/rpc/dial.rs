@@ -17,7 +17,8 @@ use tonic::transport::{Channel, Endpoint};
 
 /// Connection timeout, kept short so that a restored network path is detected within two seconds.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval between connection attempts. The kernel only retransmits a lost SYN after 1, 3 and 7 seconds.
+/// Interval between new connection attempts. Starting a new attempt is faster than waiting for the kernel,
+/// which retransmits a lost SYN only after 1, 3 and 7 seconds.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between HTTP/2 keepalive pings, and the timeout for their acknowledgment.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -56,8 +57,9 @@ impl Dialer {
         Self { credentials, own }
     }
 
-    /// Returns the address to dial for `callee`. A node dials itself locally, because its advertised address
-    /// may be behind a NAT without hairpinning.
+    /// Returns the address to dial for `callee`. If `callee` is this node, returns the local listen address.
+    /// A node may be unable to reach its own advertised address, because some NATs do not support
+    /// hairpinning.
     fn addr_of(&self, addr: &str, callee: &Callee) -> ManagerAddr {
         match callee {
             Callee::Node(id) if *id == self.credentials.current().identity.subject.node_id => {
@@ -89,7 +91,7 @@ impl Dialer {
     }
 }
 
-/// Returns a channel with a fixed TLS configuration, for joining nodes.
+/// Returns a channel with a fixed TLS configuration. A node uses this while it is joining the cluster.
 pub fn channel_with(addr: &str, callee: &Callee, config: Arc<ClientConfig>) -> io::Result<Channel> {
     open(ManagerAddr::Network(addr.to_owned()), callee, move || config.clone())
 }
@@ -135,8 +137,8 @@ async fn connect(
         .map_err(|e| io::Error::new(e.kind(), format!("TLS handshake with {place} failed: {e}")))
 }
 
-/// Starts staggered, overlapping connection attempts and returns the first result. A refused connection is
-/// not retried.
+/// Connects to `place`. Starts a new attempt every `RETRY_INTERVAL` while earlier attempts keep running. As
+/// soon as any attempt succeeds or fails, returns that attempt's result.
 async fn reach(place: &ManagerAddr) -> io::Result<Stream> {
     let mut attempts = FuturesUnordered::new();
     loop {

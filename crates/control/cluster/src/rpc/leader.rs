@@ -45,8 +45,8 @@ impl LeaderClient {
         self.lock().leader.clone()
     }
 
-    /// Replaces the known managers and returns whether they changed. Ignores an empty list, which would
-    /// isolate the node permanently.
+    /// Replaces the list of known managers and returns whether the list changed. If `managers` is empty,
+    /// keeps the old list, because a node that knows no managers could never reconnect.
     pub fn learn(&self, managers: Vec<RemoteManager>) -> bool {
         let mut shared = self.lock();
         if managers.is_empty() || shared.managers == managers {
@@ -57,7 +57,7 @@ impl LeaderClient {
         true
     }
 
-    /// Drops cached connections so that new ones use the renewed certificate.
+    /// Drops the cached connections so that later RPCs reconnect with the renewed certificate.
     pub fn reconnect(&self) {
         self.lock().channels.clear();
     }

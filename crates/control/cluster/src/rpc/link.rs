@@ -116,8 +116,9 @@ impl Reconnector {
         }
     }
 
-    /// Connects using overlapping attempts. After an outage, a fresh SYN gets through before the kernel
-    /// retransmits an old one.
+    /// Connects to the peer. Periodically starts a new attempt even if earlier attempts are still pending.
+    /// After an outage, a new attempt succeeds sooner than an attempt that is waiting for the kernel to
+    /// retransmit a lost SYN.
     async fn connect(&self) -> Channel {
         let mut attempts = FuturesUnordered::new();
         loop {

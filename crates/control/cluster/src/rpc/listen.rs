@@ -49,8 +49,10 @@ impl Connected for Connection {
     }
 }
 
-/// Returns a stream of gRPC connections and the accept loop, which runs until `stop` and keeps the address
-/// bound until it finishes. Node streams are passed to `handler`.
+/// Returns a stream of incoming gRPC connections, and the accept loop that feeds it.
+///
+/// The loop runs until `stop` is canceled, and the address stays bound until the loop exits. Connections that
+/// carry a node-to-node byte stream instead of gRPC are passed to `handler`.
 pub fn accept(
     listener: Listener,
     credentials: Credentials,
@@ -67,7 +69,8 @@ pub fn accept(
     (ReceiverStream::new(connections), accepting)
 }
 
-/// Accepts only node streams, until `stop`. Workers run this on the address that they would use as a manager.
+/// Runs a worker's accept loop until `stop` is canceled. The loop accepts only node-to-node byte streams and
+/// does not serve gRPC. The listen address is the same address that the node would use as a manager.
 pub async fn accept_streams(
     listener: Listener,
     credentials: Credentials,
@@ -84,7 +87,7 @@ pub async fn accept_streams(
     }
 }
 
-/// Accepts one node stream. `origin` identifies the peer in log messages.
+/// Accepts a single node-to-node byte stream. `origin` identifies the peer in log messages.
 pub async fn accept_stream(stream: Stream, origin: String, credentials: Credentials, handler: StreamHandler) {
     let config = Arc::clone(&credentials.current().stream_server);
     if let Some((stream, subject)) = handshake(stream, &origin, config, &credentials).await {

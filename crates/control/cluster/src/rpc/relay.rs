@@ -20,8 +20,9 @@ struct Disconnected;
 
 /// Returns the name that a node presents when opening a tunnel.
 ///
-/// Stream tunnels are prefixed so that the manager rejects older releases, which do not support streams and
-/// would expose their API to the other node instead.
+/// If the tunnel carries a node-to-node stream, the name starts with `stream/`. A node on an older release
+/// does not support streams and would connect the tunnel to its API, exposing the API to the peer. Such a
+/// node also omits the prefix, so the manager rejects the tunnel.
 pub fn tunnel_name(tunnel: &str, is_stream: bool) -> String {
     if is_stream { format!("stream/{tunnel}") } else { tunnel.to_owned() }
 }

@@ -57,7 +57,8 @@ pub enum Listener {
 }
 
 impl Listener {
-    /// Binds to `place`. Binding before the server starts lets an address conflict be reported to the user.
+    /// Binds a listener to `place`. Binding is a separate step from starting the server, so that the caller
+    /// can tell the user if the address is already in use.
     pub async fn bind(place: &ManagerAddr) -> io::Result<Self> {
         match place {
             ManagerAddr::Network(address) => TcpListener::bind(address).await.map(Self::Network),

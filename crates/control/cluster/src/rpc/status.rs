@@ -45,7 +45,8 @@ pub fn refusal(error: Error, leader: Option<RemoteManager>) -> Status {
     Status::with_details(code, message, details.into())
 }
 
-/// Extracts the error and any leader redirect from a status. Transport failures become `Unavailable`.
+/// Converts a gRPC status to a cluster error. If the status redirects the caller to the leader, also returns
+/// the leader. A transport failure becomes an `Unavailable` error.
 pub fn error_of(status: &Status) -> (Error, Option<RemoteManager>) {
     if let Ok(wire) = crate::json::from_slice::<WireError>(status.details()) {
         return (wire.error.upgraded(), wire.leader);

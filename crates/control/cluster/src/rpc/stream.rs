@@ -30,10 +30,11 @@ use tokio::time::timeout;
 use tokio_rustls::{TlsConnector, TlsStream};
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Timeout for opening a direct stream. `RELAY_TIMEOUT` applies to each relay attempt.
+/// Timeout for opening a stream directly to the peer, without a relay.
 const DIRECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RELAY_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long to skip direct connections to a node after one timed out.
+/// After a direct connection to a node times out, streams to that node go through a manager's relay for this
+/// long.
 const BLOCKED_FOR: Duration = Duration::from_secs(5 * 60);
 /// TCP keepalive interval for direct streams, which fail after `KEEPALIVE_PROBES` unanswered probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -87,12 +88,12 @@ fn keep_alive(stream: &Stream) -> io::Result<()> {
     Ok(())
 }
 
-/// Opens streams to other nodes. Clones share the list of blocked direct paths.
+/// Opens streams to other nodes. Clones share the list of nodes that could not be reached directly.
 #[derive(Clone)]
 pub struct StreamDialer {
     credentials: Credentials,
     calls: LeaderClient,
-    /// When the direct path to a node last timed out.
+    /// For each node, the time at which a direct connection last timed out.
     blocked: Arc<Mutex<HashMap<NodeId, Instant>>>,
 }
 
@@ -102,15 +103,15 @@ impl StreamDialer {
         Self { credentials, calls, blocked: Arc::default() }
     }
 
-    /// Opens a stream to `service` on `peer`. `addr` is the peer's listen address, or empty to use a relay.
-    /// The peer closes the stream if the service is unknown.
+    /// Opens a stream to `service` on the node `peer`. `addr` is the peer's listen address. If `addr` is
+    /// empty, a manager relays the stream. If the peer does not know the service, the peer closes the stream.
     pub async fn open(&self, peer: &NodeId, addr: &str, service: &str) -> Result<NodeStream> {
         let is_blocked = self.blocked.lock().get(peer).is_some_and(|since| since.elapsed() < BLOCKED_FOR);
         if !addr.is_empty() && !is_blocked {
             match timeout(DIRECT_TIMEOUT, self.open_directly(peer, addr, service)).await {
                 Ok(Ok(stream)) => return Ok(stream),
                 Ok(Err(error)) => {
-                    tracing::debug!(%peer, %error, "failed to open a direct stream; trying a relay")
+                    tracing::debug!(%peer, %error, "failed to connect directly to the peer node. Trying to relay the stream through a manager")
                 }
                 Err(_) => {
                     self.blocked.lock().insert(peer.clone(), Instant::now());

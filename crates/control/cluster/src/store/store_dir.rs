@@ -40,12 +40,13 @@ pub struct Description {
 }
 
 impl Description {
-    /// Describes a user-specified store whose generation is not known yet.
+    /// Builds a description from a user-provided `spec`. The generation is 0 until [`Description::with`] sets
+    /// it.
     pub fn asked(spec: &StoreSpec, key: StoreKey) -> Result<Self> {
         Ok(Self { generation: 0, etcd: Address::parse(spec)?.map(|_| Access { spec: spec.clone(), key }) })
     }
 
-    /// Returns this description with the generation that starts from `seed`.
+    /// Sets the generation number to the log index of `seed`, the store's initial state.
     pub fn with(self, seed: &Seed) -> Self {
         Self { generation: seed.state.index(), ..self }
     }
@@ -71,8 +72,8 @@ impl Description {
         }
     }
 
-    /// Deletes the generation's keys from etcd. A failure is only logged, as it just leaves unused encrypted
-    /// data.
+    /// Deletes this store generation's keys from etcd. If the deletion fails, only logs a warning, because
+    /// the leftover data is unused and encrypted.
     pub async fn remove_shared(&self) {
         let Some(access) = &self.etcd else { return };
         if let Err(error) = async { etcd::Tree::new(access, self.generation)?.remove().await }.await {
@@ -114,7 +115,8 @@ impl StoreDir {
         })
     }
 
-    /// Returns the current store, after creating its directory and removing those of older generations.
+    /// Returns the description of the current store. Also creates the store's directory and removes the
+    /// directories of older generations.
     pub fn open(&self) -> Result<Description> {
         let present = self.load(&self.root)?.unwrap_or_default();
         remove_dirs(&self.root, |generation| generation < present.generation)?;
@@ -123,12 +125,12 @@ impl StoreDir {
         Ok(present)
     }
 
-    /// Makes `store` the current store. Fails if it is an older generation.
+    /// Makes `store` the current store. Fails if `store` is older than the current generation.
     pub fn switch(&self, store: &Description) -> Result<()> {
         if self.load(&self.root)?.is_some_and(|present| present.generation > store.generation) {
             return Err(Error::precondition(
-                "another manager repaired or restored the swarm concurrently, and this manager is \
-                 switching to that state",
+                "another manager repaired or restored the swarm at the same time. This manager is \
+                 switching to the other manager's state",
             ));
         }
         self.save(&self.root, store)
@@ -173,7 +175,8 @@ impl StoreDir {
         .await
     }
 
-    /// Creates a generation with this node as its only member, cleaning up etcd on failure.
+    /// Creates a store generation whose only member is this node. If a step fails, deletes any keys that were
+    /// already written to etcd.
     pub async fn bootstrap(&self, store: &Description, seed: &Seed) -> Result<()> {
         let made = async {
             store.create_shared(seed).await?;
@@ -215,8 +218,8 @@ pub fn wipe(root: &Path) -> Result<()> {
     remove(&root.join(FILE), |path| std::fs::remove_file(path))
 }
 
-/// Removes the selected generations. Each directory is renamed first, so that a partially deleted log is
-/// never mistaken for a complete one.
+/// Removes the directories of the generations that match `is_unwanted`. Each directory is renamed first, so
+/// that a partially deleted log is never mistaken for a complete log.
 fn remove_dirs(root: &Path, is_unwanted: impl Fn(u64) -> bool) -> Result<()> {
     let gone = root.join("raft.gone");
     remove(&gone, |path| std::fs::remove_dir_all(path))?;

@@ -1,12 +1,14 @@
-//! A dedicated runtime for the store.
+//! A dedicated Tokio runtime for the store.
 //!
-//! Leader heartbeats must arrive within a second. On the daemon's runtime they would queue behind RPCs from
-//! thousands of agents, and a busy leader would be replaced by an equally busy one.
+//! The leader's heartbeats must reach the other managers within a second. On the daemon's main runtime,
+//! heartbeats would queue behind RPCs from thousands of agents. The late heartbeats would trigger an
+//! election, and the new leader would be overloaded in the same way.
 
 use crate::error::{Error, Result};
 use tokio::runtime::{Builder, Runtime};
 
-/// Two threads, so that one can serve RPCs while the other applies a large batch.
+/// Number of worker threads in the store's runtime. With two threads, the store can serve RPCs while it
+/// applies a large batch.
 const WORKER_THREADS: usize = 2;
 
 /// A runtime that cancels its tasks on drop.

@@ -26,15 +26,15 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of distinct probe errors in the fault record.
 const MAX_FAILURE_REASONS: usize = 32;
 
-/// The subject, whether a round was active, and the request counts.
+/// A sample of requests, as a tuple of (request target, whether a fault round was active, request counts).
 type Sample = (String, bool, RequestCounts);
 
-/// Handle to the task that counts requests. Dropping it without [`Observer::close`] leaves the record open
-/// for the next leader.
+/// Handle to the task that counts requests during a fault. If the handle is dropped without a call to
+/// [`Observer::close`], the fault record stays open so that the next leader can continue the record.
 pub struct Observer(mpsc::UnboundedSender<Option<Sample>>);
 
 impl Observer {
-    /// Spawns the task and starts probing.
+    /// Spawns the task that sends probe requests and counts the results for `fault`.
     pub fn start(agent: Arc<FaultAgent>, fault: StoredFault) -> Self {
         // An unbounded channel is safe because the task blocks only on this channel and its timers.
         let (sender, receiver) = mpsc::unbounded_channel();
@@ -42,7 +42,7 @@ impl Observer {
         Self(sender)
     }
 
-    /// Adds requests that were counted elsewhere.
+    /// Adds request counts reported by the reverse proxies.
     pub fn count(&self, subject: String, in_round: bool, tally: RequestCounts) {
         let _ = self.0.send(Some((subject, in_round, tally)));
     }

@@ -114,7 +114,8 @@ enum FunctionError {
     Payload(SpecError),
 }
 
-/// Evaluates the `env`, `secret` or `config` template function. Secrets and configs are looked up by target.
+/// Evaluates a call to the template function `env`, `secret` or `config`. The argument of `secret` and
+/// `config` is the target file name in the container.
 fn function(
     all: &[Payload<'_>],
     container: &ContainerSpec,

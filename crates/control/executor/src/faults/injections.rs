@@ -26,7 +26,8 @@ pub struct Injections {
     /// Serializes reconciliation and startup recovery.
     turn: tokio::sync::Mutex<()>,
     pub(super) records: Records,
-    /// Directory with one state file per injector. Like the injected faults, it does not survive a reboot.
+    /// Directory that holds one state file for each injector process. A reboot clears the directory and also
+    /// ends all injected faults.
     pub(super) notes: PathBuf,
 }
 
@@ -36,7 +37,7 @@ struct InjectionTable {
     names: BTreeMap<ResourceId, String>,
     /// Faults that were stopped locally.
     stopped: BTreeSet<ResourceId>,
-    /// Injections in the current rounds, including finished ones.
+    /// All injections in each fault's current round, including those that have finished.
     all: Vec<(Injection, Handle)>,
     /// How far the cluster's time is ahead of this node's.
     ahead: SignedDuration,
@@ -94,8 +95,8 @@ impl Injections {
         join_all(handles.iter().map(|handle| handle.end(reason))).await;
     }
 
-    /// Stops all injections of `faults` and rejects further ones. The leader finds out in its next inventory
-    /// poll.
+    /// Stops all injections of `faults` and rejects new injections for them. The leader learns of the stop
+    /// when it next polls this node.
     pub async fn stop(&self, faults: &BTreeSet<ResourceId>) {
         self.lock().stopped.extend(faults.iter().cloned());
         faults.iter().for_each(|fault| self.records.mark_stopped(fault));
@@ -159,8 +160,8 @@ pub async fn reconcile(agent: Arc<FaultAgent>, orders: InjectionRequest) {
     }
 }
 
-/// Returns this node's containers, injections and request counts for the leader. Container labels are
-/// filtered to `keys`, and `age` is the age of the oldest fault.
+/// Returns this node's containers, injections and request counts for the leader. Includes only the container
+/// labels listed in `keys`. `age` is the age of the oldest fault.
 pub async fn inventory(agent: &FaultAgent, keys: &BTreeSet<&str>, age: SignedDuration) -> NodeInventory {
     let http_ingress = Arc::clone(&agent.http_ingress);
     let metrics = gantry_task::spawn_blocking(move || http_ingress.metrics()).await.unwrap_or_default();

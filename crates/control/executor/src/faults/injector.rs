@@ -1,5 +1,5 @@
-//! Lifecycle of one injector process. A state file holds its request from before it starts until its effects
-//! are reverted.
+//! Lifecycle of one injector process. The injection request is saved to a state file before the process
+//! starts, and the file is kept until the injection's effects have been reverted.
 
 use super::FaultAgent;
 use super::injections::append_record;
@@ -21,16 +21,19 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-/// Time after which a container injection expires unless the leader renews it. Node injections have no lease,
-/// because they may be what cuts off the leader.
+/// Lease duration for a fault injected into a container. The injection ends unless the leader renews the
+/// lease within this time. A fault injected into a whole node has no lease, because the fault itself may
+/// prevent the leader from reaching the node.
 const LEASE_DURATION: Duration = Duration::from_secs(15);
-/// Timeout for an injector to exit. An injector in a paused container's cgroup cannot exit at all.
+/// How long to wait for an injector to exit. The limit is needed because an injector in a paused container's
+/// cgroup is frozen and never exits.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Desired state of an injector.
 #[derive(Debug, Clone)]
 enum DesiredState {
-    /// Keep running with the given peers.
+    /// The injector should keep running. The field lists the remote subnets whose traffic the fault affects.
+    /// `None` means all addresses.
     Hold(Option<Vec<Subnet>>),
     /// Stop for the given reason.
     End(&'static str),
@@ -99,7 +102,7 @@ pub fn start(agent: Arc<FaultAgent>, injection: Injection) -> Handle {
     Handle { desired, ended }
 }
 
-/// Runs one injection and returns its final reply.
+/// Runs one injection and returns the injector's final reply.
 async fn inject(
     agent: &FaultAgent,
     injection: &Injection,
@@ -115,10 +118,10 @@ async fn inject(
         Ok(Some(word)) => word,
         Ok(None) if is_gone(&order) => Reply::Ended("the container exited".to_owned()),
         Ok(None) if injection.settings.0.contains_key("memory") => {
-            Reply::Ended("the injector was killed, probably by the OOM killer".to_owned())
+            Reply::Ended("the fault injector was killed, probably by the OOM killer".to_owned())
         }
         Ok(None) => undo(order, "the injector was killed").await,
-        Err(error) => Reply::Failed(format!("failed to start the injector: {error}")),
+        Err(error) => Reply::Failed(format!("failed to start the fault injector: {error}")),
     };
     remove(&path);
     Ok(word)
@@ -225,7 +228,8 @@ async fn undo(order: InjectRequest, reason: &str) -> Reply {
     }
 }
 
-/// Reverts a previous daemon's injections, in case their injectors died with it before cleaning up.
+/// Reverts injections left over from before a daemon restart. If the injector processes were killed together
+/// with the daemon, they had no chance to revert the injections themselves.
 pub async fn recover(agent: &FaultAgent) {
     for file in fs::read_dir(&agent.injections.notes).into_iter().flatten().flatten() {
         // An incomplete state file means that the injector never started.
@@ -284,8 +288,9 @@ impl Injector {
         Ok(this)
     }
 
-    /// Sends a request, closing stdin on failure. An injector that stops reading has exited or will when its
-    /// lease expires.
+    /// Sends a request to the injector. If the write fails, closes the injector's stdin and reports no error.
+    /// No other cleanup is needed, because the injector has already exited or will exit when its lease
+    /// expires.
     async fn send(&mut self, order: &InjectRequest) {
         let line = serde_json::to_string(order).unwrap_or_default() + "\n";
         let Some(input) = &mut self.child.stdin else { return };

@@ -1,4 +1,5 @@
-//! Per-node fault records, stored as one JSON Lines file per fault. Write errors never fail an injection.
+//! Records of the faults on this node. Each fault has one JSON Lines file. If a record cannot be written, the
+//! injection still proceeds.
 
 use gantry_model::fault::Entry;
 use gantry_model::id::ResourceId;
@@ -37,8 +38,8 @@ impl Records {
         }
     }
 
-    /// Appends an entry. The newline comes first, so an entry truncated by a full disk cannot corrupt the
-    /// next one.
+    /// Appends an entry. Each entry starts with a newline, so an entry truncated by a full disk cannot
+    /// corrupt the entry after it.
     pub fn add(&self, fault: &ResourceId, entry: &Entry) {
         self.append(
             fault,
@@ -77,8 +78,8 @@ impl Records {
         })
     }
 
-    /// Removes files older than the retention period, such as those of faults deleted while this node was
-    /// offline.
+    /// Removes fault records that are older than the retention period. Such records remain if, for example, a
+    /// fault was deleted while this node was offline.
     pub fn prune(&self) {
         let age = |file: &fs::DirEntry| file.metadata().ok()?.modified().ok()?.elapsed().ok();
         for file in

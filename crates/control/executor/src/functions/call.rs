@@ -26,9 +26,11 @@ use tokio_util::task::AbortOnDropHandle;
 /// An HTTP response body.
 pub type Body = UnsyncBoxBody<Bytes, io::Error>;
 
-/// Bytes of output buffered in stdio mode so that the exit code can determine the response status.
+/// Maximum number of output bytes to buffer in stdio mode. Buffering delays the response until the process
+/// exits, so the HTTP status can reflect the exit code.
 const MAX_BUFFERED_OUTPUT: usize = 64 << 10;
-/// Size limit for request bodies of unknown length, which are buffered because CGI needs the length up front.
+/// Maximum size in bytes of a request body that does not declare its length. CGI needs the length in advance,
+/// so such a body must be read into memory first.
 const MAX_UNSIZED_BODY: usize = 1 << 20;
 /// Number of output chunks buffered for a slow client.
 const OUTPUT_QUEUE_SIZE: usize = 64;
@@ -128,8 +130,8 @@ impl std::fmt::Display for Failure {
             Self::Exit(Exit { code: SIGKILL_EXIT_CODE, .. }) => {
                 write!(
                     f,
-                    "failed with exit code {SIGKILL_EXIT_CODE}: it was killed, possibly because it \
-                     exceeded its memory limit"
+                    "failed with exit code {SIGKILL_EXIT_CODE}. The process was killed, possibly because \
+                     the process exceeded its memory limit"
                 )
             }
             Self::Exit(Exit { code, .. }) => write!(f, "failed with exit code {code}"),
@@ -177,8 +179,8 @@ impl Output {
         if exit.code == 0 && exit.error.is_none() { Ok(()) } else { Err(Failure::Exit(exit)) }
     }
 
-    /// Streams the remaining output as a response body, which is aborted on failure. A slow client cannot
-    /// extend the invocation's deadline.
+    /// Streams the function's remaining output as the response body. If the function fails, aborts the body.
+    /// The invocation's deadline applies even if the client reads slowly.
     fn stream(mut self, begun: Bytes, checks_exit: bool) -> Body {
         let (sender, pieces) = mpsc::channel::<io::Result<Frame<Bytes>>>(OUTPUT_QUEUE_SIZE);
         gantry_task::spawn(async move {
@@ -357,8 +359,9 @@ async fn feed(
     input.shutdown().await
 }
 
-/// Builds a response from a stdio function's output. The exit code determines the status unless the output is
-/// too large to buffer.
+/// Builds an HTTP response from the output of a function in stdio mode. If the whole output fits in the
+/// buffer, the exit code determines the HTTP status. Larger output is streamed, so the status is sent before
+/// the exit code is known.
 async fn plain(mut output: Output) -> Result<Response<Body>, Failure> {
     let mut kept = BytesMut::new();
     let is_whole = loop {

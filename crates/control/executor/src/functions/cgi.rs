@@ -12,8 +12,8 @@ use percent_encoding::percent_decode_str;
 const MAX_HEAD_SIZE: usize = 64 << 10;
 /// Maximum number of response headers.
 const MAX_HEADERS: usize = 128;
-/// Request headers that get no `HTTP_*` variable. `Proxy` would become `HTTP_PROXY`, which applications treat
-/// as their proxy setting.
+/// Request headers that are not passed as `HTTP_*` variables. For example, `Proxy` would become `HTTP_PROXY`,
+/// which applications treat as their proxy setting.
 const EXCLUDED_HEADERS: [&str; 5] =
     ["proxy", "content-length", "content-type", "connection", "transfer-encoding"];
 

@@ -1,5 +1,5 @@
-//! Derives a function's host and invocation containers from the service's regular create request. Performs no
-//! I/O.
+//! Builds the create requests for a function's host container and invocation containers. Both are derived
+//! from the request for a regular container of the service. Performs no I/O.
 
 use crate::container::{LABEL_TASK_ID, LABEL_TASK_NAME};
 use gantry_engine::{ContainerView, CreateRequest};
@@ -25,7 +25,7 @@ pub fn host(mut request: CreateRequest) -> CreateRequest {
     request
 }
 
-/// Builds the request for an invocation container, which shares the host's network.
+/// Builds the create request for an invocation container, which joins the host container's network namespace.
 pub fn call(request: CreateRequest, host: &ContainerView, function: &Function) -> CreateRequest {
     let mut program = request.spec.program;
     program.labels.retain(|label, _| label != LABEL_TASK_ID && label != LABEL_TASK_NAME);

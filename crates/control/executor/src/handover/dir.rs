@@ -7,13 +7,16 @@ use gantry_linux::root::{Root, RootError};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// Symlink in the slot directory that points the old process to the current handover.
+/// Name of a symlink in the slot directory. The old process follows the symlink to find the directory of the
+/// current handover.
 const NEXT_LINK: &str = "next";
-/// Symlink whose target is the outcome. Only the first attempt to create it succeeds, so all parties agree.
+/// Name of the symlink that records the handover's outcome as its target. Only the first attempt to create
+/// the symlink succeeds, so the daemon and both processes agree on the outcome.
 const OUTCOME_LINK: &str = "outcome";
 const TAKEN: &str = "taken";
 const KEPT: &str = "kept";
-/// Marker file that keeps a restarted daemon from triggering the old process again.
+/// Name of the file that records that the old process was asked to hand over its state. If the file exists, a
+/// restarted daemon does not ask again.
 const ASKED_FILE: &str = "asked";
 
 /// A marker file that a process creates to signal progress.
@@ -28,7 +31,7 @@ pub enum Marker {
 /// The result of a handover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// No handover took place, and the process started with its own state.
+    /// No handover took place, so the process started without inherited state.
     Absent,
     /// The new process took the state.
     Taken,
@@ -45,15 +48,16 @@ pub struct HandoverDir {
 }
 
 impl HandoverDir {
-    /// Returns the location of the handover to `task`.
+    /// Creates a handle to the handover directory of `task`, located inside the directory `slot`. The task
+    /// receives its predecessor's state through the handover directory.
     pub fn new(slot: PathBuf, task: &str) -> Self {
         Self { slot, name: task.into() }
     }
 
     /// Creates the directory and removes leftovers from earlier handovers. Performs blocking I/O.
     ///
-    /// The directories of still-running `elders` are kept, because a superseded process would treat a missing
-    /// directory as a first start.
+    /// `elders` lists the handover directories of older containers that are still running. These are kept,
+    /// because a process whose directory is missing would assume that it has no predecessor.
     pub fn begin(&self, elders: &[Self]) -> Result<(), RootError> {
         let root = Root::open(&self.slot)?;
         for name in root.read_dir(".")?.iter().filter(|name| elders.iter().all(|elder| **name != elder.name))
@@ -75,7 +79,8 @@ impl HandoverDir {
         Root::open(&self.slot).is_ok_and(|root| root.exists(self.name.join(file)))
     }
 
-    /// Records that the old process is being triggered. Returns `false` if that was already recorded.
+    /// Records that the daemon is asking the old process to hand over its state. If the request was already
+    /// recorded, returns `false`.
     pub fn mark_asked(&self) -> Result<bool, RootError> {
         match Root::open(&self.slot)?.create_new(self.name.join(ASKED_FILE), 0o644) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),

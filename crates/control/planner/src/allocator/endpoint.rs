@@ -16,7 +16,8 @@ use std::ops::RangeInclusive;
 /// Range for dynamically assigned published ports. Matches Docker.
 const DYNAMIC_PORTS: RangeInclusive<u16> = 30000..=32767;
 
-/// Reconciles a service's endpoint with its spec. The error explains what blocks allocation.
+/// Allocates the virtual IPs and published ports that a service's spec requires. On failure, returns the
+/// reason that allocation is blocked.
 pub fn allocate_endpoint(draft: &mut Draft<'_>, service: &Service) -> Result<(), Unallocated> {
     if job::is_transient(&service.spec) {
         // Jobs receive no traffic, and there can be more jobs than addresses on a network.
@@ -115,7 +116,8 @@ fn numbered_ports(
     Ok(ports)
 }
 
-/// Returns the previously assigned port number, which stays stable while the port is published.
+/// If `port` was already assigned a dynamic port number, returns that number. Reusing the number keeps the
+/// published port stable across service updates.
 fn known_number(service: &Service, port: &PortConfig, taken: &[PortConfig]) -> Option<u16> {
     let same = |old: &&PortConfig| {
         old.target_port == port.target_port

@@ -1,5 +1,5 @@
-//! Network allocation: a VXLAN network identifier (VNI) and, unless the user chose one, a subnet from the
-//! cluster's pools.
+//! Allocates a VXLAN network identifier (VNI) for each network. If the user did not specify a subnet, also
+//! allocates a subnet from the cluster's address pools.
 
 use crate::draft::Draft;
 use crate::object::ClusterNetwork;
@@ -12,8 +12,8 @@ use gantry_model::subnet::unique_local;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-/// Lowest VNI for networks. The preceding one is [`crate::assignment::MESH_VNI`], and values below 4096 could
-/// be mistaken for VLAN IDs.
+/// Lowest VNI assigned to networks. VNI 4096 is reserved as [`crate::assignment::MESH_VNI`], and lower values
+/// could be mistaken for VLAN IDs.
 const FIRST_VNI: u32 = 4097;
 /// Highest VNI that fits the 24-bit VXLAN header field (RFC 7348).
 const LAST_VNI: u32 = (1 << 24) - 1;
@@ -89,9 +89,10 @@ fn give_subnets(state: &State, network: &mut ClusterNetwork) {
     }
 }
 
-/// Returns the first free subnet that contains no node address, preferring one outside the nodes' assumed
-/// networks. Otherwise, subnets from the default pool 10.0.0.0/8 would soon overlap the host networks and
-/// make them unreachable from containers.
+/// Returns the first free subnet that contains no node address.
+///
+/// Prefers subnets that also avoid each node's presumed LAN (see `HOST_NETWORK_PREFIX_LENS`). Subnets from
+/// the default pool 10.0.0.0/8 would otherwise soon overlap a LAN and make it unreachable from containers.
 fn free_subnet(state: &State, used: &[Subnet], family: IpFamily) -> Option<Subnet> {
     let (pools, prefix) = pools(state, family);
     let free = || {

@@ -24,7 +24,7 @@ enum TaskNetwork {
 }
 
 impl TaskNetworks {
-    /// Resolves the networks in a task's template. The error explains what blocks allocation.
+    /// Resolves the networks in a task's template. On failure, returns the reason that allocation is blocked.
     pub fn resolve(state: &State, service: Option<&Service>, task: &Task) -> Result<Self, Unallocated> {
         let mut places = joined_by(service, task)
             .iter()
@@ -40,7 +40,7 @@ impl TaskNetworks {
         Ok(Self(places))
     }
 
-    /// Picks addresses for one task. The error explains what blocks allocation.
+    /// Picks a task's address on each network. On failure, returns the reason that allocation is blocked.
     pub fn addresses(&self, state: &State) -> Result<Vec<NetworkAttachment>, Unallocated> {
         self.0.iter().map(|place| place.attachment(state)).collect()
     }

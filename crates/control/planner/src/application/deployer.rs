@@ -21,23 +21,24 @@ use gantry_resources::application::{
 use jiff::{SignedDuration, Timestamp};
 use std::collections::BTreeMap;
 
-/// Time after which an unschedulable task fails its service.
+/// How long a task may be unschedulable before the deployment considers its service failed.
 const UNSCHEDULABLE_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
-/// Time for which all services must stay settled. It is short because a broken process usually exits
-/// immediately.
+/// How long all services must stay settled before the deployment succeeds. A short period is enough because a
+/// broken process usually exits immediately.
 const STABLE_PERIOD: SignedDuration = SignedDuration::from_millis(150);
 /// Stability period used after a container has failed and restarted.
 const RESTARTED_STABLE_PERIOD: SignedDuration = SignedDuration::from_secs(5);
 /// How long a service with the Compose lifecycle may stay unhealthy or keep restarting. Applies only to
 /// deployments without a deadline.
 const RECOVERY_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
-/// Maximum wait for ports moving between services to be released. After that, the write fails with an error
-/// that names the current holder.
+/// If a deployment moves a published port between services, how long to wait for the old service to release
+/// the port. After a timeout, writing the new service fails with an error that names the old service.
 const PORT_RELEASE_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
 /// Maximum number of services written per batch. Client writes are blocked during a batch.
 const MAX_WRITES: usize = 100;
 
-/// State machine for running deployments. Its only in-memory state is timers, which restart on a new leader.
+/// State machine that drives running deployments. Only timers are kept in memory. After a leader change, the
+/// timers start again from zero.
 #[derive(Debug, Default)]
 pub struct Deployer {
     /// Timers by application ID and generation.
@@ -92,7 +93,8 @@ impl Deployer {
 /// A single deployment step. Its writes and the new status are committed atomically, so a leader change
 /// cannot lose or repeat a write.
 struct Step<'a> {
-    /// The state with pending changes applied, so each write is validated against earlier writes.
+    /// The cluster state with this step's earlier writes already applied. Each new write is validated against
+    /// this state.
     state: State,
     status: DeploymentStatus,
     application: Typed<'a, Application>,
@@ -153,9 +155,10 @@ impl Step<'_> {
                 .get_mut(key.as_str())
                 .filter(|_| self.has_passed(*since + UNSCHEDULABLE_TIMEOUT))
             {
-                service
-                    .verdict
-                    .get_or_insert("no node can currently run it; it will start when one becomes available");
+                service.verdict.get_or_insert(
+                    "no node can currently run the service. The service will start when a suitable node \
+                     becomes available",
+                );
             }
         }
         self.time_out_failing(&mut rollout, timers);
@@ -193,7 +196,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Fails the services that did not recover in time, leaving their containers untouched.
+    /// Marks the services that did not recover in time as failed, leaving their containers untouched.
     fn time_out_failing(&mut self, rollout: &mut Rollout<'_>, timers: &mut Timers) {
         for (key, service) in &mut rollout.services {
             // A crash-looping service looks healthy between crashes, which must not reset the timer.
@@ -257,7 +260,7 @@ impl Step<'_> {
             (_, old) => {
                 let action = if old.is_some() { "created" } else { "removed" };
                 return Err(ValidationError::Precondition(format!(
-                    "another client {action} service {} during the deployment; deploy again",
+                    "another client {action} service {} during the deployment. Deploy the application again",
                     spec.name
                 )));
             }
@@ -322,7 +325,8 @@ impl Step<'_> {
         self.plan.changes.extend(changes);
     }
 
-    /// Returns whether `time` has passed, and schedules a wakeup for it if not.
+    /// Returns whether `time` has passed. If `time` is still in the future, schedules the next plan for no
+    /// later than `time`.
     fn has_passed(&mut self, time: Timestamp) -> bool {
         if self.now < time {
             self.plan.wake_at = Some(self.plan.wake_at.map_or(time, |other| other.min(time)));

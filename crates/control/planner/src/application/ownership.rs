@@ -1,10 +1,11 @@
-//! Ownership labels, which are the labels selected by RBAC grants. Admission adds them to a team's
-//! deployments, so Compose files usually omit them.
+//! Handles ownership labels, which are the labels that an RBAC grant selects on. Compose files usually omit
+//! these labels, because admission control adds the labels when a team deploys.
 
 use crate::state::State;
 use gantry_rbac::Labels;
 
-/// Returns the labels whose key and value a grant selects.
+/// Returns the ownership labels among `labels`: the key-value pairs that appear in the selector of an RBAC
+/// grant.
 pub fn selected(state: &State, labels: &Labels) -> Labels {
     let grants = state.rbac().iter().flat_map(|entry| entry.record.grants());
     let pairs =
@@ -12,8 +13,9 @@ pub fn selected(state: &State, labels: &Labels) -> Labels {
     pairs.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-/// Returns whether an object with these labels belongs to `owner`, a result of [`selected`]. All labels must
-/// match, because a team can set any label that its own grants do not restrict.
+/// Returns whether `labels` contains every ownership label in `owner` (see [`selected`]). A team can set any
+/// label that its grants do not restrict. Matching only some of the labels therefore does not prove
+/// ownership.
 pub fn owns(owner: &Labels, labels: &Labels) -> bool {
     owner.iter().all(|(key, value)| labels.get(key) == Some(value))
 }

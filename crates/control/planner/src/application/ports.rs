@@ -6,8 +6,9 @@ use gantry_model::service::{EndpointMode, PortConfig, PublishMode, Service, Serv
 use gantry_model::task::TaskState;
 use gantry_resources::application::{LABEL_HASH, PortMoves};
 
-/// Computes the port moves. `changes` pairs each existing service with its next spec, which has no ports if
-/// the service is being removed. `wanted` lists all ports published after the deployment.
+/// Determines which published ports a deployment moves between services. `changes` pairs each existing
+/// service with its new spec. For a service that is being removed, the new spec has no ports. `wanted` lists
+/// every port that will be published after the deployment.
 pub fn moves(changes: &[(&Service, &ServiceSpec)], wanted: &[&PortConfig]) -> PortMoves {
     let mut moves = PortMoves::default();
     let leaves = |port: &PortConfig, next: &ServiceSpec| {
@@ -51,7 +52,8 @@ pub fn with_ports(spec: &ServiceSpec, ports: &[PortConfig]) -> ServiceSpec {
     spec
 }
 
-/// Returns whether a service or one of its containers still holds a released port.
+/// Returns whether any port in `moves` is still in use by its previous service or by a container of that
+/// service.
 pub(super) fn are_held(state: &State, moves: &PortMoves) -> bool {
     let has_one =
         |ports: &[PortConfig]| ports.iter().any(|port| moves.ports.iter().any(|moved| conflict(moved, port)));
@@ -65,8 +67,8 @@ pub(super) fn are_held(state: &State, moves: &PortMoves) -> bool {
     moves.release.keys().any(holds)
 }
 
-/// Returns whether two ports cannot both be published. A range does not conflict with a port inside it, since
-/// another port in the range can be used.
+/// Returns whether two published ports conflict. A port range does not conflict with a single port inside
+/// that range, because the range can be satisfied with a different port.
 fn conflict(one: &PortConfig, other: &PortConfig) -> bool {
     (one.protocol, one.published_port, one.last_port)
         == (other.protocol, other.published_port, other.last_port)
@@ -78,7 +80,9 @@ fn is_host_port(port: &PortConfig) -> bool {
     port.publish_mode == PublishMode::Host
 }
 
-/// Returns the new ports, remapped to the target ports the old containers listen on.
+/// Returns a copy of the `new` port list that works with the old containers. The old containers listen only
+/// on the target ports in `old`. If a new entry has a different target port, the entry takes the target port
+/// of the `old` entry at the same position. Both entries must use the same protocol for this to apply.
 fn for_old_program(old: &[PortConfig], new: &[PortConfig]) -> Vec<PortConfig> {
     let adapt = |(index, port): (usize, &PortConfig)| {
         let is_known =

@@ -1,8 +1,8 @@
 //! Resolves the networks, secrets and configs that a service spec refers to.
 //!
-//! Admission authorizes the object that holds a name at the time of the request, but the name may later pass
-//! to another team's object. Deployments therefore store IDs, and the names in a release are rechecked on
-//! rollback.
+//! Admission control checks access to the object that has a given name when the request arrives. Later, that
+//! object may be removed and another team may reuse the name. Deployments therefore store IDs instead of
+//! names. Releases still contain names, so a rollback checks those names again.
 
 use super::{ownership, releases};
 use crate::allocator::is_of_node;
@@ -13,7 +13,8 @@ use gantry_model::service::{NetworkAttachmentConfig, ServiceSpec};
 use gantry_model::time::Time;
 use gantry_rbac::Labels;
 
-/// Replaces names with the IDs they currently resolve to. Unresolved names are left for validation to report.
+/// Resolves the network, secret and config names in `spec` and stores their IDs in `spec`. An unknown name is
+/// left unchanged, so that validation reports the name later.
 pub fn pin(state: &State, spec: &mut ServiceSpec) {
     for network in spec.task_template.networks.iter_mut().chain(spec.networks.iter_mut().flatten()) {
         network.target = network_id(state, &network.target);
@@ -41,8 +42,8 @@ pub fn check_networks(state: &State, spec: &ServiceSpec) -> Result<(), Validatio
     cluster_networks(spec).try_for_each(|target| find::exact_network(state, target).map(drop))
 }
 
-/// Checks that the networks resolved by [`pin`] still exist. Validation alone would accept a different
-/// network named after the ID.
+/// Checks that the network IDs resolved by [`pin`] still exist. Regular validation is not enough, because it
+/// would also accept a different network whose name equals the ID.
 pub(super) fn check_pinned(state: &State, spec: &ServiceSpec) -> Result<(), ValidationError> {
     match cluster_networks(spec).find(|id| !state.networks().contains(id)) {
         Some(id) => Err(ValidationError::Spec(format!("network not found: {id}"))),
@@ -50,12 +51,15 @@ pub(super) fn check_pinned(state: &State, spec: &ServiceSpec) -> Result<(), Vali
     }
 }
 
-/// Checks that a release refers only to objects that its author could use, regardless of who requests the
-/// rollback.
+/// Checks that a release refers only to objects that the release's author was allowed to use. The check does
+/// not depend on who requests the rollback.
 ///
-/// Names are unique and immutable, so an object that has the exact name and predates the release is the one
-/// that was admitted. A newer object must carry all of the service's ownership labels. The submitter's
-/// permissions cannot replace this check, because they may span several teams.
+/// Names are unique and cannot be changed. If an object has the referenced name and is older than the
+/// release, admission control has therefore already approved that object. If the object is newer than the
+/// release, the object must have all of the service's ownership labels.
+///
+/// Checking the permissions of the user who requests the rollback would not be enough, because that user may
+/// have access to several teams.
 ///
 /// # Errors
 ///
@@ -84,12 +88,12 @@ pub fn check_rollback<'s>(
                     continue;
                 }
                 Some(found) if ownership::owns(&owner, found.labels) => continue,
-                Some(_) => "was replaced by one with a different owner",
+                Some(_) => "was recreated with a different owner",
             };
             return Err(ValidationError::Precondition(format!(
-                "cannot roll back {application} to release {number}: its {kind} {name} {problem}; run \
-                 `gantry up` with that release's Compose files instead, or recreate the {kind} if it is \
-                 external"
+                "cannot roll back {application} to release {number} because the release's {kind} {name} \
+                 {problem}. Run `gantry up` with that release's Compose files instead. If the {kind} is \
+                 external, you can recreate the {kind} and retry the rollback"
             )));
         }
     }

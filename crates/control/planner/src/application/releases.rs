@@ -14,8 +14,8 @@ use gantry_resources::application::{
 use gantry_resources::release::{Release, ReleaseStatus};
 use gantry_resources::{RawResource, Resource, ResourceKey};
 
-/// Number of releases to keep. Unsuccessful releases are counted separately so that they never displace a
-/// successful one.
+/// Maximum number of releases to keep. The limit applies separately to successful and unsuccessful releases,
+/// so failures never cause a successful release to be pruned.
 const MAX_RELEASES: usize = 10;
 
 /// Returns the releases of an application, oldest first.
@@ -38,7 +38,8 @@ fn removal(release: &Typed<'_, Release>) -> Change {
     Change::delete(ObjectRef::Resource(release.raw.key()))
 }
 
-/// Records a release and returns its number. Reuses the latest release if it is identical and succeeded.
+/// Records a release and returns its number. If the latest release succeeded and has the same services,
+/// returns that release's number without recording a new release.
 pub(super) fn record(
     state: &State,
     submission: &Submission,
@@ -75,8 +76,8 @@ fn has_same_services(stored: &Release, new: &Release) -> bool {
     stored.services.len() == new.services.len() && new.services.iter().all(has)
 }
 
-/// Returns the changes that copy each finished deployment's result to its release and prune successful
-/// releases beyond the limit.
+/// Returns the changes that record each finished deployment's result in its release. The changes also remove
+/// successful releases beyond the retention limit.
 pub(super) fn finish(state: &State) -> Vec<Change> {
     let unfinished =
         state.resources().all::<Release>().filter(|release| release.status.state == DeploymentState::Running);
@@ -91,7 +92,7 @@ pub(super) fn finish(state: &State) -> Vec<Change> {
             Some(deployment) => ReleaseStatus { state: deployment.state, reason: deployment.reason() },
             None => ReleaseStatus {
                 state: DeploymentState::Cancelled,
-                reason: "its deployment no longer exists".to_owned(),
+                reason: "the deployment that created this release no longer exists".to_owned(),
             },
         };
         if status.state == DeploymentState::Running {
@@ -108,8 +109,8 @@ pub(super) fn finish(state: &State) -> Vec<Change> {
     unfinished.flat_map(finish).collect()
 }
 
-/// Returns changes that delete removable secrets and configs no longer used by any service, rollback spec or
-/// release.
+/// Returns the changes that delete an application's unused secrets and configs. An object is deleted only if
+/// the application lists it as removable and no service, rollback spec or release refers to it.
 pub(super) fn remove_unused_data(state: &State, name: &str, application: &Application) -> Vec<Change> {
     let secrets = application.removable_secrets.iter().filter_map(|id| state.secret(id));
     // Keep certificates: any route may use one, and the planner cannot read their hostnames.

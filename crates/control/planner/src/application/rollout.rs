@@ -37,13 +37,15 @@ pub fn with_progress(
     status
 }
 
-/// Detects a concurrent write by another client that makes a service look settled without running the
-/// deployed version. Returns the failure reason.
+/// Returns a failure reason if another client modified the service during the deployment. Such a write can
+/// make the service look settled even though it is not running the deployed version.
 fn interference(stored: &ServiceSpec, wanted: &Component, is_changed: bool) -> Option<&'static str> {
     // An autoscaled service with 0 replicas is not stopped, but its update can complete without a task.
     let is_zero = |spec: &ServiceSpec| spec.mode == ServiceMode::Replicated { replicas: 0 };
     if (stored.is_stopped() && !wanted.spec.is_stopped()) || (is_zero(stored) && !is_zero(&wanted.spec)) {
-        return Some("another client stopped it or scaled it to zero during the deployment");
+        return Some(
+            "during the deployment, another client stopped the service or scaled the service to zero",
+        );
     }
     // A write during or after a rollback clears the update status, so only the hash shows the rollback.
     let was_written = is_changed && !matches!(wanted.write, Write::Scale(_));
@@ -76,7 +78,8 @@ impl<'s> Rollout<'s> {
             .map(|(other, on)| (other.as_str(), *on))
     }
 
-    /// Returns a service's state once it has been applied. Before that, the state describes the old version.
+    /// Returns a service's state, or `None` if the deployment has not applied the service yet. Until then,
+    /// the state would describe the old version.
     fn applied(&self, key: &str) -> Option<&ServiceState> {
         self.services.get(key).filter(|_| self.status.applied.contains(key))
     }
@@ -109,7 +112,8 @@ impl<'s> Rollout<'s> {
         })
     }
 
-    /// Returns the services that have not settled, failed, or been blocked by a failure.
+    /// Returns the services that are still in progress. Excludes services that have settled, have failed, or
+    /// are blocked by a failed dependency.
     pub fn unfinished(&self) -> Vec<&'s str> {
         let (lost, all) = (self.lost(), self.spec.services.keys().map(String::as_str));
         all.filter(|key| !lost.contains(key) && !self.applied(key).is_some_and(ServiceState::is_settled))
@@ -131,7 +135,8 @@ impl<'s> Rollout<'s> {
                 self.dependencies(other).any(|(it, on)| it == key && on.condition == Condition::Healthy)
             };
             let dependent = has_exited.then(|| self.waiting().find(needs_it)).flatten();
-            let exited = dependent.map(|other| format!("it exited, but {other} requires it to be healthy"));
+            let exited = dependent
+                .map(|other| format!("the service exited, but {other} requires the service to be healthy"));
             let rolled_back = service.verdict.is_some() && service.running > 0;
             Some(Failure {
                 service: key.clone(),

@@ -32,8 +32,8 @@ pub struct ServiceState {
     stopping: usize,
     /// Number of tasks that have failed so far.
     failures: usize,
-    /// Failures that waiting will not resolve. Under the Compose lifecycle, process exits are excluded
-    /// because a dependency may not be ready yet.
+    /// Number of failures that will not go away by waiting. If the service uses the Compose lifecycle, a
+    /// process exit is not counted. The process may have exited only because a dependency was not ready yet.
     hard_failures: usize,
     /// Slots whose task has been restarted.
     restarted: usize,
@@ -53,7 +53,7 @@ pub struct ServiceState {
     /// Whether the process has exited and a deployment should run it again.
     has_exited: bool,
     update: Option<UpdateState>,
-    /// The reason that the deployment gave up on the service, if it did.
+    /// If the deployment has marked the service as failed, the reason for the failure.
     pub verdict: Option<&'static str>,
     /// The most recent task error.
     error: String,
@@ -174,8 +174,10 @@ impl ServiceState {
         if spec.is_stopped()
             && let Some(node) = unreachable.and_then(|task| state.node(&task.node_id))
         {
-            this.verdict =
-                Some("its container may still be running and will be stopped when its node reconnects");
+            this.verdict = Some(
+                "the service's container may still be running. The container will be stopped when its node \
+                 reconnects",
+            );
             this.error = format!("node {} is down", node.description.hostname);
         }
         let pending = count(&|task| task.status.state <= TaskState::Pending && !task.status.err.is_empty());
@@ -191,15 +193,16 @@ impl ServiceState {
         self.update.is_some_and(UpdateState::is_going_on)
     }
 
-    /// Returns whether all tasks are running or complete or, for a stopped service, have exited.
+    /// Returns whether no update is in progress and all desired tasks are running or complete. A stopped
+    /// service is settled once all of its tasks have exited.
     pub fn is_settled(&self) -> bool {
         !self.is_updating()
             && (self.wanted > 0 || self.stopping == 0)
             && self.running + self.completed >= self.wanted
     }
 
-    /// Returns whether a deployment should restart the service despite an unchanged spec, since the cause of
-    /// the failure may be fixed.
+    /// Returns whether a deployment should restart a failed service whose spec has not changed. A restart can
+    /// help because the cause of the failure may have been fixed in the meantime.
     pub fn needs_restart(&self) -> bool {
         // With the Compose lifecycle, a repeatedly failing update may never finish on its own. Started
         // containers are left alone because they may be migrating data.
@@ -221,7 +224,8 @@ impl ServiceState {
         self.is_compose && self.restarted > 0
     }
 
-    /// Returns the failure reason to report if a recoverable problem outlasts the deadline.
+    /// If the service has a problem from which it may still recover, returns a description of the problem.
+    /// The deployment reports this description as the failure reason once the deadline has passed.
     pub fn timeout_verdict(&self) -> Option<&'static str> {
         if self.stopped_by_user > 0 {
             Some("it was stopped during the deployment")
@@ -230,10 +234,10 @@ impl ServiceState {
         } else if self.lost > 0 {
             Some("its node is down")
         } else if self.unhealthy > 0 {
-            Some("it did not become healthy in time and was left running")
+            Some("the service did not become healthy in time and was left running")
         } else {
             (self.is_compose && self.restarting > 0)
-                .then_some("it keeps restarting and did not stabilize in time")
+                .then_some("it was still restarting when the timeout expired")
         }
     }
 
@@ -281,11 +285,11 @@ impl ServiceState {
     }
 }
 
-/// Returns each slot's tasks that match the current service spec, oldest first.
+/// Returns the tasks that match the current service spec, grouped by slot and sorted oldest first.
 ///
-/// After a rollback, tasks from the earlier release match again. A finished task is therefore excluded if it
-/// was followed by a task with a different template. Otherwise, a migration would count as complete before
-/// being rerun.
+/// A finished task is excluded if a task with a different template ran later in the same slot. This rule
+/// matters after a rollback, when old tasks match the spec again. Without the rule, a one-off task such as a
+/// database migration would count as complete and would not run again.
 fn current_tasks<'t>(service: &Service, tasks: &[&'t Task], by_node: bool) -> Vec<Vec<&'t Task>> {
     let mut slots: BTreeMap<(u64, Option<&NodeId>), Vec<&Task>> = BTreeMap::new();
     for task in tasks {
@@ -334,7 +338,7 @@ fn verdict(service: &Service, update: UpdateState) -> Option<&'static str> {
         UpdateState::Paused
             if service.lifecycle().is_compose() && action == Some(FailureAction::Rollback) =>
         {
-            Some("the new version failed; run `gantry rollback` to restore the previous one")
+            Some("the new version failed; run `gantry rollback` to restore the previous version")
         }
         UpdateState::Paused => Some("the update failed and is paused"),
         UpdateState::RollbackPaused => Some("both the update and the rollback failed"),

@@ -24,8 +24,9 @@ pub fn whole(state: &State) -> HttpIngressServices {
         .collect()
 }
 
-/// Updates `front` from `old` to `new` and returns whether it changed. Rebuilds only the changed services,
-/// unless nodes or networks changed.
+/// Updates the HTTP ingress state `front` to reflect the changes from `old` to `new`. Returns whether `front`
+/// changed. If any node or network changed, rebuilds the entries of all services. If not, rebuilds only the
+/// entries of changed services.
 pub fn follow(front: &mut HttpIngressServices, old: &State, new: &State) -> bool {
     if !new.nodes().is_same(old.nodes()) || !new.networks().is_same(old.networks()) {
         let now = whole(new);

@@ -15,7 +15,8 @@ pub const MESH_VNI: u32 = 4096;
 /// Maximum number of nodes in the mesh's address space (see [`MeshNode`]).
 const MAX_MESH_NODES: u16 = 254;
 
-/// Returns whether the diff touches a node, a network, or a service with ingress ports or its tasks.
+/// Returns whether the changes from `old` to `new` affect the routing mesh. This is the case for changes to a
+/// node, a network, a service with ingress ports, or a task of such a service.
 pub fn concerns_mesh(old: &State, new: &State) -> bool {
     let publishes = |state: &State, service: &str| {
         let ports = state.services().get(service).map(|service| service.endpoint.ports.as_slice());

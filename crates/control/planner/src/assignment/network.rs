@@ -28,8 +28,12 @@ pub fn data_address(node: &Node) -> Option<IpAddr> {
     crate::allocator::host_of(text)
 }
 
-/// Returns whether connections are routed to a task. This includes a starting task that inherits listening
-/// sockets, where connections queue, and a live-migrated task, which already holds connections.
+/// Returns whether connections are routed to a task.
+///
+/// Two kinds of tasks receive traffic while they are still starting:
+///
+/// - A task that inherits listening sockets, because new connections queue on them.
+/// - A live-migrated task, because it already has open connections.
 pub fn receives(state: &State, task: &Task) -> bool {
     let takes_over = (task.inherited_sandbox.is_some() || task.moved_from.is_some() && !arrives(task))
         && matches!(task.status.state, TaskState::Ready | TaskState::Starting)
@@ -51,8 +55,11 @@ fn in_shared_sandbox_of<'s>(state: &'s State, task: &Task) -> Vec<&'s Task> {
     all
 }
 
-/// Returns whether a task has started but not yet passed its health check. Such tasks receive traffic if no
-/// other task can, because a check may call its own service and database members wait for each other.
+/// Returns whether a task has started but has not yet passed its health check.
+///
+/// If no other task is available, such a task receives traffic, because the task may need traffic to become
+/// healthy. For example, a health check may call its own service, or the members of a database cluster may
+/// wait for each other.
 fn starts(state: &State, task: &Task) -> bool {
     let container = task.spec.container_spec.as_ref();
     let check = container.and_then(|container| container.healthcheck.as_ref());
@@ -63,8 +70,11 @@ fn starts(state: &State, task: &Task) -> bool {
         && answers(state, &task.node_id)
 }
 
-/// Returns whether a task should receive traffic as a last resort. This covers paused tasks, unhealthy tasks
-/// (the check itself may be broken), and tasks on an unresponsive node (containers outlive their daemon).
+/// Returns whether a task should receive traffic as a last resort. These tasks qualify:
+///
+/// - Paused tasks.
+/// - Unhealthy tasks, because the health check itself may be broken.
+/// - Tasks on an unresponsive node, because containers keep running when their daemon is down.
 pub fn is_fallback(state: &State, task: &Task) -> bool {
     let is_silent = |node: &Node| node.status.state == NodeState::Down && !node.status.gone;
     if state.node(&task.node_id).is_some_and(|node| is_silent(node)) {
@@ -131,7 +141,8 @@ pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> 
     })
 }
 
-/// The service and task differences between two states with identical nodes and networks.
+/// The services and tasks that differ between two cluster states. Both states must have the same nodes and
+/// networks.
 pub struct Changes<'s> {
     state: &'s State,
     /// Old and new version of each changed task.
@@ -194,8 +205,9 @@ impl<'s> Changes<'s> {
         if changed { next.into() } else { seen.clone() }
     }
 
-    /// Returns the source and target task of each live migration in the changed services, newest last. A
-    /// change to either can relocate their shared addresses.
+    /// Returns the source and target task of every live migration in the changed services, sorted oldest
+    /// first. Both tasks of a migration share the same IP addresses. A change to either task can therefore
+    /// move those addresses to another node.
     fn moves(&self) -> Vec<&Task> {
         let tasks = self.services.iter().flat_map(|service| self.state.tasks_of_service(service));
         let pairs =
@@ -205,8 +217,8 @@ impl<'s> Changes<'s> {
         all
     }
 
-    /// Returns the network's possibly changed services by name. `None` means that the service left the
-    /// network.
+    /// Returns the services on `network` that may have changed, by name. A value of `None` means that the
+    /// service left the network.
     fn services_of(&self, network: &ClusterNetwork) -> BTreeMap<String, Option<ServiceVip>> {
         let mut services: BTreeMap<String, Option<ServiceVip>> =
             self.names.iter().map(|name| ((*name).to_owned(), None)).collect();
@@ -216,7 +228,7 @@ impl<'s> Changes<'s> {
         services
     }
 
-    /// Returns the network's possibly changed endpoints, keyed by their addresses.
+    /// Returns the endpoints on `network` that may have changed, keyed by their addresses.
     fn endpoints_of(
         &self,
         network: &NetworkId,
@@ -237,8 +249,8 @@ fn find<T>(list: &[Shared<T>], order: impl Fn(&T) -> std::cmp::Ordering) -> Resu
     list.binary_search_by(|item| order(item))
 }
 
-/// Replaces items by key in a sorted list. A value of `None` removes the item. Returns whether the list
-/// changed.
+/// Applies `items` to a list that is sorted by key. A `Some` value inserts or replaces the list element with
+/// that key. A `None` value removes the element. Returns whether the list changed.
 fn replace<K: Ord, T: PartialEq>(
     list: &mut Vec<Shared<T>>,
     items: BTreeMap<K, Option<T>>,
@@ -284,8 +296,11 @@ fn endpoint(
     Some(OverlayEndpoint { addresses, node_address, names })
 }
 
-/// Returns a container's DNS names. Containers on an unresponsive node lose their names but keep their tunnel
-/// entries, because the node may be cut off only from the managers and replies must still reach it.
+/// Returns a container's DNS names.
+///
+/// A container on an unresponsive node is removed from DNS but stays reachable by IP address. Its node may
+/// have lost contact only with the managers, in which case the container still needs replies to its own
+/// requests.
 fn endpoint_names(state: &State, task: &Task, network: &NetworkId, taken: &HashSet<&str>) -> Vec<String> {
     let shows = task.desired_state <= TaskState::Complete
         && task.status.state >= TaskState::Starting

@@ -1,5 +1,5 @@
-//! Access control records in assignments. They let each node authorize requests locally, even during a
-//! partition.
+//! The access control records that the leader sends with each assignment. With these records, a node can
+//! authorize requests by itself, even during a network partition.
 
 use crate::state::State;
 use gantry_model::shared::Shared;
@@ -11,7 +11,8 @@ use std::sync::Arc;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RbacRecords {
-    /// Log index at which the records were read. A manager behind this index has older records.
+    /// Log index at which the leader read the records. If a manager has not applied this index yet, these
+    /// records are newer than the records in that manager's store.
     pub index: u64,
     /// The records, sorted by key.
     pub entries: Shared<Vec<Shared<Entry>>>,

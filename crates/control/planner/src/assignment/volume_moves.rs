@@ -8,7 +8,8 @@ use gantry_model::volume_move::{MoveAssignment, MovePhase};
 use gantry_resources::volume_move::{VolumeMove, VolumeMoveStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Active moves by node, with the log index at which they last changed.
+/// For each node, the active volume moves that involve the node and the log index at which those moves last
+/// changed.
 #[derive(Debug, Default)]
 pub(super) struct VolumeMoves(BTreeMap<NodeId, (u64, Vec<MoveAssignment>)>);
 
@@ -70,7 +71,8 @@ fn by_node(state: &State) -> BTreeMap<NodeId, Vec<MoveAssignment>> {
     by_node
 }
 
-/// Returns the images of the services that will start on the target.
+/// Returns the container specs of the services that will start on the target node, so that it can pull their
+/// images.
 fn images(state: &State, status: &VolumeMoveStatus) -> Vec<ContainerSpec> {
     let services = status.services.iter().filter_map(|name| state.service_named(name));
     let running = services.filter(|service| {

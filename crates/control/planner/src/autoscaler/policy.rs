@@ -88,7 +88,10 @@ pub enum InvalidPolicy {
         expected: &'static str,
     },
     /// A percentage refers to a resource limit that is not set on the service.
-    #[error("label {PREFIX}{name}: percentage {value:?} requires --limit-{name}")]
+    #[error(
+        "label {PREFIX}{name}: percentage {value:?} requires --limit-{name}, because the percentage is \
+         calculated from that limit"
+    )]
     NoLimit {
         /// `cpu` or `memory`.
         name: String,
@@ -102,28 +105,34 @@ pub enum InvalidPolicy {
     #[error("label {PREFIX}schedule: {0}")]
     Window(InvalidWindow),
     /// A schedule window requests more tasks than the maximum.
-    #[error("label {PREFIX}schedule: {0:?} exceeds {PREFIX}max")]
+    #[error("label {PREFIX}schedule: the replica count in {0:?} exceeds {PREFIX}max")]
     WindowAboveMax(String),
     /// The maximum is missing or zero.
-    #[error("label {PREFIX}max is required: set the maximum number of tasks, at least 1")]
+    #[error(
+        "label {PREFIX}max is required. Set the label to the maximum number of tasks, which must be at \
+         least 1"
+    )]
     MissingMax,
     /// The maximum is less than the minimum.
     #[error("label {PREFIX}max is below {PREFIX}min")]
     MaxBelowMin,
     /// A custom metric lacks its URL or its target.
     #[error(
-        "labels {PREFIX}metric (a URL that returns a number) and {PREFIX}metric-each (the target per task) \
-         must be set together"
+        "labels {PREFIX}metric and {PREFIX}metric-each must be set together. Set {PREFIX}metric to a URL \
+         that returns a number. Set {PREFIX}metric-each to the target value per task"
     )]
     IncompleteMetric,
     /// A function has a CPU or memory target.
     #[error(
-        "functions cannot scale on CPU or memory because each call has its own container; use \
-         {PREFIX}at-once or {PREFIX}rate"
+        "functions cannot scale on CPU or memory because each call runs in a separate container. Use \
+         {PREFIX}at-once or {PREFIX}rate instead"
     )]
     FunctionWithResourceTarget,
     /// The policy has no scaling target, so the replica count would never change.
-    #[error("{PREFIX}* labels define no scaling trigger; set one such as at-once, cpu, schedule or min=0")]
+    #[error(
+        "{PREFIX}* labels define no scaling trigger, so the replica count would never change. Add a \
+         trigger such as at-once, cpu, schedule or min=0"
+    )]
     NoTarget,
 }
 
@@ -136,8 +145,11 @@ impl InvalidPolicy {
 /// An error in an autoscaling schedule window.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidWindow {
-    /// This window does not have the form `CRON for DURATION: NUMBER`.
-    #[error("invalid window {0:?}: expected a value such as \"55 7 * * mon-fri for 10h: 5\"")]
+    /// The given window does not have the form `CRON for DURATION: NUMBER`.
+    #[error(
+        "invalid window {0:?}: expected \"SCHEDULE for DURATION: REPLICAS\", such as \"55 7 * * mon-fri \
+         for 10h: 5\""
+    )]
     Syntax(String),
     /// The cron expression is invalid.
     #[error(transparent)]
@@ -145,7 +157,7 @@ pub enum InvalidWindow {
     /// The duration is invalid.
     #[error(transparent)]
     Duration(#[from] duration::InvalidDuration),
-    /// This window is empty or too long.
+    /// The given window's duration is zero or too long.
     #[error("invalid window {0:?}: duration must be positive and at most a year")]
     Length(String),
 }
@@ -295,7 +307,8 @@ fn share(
     Ok(limit * percent / 100.0)
 }
 
-/// Returns a task's CPU limit in nano-CPUs and memory limit in bytes, falling back to its reservations.
+/// Returns a task's CPU limit in nano-CPUs and its memory limit in bytes. If a limit is not set, uses the
+/// corresponding reservation instead.
 #[allow(clippy::cast_precision_loss)]
 fn limits(spec: &ServiceSpec) -> (Option<f64>, Option<f64>) {
     let resources = &spec.task_template.resources;

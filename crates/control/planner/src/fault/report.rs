@@ -64,20 +64,21 @@ fn unmet(stored: &StoredFault, report: &Report) -> Vec<String> {
     }
     if let Some(most) = policy.expectations.max_failed {
         if state.is_over() && report.requests.iter().all(|row| row.in_rounds.count == 0) {
-            unmet.push("cannot check max-failed: no requests were recorded during a round".to_owned());
+            unmet
+                .push("cannot check max-failed: no requests were recorded during fault injection".to_owned());
         }
         for RequestRow { subject, in_rounds, .. } in
             report.requests.iter().filter(|row| row.in_rounds.failed_share() > most)
         {
             let (failed, count, percent) = (in_rounds.failed, in_rounds.count, in_rounds.failed_percent());
-            unmet.push(format!("{failed} of {count} requests to {subject} failed during the rounds ({percent}), exceeding max-failed {}", given("max-failed")));
+            unmet.push(format!("{failed} of {count} requests ({percent}) to {subject} failed during fault injection, exceeding max-failed={}", given("max-failed")));
         }
     }
     for row in &report.requests {
         let slowest = Duration::from_millis((row.in_rounds.slowest.max(row.otherwise.slowest) * 1e3) as u64);
         if policy.expectations.max_answer_time.is_some_and(|most| slowest > most) {
             unmet.push(format!(
-                "a request to {} took {}, exceeding max-answer-time {}",
+                "a request to {} took {}, exceeding max-answer-time={}",
                 row.subject,
                 duration::format(slowest),
                 given("max-answer-time")
@@ -89,7 +90,7 @@ fn unmet(stored: &StoredFault, report: &Report) -> Vec<String> {
             report.health.iter().filter(|row| row.last < row.desired)
         {
             unmet
-                .push(format!("{subject} had {last} of {desired} healthy at the end of the recovery period"));
+                .push(format!("{subject} did not recover: only {last} of {desired} healthy at the end of the recovery period"));
         }
     }
     unmet

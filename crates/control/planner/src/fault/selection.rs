@@ -1,8 +1,8 @@
-//! Selects fault targets within their disruption budgets.
+//! Selects the targets of a fault without exceeding the disruption budgets.
 //!
-//! A container is available (`whole` in the code) if it is healthy and no fault affects it or its node.
-//! Budgets count available containers, like Kubernetes disruption budgets, so concurrent faults and real
-//! failures draw on the same budget.
+//! As in Kubernetes, a budget specifies how many containers must stay available. A container is available
+//! (`whole` in the code) if the container is healthy and no fault affects the container or its node.
+//! Concurrent faults and real failures therefore count against the same budget.
 
 use super::snapshot::{ClusterSnapshot, ContainerSnapshot, NodeSnapshot};
 use super::{StoredFault, later};
@@ -14,7 +14,8 @@ use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Highest latency that managers tolerate without risking quorum, which is needed to stop a fault.
+/// Highest latency that can be injected between managers without risking quorum. Quorum must be preserved
+/// because stopping a fault requires it.
 const MAX_MANAGER_LATENCY: Duration = Duration::from_millis(250);
 const MAX_MANAGER_LOSS: f64 = 0.1;
 
@@ -23,9 +24,10 @@ const MAX_MANAGER_LOSS: f64 = 0.1;
 pub struct Decision {
     /// All injections that should be active, by node.
     pub injections: BTreeMap<NodeId, Vec<Injection>>,
-    /// Fault ID, round and reason for each injection that was withheld or lifted.
+    /// Injections that were skipped or ended early, as `(fault ID, round, reason)`.
     pub held_back: Vec<(ResourceId, u64, String)>,
-    /// Rounds with irreversible injections, which must be committed before the injections are sent.
+    /// The rounds that include irreversible injections, as `(fault ID, round number)` pairs. The caller must
+    /// save these round numbers in the store before sending the injections.
     pub to_store: Vec<(ResourceId, u64)>,
 }
 
@@ -72,17 +74,23 @@ impl Round<'_> {
 enum Refusal<'s> {
     #[error("{0} is protected by the label {EXEMPT_LABEL}")]
     Exempt(String),
-    #[error("{0} is not responding, possibly because it already has this fault")]
+    #[error("{0} is not responding. A possible cause is that this fault is already active on {0}")]
     Unreachable(String),
     #[error("{0} is not healthy")]
     Unhealthy(String),
     #[error("{name} already has the conflicting fault {other}")]
     Conflict { name: String, other: &'s Effect },
-    #[error("{0} shares no network with a peer")]
+    #[error("{0} shares no network with any of the fault's peers")]
     NoPeer(String),
-    #[error("{group} would have {affected} of {size} affected or missing, exceeding max {most}")]
+    #[error(
+        "with this target added, {group} would have {affected} of {size} members affected or missing, \
+         exceeding max={most}"
+    )]
     AboveMax { group: &'s str, size: u64, affected: u64, most: u64 },
-    #[error("{group} would have {whole} of {size} healthy and unaffected, below min-healthy {least}")]
+    #[error(
+        "with this target added, {group} would have {whole} of {size} members healthy and unaffected, \
+         below min-healthy={least}"
+    )]
     BelowMinHealthy { group: &'s str, size: u64, whole: u64, least: u64 },
     #[error("the managers might lose quorum without {0}")]
     Quorum(String),
@@ -93,7 +101,7 @@ enum Refusal<'s> {
 /// Working state of target selection.
 struct Selection<'s> {
     snapshot: &'s ClusterSnapshot,
-    /// The containers of each group.
+    /// Containers grouped by their swarm or Compose service name.
     groups: BTreeMap<&'s str, Vec<Target<'s>>>,
     /// Active effects by container or node ID.
     hit: BTreeMap<&'s str, Vec<&'s Effect>>,
@@ -119,8 +127,8 @@ pub fn decide(snapshot: &ClusterSnapshot, faults: &[StoredFault], now: Timestamp
 }
 
 impl<'s> Selection<'s> {
-    /// Renews a fault's injections, except where the target became exempt or too few containers remain
-    /// available.
+    /// Renews a fault's injections. An injection is not renewed if its target has become exempt or if too few
+    /// containers remain available.
     fn go_on(&mut self, round: &Round<'s>) {
         let policy = &round.fault.policy;
         for host in &self.snapshot.hosts {
@@ -235,9 +243,11 @@ impl<'s> Selection<'s> {
         }
     }
 
-    /// Returns the name and size of the group containing `one`, and how many members stay available if
-    /// `victim` is affected. Nodes and standalone containers are grouped with the other targets of their
-    /// kind.
+    /// Computes how a fault on `victim` would affect the group that contains the target `one`. Returns the
+    /// group's name, the group's size, and the number of members that would remain available.
+    ///
+    /// A service's containers form a group. All targeted nodes form one group, as do all targeted standalone
+    /// containers.
     fn count(&self, policy: &Policy, one: Target<'s>, victim: Target<'s>) -> (&'s str, u64, u64) {
         let alone;
         let (name, places) = match one.member.map(ContainerSnapshot::group) {
@@ -264,7 +274,9 @@ impl<'s> Selection<'s> {
             && !is_hit(place.host.id.as_str())
     }
 
-    /// Checks `min-healthy` for a container's group, or for each service on a node.
+    /// Checks that enough containers would stay healthy to satisfy `min-healthy` if the fault hit `victim`.
+    /// If `victim` is a container, checks that container's group. If `victim` is a node, checks every service
+    /// that runs on the node.
     fn keeps_enough(&self, policy: &Policy, victim: Target<'s>) -> Result<(), Refusal<'s>> {
         let concerned: Vec<&ContainerSnapshot> = match victim.member {
             Some(member) => vec![member],

@@ -134,7 +134,8 @@ impl ClusterSnapshot {
         self.labels(member).into_iter().chain([&host.labels]).any(|labels| labels.contains_key(EXEMPT_LABEL))
     }
 
-    /// Returns the remote addresses whose traffic with the target is affected. `None` matches any address.
+    /// Returns the remote addresses for a network fault. The fault affects only traffic between its target
+    /// and these addresses. `None` means that all traffic is affected.
     pub(super) fn peers(
         &self,
         policy: &Policy,
@@ -165,7 +166,8 @@ impl ClusterSnapshot {
         Some(peers.into_iter().collect())
     }
 
-    /// Returns healthy and desired container counts for the fault's targets and for the subjects in `known`.
+    /// Returns `(healthy, desired)` container counts, keyed by the name of a service or standalone container.
+    /// The result covers everything that the fault targets, plus every name in `known`.
     pub fn health(
         &self,
         policy: &Policy,

@@ -119,7 +119,10 @@ fn faults_share_a_budget_with_each_other_and_with_real_failures() {
     let mut scene = snapshot();
     (scene.hosts[2].answers, scene.hosts[2].members) = (false, Vec::new());
     let decision = decide(&scene, &faults[..1], at(1));
-    assert_eq!(reason(&decision), "web would have 2 of 3 affected or missing, exceeding max 1");
+    assert_eq!(
+        reason(&decision),
+        "with this target added, web would have 2 of 3 members affected or missing, exceeding max=1"
+    );
 }
 
 #[test]
@@ -134,7 +137,7 @@ fn a_victim_is_let_go_when_too_few_are_healthy() {
     assert!(
         victims(&second).is_empty()
             && reason(&second).contains("fault lifted from")
-            && reason(&second).contains(": web would have 1 of 3"),
+            && reason(&second).contains(": with this target added, web would have 1 of 3"),
         "{second:?}"
     );
 }
@@ -181,7 +184,7 @@ fn the_managers_keep_their_majority_and_services_their_tasks() {
     let decision = down("max all");
     assert_eq!(victims(&decision).len(), 1);
     assert_eq!(injections(&decision)[0].peers.as_ref().unwrap().len(), 2);
-    assert!(reason(&down("min-healthy 3")).contains("below min-healthy 3"));
+    assert!(reason(&down("min-healthy 3")).contains("below min-healthy=3"));
 }
 
 #[test]
@@ -234,9 +237,9 @@ fn a_report_adds_the_record_up_and_names_what_was_not_met() {
         report.unmet,
         [
             "the fault did not affect any target",
-            "2 of 100 requests to http://a/ failed during the rounds (2%), exceeding max-failed 1%",
-            "a request to http://a/ took 1.5s, exceeding max-answer-time 1s",
-            "web had 2 of 3 healthy at the end of the recovery period",
+            "2 of 100 requests (2%) to http://a/ failed during fault injection, exceeding max-failed=1%",
+            "a request to http://a/ took 1.5s, exceeding max-answer-time=1s",
+            "web did not recover: only 2 of 3 healthy at the end of the recovery period",
         ]
     );
 }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 #[derive(Debug, Clone, Default)]
 pub struct Accounts {
     owned: Table<Account>,
-    /// Account for unowned tasks, which also get a fair share.
+    /// Account for tasks without an owner. It takes part in fair sharing like any other account.
     unowned: Account,
     quotas: Arc<BTreeMap<String, Quota>>,
 }
@@ -30,11 +30,13 @@ pub(crate) struct Account {
     pub held: Amounts,
     /// Reservations of the assigned tasks that are meant to run.
     pub reserved: Amounts,
-    /// Counts of assigned job attempts with reservations, by category, lowest priority first.
+    /// Number of job attempts in each preemption category, sorted from lowest to highest priority. An attempt
+    /// is counted only if the attempt is assigned to a node and reserves resources.
     pub attempts: Arc<BTreeMap<Attempts, u64>>,
 }
 
-/// A category of job attempts that are equivalent for preemption.
+/// A preemption category. Job attempts in the same category are interchangeable when the scheduler chooses
+/// which attempts to preempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Attempts {
     pub priority: i32,
@@ -48,7 +50,8 @@ impl Keyed for Account {
     }
 }
 
-/// Returns whether a task can be preempted for an owner with a smaller share.
+/// Returns whether the scheduler may preempt `task` for fair sharing. The freed capacity goes to an owner
+/// that uses a smaller share of the cluster than the task's owner does.
 pub fn yields(task: &Task) -> bool {
     task.work.as_ref().is_some_and(|work| work.yields)
 }

@@ -11,7 +11,8 @@ pub struct Names(Table<Entry>);
 #[derive(Debug, Clone)]
 struct Entry {
     name: String,
-    /// Sorted, so that plans do not depend on the order of earlier changes.
+    /// IDs of the services with this name. Sorted, so that plans do not depend on the order of earlier
+    /// changes.
     services: Vec<ServiceId>,
 }
 

@@ -13,8 +13,8 @@ use gantry_model::service::Service;
 use jiff::Timestamp;
 use std::sync::Arc;
 
-/// Returns the changes for a job action and the runs that it creates or stops. The next planning pass handles
-/// their tasks.
+/// Plans a user's action on a job. Returns the store changes and the IDs of the runs that the action creates
+/// or stops. The tasks of those runs are created or stopped by the next planning pass.
 ///
 /// # Errors
 ///
@@ -65,7 +65,8 @@ pub fn apply(
     Ok((draft.finish().changes, runs))
 }
 
-/// Starts a new job's run immediately. A non-empty `node` pins its shards to that node.
+/// Immediately starts a run of a newly created job. If `node` is not empty, all shards of the run are pinned
+/// to that node.
 pub(crate) fn run_once(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -79,7 +80,7 @@ pub(crate) fn run_once(
     Ok(())
 }
 
-/// Skips the runs that were due before a pause but have not started.
+/// Skips the runs that became due before the job was paused but have not started yet.
 fn skip_owed(draft: &mut Draft<'_>, job: &Job<'_>, next: Option<Timestamp>) {
     for run in job
         .open(&draft.state)
@@ -90,7 +91,7 @@ fn skip_owed(draft: &mut Draft<'_>, job: &Job<'_>, next: Option<Timestamp>) {
     }
     if let Some(due) = next.filter(|next| *next <= draft.now.timestamp()) {
         let run = job.new_run(draft, Cause::Schedule, due);
-        job.skip(draft, run, "the job was paused before this and later overdue runs could start".to_owned());
+        job.skip(draft, run, "the job was paused before this overdue run could start. If later runs were also overdue, those runs were skipped too".to_owned());
     }
 }
 
@@ -116,8 +117,10 @@ fn request(
     Ok(id)
 }
 
-/// Returns the runs that [`JobAction::RunFailed`] repeats: the most upstream failed or stopped runs in the
-/// dependency graph. They may belong to downstream jobs.
+/// Returns the runs that [`JobAction::RunFailed`] repeats.
+///
+/// Considers the given run and all runs downstream of it, and selects the runs that failed or were stopped.
+/// If one selected run is downstream of another selected run, returns only the upstream run.
 ///
 /// # Errors
 ///
@@ -141,8 +144,10 @@ pub fn runs_to_repeat(
         .filter(|(_, run)| run.state.is_failure() || run.state == RunState::Stopped)
         .collect();
     if undone.is_empty() {
-        let reason =
-            format!("nothing failed in run {} of job {} or its downstream runs", top.number, top.job);
+        let reason = format!(
+            "nothing failed in run {} of job {} or its downstream runs, so there is nothing to retry",
+            top.number, top.job
+        );
         return Err(ValidationError::Precondition(reason));
     }
     let is_topmost = |(job, run): &&(Job<'_>, Arc<Run>)| {

@@ -10,8 +10,8 @@ use gantry_model::service::Service;
 use jiff::{SignedDuration, Timestamp};
 use std::sync::Arc;
 
-/// A larger backward jump is treated as a clock correction, and scheduling resumes from the new time. Matches
-/// cron(8).
+/// If the clock jumps backward by more than this, the jump is treated as a clock correction and scheduling
+/// resumes from the new time. Matches cron(8).
 pub(crate) const CLOCK_JUMP_THRESHOLD: SignedDuration = SignedDuration::from_hours(3);
 
 /// An error in a job's schedule labels.
@@ -90,7 +90,8 @@ pub(super) fn follow_clock(draft: &mut Draft<'_>, job: &Job<'_>) {
     }
 }
 
-/// Creates the runs that became due after `until`, and returns the last scheduled time handled.
+/// Creates the runs whose scheduled times lie between `until` and now. `until` is the last scheduled time
+/// that was already handled. Returns the value to use as `until` in the next call.
 fn make_runs(draft: &mut Draft<'_>, job: &Job<'_>, times: &Timetable, mut until: Timestamp) -> Timestamp {
     let now = draft.now.timestamp();
     let capacity = MAX_OPEN_RUNS.saturating_sub(job.busy(&draft.state).len());
@@ -105,9 +106,9 @@ fn make_runs(draft: &mut Draft<'_>, job: &Job<'_>, times: &Timetable, mut until:
         let more = if end == first {
             String::new()
         } else {
-            format!(" (also applies to later runs up to {end:.0})")
+            format!(" (the later runs up to {end:.0} were missed for the same reason)")
         };
-        let reason = format!("the managers could not start it in time{more}");
+        let reason = format!("the managers could not start the run in time{more}");
         let run = job.new_run(draft, Cause::Schedule, first);
         if end == last || job.spec.missed != Missed::Last {
             job.end(draft, run, RunState::Missed, reason);
@@ -132,8 +133,8 @@ fn make_runs(draft: &mut Draft<'_>, job: &Job<'_>, times: &Timetable, mut until:
     until
 }
 
-/// Returns the last scheduled time later than `after` and no later than `limit`. Uses bisection because the
-/// range can contain millions of times.
+/// Returns the last scheduled time `t` for which `after < t <= limit`. Uses binary search because the range
+/// can contain millions of scheduled times.
 fn last_between(times: &Timetable, after: Timestamp, mut limit: Timestamp) -> Option<Timestamp> {
     let within = |after, limit| times.next(after).filter(|next| *next <= limit);
     let mut last = within(after, limit)?;

@@ -1,8 +1,9 @@
-//! Job dependencies. A downstream job (follower) runs once each upstream job (leader) in its `after` list has
-//! finished a run.
+//! Dependencies between jobs. A downstream job runs after every upstream job in its `after` list has finished
+//! a run. The code calls upstream jobs "leaders" and downstream jobs "followers".
 //!
-//! A run's result is recorded, in the same batch, in a blocked run of each downstream job. If that run's
-//! conditions are not met, it is skipped, and the skip propagates like any other result.
+//! Each downstream job has a blocked run that collects the upstream results. The batch that finishes an
+//! upstream run also records the result in those blocked runs. If the results do not meet a downstream run's
+//! conditions, that run is skipped. The skip is then passed further downstream like any other result.
 
 use super::Job;
 use crate::draft::Draft;
@@ -27,7 +28,9 @@ fn after<'s>(state: &'s State, service: &Service) -> impl Iterator<Item = &'s st
     state.labels(&service.id).dependencies().map(|leader| leader.job.as_str())
 }
 
-/// Maps each transitive upstream job to the downstream job through which it was reached.
+/// Returns all jobs that the job `name` depends on, directly or indirectly. Each upstream job maps to the
+/// next job on the dependency path to `name`. For example, if `c` depends on `b` and `b` depends on `a`, the
+/// result for `c` is `{a: b, b: c}`.
 pub(crate) fn leaders(state: &State, name: &str, spec: &JobSpec) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     let mut left: Vec<_> = spec.after.iter().map(|leader| (leader.job.clone(), name.to_owned())).collect();
@@ -123,8 +126,8 @@ pub(super) fn release(draft: &mut Draft<'_>, job: &Job<'_>, run: Run) {
     }
 }
 
-/// Returns an upstream job that is still running for the same scheduled time, which means that the recorded
-/// result of its branch is stale.
+/// If an upstream job has an unfinished run with the same scheduled time as `run`, returns that job's name.
+/// Any result that `run` has already received from that branch of the dependency graph is then out of date.
 fn still_running(draft: &mut Draft<'_>, job: &Job<'_>, run: &Run) -> Option<String> {
     if job.spec.after.len() < 2 {
         return None;

@@ -21,8 +21,9 @@ use std::time::Duration;
 
 /// Cap on the exponential retry backoff.
 const MAX_BACKOFF: Duration = Duration::from_secs(60 * 60);
-/// Minimum time that a shard of a started run waits for a node, image or resident container, even if the
-/// deadline is shorter.
+/// Lower bound on how long a shard of a started run may stay pending before the shard fails. A pending shard
+/// is waiting for a node, an image or a resident container. The actual timeout is this value or the job's
+/// deadline, whichever is longer.
 const MIN_PENDING_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 /// Number of interruptions after which a shard fails. Bounds the attempt records in the store.
 const MAX_INTERRUPTIONS: usize = 100;
@@ -75,7 +76,8 @@ struct RunReconciler<'g, 'p> {
 }
 
 impl RunReconciler<'_, '_> {
-    /// Stops a shard's task if it must not continue. Returns the attempt once it is over.
+    /// Stops a shard's task if the task must not continue. Returns the attempt record if the attempt has
+    /// ended.
     fn watch(&mut self, number: usize, task: &Task) -> Option<Attempt> {
         let spec = &self.job.spec;
         let fitness = fitness(self.draft, task, &self.constraints);
@@ -109,12 +111,16 @@ impl RunReconciler<'_, '_> {
             let is_late = !timeout.is_zero() && self.draft.passed(task.running_at, timeout);
             return is_late.then(|| format!("timed out after {}", duration::format(timeout)));
         }
-        let reason = if is_placed(task) { "its node did not finish preparing it" } else { &task.status.err };
+        let reason = if is_placed(task) {
+            "the assigned node did not finish preparing the task"
+        } else {
+            &task.status.err
+        };
         self.given_up(task.created_at, reason)
     }
 
-    /// Returns the failure reason if a shard has been pending for too long. A run that never started is
-    /// marked as missed instead.
+    /// If a shard has been pending for too long, returns the reason for failing the shard. If the run has not
+    /// started at all, returns `None`, because such a run is marked as missed instead.
     fn given_up(&mut self, since: Option<Time>, reason: &str) -> Option<String> {
         let limit = self.job.spec.deadline.max(MIN_PENDING_TIMEOUT);
         (self.has_begun && self.draft.passed(since, limit))
@@ -135,7 +141,7 @@ impl RunReconciler<'_, '_> {
             _ if self.run.state == RunState::Stopping => &self.run.reason,
             _ if fitness == Fitness::Fit && task.spec.reserved().is_some() => {
                 match self.draft.state.indexes.accounts.are_used() {
-                    true => "preempted by a higher-priority job or another owner",
+                    true => "preempted by a higher-priority job or another owner's workload",
                     false => "preempted by a higher-priority job",
                 }
             }
@@ -288,7 +294,8 @@ pub(super) fn has_begun(state: &State, run: &Run) -> bool {
     run.attempts().next().is_some() || tasks(state, run).values().any(|task| is_placed(task))
 }
 
-/// Returns why a started run has no task on a node, unless it is waiting to retry.
+/// If a started run has no task on any node, returns the reason. If a task is assigned to a node, or if the
+/// run is only waiting for a retry, returns `None`.
 pub(super) fn pending_reason(state: &State, run: &Run) -> Option<String> {
     let present = tasks(state, run);
     match present.values().next() {
@@ -300,7 +307,8 @@ pub(super) fn pending_reason(state: &State, run: &Run) -> Option<String> {
     }
 }
 
-/// Returns the last error and next retry time of a run that is only waiting to retry.
+/// If a run has no tasks because it is waiting for a retry, returns a message with the last error and the
+/// time of the retry.
 pub(super) fn retry(state: &State, run: &Run) -> Option<String> {
     let job = Job::from_service(state, state.service(&run.job_id).filter(|_| tasks(state, run).is_empty())?)?;
     let pauses = run.shards.iter().filter_map(|shard| {

@@ -19,7 +19,9 @@ use std::time::Duration;
 const FAILING_THRESHOLD: u64 = 3;
 /// How long a run may wait to start before it is considered late.
 const LATE_AFTER: SignedDuration = SignedDuration::from_secs(30);
-/// A run is stuck once it exceeds this multiple of the longest successful run, plus `LATE_AFTER`.
+/// Multiplier for detecting stuck runs. A run is considered stuck once its duration exceeds
+/// `STUCK_FACTOR * longest + LATE_AFTER`, where `longest` is the duration of the job's longest successful
+/// run.
 const STUCK_FACTOR: i32 = 5;
 /// Time after which a run is stuck if the job has never succeeded.
 const DEFAULT_STUCK_AFTER: SignedDuration = SignedDuration::from_hours(24);
@@ -39,7 +41,8 @@ pub fn run_view(state: &State, run: &Run) -> Run {
     Run { state: seen_state(state, run), ..shown }
 }
 
-/// Returns the state shown to users, in which a run is waiting until a shard has been scheduled.
+/// Returns the run state shown to users. A running run is shown as waiting until its first shard has been
+/// scheduled.
 fn seen_state(state: &State, run: &Run) -> RunState {
     if run.state == RunState::Running && !shards::has_begun(state, run) {
         RunState::Waiting
@@ -56,8 +59,9 @@ fn pending_reason(state: &State, run: &Run) -> Option<String> {
     }
 }
 
-/// Returns stub tasks from which nodes can locate a run's logs, since finished tasks are no longer stored.
-/// Empty `names` selects all shards.
+/// Returns placeholder tasks with which nodes can locate a run's logs. Placeholders are needed because the
+/// real tasks are deleted when they finish. If `names` is not empty, includes only the shards with those
+/// names.
 pub fn logged(state: &State, run: &Run, names: &[String]) -> Vec<Task> {
     let shards = run_view(state, run)
         .shards
@@ -79,7 +83,8 @@ pub fn logged(state: &State, run: &Run, names: &[String]) -> Vec<Task> {
     shards.flat_map(|shard| shard.attempts).filter(has_begun).map(task).collect()
 }
 
-/// Returns the runs of a job and its downstream jobs that share an origin with `run`, oldest first.
+/// Returns the runs that belong to the same chain of dependent runs as `run`, oldest first. Searches the job
+/// `service` and all jobs downstream of that job.
 pub fn related(state: &State, service: &Arc<Service>, run: &Arc<Run>) -> Vec<Arc<Run>> {
     let Some(origin) = &run.origin else { return vec![Arc::clone(run)] };
     let all =
@@ -131,8 +136,8 @@ pub fn problems(state: &State, now: Timestamp) -> Vec<(String, JobProblem)> {
     jobs.filter_map(named).collect()
 }
 
-/// Returns the latest failed run of each active job whose consecutive failure count is nonzero but below
-/// `FAILING_THRESHOLD`.
+/// Returns the latest failed run of each active job that has recently started to fail. A job qualifies if its
+/// number of consecutive failures is at least 1 and less than `FAILING_THRESHOLD`.
 pub fn failed_runs(state: &State) -> Vec<Arc<Run>> {
     let records = state
         .jobs()
@@ -174,8 +179,9 @@ fn problem(state: &State, job: &Job<'_>, runs: &[Arc<Run>], now: Timestamp) -> O
         let reason = pending_reason(state, run).filter(|reason| !reason.is_empty())?;
         Some(format!("run {} was due {} ago: {reason}", run.number, since(run.ready_at)))
     });
-    let unmade = overdue(&record, now)
-        .map(|next| format!("a run was due {} ago, but no leader has created it", since(next)));
+    let unmade = overdue(&record, now).map(|next| {
+        format!("a run was due {} ago, but no swarm leader has created the run yet", since(next))
+    });
     let found = [
         (JobProblemKind::Failing, failing),
         (JobProblemKind::Stuck, absent.or_else(|| stuck(state, runs, now))),

@@ -26,9 +26,9 @@ pub struct Window {
     pub settings: Settings,
     starts: Timetable,
     duration: Duration,
-    /// How long before the window starts to drain the nodes.
+    /// Time between the start of the drain and the start of the window.
     drain: Duration,
-    /// How long before the drain the nodes stop accepting new tasks.
+    /// Length of the pause phase before the drain, during which the nodes accept no new tasks.
     pause: Duration,
     /// Node IDs or hostnames. If empty, only the constraints select nodes.
     nodes: BTreeSet<String>,
@@ -59,7 +59,7 @@ impl Resource for Window {
             let read =
                 |text: &str| duration::parse(text).ok().filter(|span| (least..=MAX_DURATION).contains(span));
             let reason =
-                format!("expected a duration such as 90m, from {} to a year", duration::format(least));
+                format!("expected a duration between {} and one year, such as 90m", duration::format(least));
             text(key).map(|text| read(text).ok_or_else(|| refuse(key, &reason))).transpose()
         };
         let zone = schedule::zone(text("zone").unwrap_or("UTC"))
@@ -106,7 +106,8 @@ impl Window {
         Some((Maintenance { window: self.name.clone(), availability, start, end }, until))
     }
 
-    /// Returns whether the next occurrence runs into the one after it, so that the nodes never become active.
+    /// Returns whether the window's next two occurrences overlap, which would keep the nodes in maintenance
+    /// permanently.
     pub fn never_ends(&self, now: Timestamp) -> bool {
         let following = self.phase(now).and_then(|(next, _)| self.phase(next.end));
         following.is_some_and(|(following, _)| following.availability != Availability::Active)

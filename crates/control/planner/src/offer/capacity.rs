@@ -14,7 +14,8 @@ use std::sync::Arc;
 pub struct Capacity<'s> {
     state: &'s State,
     owner: &'s str,
-    /// Reservations of accepted but unscheduled tasks, by the node they are pinned to.
+    /// For each node, the resources reserved by tasks that were accepted for that node but have not been
+    /// scheduled yet.
     coming: HashMap<&'s NodeId, Amounts>,
     /// The owner's quota usage.
     pub used: Amounts,
@@ -42,7 +43,8 @@ impl<'s> Capacity<'s> {
         (is_open(node) && is_allowed).then(|| Amounts::of_node(node) - taken)
     }
 
-    /// Returns the remaining quota. It is zero once the service limit is reached, because each task is a job.
+    /// Returns the owner's remaining quota. Each launched task is a job and counts toward the owner's limit
+    /// on the number of services. If the owner has reached that limit, the remaining quota is therefore zero.
     pub fn allowed(&self) -> Amounts {
         let accounts = &self.state.indexes.accounts;
         let (quota, has) =

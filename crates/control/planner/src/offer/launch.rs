@@ -21,7 +21,8 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum number of tasks per launch, since they share one log entry.
 const MAX_TASKS: usize = 100;
-/// Time after which a task is reported lost if its offered capacity was taken and none frees up on the node.
+/// How long a launched task may wait for capacity on its node before it is reported as lost. It has to wait
+/// if another task took the offered capacity first.
 const DEADLINE: &str = "20s";
 /// Time for which a finished task's result stays available to its scheduler.
 const RETENTION: &str = "24h";
@@ -33,7 +34,8 @@ pub struct Launch {
     pub scheduler: String,
     /// Owner of the tasks, or empty for none.
     pub owner: String,
-    /// Node of the accepted offer. With `None`, the tasks are queued for any node under fair sharing.
+    /// The node whose offer the scheduler accepted. If `None`, the tasks are queued and may run on any node,
+    /// subject to fair sharing.
     pub node: Option<NodeId>,
     /// Name, labels and template of each task.
     pub tasks: Vec<ServiceSpec>,
@@ -53,7 +55,7 @@ pub fn launch(
 ) -> Result<Vec<Change>, ValidationError> {
     check_names(&wanted.scheduler, &wanted.owner).or_else(error::spec)?;
     if !(1..=MAX_TASKS).contains(&wanted.tasks.len()) {
-        return error::spec(format!("expected between 1 and {MAX_TASKS} tasks"));
+        return error::spec(format!("invalid launch request: expected between 1 and {MAX_TASKS} tasks"));
     }
     let node = wanted.node.as_ref().map(|id| find::node(state, id.as_str())).transpose()?;
     let mut draft = Draft::new(state, now, ids);
@@ -104,14 +106,16 @@ fn shortage(state: &State, owner: &str, node: &Node, capacity: Amounts, cost: Am
 }
 
 impl Launch {
-    /// Builds the job spec for a task. It allows one attempt, because the scheduler handles failures.
+    /// Builds the spec of the job that runs a launched task. The job makes only one attempt, because the
+    /// external scheduler is responsible for handling failures.
     fn job(&self, task: &ServiceSpec) -> Result<ServiceSpec, ValidationError> {
         let refuse = |reason: &str| error::spec(format!("task {:?}: {reason}", task.name));
         let is_ours =
             |key: &str| key.starts_with("gantry.") && !["gantry.job.timeout", "gantry.class"].contains(&key);
         if let Some((key, _)) = all_labels(task).find(|(key, _)| is_ours(key)) {
             return refuse(&format!(
-                "label {key} is not allowed: only gantry.job.timeout and gantry.class are supported"
+                "label {key} is not allowed. The only gantry.* labels that this task may have are \
+                 gantry.job.timeout and gantry.class"
             ));
         }
         if task.name.is_empty() {

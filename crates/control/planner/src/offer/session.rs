@@ -40,7 +40,8 @@ pub struct SubscribeRequest {
 #[derive(Debug, Clone, Copy)]
 struct DeclineFilter {
     until: Time,
-    /// Free capacity when the offer was made. Any increase lifts the filter.
+    /// The node's free capacity at the time of the offer. If the node's free capacity grows beyond this
+    /// amount, the node is offered again before the filter expires.
     free: Amounts,
 }
 
@@ -48,7 +49,8 @@ struct DeclineFilter {
 #[derive(Debug)]
 pub struct Session {
     request: SubscribeRequest,
-    /// Prefix for offer IDs, which invalidates the IDs from earlier sessions.
+    /// Prefix for this session's offer IDs. It differs between sessions, so offer IDs from earlier sessions
+    /// are invalid.
     name: String,
     made: u64,
     offers: BTreeMap<NodeId, (Offer, Amounts)>,
@@ -91,8 +93,8 @@ impl Session {
         self.offers.values().find(|(open, _)| open.id == offer).map(|(open, _)| open.node_id.clone())
     }
 
-    /// Closes an accepted or declined offer. The node is offered again after `rest`, or sooner if its free
-    /// capacity grows.
+    /// Closes an offer that the scheduler has accepted or declined. `rest` is how long to wait before
+    /// offering the same node again. If the node's free capacity grows, the wait ends early.
     pub fn close(&mut self, offer: &str, rest: Duration, now: Timestamp) {
         if let Some((node, (_, free))) = self.node_of(offer).and_then(|node| self.offers.remove_entry(&node))
         {
@@ -158,7 +160,8 @@ impl Session {
         gone.into_iter().chain(news).map(Event::Update).collect()
     }
 
-    /// Rescinds invalid offers and returns the quota not covered by the remaining ones.
+    /// Rescinds offers that are no longer valid. Returns the quota that is left after subtracting the offers
+    /// that remain open.
     fn rescind(
         &mut self,
         state: &State,
@@ -231,8 +234,8 @@ impl Session {
         }
     }
 
-    /// Returns the nodes to offer: the owner's dedicated nodes first, reserve nodes last, and otherwise least
-    /// recently offered first.
+    /// Returns the nodes to offer, with the owner's dedicated nodes first and reserve nodes last. Within each
+    /// group, the least recently offered node comes first.
     fn candidates<'s>(
         &self,
         state: &'s State,

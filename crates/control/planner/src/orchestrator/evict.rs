@@ -4,8 +4,9 @@ use super::slot::{Start, by_number, fill, slots_of};
 use crate::draft::Draft;
 use gantry_model::task::{Task, TaskState};
 
-/// Stops a task and replaces a replica in the same slot, since volume names may contain the slot number. An
-/// eviction does not count as a failure for the restart policy or an update.
+/// Evicts a task. If the task is a replica, also creates a replacement task. The replacement uses the same
+/// slot because volume names may contain the slot number. Neither the restart policy nor a running update
+/// counts an eviction as a failure.
 pub fn evict(draft: &mut Draft<'_>, task: &Task) {
     let (key, slots) = (by_number(task), slots_of(draft, &task.service_id, by_number));
     let slot = slots.get(&key).filter(|slot| slot.current().is_some_and(|current| current.id == task.id));

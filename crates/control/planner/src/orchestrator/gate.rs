@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// A service's outgoing tasks that may still be running, by slot.
 type StoppingTasks = HashMap<SlotKey, Vec<Arc<Task>>>;
 
-/// Starts each gated task whose delay has elapsed and whose slot has no older task still stopping.
+/// Starts each gated task once its restart delay has elapsed and the older tasks in its slot have stopped.
 pub fn open_gates(draft: &mut Draft<'_>) {
     let mut by_service: BTreeMap<ServiceId, Vec<Arc<Task>>> = BTreeMap::new();
     for task in draft.state.listed(Some(&draft.state.indexes.gated)).filter(|task| !arrives(task)) {
@@ -37,8 +37,8 @@ pub fn open_gates(draft: &mut Draft<'_>) {
     }
 }
 
-/// Stops the other tasks in a singleton's slot once `task` is ready, and returns whether all have terminated.
-/// A task on a lost node counts as running until its lease expires.
+/// If the singleton `task` is ready to start, stops the other tasks in the same slot. Returns whether all of
+/// the other tasks have terminated. A task on a lost node counts as running until the node's lease expires.
 fn clear_slot(draft: &mut Draft<'_>, task: &Task) -> bool {
     let may_run = |other: &&Arc<Task>| {
         slot_of(other) == slot_of(task)
@@ -78,11 +78,11 @@ fn time_has_come(draft: &mut Draft<'_>, task: &Task) -> bool {
     start <= draft.now
 }
 
-/// Returns whether another container in the slot must exit first.
+/// Returns whether another container in the slot must exit before `task` can start.
 ///
-/// Containers on a lost node are ignored once the task is scheduled, because their exit would never be
-/// reported. So are containers that keep serving until the new task runs, as in a drain or a start-first
-/// update.
+/// Once `task` is scheduled, containers on a lost node are ignored, because their exit would never be
+/// reported. Containers that keep serving until `task` runs, as in a drain or a start-first update, are also
+/// ignored.
 fn slot_is_busy(draft: &mut Draft<'_>, task: &Task, leaving: &StoppingTasks) -> bool {
     // Count only older tasks. Otherwise two tasks would wait for each other forever.
     let older = |other: &&Arc<Task>| (&other.created_at, &other.id) < (&task.created_at, &task.id);

@@ -1,5 +1,5 @@
-//! Swarm job modes, whose tasks run to completion. The spec version identifies the iteration, so an update
-//! starts a new one.
+//! Orchestrators for the swarm job modes, whose tasks run to completion. Each spec version is one iteration
+//! of the job, so updating the service starts a new iteration.
 
 use super::global::{eligibilities, stop_elsewhere};
 use super::restart::stopped_by_managers;
@@ -84,7 +84,7 @@ fn this_iteration(
     slots_of(draft, &service.id, key)
 }
 
-/// Sets a failed job task's desired state to `Shutdown`, recording that it will not be retried.
+/// Sets the desired state of a job's failed task to `Shutdown`, to record that it will not be retried.
 fn finish(draft: &mut Draft<'_>, slot: &Slot) {
     if let Some(current) = slot.current()
         && wanted(current)

@@ -17,8 +17,8 @@ const DEFAULT_HISTORY_LIMIT: i64 = 5;
 /// Time that a node can be down before its tasks are orphaned.
 const ORPHANED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Orphans the tasks on nodes that were removed or have been down for a day, since their exit will never be
-/// reported. [`crate::lease`] handles singletons.
+/// Marks tasks as orphaned if their node was removed or has been down for a day. Such a node will never
+/// report that the tasks exited. Singleton tasks are handled by [`crate::lease`] instead.
 pub fn mark_orphans(draft: &mut Draft<'_>) {
     let mut gone = Vec::new();
     for id in Arc::clone(&draft.state.indexes.silent).iter() {
@@ -41,8 +41,8 @@ pub fn mark_orphans(draft: &mut Draft<'_>) {
     }
 }
 
-/// Deletes terminal tasks that are marked for removal or exceed the history limit. The first failure of a
-/// crash loop is kept, because its log is often the only one that shows the cause.
+/// Deletes terminated tasks that are marked for removal or that exceed the history limit. In a crash loop,
+/// keeps the first task that failed, because often only that task's log shows the cause.
 pub fn reap_history(draft: &mut Draft<'_>, service: &Service) {
     remove_ended(draft, &service.id);
     let limit = draft

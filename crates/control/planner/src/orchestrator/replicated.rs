@@ -69,9 +69,16 @@ fn add_slots(
 
 /// Removes `count` slots and returns their keys.
 ///
-/// In order of preference, it picks slots that are not running, are on reserve nodes, have an outdated
-/// template, are on the most crowded nodes, or have the highest numbers. For a service with volumes only the
-/// number counts, so that the same replicas and data survive failures and a scale to zero.
+/// Slots are removed in this order:
+///
+/// 1. Slots that are not running.
+/// 2. Slots on reserve nodes.
+/// 3. Slots with an outdated template.
+/// 4. Slots on the most crowded nodes.
+/// 5. Slots with the highest numbers.
+///
+/// If the service has volumes, only the slot number counts, so that the same replicas and their data remain
+/// after failures or after scaling to zero.
 fn remove_slots<'s>(
     draft: &mut Draft<'_>,
     service: &Service,

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Cap on the restart policy's maximum attempts, since each attempt is a record in the store.
 const MAX_ATTEMPTS: u64 = 1000;
 
-/// Initial crash loop backoff. This and the next two constants match Docker's container restart behavior.
+/// Initial crash loop backoff. All three backoff constants match Docker's container restart behavior.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
@@ -69,7 +69,8 @@ pub fn restart_count(service: &Service, slot: &Slot) -> u32 {
     slot.current().filter(is_restart).map_or(0, |last| last.restart_count.saturating_add(1))
 }
 
-/// Returns whether a task has started work that must not be repeated if its node is lost or drained.
+/// Returns whether a task may run only once and may already have started. If the task's node is lost or
+/// drained, such a task must not be run again.
 pub fn runs_at_most_once(task: &Task) -> bool {
     task.spec.lifecycle == Lifecycle::Once && task.may_have_run()
 }
@@ -104,11 +105,11 @@ fn condition_met(service: &Service, state: TaskState) -> bool {
     }
 }
 
-/// Returns whether consecutive failed restarts have reached the policy's maximum. A task that runs for the
-/// policy's window resets the count.
+/// Returns whether the number of consecutive failed restarts has reached the policy's `max_attempts`. If a
+/// task runs for at least the policy's `window`, the count is reset.
 ///
-/// SwarmKit instead counts restarts within the last `window`, so it restarts forever if the delay is as long
-/// as the window.
+/// SwarmKit instead counts the restarts within the last `window`. If the restart delay is at least as long as
+/// the window, SwarmKit never reaches the limit and restarts the task forever.
 fn attempts_used_up(policy: &TaskRestartPolicy, slot: &Slot, ended: &Task) -> bool {
     let max = policy.max_attempts.unwrap_or(0).min(MAX_ATTEMPTS);
     if max == 0 {

@@ -1,5 +1,6 @@
-//! Slots: the sequence of tasks for one replica, or for one node of a global service. The newest task is the
-//! *current* one, and older running tasks are being replaced.
+//! A slot is the sequence of tasks that have run as one replica of a service. A global service has one slot
+//! per node. The newest task in a slot is the *current* task. Any older task that is still running is being
+//! replaced.
 
 use super::restart::{self, Verdict};
 use super::update;
@@ -19,7 +20,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a task on a drained node keeps running while no other node can take its replacement.
+/// If no other node can run the replacement for a task on a drained node, how long the old task keeps
+/// running.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Identifies a slot of a service.
@@ -31,10 +33,13 @@ pub enum SlotKey {
     Node(NodeId),
 }
 
-/// A slot's tasks, oldest first, except that a task that survived a failed or reverted update comes last.
+/// The tasks in a slot, normally sorted oldest first. The last task is the current task. If an old task kept
+/// running through a failed or reverted update, that task is moved to the end and becomes the current task
+/// again.
 #[derive(Debug, Clone, Default)]
 pub struct Slot {
-    /// Stored inline because most slots have one task and planning visits every slot of a service.
+    /// The slot's tasks. A `SmallVec` avoids a heap allocation in the common case of a single task. The
+    /// saving matters because planning visits every slot of a service.
     tasks: SmallVec<[Arc<Task>; 1]>,
 }
 
@@ -65,8 +70,8 @@ impl Slot {
         &self.tasks
     }
 
-    /// Sorts the tasks by age. An older task left running by a reverted update moves to the end once its
-    /// successors are stopping.
+    /// Sorts the tasks oldest first. If a rolled-back update left an old task running and the newer tasks are
+    /// stopping, the old task goes last and becomes the current task.
     fn order(&mut self, service: Option<&Service>) {
         self.tasks.sort_unstable_by(|a, b| (&a.created_at, &a.id).cmp(&(&b.created_at, &b.id)));
         let is_over = |place: &usize| !self.tasks[place + 1..].iter().any(|task| wanted(task));
@@ -81,8 +86,9 @@ impl Slot {
         }
     }
 
-    /// Returns the index of a running, up-to-date task whose successors all have a different template. This
-    /// occurs after a start-first update is reverted.
+    /// Returns the index of the old task to keep after a start-first update is rolled back. That task is
+    /// still running and matches the current spec, while all newer tasks in the slot have a different
+    /// template.
     fn returned(&self, service: &Service) -> Option<usize> {
         let (newest, earlier) = self.tasks.split_last()?;
         let serves = |task: &Arc<Task>| wanted(task) && task.status.state == TaskState::Running;
@@ -195,8 +201,8 @@ pub enum Start {
     After(Duration),
 }
 
-/// Replaces a task that has terminated or must leave its node, and stops older tasks whose replacement is
-/// running.
+/// Reconciles one slot. If the current task has terminated or must leave its node, creates a replacement.
+/// Once a replacement is running, stops the older tasks in the slot.
 pub fn reconcile(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -249,14 +255,16 @@ pub fn reconcile(
     }
 }
 
-/// Returns whether a task that should leave its node may be replaced. A replacement must not undo a user's
-/// stop or repeat one-off work.
+/// Returns whether a task that must leave its node may be replaced. A task is not replaced if a user stopped
+/// the task or if its work may run only once. As an exception, a task whose volume is bound to another node
+/// can always be replaced.
 fn is_replaceable(draft: &Draft<'_>, task: &Task) -> bool {
     let stays = task.is_stopped_by_user() || restart::runs_at_most_once(task);
     !stays || volume::is_displaced(&draft.state, task)
 }
 
-/// Evaluates [`fitness`], also treating a task as unwanted if its volume is bound to another node.
+/// Returns whether a task can stay on its node, as determined by [`fitness`]. If the task could stay but its
+/// volume is bound to another node, returns `Unwanted` instead.
 fn task_fitness(draft: &mut Draft<'_>, task: &Task, constraints: &Constraints) -> Fitness {
     match fitness(draft, task, constraints) {
         Fitness::Fit if is_placed(task) && volume::is_displaced(&draft.state, task) => Fitness::Unwanted,
@@ -264,9 +272,9 @@ fn task_fitness(draft: &mut Draft<'_>, task: &Task, constraints: &Constraints) -
     }
 }
 
-/// Returns the index of a running task that can stay because its node recovered before the replacement
-/// started. This happens in the first plan that sees the node again, so the replacement is never scheduled
-/// alongside it.
+/// If a running task's node recovered before the replacement task started, returns the index of the running
+/// task, which no longer needs replacing. The first plan after the recovery detects this case, so the
+/// replacement is never scheduled alongside the old task.
 fn regained(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -281,8 +289,8 @@ fn regained(
     stays.then_some(place)
 }
 
-/// Returns whether a task requests a static address. On a node-local network, only start ordering prevents
-/// two tasks from using it at once.
+/// Returns whether a task requests a static IP address. On a node-local network, the old task must stop
+/// first, because nothing else prevents an address conflict.
 fn has_fixed_address(task: &Task) -> bool {
     task.spec.networks.iter().any(|network| !network.addresses.is_empty())
 }

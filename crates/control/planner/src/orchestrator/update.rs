@@ -30,11 +30,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time to wait for a new task to be scheduled before stopping the old one to free capacity.
+/// Time to wait for a new task to be scheduled. If the new task is still unscheduled after this time, the old
+/// task is stopped to free capacity.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long to wait for restarts to succeed when an update cannot be rolled back. Matches the default of
-/// Kubernetes' `progressDeadlineSeconds`.
+/// If an update cannot be rolled back, how long to wait for its failed tasks to restart successfully. Matches
+/// the default of Kubernetes' `progressDeadlineSeconds`.
 const PROGRESS_DEADLINE: Duration = Duration::from_secs(600);
 
 /// How long tasks must run before a paused update is considered complete.
@@ -45,7 +46,8 @@ pub fn concerns(draft: &Draft<'_>, service: &Service, slots: &BTreeMap<SlotKey, 
     service.is_updating() || slots.values().any(|slot| is_dirty(draft, service, slot))
 }
 
-/// Returns the state of the last update, or `None` if there was none or a new one has not started.
+/// Returns the state of the last update. Returns `None` if the service was never updated or its latest update
+/// has not started yet.
 fn state_of(service: &Service) -> Option<UpdateState> {
     service.update_status.as_ref().map(|status| status.state)
 }
@@ -83,7 +85,7 @@ pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
             }
             Some(_) if dirty.is_empty() && may_recover(draft, service, slots) => {}
             Some(hazard) => {
-                let message = format!("update paused {cause}: not rolling back because {hazard}");
+                let message = format!("update paused {cause}. Gantry is not rolling back because {hazard}");
                 set_status(draft, service, UpdateState::Paused, &message);
             }
         };
@@ -111,8 +113,9 @@ pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
     start_batch(draft, service, &config, slots, dirty);
 }
 
-/// Returns how long old tasks keep running alongside new ones during an update that rolls back on failure.
-/// Returns `None` with state handover, after which the old task cannot resume.
+/// Returns how long old tasks keep running alongside new tasks during an update that rolls back on failure.
+/// Returns `None` if the service uses state handover, because an old task cannot resume after handing over
+/// its state.
 pub fn monitor_period(service: &Service) -> Option<Duration> {
     let config = config_of(service);
     let may_return = config.failure_action() == FailureAction::Rollback && !hands_over_state(service);
@@ -124,8 +127,11 @@ pub fn is_in_the_way(service: &Service, old: &Task) -> bool {
     config_of(service).order() == UpdateOrder::StopFirst && !is_up_to_date(service, old)
 }
 
-/// Returns whether to stop `old` now: either `new` is ready, or it cannot be scheduled and may need the
-/// resources that `old` holds. Stopping does not help if `new` is waiting for quota or a volume.
+/// Returns whether to stop task `old` now so that task `new` can start.
+///
+/// If `old` blocks `new`, `old` is stopped when `new` is ready or when `new` has waited `PLACEMENT_TIMEOUT`
+/// for a node. If `new` is waiting for quota or a volume, returns `false`, because stopping `old` would not
+/// help.
 pub fn makes_way(draft: &mut Draft<'_>, service: &Service, old: &Task, new: &Task) -> bool {
     (is_in_the_way(service, old) || !is_up_to_date(service, old) && waits_for_port(&draft.state, new, old))
         && !waits_for_quota(new)
@@ -173,8 +179,8 @@ fn updated<'s>(service: &Service, slot: &'s Slot) -> impl Iterator<Item = &'s Ta
     slot.tasks().iter().map(AsRef::as_ref).filter(move |task| task.spec_version == version)
 }
 
-/// Returns whether an unhealthy task counts as failed. A task that writes data does not, since it may be
-/// running a migration.
+/// Returns whether a task counts as failed because it is unhealthy. Returns `false` if the service writes
+/// data, because the task may be in the middle of a data migration.
 fn fails_health_check(service: &Service, task: &Task) -> bool {
     task.is_unhealthy() && !writes_data(service)
 }
@@ -225,7 +231,8 @@ fn too_many_failures(
     if too_many { last } else { None }
 }
 
-/// Returns why an automatic rollback is unsafe, if it is. Applies only to the Compose lifecycle.
+/// If an automatic rollback is unsafe, returns the reason. Only services with the Compose lifecycle are
+/// checked.
 fn rollback_hazard(
     state: &State,
     service: &Service,
@@ -241,20 +248,28 @@ fn rollback_hazard(
         let last_writer = slot.tasks().iter().rfind(|task| task.may_have_run());
         match old {
             Some(old) if wanted(old) && old.status.state == TaskState::Running => None,
-            Some(old) if has_finished(old) => Some("the old version would run a second time"),
+            Some(old) if has_finished(old) => {
+                Some("the old version has already completed, and a rollback would run the old version a second time")
+            }
             Some(old) if was_migrated(state, service, old) => {
-                Some("the new version of another service has written to its data")
+                Some("another service was also updated, and its new version has written to this service's data")
             }
             _ if writes_data(service) && !last_writer.as_ref().is_some_and(is_old) => {
-                Some("the new version may have written to its data")
+                Some("the new version may have written to the service's data")
             }
             _ => None,
         }
     })
 }
 
-/// Returns whether another service that the latest deployment added or changed has run against the data of
-/// `old`. A one-off writer always counts as changed, because its scripts may be mounted.
+/// Returns whether another service may have migrated the data that task `old` uses. A migration is assumed if
+/// all of these conditions hold:
+///
+/// - The other service writes to the same data.
+/// - The latest deployment added or changed the other service.
+/// - The other service has run.
+///
+/// A one-off service always counts as changed, because its scripts may come from a mount.
 fn was_migrated(state: &State, service: &Service, old: &Task) -> bool {
     let Some(application) = service.spec.labels.get(LABEL_STACK) else { return false };
     let deployment =
@@ -306,7 +321,7 @@ fn react_to_failure(draft: &mut Draft<'_>, service: &Service, config: &UpdateCon
         return set_status(draft, service, UpdateState::Paused, &format!("update paused {cause}"));
     };
     if let Err(refusal) = validate::returned_spec(&draft.state, &previous, service) {
-        let message = format!("update paused {cause}: it cannot be rolled back: {refusal}");
+        let message = format!("update paused {cause}. The service cannot be rolled back: {refusal}");
         return set_status(draft, service, UpdateState::Paused, &message);
     }
     let mut back = service.clone();
@@ -393,8 +408,8 @@ fn start_batch(
     }
 }
 
-/// Returns whether the slot counts toward update parallelism: its new task has not yet been running for the
-/// update delay.
+/// Returns whether the slot counts toward the update's parallelism limit. A slot counts until its new task
+/// has been running for `delay`.
 fn is_in_flight(draft: &mut Draft<'_>, service: &Service, slot: &Slot, delay: Duration) -> bool {
     let Some(current) = slot.current().filter(|task| task.spec_version == service.spec_version) else {
         return false;

@@ -24,7 +24,7 @@ pub(super) struct Calendar {
 }
 
 impl Calendar {
-    /// Parses up to three parts, or a shorthand such as `daily`.
+    /// Parses `[WEEKDAYS] [DATE] [TIME]`, or a shorthand such as `daily`.
     pub(super) fn parse(words: &[&str]) -> Result<Self, SyntaxError> {
         let mut words = named(words).unwrap_or(words).iter().copied().peekable();
         let weekdays = words.next_if(|word| word.starts_with(char::is_alphabetic));
@@ -72,7 +72,7 @@ pub(super) fn named(words: &[&str]) -> Option<&'static [&'static str]> {
     })
 }
 
-/// Returns whether `word` starts with a weekday abbreviation. No time zone name does.
+/// Returns whether `word` starts with a weekday abbreviation, in which case it cannot be a time zone name.
 pub(super) fn begins_with_weekday(word: &str) -> bool {
     word.get(..3).and_then(weekday).is_some()
 }

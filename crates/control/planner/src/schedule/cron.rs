@@ -54,7 +54,8 @@ fn named(name: &str) -> Result<[&'static str; 6], SyntaxError> {
     }
 }
 
-/// Finds the invalid field by parsing each one alone, since `croner` errors do not name it.
+/// Finds the invalid field by parsing each field separately, because `croner` errors do not say which field
+/// failed.
 fn wrong_field(texts: [&str; 6]) -> Option<SyntaxError> {
     let wrong = (0..6).find(|&index| {
         let mut alone = ["*"; 6];

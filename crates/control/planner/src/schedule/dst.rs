@@ -37,13 +37,14 @@ impl Transition {
         (self.to..self.from).contains(&wall)
     }
 
-    /// Returns the pattern's first match that the transition skips.
+    /// Returns the pattern's first match among the wall-clock times that this transition skips.
     fn skips(&self, pattern: &dyn Pattern) -> Option<DateTime> {
         pattern.first(self.from, self.to.year()).filter(|&wall| wall < self.to)
     }
 }
 
-/// Subtracts a day, which covers every relevant transition: no zone has ever moved back by more.
+/// Returns the instant one day before `moment`. Looking back one day finds every relevant transition, because
+/// no time zone has ever set its clocks back by more than a day.
 fn day_before(moment: Timestamp) -> Timestamp {
     moment.checked_sub(DAY).unwrap_or(moment)
 }
@@ -78,7 +79,8 @@ pub(super) fn next(pattern: &dyn Pattern, zone: &TimeZone, after: Timestamp) -> 
     offset.to_timestamp(wall?).ok()
 }
 
-/// Describes how a transition affected the occurrence at `at`, ignoring times skipped before `since`.
+/// Returns a note explaining how a DST transition affected the occurrence at `at`, such as "clocks go back:
+/// 02:30 occurs twice and runs once". Ignores times that were skipped before `since`.
 pub(super) fn effect(
     pattern: &dyn Pattern,
     zone: &TimeZone,
@@ -99,7 +101,12 @@ pub(super) fn effect(
         }
         let lost = change.skips(pattern)?;
         if pattern.is_fixed() {
-            let moved = || format!("clocks go forward: moved here because {} does not exist", clock(lost));
+            let moved = || {
+                format!(
+                    "clocks go forward, so {} does not exist on this day. The run was moved to this time",
+                    clock(lost)
+                )
+            };
             return (at == change.at).then(moved);
         }
         (next(pattern, zone, change.at.checked_sub(TICK).ok()?) == Some(at)).then(|| {
@@ -109,7 +116,8 @@ pub(super) fn effect(
     })
 }
 
-/// Returns a note if `at` is the first occurrence after a transition and within a day of it.
+/// If `at` is the first occurrence after a DST transition and is within one day of the transition, returns a
+/// note such as "first run after clocks go forward".
 pub(super) fn mark(
     zone: &TimeZone,
     at: Timestamp,

@@ -19,7 +19,8 @@ pub(super) struct Entry {
 #[derive(Debug, Clone, PartialEq)]
 enum Form {
     Cron(Box<Cron>),
-    /// A calendar event. Also covers a single date without an offset, which may fall in a DST transition.
+    /// A calendar event. A single date without a UTC offset is also stored as a calendar event, because the
+    /// date may fall in a DST transition.
     Calendar(Box<Calendar>),
     Every {
         origin: Timestamp,

@@ -52,11 +52,11 @@ pub enum SyntaxError {
     /// The entry has both a leading and a trailing time zone.
     #[error("expected one time zone, not two")]
     TwoZones,
-    /// This argument of `@every` is invalid.
-    #[error("interval {0:?}: expected at least 1s, in the units h, m and s, such as 1h30m")]
+    /// The given argument of `@every` is invalid.
+    #[error("interval {0:?}: expected at least 1s. Use the units h, m and s, as in 1h30m")]
     Interval(String),
     /// The argument of `@at` is not a single date.
-    #[error("expected one date such as 2027-03-01 12:00 or 2027-03-01T12:00:00+01:00")]
+    #[error("expected a single date, such as 2027-03-01 12:00 or 2027-03-01T12:00:00+01:00")]
     NotOneDate,
     /// A date with a UTC offset is invalid.
     #[error("expected a date such as 2027-03-01T12:00:00+01:00: {0}")]
@@ -69,8 +69,8 @@ pub enum SyntaxError {
     CronName,
     /// A cron expression has the wrong number of fields.
     #[error(
-        "expected five fields (minute, hour, day of month, month, day of week) or six starting with \
-         seconds, got {0}"
+        "expected five fields (minute, hour, day of month, month, day of week), but got {0}. A sixth field \
+         for seconds may be added at the beginning"
     )]
     CronFieldCount(usize),
     /// A field of a cron expression is invalid.
@@ -86,13 +86,13 @@ pub enum SyntaxError {
     /// A cron expression is invalid, although each of its fields is valid.
     #[error("{0}")]
     Cron(croner::CronError),
-    /// This list of weekdays in a calendar expression is invalid.
+    /// A calendar expression has an invalid list of weekdays.
     #[error("day of week {0:?}: expected Mon to Sun, or forms such as Mon..Fri and Sat,Sun")]
     Weekdays(String),
-    /// This date in a calendar expression is invalid.
+    /// A calendar expression has an invalid date.
     #[error("date {0:?}: expected YEAR-MONTH-DAY or MONTH-DAY")]
     Date(String),
-    /// This time in a calendar expression is invalid.
+    /// A calendar expression has an invalid time.
     #[error("time {0:?}: expected HOUR:MINUTE or HOUR:MINUTE:SECOND")]
     Time(String),
     /// A calendar expression has unexpected text after the time.
@@ -100,8 +100,8 @@ pub enum SyntaxError {
     TrailingWord(String),
     /// A field of a calendar expression is invalid.
     #[error(
-        "{name} {text:?}: expected {low} to {high}, or forms such as *, A..B, A/STEP and A,B (steps are at \
-         least 1)"
+        "{name} {text:?}: expected {low} to {high}, a wildcard (*), a range (A..B), a list (A,B) or a \
+         repetition (A/STEP). STEP must be at least 1"
     )]
     CalendarField {
         /// The name of the field.
@@ -128,9 +128,9 @@ pub enum NeverDue {
     #[error("all occurrences are in the past")]
     AllPast,
     /// The day does not exist, such as February 30.
-    #[error("no date matches its month, day of month and day of week")]
+    #[error("no date matches the given combination of month, day of month and day of week")]
     NoSuchDay,
     /// Every occurrence falls in the hour skipped by daylight saving time.
-    #[error("that hour is skipped when clocks go forward")]
+    #[error("every occurrence falls in the hour that is skipped when clocks go forward")]
     SkippedHour,
 }

@@ -5,13 +5,14 @@ use jiff::civil::{Date, DateTime, Time};
 /// A second in nanoseconds.
 pub(super) const SECOND: i64 = 1_000_000_000;
 
-/// Search horizon. The rarest date, February 29 on a given weekday, recurs every 28 years, or after 40
-/// around 2100.
+/// Number of years to search for a match. The rarest date, February 29 on a given weekday, normally recurs
+/// every 28 years, but the gap is up to 40 years around 2100.
 const MAX_SEARCH_YEARS: i16 = 40;
 
 /// A matcher for the fields of a date and time.
 pub(super) trait Pattern {
-    /// Returns whether no time-of-day field starts with a wildcard.
+    /// Returns whether the pattern has a fixed time of day, meaning that none of its time fields starts with
+    /// a wildcard.
     fn is_fixed(&self) -> bool;
     /// Returns the last matching year, or `None` if years are unrestricted.
     fn last_year(&self) -> Option<i16>;
@@ -19,7 +20,8 @@ pub(super) trait Pattern {
     fn has_day(&self, date: Date) -> bool;
     fn has_hour(&self, hour: i8) -> bool;
     fn has_minute(&self, minute: i8) -> bool;
-    /// Returns the first matching offset within a minute at or after `from`, in nanoseconds.
+    /// Returns the earliest time within a minute, at or after `from`, that matches the pattern. `from` and
+    /// the result are both in nanoseconds since the start of the minute.
     fn first_in_minute(&self, from: i64) -> Option<i64>;
 
     /// Returns the last year to search when starting from `year`.

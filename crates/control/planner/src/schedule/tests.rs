@@ -130,7 +130,7 @@ fn the_next_time_does_not_depend_on_from_where_one_asks() {
 #[test]
 fn the_nights_are_marked() {
     let table = "
-        30 2 * * *   | 2027-03-27T12:00Z | moved here because 02:30 does not exist
+        30 2 * * *   | 2027-03-27T12:00Z | 02:30 does not exist on this day. The run was moved to this time
         30 2 * * *   | 2027-03-28T01:00Z |
         30 2 * * *   | 2027-10-30T12:00Z | 02:30 occurs twice and runs once
         30 * * * *   | 2027-10-31T00:00Z | first pass
@@ -182,7 +182,7 @@ fn refusals_quote_the_entry_and_say_why() {
         *:*:0/0.5          | second "0/0.5"
         2027-02-30T00:00Z  | day
         @every 999ms       | at least 1s
-        @at daily          | one date
+        @at daily          | a single date
         @reboot            | @daily
         soon               | such as
         daily Mars/Olympus | unknown time zone
@@ -190,7 +190,7 @@ fn refusals_quote_the_entry_and_say_why() {
         TZ=UTC daily UTC   | not two
         0 0 30 2 *         | will never run: no date matches
         2100-02-29 12:00   | will never run: no date matches
-        * 2 * 3 0L         | will never run: that hour is skipped
+        * 2 * 3 0L         | will never run: every occurrence falls in the hour that is skipped
         every 99999999h    | will never run
         2020..2026-*-*     | past
         2026-03-01T00:00Z  | past"#;

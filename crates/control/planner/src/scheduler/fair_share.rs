@@ -1,7 +1,8 @@
-//! Fair sharing: when several owners have pending tasks, the one with the smallest share schedules next.
+//! Fair sharing: when several owners have pending tasks, the owner with the smallest share schedules next.
 //!
-//! Each turn scans the nodes, so turns grow to limit the cost: an owner schedules an eighth as many tasks as
-//! it already has in this plan, and at least one. This also bounds how far an owner can get ahead.
+//! In each turn, an owner places `max(1, n / 8)` tasks, where `n` is the number that it has already placed in
+//! this plan. Turns grow because each one costs a scan of the nodes. The divisor bounds how far one owner can
+//! get ahead of the others.
 
 use super::node_cache::NodeCache;
 use super::preempt::Claims;
@@ -12,7 +13,8 @@ use crate::table::Handle;
 use gantry_model::id::ServiceId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// An owner's turn size is its number of placements so far divided by this value.
+/// Determines how many tasks an owner may place in one turn. The number of tasks that the owner has already
+/// placed is divided by this value.
 const TURN_SIZE_DIVISOR: usize = 8;
 
 /// Schedules all groups, services before jobs. `groups` must be sorted by priority.
@@ -31,7 +33,7 @@ pub fn take(draft: &mut Draft<'_>, field: &mut NodeCache, groups: Vec<(ServiceId
     reclaim::reclaim(draft, field, &mut claims, waiting);
 }
 
-/// The groups of one owner.
+/// One owner's groups of pending tasks.
 #[derive(Default)]
 struct Queue {
     groups: VecDeque<(ServiceId, Group)>,

@@ -21,7 +21,8 @@ pub const NO_NODE: &str = "no suitable node";
 /// A host port.
 type Port = (Transport, u16);
 
-/// A task's scheduling requirements. Equality ignores the service unless it limits replicas per node.
+/// A task's scheduling requirements. Comparisons ignore the service ID, unless the service limits its
+/// replicas per node.
 #[derive(Debug, Clone)]
 pub struct Requirements {
     service: ServiceId,
@@ -39,11 +40,13 @@ pub struct Requirements {
     ports: Vec<Port>,
     /// Maximum number of the service's tasks per node, or 0 for no limit.
     pub max_replicas: u64,
-    /// Owner whose dedicated nodes the task may use, or `None` if the orchestrator already chose the node.
+    /// The task's owner, which determines the dedicated nodes that the task may use. `None` if the
+    /// orchestrator has already chosen the task's node.
     owner: Option<String>,
 }
 
-/// Load-independent node requirements. The set of matching nodes is constant within a plan.
+/// The requirements that do not depend on a node's current load. The set of nodes that meet these
+/// requirements therefore stays the same throughout a plan.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct NodeKind {
     constraints: Vec<String>,
@@ -138,7 +141,8 @@ impl Requirements {
         self.kind.plugins.iter().filter(|(kind, name)| !has_plugin(node, kind, name))
     }
 
-    /// Clears the owner unless it has dedicated nodes, so that cached results can be shared between owners.
+    /// If the task's owner has no dedicated nodes, clears the owner's name. Requirements then compare equal
+    /// across all owners without dedicated nodes, so those owners can share cached scheduling results.
     pub fn forget_owner(&mut self, with_nodes: &HashSet<String>) {
         self.owner.iter_mut().filter(|owner| !with_nodes.contains(*owner)).for_each(String::clear);
     }
@@ -154,7 +158,7 @@ impl Requirements {
     }
 }
 
-/// Returns the services whose containers the task shares namespaces or volumes with.
+/// Returns the names of the services with which the task shares namespaces or volumes.
 fn colocation(task: &Task) -> Vec<String> {
     host_options(task).flat_map(HostOptions::companions).map(str::to_owned).collect()
 }
@@ -163,8 +167,8 @@ fn host_options(task: &Task) -> impl Iterator<Item = &HostOptions> {
     task.spec.container_spec.iter().filter_map(|container| container.host.as_deref())
 }
 
-/// Returns the plugins required by a task's mounts, log driver and networks, excluding those that every
-/// engine has.
+/// Returns the plugins that a task needs for its mounts, log driver and networks. Plugins that are built into
+/// every engine are omitted.
 fn plugins(state: &State, task: &Task) -> Vec<(&'static str, String)> {
     let mut plugins = Vec::new();
     let mounts = task.spec.container_spec.iter().flat_map(|container| &container.mounts);
@@ -189,7 +193,7 @@ fn plugins(state: &State, task: &Task) -> Vec<(&'static str, String)> {
 /// A node and its load.
 #[derive(Clone, Copy)]
 pub struct NodeWithLoad<'s> {
-    /// The state that the node comes from.
+    /// The cluster state that contains the node.
     pub state: &'s State,
     /// The node being evaluated.
     pub node: &'s Node,
@@ -221,7 +225,7 @@ impl<'s> NodeWithLoad<'s> {
     }
 }
 
-/// A reason that a task cannot run on a node. Only the first that applies is reported.
+/// A reason that a task cannot run on a node. If several apply, only the first is reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Filter {
     /// The node is down, paused or drained.
@@ -238,8 +242,8 @@ pub enum Filter {
     Constraints,
     /// The node's operating system or architecture does not match.
     Platform,
-    /// The node has no running task of a service that this task must share with, such as for its network
-    /// namespace.
+    /// The task must run next to another service, for example to join its network namespace, but that service
+    /// has no running task on the node.
     Colocation,
     /// A requested host port is in use.
     HostPorts,
@@ -261,7 +265,7 @@ impl Filter {
         Self::HostPorts,
         Self::MaxReplicas,
     ];
-    /// Filters whose result on a schedulable node is unaffected by placing tasks on it.
+    /// Filters whose results do not depend on the tasks already placed on a node.
     pub const STATIC: [Self; 5] =
         [Self::Plugins, Self::Devices, Self::Constraints, Self::Platform, Self::Colocation];
 
@@ -292,7 +296,7 @@ impl Filter {
         }
     }
 
-    /// Formats the rejection reason, in Docker's wording where it has one.
+    /// Formats the rejection reason, using Docker's wording if Docker has the same filter.
     fn reason(self, nodes: usize) -> String {
         let on = if nodes == 1 { "1 node".to_owned() } else { format!("{nodes} nodes") };
         match self {
@@ -316,7 +320,8 @@ fn has_resources(needs: &Requirements, node: &Node, load: Option<&NodeLoad>) -> 
     needs.fit_into(has.nano_cpus.saturating_sub(cpus), has.memory_bytes.saturating_sub(memory))
 }
 
-/// Returns whether a node has a plugin. An engine that lists no plugins of this kind is assumed to have it.
+/// Returns whether a node has a plugin. If the node reports no plugins of this kind at all, the plugin is
+/// assumed to be present.
 fn has_plugin(node: &Node, kind: &str, name: &str) -> bool {
     let mut listed = node.description.engine.plugins.iter().filter(|plugin| plugin.r#type == kind).peekable();
     listed.peek().is_none() || listed.any(|plugin| is_named(plugin, name))

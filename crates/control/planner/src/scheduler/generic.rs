@@ -57,8 +57,8 @@ pub fn share(wanted: &[GenericResource], seen: NodeWithLoad<'_>) -> Option<Vec<G
     Some(share)
 }
 
-/// Returns a status suffix that lists the tasks holding the requested resources, or states that no node
-/// offers them.
+/// Returns text for a task's status that explains why the requested generic resources are unavailable. The
+/// text either lists the tasks that hold the resources or says that no node offers the resources.
 pub fn explain<'s>(state: &'s State, wanted: &[GenericResource], nodes: &[NodeWithLoad<'s>]) -> String {
     let most = |kind: &str| {
         let offered = state.nodes().iter().map(|node| &node.description.resources.generic_resources);
@@ -88,7 +88,7 @@ pub fn explain<'s>(state: &'s State, wanted: &[GenericResource], nodes: &[NodeWi
             (0, true) => Some(format!("no node offers {} (start a daemon with --network-rate)", one.kind())),
             (0, false) => Some(format!("no node offers {}", one.kind())),
             (most, true) => Some(format!(
-                "its QoS class guarantees {} ({}), but no node can guarantee more than {}",
+                "the task's QoS class guarantees {} ({}), but no node can guarantee more than {}",
                 rate(one.count()),
                 one.kind().trim_end_matches("-kbit"),
                 rate(most)

@@ -15,16 +15,19 @@ use gantry_model::task::Task;
 use gantry_resources::application::{Application, LABEL_STACK};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Services in the same application that must be colocated with a task because they share a volume or
-/// namespace, directly or transitively.
+/// The services that must run on the same node as a task. These services belong to the task's application and
+/// share a volume or namespace with the task, either directly or through another service.
 #[derive(Debug)]
 pub struct Neighbors {
-    /// The node that already holds one of the services' volumes or host paths, if any.
+    /// If a volume or host path of any of these services is already on a node, the ID of that node.
     node: Option<NodeId>,
     constraints: Option<Constraints>,
 }
 
-/// Returns a service's co-location keys: volumes (`true`) and services with shared namespaces (`false`).
+/// Returns a service's colocation keys. Services that share a key must run on the same node.
+///
+/// The keys are `(true, source)` for each node-bound mount, and `(false, name)` for the service itself and
+/// for each service whose containers it joins.
 fn links(spec: &ServiceSpec) -> impl Iterator<Item = (bool, &str)> {
     let template = &spec.task_template;
     let mounts = template.mounts().iter().filter(|mount| mount.is_node_bound() && !mount.source.is_empty());
@@ -34,7 +37,8 @@ fn links(spec: &ServiceSpec) -> impl Iterator<Item = (bool, &str)> {
 }
 
 impl Neighbors {
-    /// Finds a task's neighbors. Returns `None` if none restrict its placement.
+    /// Finds the services that must be colocated with a task. Returns `None` if no such service restricts the
+    /// task's placement.
     pub fn for_task(state: &State, task: &Task) -> Option<Self> {
         let stack = task.service_labels.get(LABEL_STACK).filter(|_| task.slot == 1 && task.work.is_none())?;
         // Services are created in dependency order, so some exist only in the application spec so far.

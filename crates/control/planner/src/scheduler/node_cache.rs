@@ -1,7 +1,10 @@
 //! The scheduler's view of the nodes during one planning pass.
 //!
-//! It caches results that many services share: the nodes that match a set of constraints, the spread tree for
-//! a list of labels, and the requirements that fit nowhere.
+//! The view caches results that many services can reuse:
+//!
+//! - The nodes that match a set of constraints.
+//! - The spread tree for a list of labels.
+//! - The requirements that no node meets.
 
 use super::filter::{Filter, NodeKind, NodeWithLoad, Requirements};
 use super::order::{NodeOrder, NodeSet};
@@ -37,7 +40,8 @@ pub struct NodeCache {
     suited: HashMap<NodeKind, Suitability>,
     /// Number of tasks placed so far.
     pub placements: usize,
-    /// Requirements that no node meets, each with the value of `placements` at the time and the reason.
+    /// Cache of requirements that no node meets. Each entry stores the value that `placements` had when the
+    /// entry was added, and a message that explains why no node is suitable.
     hopeless: HashMap<Requirements, (usize, String)>,
 }
 
@@ -106,23 +110,25 @@ impl NodeCache {
         self.index_of.get(node).copied()
     }
 
-    /// Returns a sort key that orders owners by share.
+    /// Returns a sort key that orders owners by their share of the cluster's resources.
     pub fn rank(&self, state: &State, owner: &str) -> u64 {
         self.ledger.as_ref().map_or(0, |ledger| ledger.rank(state, owner))
     }
 
-    /// Withholds a node's free capacity for the rest of the plan.
+    /// Treats a node as having no free CPU or memory for the rest of the plan.
     pub fn close(&mut self, place: usize) {
         self.spare[place] = FreeResources { nano_cpus: 0, memory_bytes: 0, ..self.spare[place] };
     }
 
-    /// Returns whether a task would need capacity that is being withheld on `node`.
+    /// Returns whether `node` has too little CPU or memory left for `needs` in this plan. Capacity that the
+    /// scheduler is withholding counts as unavailable.
     pub fn is_closed(&self, node: &NodeId, needs: &Requirements) -> bool {
         let spare = self.index_of(node).map(|place| self.spare[place]);
         spare.is_some_and(|spare| !needs.fit_into(spare.nano_cpus, spare.memory_bytes))
     }
 
-    /// Subtracts the resources of a new task from its node. [`NodeCache::reorder`] updates the order.
+    /// Subtracts a new task's reservations from the node's free resources. Call [`NodeCache::reorder`]
+    /// afterward to update the node's sort position.
     pub fn take(&mut self, place: usize, needs: &Requirements) {
         let spare = &mut self.spare[place];
         spare.nano_cpus = spare.nano_cpus.saturating_sub(needs.nano_cpus);
@@ -157,7 +163,8 @@ impl NodeCache {
         shape
     }
 
-    /// Takes the cached filter results for `kind`. The caller puts them back with [`NodeCache::learn`].
+    /// Removes the filter results for `kind` from the cache and returns them. The caller stores the results
+    /// in the cache again by calling [`NodeCache::learn`].
     pub fn suited(&mut self, kind: &NodeKind) -> Suitability {
         if kind.is_any() {
             return Suitability::default();
@@ -175,8 +182,8 @@ impl NodeCache {
         }
     }
 
-    /// Returns whether `needs` is already known to fit nowhere. The result stays valid because free capacity
-    /// only shrinks during a plan.
+    /// Returns whether this plan has already found that no node meets `needs`. That finding stays valid,
+    /// because free capacity only shrinks during a plan.
     pub fn is_hopeless(&self, needs: &Requirements) -> bool {
         self.hopeless.contains_key(needs)
     }

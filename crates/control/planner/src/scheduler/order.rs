@@ -14,7 +14,7 @@ pub struct NodeSet {
 }
 
 impl NodeSet {
-    /// Creates an empty set for `of` nodes.
+    /// Creates an empty set that can hold node indexes in the range `0..of`.
     pub fn none(of: usize) -> Self {
         Self { words: vec![0; of.div_ceil(64)], count: 0 }
     }
@@ -84,7 +84,8 @@ impl NodeOrder {
         }
     }
 
-    /// Returns the first task count and node index past `after` for which `accepts` is true.
+    /// Finds the next node for which `accepts` returns `true`, starting after the cursor `after`. Returns
+    /// `(task count, node index)`.
     pub fn next(
         &self,
         after: Option<(u32, usize)>,

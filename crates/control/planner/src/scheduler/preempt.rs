@@ -1,5 +1,5 @@
-//! Priority preemption: a job that does not fit stops tasks of the same owner's lower-priority jobs, which
-//! restart when capacity frees up. Services are never preempted.
+//! Priority preemption. If a job does not fit on any node, the scheduler stops tasks of lower-priority jobs
+//! with the same owner. Those tasks restart when capacity frees up. Services are never preempted.
 
 use super::filter::{Filter, NodeWithLoad, Requirements};
 use super::node_cache::NodeCache;
@@ -22,7 +22,7 @@ pub struct Claims {
     nominated: BTreeMap<NodeId, (i64, i64)>,
     /// The pending tasks that have a nominated node.
     tasks: HashSet<Handle>,
-    /// Priority and name of each owner's highest-priority preempting job.
+    /// For each owner, the priority and name of the most urgent job that is preempting other jobs.
     first: BTreeMap<String, (i32, String)>,
 }
 
@@ -35,8 +35,8 @@ pub fn priority(task: &Task) -> i32 {
     task.work.as_ref().map_or(i32::MAX, |work| work.priority)
 }
 
-/// Returns whether preemption might help a pending task. Handover successors are excluded because they
-/// implicitly need one specific node.
+/// Returns whether preempting other tasks might free the capacity that a pending task needs. Returns `false`
+/// for a handover successor, because a successor can run only on its predecessor's node.
 pub fn lacks_capacity(task: &Task) -> bool {
     task.status.state == TaskState::Pending
         && task.status.pending_cause == Some(PendingCause::NoNode)
@@ -44,8 +44,8 @@ pub fn lacks_capacity(task: &Task) -> bool {
         && reserved(task) != (0, 0)
 }
 
-/// Returns whether the task's owner has lower-priority attempts with reservations, without scanning all
-/// tasks.
+/// Returns whether the task's owner has lower-priority job attempts that reserve resources. Uses an index
+/// instead of scanning all tasks.
 fn has_lesser(state: &State, task: &Task) -> bool {
     let least =
         state.indexes.accounts.get(&task.spec.owner).and_then(|account| account.attempts.keys().next());
@@ -68,15 +68,17 @@ impl Claims {
         }
     }
 
-    /// Returns a reason to keep a task pending if it could take capacity being freed. Otherwise preempted
-    /// tasks would be rescheduled before the last of them has exited.
+    /// If `task` could take capacity that is being freed for a higher-priority job, returns the reason to
+    /// keep `task` pending. Without this check, the preempted tasks that exit first would be rescheduled into
+    /// the freed capacity while the remaining preempted tasks are still exiting.
     pub fn hold_back(&self, task: &Task) -> Option<String> {
         let (urgent, job) = self.first.get(&task.spec.owner)?;
         (priority(task) < *urgent && reserved(task) != (0, 0))
             .then(|| format!("capacity is being freed for job {job}"))
     }
 
-    /// Preempts tasks for a job's pending tasks, choosing the nodes with the fewest victims.
+    /// Frees capacity for a job's pending tasks by preempting other tasks. Chooses the nodes on which the
+    /// fewest tasks must be stopped.
     pub fn free_capacity(&mut self, draft: &mut Draft<'_>, field: &mut NodeCache, tasks: &[Handle]) {
         for handle in tasks {
             let waits = |task: &&Arc<Task>| {

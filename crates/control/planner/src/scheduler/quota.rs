@@ -1,8 +1,8 @@
 //! Quota enforcement in the scheduler: a task stays pending while its owner's quota is exhausted.
 //!
-//! As an exception, a replacement task inherits the quota of the task in its slot, so the two can overlap.
-//! Otherwise a full quota would block every update and drain. The exception covers one slot per service at a
-//! time, plus all slots on unresponsive nodes.
+//! As an exception, a replacement task may reuse the quota held by the task that it replaces, so the two can
+//! overlap. Without this exception, a full quota would block every update and drain. It applies to one slot
+//! per service at a time, plus all slots on unresponsive nodes.
 
 use super::node_cache::NodeCache;
 use super::successor::{Slot, slot_of};
@@ -26,7 +26,8 @@ pub fn waits_for_quota(task: &Task) -> bool {
             || upgrade::waits_for_quota(&task.status))
 }
 
-/// Quota admission for tasks that share a template. Holds `None` if the owner has no quota.
+/// Checks tasks that share a template against their owner's quota. The inner value is `None` if the owner has
+/// no quota.
 pub struct QuotaCheck(Option<QuotaState>);
 
 struct QuotaState {
@@ -42,7 +43,8 @@ struct Slots {
     held: BTreeMap<Slot, (Amounts, bool)>,
     /// Whether some slot already has two overlapping tasks.
     is_doubled: bool,
-    /// The last task admitted to overlap, which may still have failed to find a node.
+    /// The most recent replacement task that was allowed to overlap with its predecessor. This task might
+    /// still be waiting for a node.
     second: Option<Handle>,
 }
 
@@ -88,7 +90,8 @@ impl QuotaCheck {
 }
 
 impl QuotaState {
-    /// Returns whether a task fits the quota as a replacement for the task in its slot.
+    /// Returns whether `task` fits within the quota when it reuses the quota held by the old task in the same
+    /// slot.
     fn replaces(&mut self, state: &State, handle: Handle, task: &Task, used: Amounts) -> bool {
         let slots = self.slots.get_or_insert_with(|| Slots::for_task(state, task));
         slots.is_doubled |=

@@ -1,4 +1,5 @@
-//! Fair-share preemption: a long-pending task stops job attempts of owners with a larger share.
+//! Fair-share preemption. When a task has been pending for a long time, the scheduler frees capacity by
+//! stopping job attempts of owners that have a larger share.
 //!
 //! An owner loses capacity only if its share remains at least as large as the recipient's, which prevents
 //! oscillation. Service tasks are never preempted.
@@ -19,7 +20,8 @@ use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time that a task must be pending before it preempts others. This lets short attempts finish on their own.
+/// Time that a task must be pending before the scheduler preempts job attempts for it. The delay gives short
+/// job attempts time to finish without being preempted.
 const RECLAIM_DELAY: Duration = Duration::from_secs(30);
 /// Maximum number of tasks to reclaim capacity for in one plan.
 const MAX_CLAIMS: usize = 256;
@@ -31,8 +33,9 @@ fn being_cleared(state: &State, field: &NodeCache) -> Vec<usize> {
     (0..field.nodes.len()).filter(is_cleared).collect()
 }
 
-/// Keeps jobs off nodes with preemption in progress. Otherwise preempted tasks would be rescheduled before
-/// the last of them has exited.
+/// Prevents jobs from being scheduled on nodes where preemption is in progress. If jobs could use these
+/// nodes, the preempted tasks that exit first would be rescheduled there while the remaining preempted tasks
+/// are still exiting.
 pub fn protect(draft: &Draft<'_>, field: &mut NodeCache) {
     let has_claim = |task: &Arc<Task>| {
         lacks_capacity(task) && task.created_at.is_none_or(|at| at.after(RECLAIM_DELAY) <= draft.now)
@@ -46,11 +49,12 @@ pub fn protect(draft: &Draft<'_>, field: &mut NodeCache) {
 /// Tasks of one template that have been pending for at least `RECLAIM_DELAY`.
 struct Claimants {
     tasks: VecDeque<Handle>,
-    /// Search cursors into the nodes with preemption in progress and into all nodes.
+    /// Current search positions in two lists: the nodes on which preemption is in progress, and all nodes.
     passed: (usize, usize),
 }
 
-/// Reclaims capacity for the tasks in `groups` that are still pending, smallest share first.
+/// Reclaims capacity for the tasks in `groups` that are still pending. The owner with the smallest share of
+/// the cluster is served first.
 pub fn reclaim(draft: &mut Draft<'_>, field: &mut NodeCache, claims: &mut Claims, groups: Vec<Vec<Handle>>) {
     let mut queues = claimants(draft, claims, groups);
     let mut order: BTreeSet<(u64, String)> =
@@ -102,8 +106,11 @@ fn claimants(
 struct Search {
     /// Indexes of the nodes on which earlier plans stopped attempts.
     cleared: Vec<usize>,
-    /// Largest share that any owner would retain after losing one attempt. In a full, balanced cluster every
-    /// claim exceeds it, so no nodes are scanned.
+    /// The largest share that any owner would still have after losing one job attempt.
+    ///
+    /// If placing a pending task would raise its owner's share above this value, no other owner can give up
+    /// capacity for the task. The task's claim is then rejected without scanning the nodes. In a full,
+    /// balanced cluster, this shortcut rejects every claim.
     richest: f64,
     in_vain: HashSet<Requirements>,
 }
@@ -161,7 +168,8 @@ impl Search {
     }
 }
 
-/// Returns the first candidate at or after `position`, and sets `position` to its index plus `step`.
+/// Searches the indexes `position..end` and returns the first candidate that `way` yields. On success, moves
+/// `position` to the matching index plus `step`.
 fn first_from(
     position: &mut usize,
     end: usize,

@@ -2,9 +2,10 @@
 //!
 //! Reserve nodes are used only when no other node has capacity.
 //!
-//! Without placement preferences, most nodes usually have no task of the service. They are visited in order
-//! of total task count, so the cost is proportional to the tasks placed. Once every node has one, a heap over
-//! all nodes is used. With preferences, nodes are the leaves of a tree over the label values.
+//! Without placement preferences, the picker first visits the nodes that have no task of the service, least
+//! loaded first. This usually suffices, and its cost is proportional to the number of tasks placed. Once
+//! every node has a task of the service, the picker switches to a heap of all nodes. With preferences, it
+//! uses a tree that groups the nodes by label value.
 
 use super::filter::{Filter, NodeWithLoad, Requirements};
 use super::node_cache::{NodeCache, Suitability};
@@ -20,8 +21,8 @@ use gantry_model::time::Time;
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-/// Number of a service's task failures within [`FAILURE_WINDOW`] after which a node is deprioritized, as in
-/// Docker.
+/// A node is deprioritized for a service after this many of the service's tasks have failed there within
+/// [`FAILURE_WINDOW`]. Matches Docker.
 const FAILURE_THRESHOLD: u32 = 5;
 const FAILURE_WINDOW: Duration = Duration::from_mins(5);
 
@@ -37,12 +38,13 @@ pub struct Picker<'r> {
     takes_reserve: bool,
     /// Nodes that received tasks.
     moved: NodeSet,
-    /// The nodes in `moved`, with their previous task counts.
+    /// The nodes that received tasks from this picker, as `(node index, previous task count)`.
     totals: Vec<(usize, u32)>,
 }
 
 enum Stage {
-    /// Visiting nodes that have no task of the service, by task count. `after` is the search cursor.
+    /// The picker is visiting the nodes that have no task of the service, in order of their total task count.
+    /// `after` is the search cursor.
     Fresh { after: Option<(u32, usize)> },
     /// Picking from a spread tree of all nodes.
     Tree(Tree),
@@ -160,8 +162,8 @@ impl<'r> Picker<'r> {
         }
     }
 
-    /// Returns the next node that has neither a task nor recent failures of the service. Rejected nodes need
-    /// no retry, because nothing else changes while a group is scheduled.
+    /// Returns the next node on which the service has no tasks and no recent failures. Rejected nodes are not
+    /// retried, because nothing else changes while a group is being scheduled.
     fn next_fresh(
         &mut self,
         draft: &Draft<'_>,

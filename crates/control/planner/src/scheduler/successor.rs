@@ -64,8 +64,8 @@ struct Successor {
 }
 
 impl Successor {
-    /// Matches a task to its predecessor. Returns `None` if there is nothing to inherit or the slot must
-    /// leave its node.
+    /// Finds the running task that a new task will take over from. Returns `None` if the new task has nothing
+    /// to inherit, or if the new task must run on a different node.
     fn for_task(
         state: &State,
         handle: Handle,
@@ -107,8 +107,8 @@ impl Successor {
         field.count(&self.node.id, needs);
     }
 
-    /// Returns why the node cannot run the successor now. The replica limit and a shared sandbox's ports do
-    /// not count against it.
+    /// Returns why the node cannot run the successor now. Ignores the per-node replica limit. Also ignores
+    /// host port conflicts if the successor shares its predecessor's sandbox.
     fn obstacle(&self, state: &State, needs: &Requirements) -> Option<String> {
         let ports = self.host.is_none().then_some(Filter::HostPorts);
         let mut filters = [Filter::Ready, Filter::Resources].into_iter().chain(ports);
@@ -116,7 +116,7 @@ impl Successor {
         let failed = filters.find(|filter| !filter.passes(needs, NodeWithLoad::new(state, &self.node)))?;
         failures.count(failed, needs, &self.node);
         let node = &self.node.description.hostname;
-        Some(format!("{}: handover requires node {node}", failures.explain()))
+        Some(format!("{}: handover requires the new task to run on node {node}", failures.explain()))
     }
 }
 

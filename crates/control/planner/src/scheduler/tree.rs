@@ -1,7 +1,8 @@
-//! The spread tree, which groups nodes by the label values in placement preferences.
+//! The spread tree, which groups nodes by their values for the labels named in placement preferences.
 //!
-//! Its shape depends only on the nodes and is shared by all services with the same labels. Each service adds
-//! its task count per branch and its node order per leaf.
+//! The tree's shape depends only on the nodes, so services that spread over the same labels share one shape.
+//! On top of the shape, each service tracks its number of tasks in each branch and the order of the nodes in
+//! each leaf.
 
 use gantry_model::node::Node;
 use std::cmp::Reverse;
@@ -9,7 +10,8 @@ use std::collections::{BTreeMap, BinaryHeap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// A node's sort key, lowest first: recent failures, tasks of the service, total tasks, node index.
+/// A node's sort key: `(has recent failures, tasks of the service, total tasks, node index)`. The lowest key
+/// is picked first.
 pub type Rank = (bool, u32, u32, usize);
 
 /// The structure of a spread tree. Branch 0 is the root, and siblings are numbered in label value order.
@@ -95,12 +97,12 @@ impl Tree {
         }
     }
 
-    /// Counts existing tasks on a schedulable node.
+    /// Adds `tasks` existing tasks to the branches that contain the schedulable node at index `place`.
     pub fn count_at(&mut self, place: usize, tasks: u32) {
         self.count(self.shape.leaf_of[place], tasks);
     }
 
-    /// Counts existing tasks on an unschedulable node.
+    /// Adds `tasks` existing tasks to the branches that match an unschedulable node's labels.
     pub fn count_on(&mut self, node: &Node, tasks: u32) {
         self.count(self.shape.branch_of(node), tasks);
     }
@@ -123,8 +125,9 @@ impl Tree {
         self
     }
 
-    /// Pops the best node from the branch with the fewest tasks. Rejected nodes and empty branches are
-    /// discarded, because free capacity only shrinks while a group is scheduled.
+    /// Removes and returns the best node in the branch with the fewest tasks. Rejected nodes and empty
+    /// branches are discarded. They cannot become usable again, because free capacity only shrinks while a
+    /// group of tasks is being scheduled.
     pub fn take(&mut self, passes: &mut impl FnMut(Rank) -> bool) -> Option<Rank> {
         self.take_below(0, passes)
     }

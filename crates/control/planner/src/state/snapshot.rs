@@ -16,14 +16,15 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
 
-/// The snapshot format: sorted objects without indexes. Reading in parts requires the lists to come last,
-/// with nodes before tasks.
+/// The snapshot format: sorted lists of objects, without indexes. The lists must be the last fields, with
+/// nodes before tasks, so that a snapshot can be read in parts.
 #[derive(Serialize)]
 struct SnapshotRef<'s> {
     #[serde(skip_serializing_if = "Option::is_none")]
     index: Option<u64>,
-    /// Replaces `index` from feature version 1 on. The missing `index` makes an older release reject the
-    /// snapshot, in Raft, etcd or a backup, instead of silently dropping `resources`.
+    /// The log index. From feature version 1 on, this field replaces `index`, so that older releases reject
+    /// the snapshot instead of silently dropping `resources`. This applies to snapshots in Raft, in etcd and
+    /// in backups.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<u64>,
     cluster: Option<&'s ClusterRecord>,
@@ -62,8 +63,8 @@ pub struct Part {
     resources: Vec<RawResource>,
 }
 
-/// An object deserialized straight into an `Arc`, which avoids copying large objects as their list grows and
-/// again on insertion.
+/// An object that is deserialized directly into an `Arc`. This avoids copying large objects when their `Vec`
+/// grows and when they are inserted into the state.
 struct Shared<T>(Arc<T>);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Shared<T> {

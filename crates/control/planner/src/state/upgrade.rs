@@ -33,17 +33,20 @@ const SETTINGS_PREFIXES: [(&str, &str); 3] =
 const FAULT_LABEL: &str = "gantry.fault";
 const FAULT_STOPPED_LABEL: &str = "gantry.fault.stopped";
 const FAULT_ROUND_LABEL: &str = "gantry.fault.round";
-/// Label of a successful release, the only kind that version 0 records.
+/// Label that marks a config as a successful application release. Feature version 0 records only successful
+/// releases.
 const RELEASE_LABEL: &str = "gantry.release";
 /// Label of a release that has not succeeded.
 const ATTEMPT_LABEL: &str = "gantry.release.attempt";
-/// Name suffix of a release that has not succeeded. Version 0 ignores such releases and needs the plain name
-/// for its next one.
+/// Suffix added to the name of an application release that has not succeeded. A manager at feature version 0
+/// ignores such a release and gives the same number to a new release. The suffix keeps the names of the two
+/// releases distinct.
 const ATTEMPT_SUFFIX: &str = ".attempt";
-/// Driver name of carrier secrets. Clients cannot create secrets with a driver in any release, so they cannot
-/// forge resources.
+/// Driver name that marks a secret as a carrier. No version of Gantry lets clients set a secret's driver, so
+/// clients cannot forge resources.
 const SECRET_DRIVER: &str = "gantry.resource";
-/// Number of carriers converted per batch. Kept low because a release can be a megabyte.
+/// Number of carriers converted per batch. The number is low because the carrier of a single application
+/// release can hold a megabyte of data.
 const CONVERSIONS_PER_BATCH: usize = 4;
 
 /// A config or secret that holds the resource `key`.
@@ -76,7 +79,8 @@ fn parts(object: &Object) -> Option<(&str, &DataSpec)> {
 // Managers of both releases apply the same log, so these must accept and reject the same changes as
 // version 0.
 impl State {
-    /// Inserts `object` and its resource if it is a carrier. Otherwise returns it unchanged.
+    /// If `object` is a carrier, inserts it together with the resource that it holds and returns `None`. Any
+    /// other object is returned unchanged.
     pub(super) fn insert_if_carrier(&mut self, index: u64, object: Object) -> Option<Object> {
         let Some((id, _)) = parts(&object) else { return Some(object) };
         // A label update can turn a carrier into a plain config or vice versa.
@@ -134,17 +138,19 @@ pub fn advertise(engine: &mut EngineDescription) {
     (engine.feature_version, engine.knows_jobs, engine.knows_handover) = (FEATURE_VERSION, true, true);
 }
 
-/// Detects a task held for quota by a version 0 manager, which does not store `pending_cause`.
+/// Returns whether a version 0 manager marked the task as waiting for quota. Checks the status message,
+/// because version 0 does not store `pending_cause`.
 pub(crate) fn waits_for_quota(status: &TaskStatus) -> bool {
     status.pending_cause.is_none() && status.message == "pending quota"
 }
 
-/// Finds a carrier config by ID, for updates and removals forwarded by a version 0 manager.
+/// Finds a config that stores a resource (a carrier) by its ID. Used when a manager at feature version 0
+/// forwards a request to update or remove the config.
 pub fn carrier_config(state: &State, id: &ConfigId) -> Option<Arc<Config>> {
     state.carrier_configs().find(|config| config.id == *id).cloned().map(Arc::new)
 }
 
-/// Rejects a client config that either release would interpret as a resource.
+/// Rejects a client's config if this or the previous version of Gantry would interpret it as a resource.
 ///
 /// # Errors
 ///
@@ -169,14 +175,14 @@ pub(crate) fn check_container(state: &State, container: &ContainerSpec) -> Resul
     let has_soft_limit = container.host.as_ref().is_some_and(|host| host.resources.memory_reservation != 0);
     if has_soft_limit && state.feature_version() == 0 {
         return Err(ValidationError::Precondition(
-            "GantryHostConfig.MemoryReservation is not supported by the previous release; use Resources.Reservations.MemoryBytes or raise the cluster's feature version".to_owned(),
+            "GantryHostConfig.MemoryReservation is not available at the cluster's current feature version. Either use Resources.Reservations.MemoryBytes instead, or raise the feature version with `gantry swarm finalize-upgrade`".to_owned(),
         ));
     }
     Ok(())
 }
 
-/// Returns the secret key stored in a config by feature version 0, or an empty string. The first deployment
-/// copies the key into the application.
+/// Returns the application's secret key from the config in which feature version 0 stores the key. If there
+/// is no such config, returns an empty string. The first deployment copies the key into the application.
 pub fn secret_key(state: &State, application: &str) -> String {
     let config =
         state.configs().iter().map(|config| &config.spec).find(|spec| spec.name == key_config(application));
@@ -184,8 +190,8 @@ pub fn secret_key(state: &State, application: &str) -> String {
     config.map(|spec| spec.data.clone()).unwrap_or_default()
 }
 
-/// Returns the name of the application's secret key config while version 0 may still need it. Without that
-/// config, version 0 would rename all secrets.
+/// Returns the name of the config that holds the application's secret key, or `None` if the feature version
+/// is above 0. Without that config, a version 0 manager would rename all secrets.
 pub fn needed_key_config(state: &State, application: &str) -> Option<String> {
     (state.feature_version() == 0).then(|| key_config(application))
 }
@@ -194,7 +200,8 @@ fn key_config(application: &str) -> String {
     format!("{application}.key")
 }
 
-/// Returns whether version 0 has reused an unfinished release's number.
+/// Given an unfinished application release, returns whether another release has the same number. This happens
+/// when a manager at feature version 0 reuses the number.
 pub fn is_number_taken(state: &State, release: &RawResource) -> bool {
     let name = release.metadata.name.strip_suffix(ATTEMPT_SUFFIX);
     name.is_some_and(|name| state.resources.raw(&ResourceKey::new(&release.kind, name)).is_some())
@@ -216,8 +223,8 @@ pub fn raise(state: &State) -> Result<Vec<Change>, ValidationError> {
     let older: Vec<&str> = older.map(|node| node.hostname.as_str()).collect();
     if !older.is_empty() {
         return Err(ValidationError::Precondition(format!(
-            "cannot raise the cluster's feature version to {FEATURE_VERSION}: these nodes run an older \
-             release: {}; upgrade or remove them first",
+            "cannot raise the cluster's feature version to {FEATURE_VERSION} because these nodes run an \
+             older release: {}. Upgrade or remove those nodes first",
             older.join(", ")
         )));
     }
@@ -235,7 +242,8 @@ pub fn convert(state: &State) -> Vec<Change> {
     resources.map(|resource| Change::replace(resource.clone().into())).collect()
 }
 
-/// Rewrites a batch to be compatible with every release allowed by the current feature version.
+/// Rewrites a batch into the storage format of the cluster's feature version, so that every Gantry version
+/// allowed in the cluster can apply the batch.
 pub fn encode(state: &State, mut changes: Vec<Change>) -> Vec<Change> {
     if state.feature_version() > 0 {
         return changes;
@@ -328,8 +336,9 @@ fn encode_release(release: &RawResource) -> DataSpec {
     DataSpec { name, labels, data: encoded(&data.into()), ..DataSpec::default() }
 }
 
-/// Decodes a version 0 release. Users can write arbitrary data into a successful release in that version, so
-/// the stored owner is trusted only if it is the release's own application.
+/// Decodes an application release from the format of feature version 0. The stored owner is not trusted,
+/// because version 0 lets users write arbitrary data into a successful release. The owner is instead set to
+/// the application that the release belongs to.
 fn decode_release(config: &DataSpec) -> Option<RawResource> {
     let mut labels = config.labels.clone();
     let has_succeeded = labels.remove(RELEASE_LABEL).is_some();
@@ -393,8 +402,8 @@ fn decode_config(config: &DataSpec) -> Option<RawResource> {
     Some(RawResource::new(kind, name, &config.labels.iter().filter_map(setting).collect::<Settings>()))
 }
 
-/// Parses a config's data as JSON. Falls back to a string, so that the resource still exists and is reported
-/// as invalid.
+/// Parses a config's data as JSON. If parsing fails, returns the raw data as a JSON string, so that the
+/// resource is reported as invalid instead of disappearing.
 fn content(config: &DataSpec) -> Value {
     let parsed = config.content().and_then(|bytes| serde_json::from_slice(&bytes).ok());
     parsed.unwrap_or_else(|| config.data.as_str().into())

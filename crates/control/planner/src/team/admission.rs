@@ -1,7 +1,8 @@
-//! Quota admission, which rejects a spec if its owner's services would exceed the quota.
+//! Quota admission, which rejects a service spec if the owner's services would then exceed the owner's quota.
 //!
-//! Only steady-state tasks count. Job tasks and tasks added by the autoscaler are transient, so the scheduler
-//! queues them instead.
+//! Admission counts only tasks that run permanently. It does not count job tasks or tasks added by the
+//! autoscaler, because those tasks are temporary. If a temporary task would exceed the quota, the scheduler
+//! keeps the task pending.
 
 use crate::amounts::{Amounts, Resource};
 use crate::constraint::Constraints;
@@ -21,8 +22,8 @@ pub fn admit(state: &State, wanted: &ServiceSpec, existing: Option<&Service>) ->
     let Some(quota) = quotas.get(owner) else {
         return match old.map(|old| &old.task_template.owner).filter(|old| quotas.contains_key(*old)) {
             Some(old) => Err(ValidationError::Precondition(format!(
-                "service {} counts toward the quota of {old}: label {OWNER_LABEL} can only be changed to \
-                 another owner with a quota (see: gantry quota ls)",
+                "cannot change label {OWNER_LABEL} on service {}: the current owner, {old}, has a quota, \
+                 so the new owner must also have a quota (see: gantry quota ls)",
                 wanted.name
             ))),
             None => Ok(()),
@@ -41,11 +42,14 @@ pub fn admit(state: &State, wanted: &ServiceSpec, existing: Option<&Service>) ->
 fn too_many(state: &State, quota: &Quota, wanted: &ServiceSpec, old: Option<&ServiceSpec>) -> Option<String> {
     let has = state.indexes.accounts.get(&wanted.task_template.owner).map_or(0, |account| account.services);
     let limit = quota.services.filter(|limit| old.is_none() && has >= *limit)?;
-    Some(format!("exceeded: services limit is {limit}, with {has} in use; cannot add {}", wanted.name))
+    Some(format!(
+        "exceeded: services limit is {limit}, and the owner already has {has}, so service {} cannot be added",
+        wanted.name
+    ))
 }
 
-/// Reports a missing resource limit. A service that predates the quota is exempt as long as it does not scale
-/// up.
+/// If the quota caps a resource but the service sets no limit for that resource, returns an error message. An
+/// update is exempt if the service already lacked the limit and the update adds no tasks.
 fn unbounded(
     state: &State,
     quota: &Quota,
@@ -96,8 +100,8 @@ pub(super) fn asked(state: &State, spec: &ServiceSpec) -> Amounts {
     Amounts::cost(&spec.task_template) * steady_tasks(state, spec).into()
 }
 
-/// Returns a service's steady-state task count. For a global service, this includes drained and down nodes,
-/// which are expected to return.
+/// Returns the number of tasks that a service runs in steady state. For a global service, nodes that are
+/// drained or down are counted too, because those nodes are expected to return.
 fn steady_tasks(state: &State, spec: &ServiceSpec) -> u64 {
     let template = &spec.task_template;
     match (spec.mode, Constraints::parse(&template.placement.constraints)) {
@@ -115,9 +119,11 @@ fn steady_tasks(state: &State, spec: &ServiceSpec) -> u64 {
     }
 }
 
-/// Warns if the owner has no quota while others do, which suggests a typo.
+/// Warns if the service's owner has no quota although other owners do. This suggests a typo in the owner's
+/// name.
 pub fn warnings(state: &State, wanted: &ServiceSpec) -> Option<String> {
     let (owner, quotas) = (&wanted.task_template.owner, state.indexes.accounts.quotas());
-    (!owner.is_empty() && !quotas.is_empty() && !quotas.contains_key(owner))
-        .then(|| format!("label {OWNER_LABEL}: {owner} has no quota (see: gantry quota ls)"))
+    (!owner.is_empty() && !quotas.is_empty() && !quotas.contains_key(owner)).then(|| {
+        format!("no quota is defined for owner {owner}: check the {OWNER_LABEL} label (see: gantry quota ls)")
+    })
 }

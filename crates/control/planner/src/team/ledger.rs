@@ -1,8 +1,9 @@
-//! Per-owner accounts, adjusted for one scheduling decision.
+//! Per-owner resource accounts, adjusted for one scheduling decision.
 //!
-//! A task on an unresponsive node never reports its exit. It counts toward the quota until the managers
-//! abandon it, because the node may return. It does not count toward the fair share, because the node's
-//! capacity is excluded too.
+//! The adjustment concerns tasks on unresponsive nodes, which cannot report that they have exited. Such a
+//! task counts toward its owner's quota until the managers abandon the task, because the node may return. The
+//! task does not count toward its owner's fair share, because the node does not count toward the cluster's
+//! capacity either.
 
 use crate::amounts::{Amounts, Resource};
 use crate::eligibility::is_open;
@@ -55,8 +56,9 @@ impl Ledger {
             .fits(state.indexes.accounts.quota(&spec.owner).left(self.used(state, &spec.owner)))
     }
 
-    /// Returns an owner's dominant share after adding `more`: the larger of its CPU and memory fractions,
-    /// divided by its weight (Ghodsi et al., Dominant Resource Fairness, NSDI 2011).
+    /// Returns the dominant share that `owner` would have after adding `more`. The share is max(CPU fraction,
+    /// memory fraction) divided by the owner's weight. See Ghodsi et al., Dominant Resource Fairness,
+    /// NSDI 2011.
     pub fn share(&self, state: &State, owner: &str, more: Amounts) -> f64 {
         let accounts = &state.indexes.accounts;
         let capacity = accounts.get(owner).map(|account| account.reserved).unwrap_or_default()

@@ -27,7 +27,8 @@ fn check_kind(wanted: &ServiceSpec, handover: &Handover) -> Result<(), Validatio
         ))
     } else if handover.state.is_some() && wanted.task_template.singleton {
         spec(format!(
-            "label {label}: a singleton cannot hand over state because it never overlaps with its successor"
+            "label {label}: a singleton cannot hand over state because its old and new tasks never run at \
+             the same time"
         ))
     } else if !handover.sockets.is_empty() && host.is_some_and(|host| !host.network_mode.is_empty()) {
         spec(format!(

@@ -10,7 +10,8 @@ use jiff::Timestamp;
 
 /// Maximum number of attempts per run, across all shards.
 const MAX_ATTEMPTS: usize = 10_000;
-/// A job is rejected if this many runs can become due within one run's timeout.
+/// Limit on a job's overlapping runs. A job is rejected if this many runs can become due before a single run
+/// times out.
 const MAX_OVERLAPPING_RUNS: u32 = 30;
 
 /// Validates job and singleton labels, and copies the values that nodes need into the task template.
@@ -29,7 +30,8 @@ pub(super) fn check(state: &State, wanted: &mut ServiceSpec) -> Result<(), Valid
     }
     if job.shards.len() * (job.retries + 1) > MAX_ATTEMPTS {
         return spec(format!(
-            "label {PREFIX}retries: at most {MAX_ATTEMPTS} attempts are allowed across all shards"
+            "label {PREFIX}retries: too many retries. The total number of attempts, shards × (retries + \
+             1), must be at most {MAX_ATTEMPTS}"
         ));
     }
     check_kind(wanted, &job)?;
@@ -46,20 +48,21 @@ fn check_kind(wanted: &ServiceSpec, job: &JobSpec) -> Result<(), ValidationError
         _ if http_ingress::is_scaled(wanted)
             || http_ingress::all_labels(wanted).any(|(key, _)| function::is_label(key)) =>
         {
-            spec("a job cannot be a function or use autoscaling")
+            spec("a job cannot be a function, and a job cannot use autoscaling")
         }
         None if is_meshed || http_ingress::uses_http_ingress(wanted) => spec(format!(
-            "a job without label {PREFIX}resident cannot use HTTP ingress or routing mesh ports: it has no \
-             container between runs"
+            "this job cannot use HTTP ingress or routing mesh ports because the job has no container \
+             between runs. To keep a container running between runs, set label {PREFIX}resident"
         )),
         Some(_) if wanted.task_template.log_driver.as_ref().is_some_and(|driver| driver.name == "none") => {
             spec(format!(
-                "label {PREFIX}resident: log driver none is not supported because call output is read from \
-                 the log"
+                "label {PREFIX}resident: log driver none is not supported. A resident job needs a \
+                 container log because Gantry reads the output of each run from that log"
             ))
         }
         Some(_) if wanted.mode.is_job() => spec(format!(
-            "label {PREFIX}resident: mode {} is not supported because resident containers keep running",
+            "label {PREFIX}resident: mode {} is not supported. In that mode, containers run to completion, \
+             but a resident job's containers must keep running",
             wanted.mode
         )),
         _ => Ok(()),
@@ -91,8 +94,9 @@ pub fn job_times(
     }
     match times.usual_gap(now).filter(|gap| job.timeout >= gap.saturating_mul(MAX_OVERLAPPING_RUNS)) {
         Some(gap) => spec(format!(
-            "label {PREFIX}timeout: a run may take {}, but one is scheduled every {}; set label \
-             {PREFIX}overlap=skip to allow most runs to be skipped",
+            "label {PREFIX}timeout: a run may take {}, but a new run is scheduled every {}. Many runs \
+             could therefore become due while one run is still in progress. To skip those runs, set label \
+             {PREFIX}overlap=skip",
             duration::format(job.timeout),
             duration::format(gap)
         )),

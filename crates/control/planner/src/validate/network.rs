@@ -36,7 +36,8 @@ pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpe
     }
     if wanted.config_only {
         return spec(
-            "a configuration-only network is local to a node; create it on each node without --scope swarm",
+            "a configuration-only network is local to a node and cannot have swarm scope. Omit --scope \
+             swarm, and create the network separately on each node",
         );
     }
     match wanted.driver.as_str() {
@@ -46,7 +47,8 @@ pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpe
         driver if !wanted.ingress && is_made_by_nodes(state, driver) => {
             if let Some(template) = wanted.contradicted_template() {
                 return spec(format!(
-                    "cannot set a subnet or options: they are taken from network {template} on each node"
+                    "cannot set a subnet or options with --config-from, because each node takes those \
+                     settings from the node's local network {template}"
                 ));
             }
             wanted.scope = "swarm".to_owned();
@@ -54,7 +56,8 @@ pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpe
         }
         other => {
             return spec(format!(
-                "network driver {other:?} is not supported in a cluster, and no node has such a plugin"
+                "network driver {other:?} is not supported in a cluster, and no node has a plugin with \
+                 that name"
             ));
         }
     }
@@ -87,17 +90,22 @@ pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpe
     Ok(wanted)
 }
 
-/// Rejects subnets that would have no effect: a second one of the same family, or one of a disabled family.
+/// Rejects subnets that would have no effect: a second subnet of the same address family, or a subnet of a
+/// disabled address family.
 fn check_families(wanted: &NetworkSpec) -> Result<(), ValidationError> {
     let mut taken = Vec::new();
     for subnet in wanted.ipam.config.iter().filter_map(|config| Subnet::parse(&config.subnet).ok()) {
         let family = subnet.family();
         if !wanted.families().contains(&family) {
-            return spec(format!("subnet {subnet} needs {family}: create the network with --ipv6"));
+            return spec(format!(
+                "subnet {subnet} needs {family}, which is not enabled for this network. Create the network \
+                 with --ipv6"
+            ));
         }
         if taken.contains(&family) {
             return spec(format!(
-                "an overlay network supports only one {family} subnet; pass --subnet once per address family"
+                "an overlay network supports only one {family} subnet. Pass --subnet at most once for IPv4 \
+                 and once for IPv6"
             ));
         }
         taken.push(family);
@@ -133,7 +141,9 @@ fn check_subnet(state: &State, config: &mut IpamConfig) -> Result<(), Validation
     if config.subnet.is_empty() {
         let extra = [&config.gateway, &config.ip_range].into_iter().find(|text| !text.is_empty());
         return match extra {
-            Some(_) => spec("ipam: a gateway or an address range needs a subnet"),
+            Some(_) => {
+                spec("ipam: a gateway or an address range needs a subnet, but no subnet was specified")
+            }
             None => Ok(()),
         };
     }
@@ -146,7 +156,9 @@ fn check_subnet(state: &State, config: &mut IpamConfig) -> Result<(), Validation
         IpFamily::V6 => (32, 125),
     };
     if !(shortest..=longest).contains(&subnet.prefix()) {
-        return spec(format!("invalid subnet {subnet}: the prefix must be between {shortest} and {longest}"));
+        return spec(format!(
+            "invalid subnet {subnet}: the prefix length must be between {shortest} and {longest}"
+        ));
     }
     config.subnet = subnet.to_string();
     if let Some(other) =
@@ -160,8 +172,8 @@ fn check_subnet(state: &State, config: &mut IpamConfig) -> Result<(), Validation
     }
     if let Some((node, address)) = node_addresses(state).find(|(_, address)| subnet.contains(*address)) {
         return Err(ValidationError::Precondition(format!(
-            "invalid pool request: subnet {subnet} contains address {address} of node {}, which would be \
-             unreachable from containers",
+            "invalid pool request: subnet {subnet} contains address {address} of node {}, so containers \
+             would be unable to reach that node",
             node.description.hostname
         )));
     }

@@ -23,7 +23,7 @@ use std::collections::HashMap;
 const MIN_CPU: i64 = 1_000_000;
 /// The smallest memory limit or reservation, in bytes.
 const MIN_MEMORY: i64 = 4 << 20;
-/// Maximum number of tasks per service. Above any realistic count, but still bounded.
+/// Maximum number of tasks per service. This is a sanity limit, far above any realistic count.
 const MAX_TASKS: u64 = 10_000_000;
 
 /// Validates and normalizes the spec of a new service, or of an update to `existing`.
@@ -74,8 +74,8 @@ pub fn service_spec(
     Ok(wanted)
 }
 
-/// Rejects a change that implicitly separates replicas from their data, such as spreading replicas that share
-/// a volume.
+/// Rejects an update that would, as a side effect, separate replicas from their data. An example is an update
+/// that spreads replicas across nodes although the replicas share a volume.
 fn check_keeps_volume(
     state: &State,
     wanted: &ServiceSpec,
@@ -88,9 +88,10 @@ fn check_keeps_volume(
         |shared: &&str| volume::is_spread(&existing.spec) && volume::has_own_copy(state, existing, shared);
     if let Some(shared) = volume::shared_by_replicas(wanted).filter(had_own) {
         return spec(format!(
-            "each replica has its own volume {shared}: without the one-replica-per-node limit or fixed \
-             host port, all would write to the first replica's volume; to allow this, scale the service to \
-             1 first"
+            "this update would make all replicas write to the first replica's volume. Currently each \
+             replica runs on a separate node and has its own volume {shared}. The update removes the \
+             setting that keeps the replicas on separate nodes (a per-node replica limit or a fixed host \
+             port). To apply the update anyway, scale the service to 1 first"
         ));
     }
     let is_spread =
@@ -102,14 +103,17 @@ fn check_keeps_volume(
     };
     match volume::shared_by_replicas(&existing.spec).filter(is_lost) {
         Some(shared) => spec(format!(
-            "the replicas share the volume {shared}, so they cannot be limited to one per node or publish \
-             a fixed host port; to give each its own empty volume, scale the service to 1 first"
+            "the replicas share the volume {shared}, so the replicas must run on the same node. A limit of \
+             one replica per node or a fixed host port would force the replicas onto separate nodes. To \
+             apply the update anyway, scale the service to 1 first. Each replica that you add afterward \
+             gets its own empty volume"
         )),
         None => Ok(()),
     }
 }
 
-/// Rejects a static address or container name on multiple replicas, which would compete for it.
+/// Rejects a static address or a fixed container name if the service has multiple replicas, because only one
+/// replica could use it.
 fn check_single(wanted: &ServiceSpec) -> Result<(), ValidationError> {
     let ServiceMode::Replicated { replicas: replicas @ 2.. } = wanted.mode else { return Ok(()) };
     let template = &wanted.task_template;
@@ -117,15 +121,17 @@ fn check_single(wanted: &ServiceSpec) -> Result<(), ValidationError> {
     let names = template.container_spec.iter().map(|container| &container.container_name);
     let names = names.filter(|name| !name.is_empty() && !name.contains("{{"));
     match addresses.map(|address| ("address", address)).chain(names.map(|name| ("name", name))).next() {
-        Some((what, one)) => {
-            spec(format!("{replicas} containers cannot share the {what} {one}; remove it or scale to 1"))
-        }
+        Some((what, one)) => spec(format!(
+            "{replicas} containers cannot share the {what} {one}. Either remove the fixed {what}, or scale \
+             the service to 1 replica"
+        )),
         None => Ok(()),
     }
 }
 
-/// Clears the pinned image ID when an update changes only the image name. Clients echo the Gantry-specific ID
-/// back, which would keep the old image.
+/// If an update changes the image name but not the pinned image ID, clears the ID. The ID is a
+/// Gantry-specific field that clients send back unchanged. If the old ID were kept, the service would keep
+/// running the old image.
 fn forget_other_image(wanted: &mut ServiceSpec, existing: Option<&Service>) {
     let Some(old) = existing.filter(|old| old.spec.labels == wanted.labels) else { return };
     let old = old.spec.task_template.container_spec.as_ref();
@@ -137,17 +143,19 @@ fn forget_other_image(wanted: &mut ServiceSpec, existing: Option<&Service>) {
     }
 }
 
-/// Rejects ingress ports on the `host` and `none` networks, which cannot join the routing mesh. Every task
-/// would otherwise be rejected.
+/// Rejects ingress ports for a service on the `host` or `none` network. Its tasks could not join the routing
+/// mesh, so nodes would reject every task.
 fn check_mesh_reaches(wanted: &ServiceSpec) -> Result<(), ValidationError> {
     let alone =
         wanted.effective_networks().iter().find(|config| matches!(config.target.as_str(), "host" | "none"));
     let meshed = wanted.ports().iter().find(|port| port.publish_mode == PublishMode::Ingress);
     let (Some(network), Some(port)) = (alone, meshed) else { return Ok(()) };
     let (network, port) = (&network.target, port.target_port);
-    let hint = if network == "host" { "; publish it with mode=host or remove it" } else { "" };
+    let hint =
+        if network == "host" { ". Either publish the port with mode=host, or remove the port" } else { "" };
     spec(format!(
-        "EndpointSpec: port {port} cannot be published in the routing mesh from network {network}{hint}"
+        "EndpointSpec: port {port} cannot be published in the routing mesh because the service uses \
+         network {network}{hint}"
     ))
 }
 
@@ -255,7 +263,7 @@ fn check_container(container: &ContainerSpec) -> Result<(), ValidationError> {
     Ok(())
 }
 
-/// Validates `{{…}}` templates up front. Otherwise the user would only see a task that never starts.
+/// Validates `{{…}}` templates up front, so that the user gets an error instead of a task that never starts.
 fn check_templates(wanted: &ServiceSpec) -> Result<(), ValidationError> {
     let Some(container) = &wanted.task_template.container_spec else { return Ok(()) };
     task_template::check(wanted, container)
@@ -302,7 +310,7 @@ pub fn service_warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
         preference.spread.as_ref().map(|spread| spread.spread_descriptor.as_str()).unwrap_or_default()
     });
     let preferences = descriptors.filter(|descriptor| !is_spread(descriptor)).map(|descriptor| {
-        format!("placement preference {descriptor:?} has no effect: tasks are spread over node.labels.* and engine.labels.* only")
+        format!("placement preference {descriptor:?} has no effect: tasks can only be spread by node.labels.* or engine.labels.*")
     });
     let others = unanswered_ports(state, wanted).into_iter().chain(team::warnings(state, wanted));
     let data = data_warning(wanted).into_iter().chain(volume::change::sharing_warning(state, wanted));
@@ -315,19 +323,22 @@ fn data_warning(wanted: &ServiceSpec) -> Option<String> {
         wanted.update_config.as_ref().is_some_and(|config| config.order() == UpdateOrder::StartFirst);
     if let Some(source) = volume::exclusive_source(wanted).filter(|_| starts_first) {
         return Some(format!(
-            "update order start-first has no effect: the old and the new container would both write to \
-             {source}. Mount it read-only if the service does not write to it"
+            "update order start-first has no effect, because the old container and the new container would \
+             both write to {source}. If the service only reads from {source}, make the mount read-only to \
+             allow start-first"
         ));
     }
     let shared = volume::shared_by_replicas(wanted)?;
     Some(format!(
-        "all replicas write to the volume {shared} and run on its node. To give each a new, empty volume \
-         of its own, name it {shared}-{{{{.Task.Slot}}}}"
+        "all replicas write to the volume {shared}, so all replicas run on the node that stores the \
+         volume. To give each replica a new, empty volume of its own, name the volume \
+         {shared}-{{{{.Task.Slot}}}}"
     ))
 }
 
-/// Warns about published ports on a node-local network. Containers with a LAN address reply directly,
-/// bypassing the node that received the request.
+/// Returns a warning if the service publishes ports and is attached to a node-local network. The ports may
+/// not respond, because a container with a LAN address sends replies directly to the client instead of
+/// through the node that received the request.
 fn unanswered_ports(state: &State, wanted: &ServiceSpec) -> Option<String> {
     if wanted.ports().is_empty() {
         return None;
@@ -336,8 +347,9 @@ fn unanswered_ports(state: &State, wanted: &ServiceSpec) -> Option<String> {
         wanted.effective_networks().iter().filter_map(|config| network_of(state, &config.target));
     let name = &networks.find(|network| network.is_of_nodes())?.network.spec.name;
     Some(format!(
-        "published ports may not respond: tasks on network {name} reply directly over the LAN, bypassing \
-         the node that received the request; connect to the task addresses instead"
+        "published ports may not respond. Tasks on network {name} send replies directly over the LAN, so \
+         the replies bypass the node that received the request. Connect to the task addresses instead of \
+         the published ports"
     ))
 }
 

@@ -29,7 +29,7 @@ pub fn swarm_spec(mut wanted: SwarmSpec) -> Result<SwarmSpec, ValidationError> {
         return spec("external CAs are not supported: the cluster signs its certificates itself");
     }
     if !(wanted.ca_config.signing_ca_cert.is_empty() && wanted.ca_config.signing_ca_key.is_empty()) {
-        return spec("a custom signing CA is not supported: the cluster generates its own");
+        return spec("a custom signing CA is not supported because the cluster generates its own CA");
     }
     if wanted.task_defaults.log_driver.as_ref().is_some_and(|driver| !driver.name.is_empty()) {
         return spec("a cluster-wide default log driver is not supported; set --log-driver on each node");

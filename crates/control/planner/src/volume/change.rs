@@ -42,7 +42,8 @@ fn data<'s>(state: &State, service: &'s Service, spec: &'s ServiceSpec) -> Vec<D
     named.chain(anonymous.filter(|it| has_data(state, &it.name))).collect()
 }
 
-/// Returns the data that `new` no longer mounts at the same path, each with the replacement mount, if any.
+/// Returns the volumes and host paths that `old` mounts but that `new` no longer mounts at the same mount
+/// point. Each result is paired with the mount that `new` has at that mount point, if any.
 fn dropped<'s>(state: &State, old: &'s Service, new: &'s ServiceSpec) -> Vec<(Data<'s>, Option<&'s Mount>)> {
     let (kept, mounts) = (data(state, old, new), new.task_template.mounts());
     let is_dropped = |(it, mount): &(Data<'_>, Option<&Mount>)| {
@@ -58,8 +59,9 @@ fn dropped<'s>(state: &State, old: &'s Service, new: &'s ServiceSpec) -> Vec<(Da
     data(state, old, &old.spec).into_iter().map(with_replacement).filter(is_dropped).collect()
 }
 
-/// Returns why a switch between `gantry up` and `stack deploy` must be rejected. They name anonymous volumes
-/// differently, so the same Compose file would get an empty one.
+/// If switching a service between `gantry up` and `stack deploy` would leave an anonymous volume behind,
+/// returns the reason to reject the switch. The two commands name anonymous volumes differently, so the
+/// service would start with an empty volume even though the Compose file is the same.
 pub(crate) fn refusal(state: &State, old: &Service, new: &ServiceSpec) -> Option<String> {
     if old.spec.labels.contains_key(LABEL_SERVICE) == new.labels.contains_key(LABEL_SERVICE) {
         return None;
@@ -69,8 +71,8 @@ pub(crate) fn refusal(state: &State, old: &Service, new: &ServiceSpec) -> Option
         .find(|(data, mount)| data.is_anonymous && mount.is_none_or(Mount::is_anonymous))?;
     Some(format!(
         "{mount_point} would become empty because `gantry up` and `stack deploy` use different anonymous \
-         volumes; to keep the data, mount {name} there as an external volume; to start empty, run `gantry \
-         service rm {}` first",
+         volumes. To keep the data, mount {name} at that path as an external volume. To start with an empty \
+         volume, run `gantry service rm {}` first",
         new.name
     ))
 }
@@ -81,8 +83,8 @@ pub fn warnings(state: &State, old: &Service, new: &ServiceSpec) -> Vec<String> 
     let replaced = dropped(state, old, new).into_iter().filter(|(_, mount)| mount.is_some() || inherits);
     let warning = |(Data { name, mount_point, .. }, _)| {
         format!(
-            "service {} will not see the data that {} had at {mount_point}: the data remains in {name} and \
-             is not copied; mount it there to keep using it",
+            "service {} will not see the data that {} had at {mount_point}. The data remains in {name} and \
+             is not copied. To keep using the data, mount {name} at {mount_point}",
             new.name,
             if old.spec.name == new.name { "it" } else { &old.spec.name }
         )
@@ -90,21 +92,22 @@ pub fn warnings(state: &State, old: &Service, new: &ServiceSpec) -> Vec<String> 
     replaced.map(warning).collect()
 }
 
-/// Warns if replicas switch between a shared volume and per-replica volumes. Uses the records, which outlive
-/// a scale to zero or service removal.
+/// Warns if the replicas would switch between a shared volume and per-replica volumes. The check uses volume
+/// records, so it also works after the service was scaled to zero or removed.
 pub(crate) fn sharing_warning(state: &State, spec: &ServiceSpec) -> Option<String> {
     let has_second = |name: &str| has_data(state, &Volume::slot_record(name, 2));
     if let Some(name) = shared_by_replicas(spec).filter(|name| has_second(name)) {
         return Some(format!(
-            "replicas other than the first will no longer use their own instances of volume {name}; to \
-             keep them, allow only one replica per node"
+            "all replicas will share the first replica's volume {name}. The other replicas will no longer \
+             use their own instances of the volume. To keep a separate volume for each replica, allow only \
+             one replica per node"
         ));
     }
     let is_spread = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. }) && is_spread(spec);
     let mounts = spec.task_template.mounts().iter().filter(|mount| is_spread && mount.is_writable_data());
     let name = mounts.map(|mount| &mount.source).find(|name| has_data(state, name) && !has_second(name))?;
     Some(format!(
-        "only the first replica can access the data in volume {name}. The others run on other nodes, each \
-         with its own volume"
+        "only the first replica can access the data in volume {name}. The other replicas run on other \
+         nodes, each with its own volume"
     ))
 }

@@ -1,8 +1,9 @@
-//! Pins application bind mounts to nodes.
+//! Pins an application's bind mounts to nodes.
 //!
-//! Nodes report their volumes but not their directories, so a host path is pinned once, when the first
-//! deployment to mount it is submitted. Each service has its own record, because constraints may place two
-//! services with the same path on different nodes.
+//! Nodes report their volumes but not their directories, so the managers cannot discover which node has a
+//! host path. Instead, a host path is pinned to a node when a deployment first mounts the path. Each service
+//! has its own record of the path, because placement constraints may put two services that mount the same
+//! path on different nodes.
 
 use super::{Location, Need, Unavailable, locate_service, only, put, record, reported, stored, writer};
 use crate::change::Change;
@@ -27,13 +28,13 @@ use std::sync::Arc;
 
 const ADD_CONSTRAINT: &str = "add deploy.placement.constraints: [node.hostname == NAME]";
 
-/// The origin of a deployment.
+/// Where a deployment came from. Determines the node that its bind mounts are pinned to.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Origin {
     /// The node that has the client's files. `None` if the client is remote, or has not read any files.
     pub node: Option<NodeId>,
-    /// Whether the deployment is a rollback. Rollbacks never move pins, because the data on the earlier node
-    /// is stale.
+    /// Whether the deployment is a rollback. A rollback never pins a host path back to the path's previous
+    /// node, because the data on that node is stale.
     pub is_rollback: bool,
 }
 
@@ -52,7 +53,7 @@ pub struct Pins {
 pub struct PinError {
     /// The name of the service.
     pub service: String,
-    /// The cause and its remedy.
+    /// Why the paths could not be pinned, and how to fix it.
     pub reason: ValidationError,
 }
 
@@ -64,12 +65,13 @@ pub(crate) fn records_of(spec: &ServiceSpec) -> Vec<String> {
     Volume::host_path_records(&spec.labels, &spec.task_template)
 }
 
-/// Pins a deployment's new host paths, and repins existing paths if a constraint selects a different node.
+/// Pins a deployment's new host paths to nodes. An existing path is pinned to a different node if a
+/// constraint selects that node.
 ///
 /// # Errors
 ///
-/// Fails if the node for a new path is ambiguous, a service cannot run on the node its paths are pinned to,
-/// or a path to be repinned is still in use.
+/// Fails if the node for a new path is ambiguous, if a service cannot run on the node to which its paths are
+/// pinned, or if a path that must change nodes is still in use.
 pub fn plan(
     state: &State,
     application: &str,
@@ -140,8 +142,8 @@ fn of_application<'s>(state: &'s State, name: &str) -> Vec<Typed<'s, Volume>> {
     state.resources().all::<Volume>().filter(is_own).collect()
 }
 
-/// Returns the application's pins for the same path as `name`, including those of removed or renamed
-/// services.
+/// Returns all of the application's pin records that refer to the same host path as the record `name`.
+/// Includes the records of services that were removed or renamed.
 fn of_path<'s>(state: &'s State, name: &str) -> Vec<Typed<'s, Volume>> {
     let mut pins = of_application(state, name);
     pins.retain(|other| Volume::host_path(&other.metadata.name) == Volume::host_path(name));
@@ -156,7 +158,8 @@ fn nodes_of_path<'s>(state: &'s State, name: &str) -> BTreeSet<&'s NodeId> {
 struct Pinner<'p> {
     draft: Draft<'p>,
     origin: &'p Origin,
-    /// Records mounted after the deployment. The value is `true` if a constraint selects the record's node.
+    /// Names of the pin records in use after the deployment. The value is `true` if a placement constraint
+    /// chose the record's node.
     mounted: BTreeMap<String, bool>,
     warnings: Vec<String>,
 }
@@ -188,14 +191,14 @@ impl Pinner<'_> {
         self.check(spec, &constraints, is_new)
     }
 
-    /// Chooses the node for a new pin when no constraint names one. `suited` is set if exactly one node meets
-    /// the constraints.
+    /// Chooses the node for a new pin when no constraint names a specific node. `suited` is set if exactly
+    /// one node meets the constraints.
     fn first_node(&self, name: &str, suited: Option<&NodeId>) -> Result<NodeId, ValidationError> {
         let (state, data) = (&self.draft.state, Volume::describe(name));
         let nodes = nodes_of_path(state, name);
         if nodes.len() > 1 {
             return refuse(format!(
-                "the application has used {data} on several nodes; to choose one, {ADD_CONSTRAINT}"
+                "the application has used {data} on several nodes; to choose a node, {ADD_CONSTRAINT}"
             ));
         }
         if let Some(node) =
@@ -205,8 +208,9 @@ impl Pinner<'_> {
         }
         let Some(origin) = &self.origin.node else {
             return refuse(format!(
-                "cannot determine which node has {data}; run `gantry up` on that node or {ADD_CONSTRAINT}; \
-                 if all nodes have it, use the long syntax with bind.create_host_path: false"
+                "cannot determine which node has {data}. If only one node has the path, run `gantry up` on \
+                 that node, or {ADD_CONSTRAINT}. If all nodes have the path, use the long volume syntax and \
+                 set bind.create_host_path: false"
             ));
         };
         // On another manager, the project may be in a different directory, where `./data` would be empty.
@@ -215,9 +219,9 @@ impl Pinner<'_> {
         };
         match of_application(state, name).into_iter().find(is_replaced) {
             Some(old) => refuse(format!(
-                "{data} would be pinned to this node, but the application has used {} on node {}; run \
-                 `gantry up` there or {ADD_CONSTRAINT}; if that data is no longer needed, run `gantry \
-                 resource rm volume {}`",
+                "{data} would be pinned to this node, but the application has used {} on node {}. To keep \
+                 using the data on that node, run `gantry up` on that node, or {ADD_CONSTRAINT}. If you no \
+                 longer need the data on that node, run `gantry resource rm volume {}`",
                 Volume::describe(&old.metadata.name),
                 hostname(state, &old.spec.node_id),
                 old.metadata.name
@@ -226,8 +230,9 @@ impl Pinner<'_> {
         }
     }
 
-    /// Pins a record to the node selected by a constraint. Other services sharing the path are repinned too,
-    /// unless their own constraints select a node.
+    /// Pins a host path's record to the node that a placement constraint selects. If another service shares
+    /// the path, that service's record is pinned to the same node, unless that service has its own constraint
+    /// that selects a node.
     fn follow_constraint(&mut self, name: &str, suited: &[Arc<Node>]) -> Result<(), ValidationError> {
         let state = &self.draft.state;
         let from = record(state, name).map(|pin| &pin.node_id);
@@ -244,8 +249,9 @@ impl Pinner<'_> {
             // A copy taken while the writer is still running would miss its final writes.
             if let Some((task, node)) = writer(state, &metadata.name, &spec.node_id) {
                 return refuse(format!(
-                    "cannot move {} to node {}: service {} still uses it on node {}; stop it with `gantry \
-                     compose stop`, copy the data, and run `gantry up` again",
+                    "cannot move {} to node {} because service {} still uses the data on node {}. To move \
+                     the data: (1) stop the service with `gantry compose stop`, (2) copy the data to the \
+                     new node, (3) run `gantry up` again",
                     Volume::describe(name),
                     to.description.hostname,
                     task.service_name,
@@ -268,8 +274,8 @@ impl Pinner<'_> {
         Ok(())
     }
 
-    /// Rejects a service that could never run on the node with its data, and warns about unexpected
-    /// placement.
+    /// Rejects a service if it could never run on the node that holds its data. Adds a warning if the service
+    /// will run on a node that the user may not expect.
     fn check(
         &mut self,
         spec: &ServiceSpec,
@@ -279,13 +285,15 @@ impl Pinner<'_> {
         let Location { node, volume } = match locate_service(&self.draft.state, spec) {
             Ok(Some(location)) => location,
             Err(split @ Unavailable::Split(_)) => {
-                return refuse(format!("{split}; to use a host path on a volume's node, {ADD_CONSTRAINT}"));
+                return refuse(format!(
+                    "{split}; to use a host path on the node that stores the volume, {ADD_CONSTRAINT}"
+                ));
             }
             // Unlike a volume, a host path has no data ID that identifies a rejoined machine.
             Err(Unavailable::NodeRemoved { volume, .. }) if Volume::host_path(&volume).is_some() => {
                 return refuse(format!(
-                    "{} is pinned to a node that has left the cluster; to use the node that has it now, \
-                     run `gantry volume bind {volume} NODE`",
+                    "{} is pinned to a node that has left the cluster; run `gantry volume bind {volume} \
+                     NODE`, where NODE is the node that now has the data",
                     Volume::describe(&volume)
                 ));
             }
@@ -295,8 +303,8 @@ impl Pinner<'_> {
         let (service, data, host) = (&spec.name, Volume::describe(&volume), &node.description.hostname);
         if !constraints.met_by(&node) {
             return refuse(format!(
-                "{data} is on node {host}, which does not meet the constraints; to use another node, copy \
-                 the data there, {ADD_CONSTRAINT}, and run `gantry up`"
+                "{data} is on node {host}, which does not meet the service's placement constraints. To use \
+                 another node: (1) copy the data to that node, (2) {ADD_CONSTRAINT}, (3) run `gantry up`"
             ));
         }
         if constraints.names_node() || self.draft.state.nodes().len() < 2 {
@@ -306,19 +314,21 @@ impl Pinner<'_> {
             self.warnings
                 .push(format!("service {service} uses {data} on node {host}, not the files on this node"));
         } else if is_new {
-            self.warnings.push(format!("service {service} runs only on node {host}, which has {data}"));
+            self.warnings
+                .push(format!("service {service} runs only on node {host}, because that node has {data}"));
         }
         Ok(())
     }
 }
 
-/// Locates the data for a one-off container of a service, or returns `None` if it needs none. Unpinned host
-/// paths default to `here`, the node that received the request.
+/// Returns the location of the data that a service's one-off container needs, or `None` if the container
+/// needs no data. If a host path is not pinned yet, the path defaults to `here`, the node that received the
+/// request.
 ///
 /// # Errors
 ///
-/// Returns [`Unavailable`] if the data is missing, being moved or split across nodes, or if its node cannot
-/// be determined.
+/// Returns [`Unavailable`] if the data is missing, is being moved or is split across nodes, or if the node
+/// that holds the data cannot be determined.
 pub fn locate_one_off(
     state: &State,
     spec: &ServiceSpec,
@@ -346,8 +356,9 @@ pub fn locate_one_off(
     locate_service(&draft.state, spec)
 }
 
-/// Returns the pin of a service that shares an application and a volume with `task`. Creating the volume on
-/// any other node would make that service unschedulable.
+/// If `task` shares a volume with a service in the same application, and that service is pinned to a node,
+/// returns that service's location. The volume must be created on that node, because the pinned service
+/// cannot run anywhere else.
 pub(super) fn of_sharer(state: &State, task: &Task, needs: &[Need]) -> Option<Location> {
     let application = task.service_labels.get(LABEL_STACK).filter(|_| !needs.is_empty())?;
     // Services are created in dependency order, so some exist only in the application spec so far.
@@ -368,7 +379,9 @@ pub(super) fn of_sharer(state: &State, task: &Task, needs: &[Need]) -> Option<Lo
     })
 }
 
-/// Pins an idle service created by the previous release to its last task's node, or to the only node.
+/// Pins the host paths of an idle service that the previous version of Gantry created. The paths are pinned
+/// to the node on which the service's last task ran. If there is no such task and the cluster has only one
+/// node, the paths are pinned to that node.
 pub(super) fn observe_idle(draft: &mut Draft<'_>, service: &Service) {
     let (state, mut names) = (&draft.state, records_of(&service.spec));
     names.retain(|name| stored(state, name).is_none());

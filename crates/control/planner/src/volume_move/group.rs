@@ -17,13 +17,15 @@ use gantry_resources::volume::Volume;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A node's volumes that are connected, directly or transitively, by the tasks that mount them.
+/// A set of volumes on one node that must move together. Two volumes belong to the same group if one task
+/// mounts both. This rule applies transitively.
 pub(super) struct Group {
     /// Volume record names, sorted.
     pub records: Vec<String>,
     /// Names of the services and jobs that use the volumes, sorted.
     pub services: Vec<String>,
-    /// The live tasks, plus placeholders with no ID for tasks that the services would create.
+    /// The live tasks, plus a placeholder for each task that the services would create. Placeholders have an
+    /// empty ID.
     tasks: Vec<Task>,
 }
 
@@ -47,8 +49,9 @@ fn companions(template: &TaskSpec) -> impl Iterator<Item = &str> {
     options.flat_map(HostOptions::companions)
 }
 
-/// Builds placeholder tasks for the slots that may use `records`, so that the volumes of a stopped or
-/// scaled-down service also move together.
+/// Builds a placeholder task for each slot that may use one of `records`. A stopped or scaled-down service
+/// has no real task in such a slot, so the placeholders are needed to find which of its volumes must move
+/// together.
 fn probes(service: &Service, records: &BTreeSet<String>) -> Vec<Task> {
     let spec = &service.spec;
     let replica =
@@ -124,8 +127,8 @@ impl Group {
             let name = &task.service_name;
             if task.spec.lifecycle == Lifecycle::Once && task.may_have_run() && !task.is_stopped_by_user() {
                 return refuse(format!(
-                    "service {name} is running and its restart policy does not allow a restart; wait for \
-                     it to exit or run `gantry compose stop`"
+                    "service {name} is running and would have to restart, but its restart policy does not \
+                     allow a restart. Wait for the service to exit, or run `gantry compose stop`"
                 ));
             }
             let stays = |other: &&Arc<Task>| {
@@ -136,8 +139,9 @@ impl Group {
             };
             if let Some(other) = state.tasks_of_node(&task.node_id).find(stays) {
                 return refuse(format!(
-                    "service {name} shares namespaces or volumes with {}, which has a replica that would \
-                     stay behind; stop {name} first",
+                    "service {name} shares namespaces or volumes with {}. A replica of that other service \
+                     would stay behind on the source node, so the two services would be separated. To move \
+                     the volume, stop {name} first",
                     other.service_name
                 ));
             }
@@ -153,7 +157,7 @@ impl Group {
         }
         self.check_interruptible(state)?;
         let cannot_run = |task: &Task, reason: String| -> Result<()> {
-            refuse(format!("service {} could not run on node {host}: {reason}", task.service_name))
+            refuse(format!("service {} would not be able to run on node {host}: {reason}", task.service_name))
         };
         let mut after = state.clone();
         for record in records.iter().filter_map(|name| rebound(state, name, &target.id, "")) {

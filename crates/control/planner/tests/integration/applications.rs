@@ -275,7 +275,7 @@ fn a_rollback_does_not_get_the_secret_of_another_owner() {
         id = cluster.create_secret("word", owner);
         let refusal = cluster.rollback_refusal(&services).unwrap_or_default();
         assert_eq!(
-            refusal.contains("secret word was replaced by one with a different owner"),
+            refusal.contains("secret word was recreated with a different owner"),
             is_refused,
             "{refusal}"
         );
@@ -294,7 +294,7 @@ fn a_rollback_says_which_network_is_gone_and_what_to_do() {
     services.get_mut("web").unwrap().spec.task_template.networks.push(network);
     assert_eq!(
         cluster.rollback_refusal(&services).unwrap(),
-        "cannot roll back shop to release 1: its network back was removed, for example by `docker stack rm`; run `gantry up` with that release's Compose files instead, or recreate the network if it is external"
+        "cannot roll back shop to release 1 because the release's network back was removed, for example by `docker stack rm`. Run `gantry up` with that release's Compose files instead. If the network is external, you can recreate the network and retry the rollback"
     );
     cluster.world.create_network("back", NetworkSpec::default());
     assert_eq!(cluster.rollback_refusal(&services), None);
@@ -337,7 +337,7 @@ fn a_service_that_has_completed_is_not_healthy() {
     cluster.world.steps(10);
     assert_eq!(
         cluster.finish_with(|_| ()).reason(),
-        "service db: it exited, but web requires it to be healthy"
+        "service db: the service exited, but web requires the service to be healthy"
     );
 }
 
@@ -411,7 +411,7 @@ fn a_deployment_fails_if_somebody_else_scales_its_service_to_zero() {
     cluster.world.update(&id, |spec| spec.mode = replicated("web", 0).mode);
     assert_eq!(
         cluster.finish_with(|_| ()).reason(),
-        "service web: another client stopped it or scaled it to zero during the deployment"
+        "service web: during the deployment, another client stopped the service or scaled the service to zero"
     );
     assert_eq!(cluster.releases(), [(1, "succeeded"), (2, "failed")]);
     let stopped = cluster.deploy([component(replicated("web", 0), "web:2", &[])].into());
@@ -454,7 +454,10 @@ fn a_name_that_somebody_else_takes_meanwhile_is_left_alone() {
     let reason = cluster.finish_with(|_| ()).reason();
     assert_eq!(
         (reason.as_str(), cluster.image("web")),
-        ("service web: another client created service web during the deployment; deploy again", "app:1")
+        (
+            "service web: another client created service web during the deployment. Deploy the application again",
+            "app:1"
+        )
     );
 }
 
@@ -470,7 +473,7 @@ fn nobody_waits_for_a_node_that_is_down_or_for_ever_for_one_that_does_not_exist(
         cluster
             .deploy([component(nowhere, "app", &[])].into())
             .reason()
-            .contains("no node can currently run it")
+            .contains("no node can currently run the service")
     );
 }
 

@@ -173,9 +173,13 @@ fn only_a_constraint_that_names_a_node_moves_a_pin_and_only_while_it_is_unused()
     let on = |constraint: &str| [constrained(db.clone(), constraint), backup.clone()];
     up(&mut world, from(1), [db.clone(), backup.clone()]).unwrap();
     assert!(
-        refusal(&mut world, from(1), on("node.hostname!=host1")).contains("does not meet the constraints")
+        refusal(&mut world, from(1), on("node.hostname!=host1"))
+            .contains("does not meet the service's placement constraints")
     );
-    assert!(refusal(&mut world, from(1), on("node.hostname==host2")).contains("still uses it on node host1"));
+    assert!(
+        refusal(&mut world, from(1), on("node.hostname==host2"))
+            .contains("still uses the data on node host1")
+    );
     up(&mut world, from(1), [stopped(db.clone()), stopped(backup.clone())]).unwrap();
     up(&mut world, from(1), on("node.hostname==host2")).unwrap();
     assert_eq!([nodes_of(&world, "db"), nodes_of(&world, "backup")], [[node(2)], [node(2)]]);

@@ -113,7 +113,9 @@ fn a_successor_waits_for_room_on_its_node_and_says_so() {
     world.steps(20);
     assert_eq!(world.running(&web).iter().map(|task| &task.id).collect::<Vec<_>>(), [&old[0].id]);
     assert!(
-        world.table().contains("(insufficient resources on 1 node): handover requires node"),
+        world
+            .table()
+            .contains("(insufficient resources on 1 node): handover requires the new task to run on node"),
         "{}",
         world.table()
     );
@@ -142,7 +144,7 @@ fn what_has_no_successor_beside_it_is_refused() {
         let spec = labelled(replicated("web", 1), labels);
         validate::service_spec(&world.state, spec, None).expect_err("a refusal").to_string()
     };
-    assert!(refusal(&world, &[STATE, ("gantry.singleton", "true")]).contains("never overlaps with"));
+    assert!(refusal(&world, &[STATE, ("gantry.singleton", "true")]).contains("never run at the same time"));
     assert!(refusal(&world, &[SOCKETS, ("gantry.function", "cgi")]).contains("not supported for functions"));
     assert!(
         refusal(&world, &[SOCKETS, ("gantry.job.schedule", "@daily")]).contains("not supported for jobs")

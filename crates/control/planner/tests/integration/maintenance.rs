@@ -80,7 +80,7 @@ fn a_window_that_cannot_be_meant_is_refused() {
         ("nodes=", "nodes: expected node names or a constraint"),
         ("nodes=host2", "node host2 not found"),
         ("schedule=2025-01-01", "schedule: all occurrences are in the past"),
-        ("schedule=*/15 * * * *|duration=1m", "schedule: occurrences must be further apart"),
+        ("schedule=*/15 * * * *|duration=1m", "schedule: the nodes would never become active again"),
         ("schedule=sometimes", "schedule: "),
         ("zone=Mars", "zone: unknown time zone \"Mars\""),
         ("duration=0", "duration: expected a duration"),

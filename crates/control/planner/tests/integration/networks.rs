@@ -440,7 +440,7 @@ fn a_service_in_the_nodes_network_can_not_publish_in_the_mesh() {
     let mut spec = joined("exporter", 1, "host");
     publish(&mut spec, &[(8080, 80)]);
     let refusal = validate::service_spec(&world.state, spec.clone(), None).expect_err("never runs");
-    assert!(refusal.to_string().contains("publish it with mode=host"), "{refusal}");
+    assert!(refusal.to_string().contains("publish the port with mode=host"), "{refusal}");
     if let Some(endpoint) = &mut spec.endpoint_spec {
         endpoint.ports[0].publish_mode = PublishMode::Host;
     }
@@ -460,7 +460,10 @@ fn a_network_that_each_node_makes_itself_needs_no_addresses_of_the_cluster() {
     let mut published = wanted.clone();
     publish(&mut published, &[(8080, 80)]);
     let told = validate::service_warnings(&world.state, &published);
-    assert!(told.len() == 1 && told[0].contains("network lan reply directly over the LAN"), "{told:?}");
+    assert!(
+        told.len() == 1 && told[0].contains("network lan send replies directly over the LAN"),
+        "{told:?}"
+    );
     let street = world.create(wanted);
     world.until("both run", |world| world.running(&street).len() == 2);
     assert!(world.service(&street).endpoint.virtual_ips.is_empty());

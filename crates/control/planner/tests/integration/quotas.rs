@@ -77,7 +77,7 @@ fn a_refusal_says_which_quota_and_how_much() {
     let third = owned(replicated("third", 0), "a", 1, 1);
     assert_eq!(
         refusal(&world, third.clone()),
-        "quota of a exceeded: services limit is 2, with 2 in use; cannot add third"
+        "quota of a exceeded: services limit is 2, and the owner already has 2, so service third cannot be added"
     );
     world.remove(&second);
     assert_eq!(refusal(&world, third), "");
@@ -108,7 +108,7 @@ fn a_service_changes_its_owner_only_into_a_quota_with_room() {
     let (mut world, id) = full(UpdateOrder::StopFirst);
     let to = |owner| owned(replicated("web", 4), owner, 1, 0);
     for owner in ["", "b"] {
-        assert!(refusal(&world, to(owner)).contains("counts toward the quota of a"));
+        assert!(refusal(&world, to(owner)).contains("the current owner, a, has a quota"));
     }
     world.quota("b", "cpu=3");
     assert!(refusal(&world, to("b")).starts_with("quota of b exceeded: cpu limit is 3"));

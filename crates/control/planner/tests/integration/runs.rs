@@ -419,7 +419,10 @@ fn a_long_backlog_is_worked_off_and_a_pause_says_what_it_drops() {
     world.steps(20);
     assert!(!world.states(&id).contains("skipped"));
     world.ask(&id, JobAction::Pause);
-    assert!(world.last(&id).reason.contains("later overdue runs") && world.state.open_runs().count() == 1);
+    assert!(
+        world.last(&id).reason.contains("later runs were also overdue")
+            && world.state.open_runs().count() == 1
+    );
 }
 
 #[test]

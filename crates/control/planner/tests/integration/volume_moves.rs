@@ -289,7 +289,7 @@ fn a_move_that_cannot_work_is_refused() {
     let (mut cluster, _) = Cluster::new(vec![spec]);
     assert!(cluster.refusal("unknown", 2).contains("no service has used"));
     assert!(cluster.refusal("data", 1).contains("already on node host1"));
-    assert!(cluster.refusal("data", 3).contains("service db could not run on node host3"));
+    assert!(cluster.refusal("data", 3).contains("service db would not be able to run on node host3"));
     cluster.set_availability(2, Availability::Drain);
     assert!(cluster.refusal("data", 2).contains("drained"));
     cluster.set_availability(2, Availability::Active);
@@ -297,7 +297,7 @@ fn a_move_that_cannot_work_is_refused() {
     cluster.seconds(1);
     assert!(cluster.refusal("data", 2).contains("gantry --node host2 volume rm --force data"));
     cluster.world.lose(1);
-    assert!(cluster.refusal("data", 2).contains("its node, host1, is down"));
+    assert!(cluster.refusal("data", 2).contains("the volume's node, host1, is down"));
 }
 
 #[test]
@@ -327,7 +327,7 @@ fn neither_copy_can_be_removed_or_bound_during_a_move() {
         assert_eq!((changes.len(), users["data"].to_string().as_str()), (0, "the move of volume data"));
     }
     let bind = RawResource::new(Volume::KIND, "data", &Volume { node_id: node(3), ..Volume::default() });
-    assert!(cluster.put(bind).expect_err("a refusal").to_string().contains("it is being moved"));
+    assert!(cluster.put(bind).expect_err("a refusal").to_string().contains("the volume is being moved"));
 }
 
 #[test]
@@ -373,7 +373,7 @@ fn a_target_that_hangs_does_not_keep_the_service_down() {
         cluster.until(|now| now == phase);
         cluster.world.agents.get_mut(&node(2)).expect("an agent").cut_off = true;
         cluster.world.now += SignedDuration::from_mins(11);
-        assert!(cluster.finish().message.starts_with("it made no progress"));
+        assert!(cluster.finish().message.starts_with("the move made no progress"));
         assert_eq!(cluster.world.spread(&db), [1, 0, 0]);
     }
 }
@@ -468,5 +468,5 @@ fn a_move_ends_at_once_if_its_service_has_failed_on_the_target_for_good() {
     cluster.start("data", node(2)).expect("a move");
     cluster.until(|phase| phase == MovePhase::Syncing);
     cluster.world.broken.insert("app:1".into());
-    assert!(cluster.finish().message.contains("node host1 keeps its old copy"));
+    assert!(cluster.finish().message.contains("old copy of the data remains on node host1"));
 }

@@ -262,7 +262,7 @@ fn replicas_that_share_a_volume_cannot_be_spread_and_a_volume_in_use_cannot_be_b
     let other = if nodes_of(&world, &db)[0] == node(1) { node(2) } else { node(1) };
     let wanted = RawResource::new(Volume::KIND, "data", &Volume { node_id: other, ..Volume::default() });
     let refusal = kinds::put(&world.state, &wanted, kinds::PutMode::Apply, world.now).unwrap_err();
-    assert!(refusal.to_string().contains("service db still uses it"), "{refusal}");
+    assert!(refusal.to_string().contains("service db still uses the volume"), "{refusal}");
 }
 
 #[test]
@@ -292,7 +292,7 @@ fn a_spread_service_finds_its_volumes_under_a_new_name() {
     let mut spec = world.service(&new).spec;
     spec.task_template.placement.max_replicas = 0;
     let refusal = validate::service_spec(&world.state, spec, Some(&world.service(&new))).unwrap_err();
-    assert!(refusal.to_string().contains("each replica has its own volume data"), "{refusal}");
+    assert!(refusal.to_string().contains("separate node and has its own volume data"), "{refusal}");
 }
 
 #[test]
@@ -359,7 +359,7 @@ fn switching_between_a_shared_volume_and_one_per_replica_warns_without_any_task(
     assert!(warnings(&world, &spread).contains("only the first replica can access the data"));
     bind(&mut world, "data@2", &Volume { node_id: node(2), ..Volume::default() });
     assert_eq!(warnings(&world, &spread), "");
-    assert!(warnings(&world, &shared).contains("no longer use their own instances of volume"));
+    assert!(warnings(&world, &shared).contains("no longer use their own instances of the volume"));
 }
 
 #[test]

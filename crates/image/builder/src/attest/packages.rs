@@ -107,7 +107,8 @@ fn of_pip(text: &str) -> Option<Package> {
     Some(package(&name, fields.get("Version")?, "pkg:pypi", ""))
 }
 
-/// Returns whether `path` is directly in a package root, such as `node_modules/a` or `node_modules/@b/a`.
+/// Returns whether `path` is a direct child of an npm package directory, such as `node_modules/a` or
+/// `node_modules/@b/a`.
 fn is_npm(path: &Path) -> bool {
     let parts: Vec<&str> = path.iter().rev().filter_map(|part| part.to_str()).collect();
     match parts.as_slice() {

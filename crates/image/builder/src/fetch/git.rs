@@ -32,7 +32,8 @@ pub(crate) struct Commit {
     pub id: String,
 }
 
-/// Resolves a Git reference to a commit and verifies its checksum, if any.
+/// Resolves a Git reference to a commit. If the Git source specifies a checksum, verifies that the commit
+/// matches the checksum.
 pub(crate) async fn find(builder: &Builder, git: &Git, inputs: &dyn Inputs) -> Result<Commit> {
     // Submodules and redirects can make `git` connect to any address.
     inputs.policy().reach(&format!("the git repository {}", bare(&git.remote)))?;
@@ -130,7 +131,8 @@ impl Commit {
     }
 }
 
-/// Removes `.git` from a checkout and its submodules. Git does not allow tracked files with that name.
+/// Removes `.git` from a checkout and its submodules. No repository content is lost, because Git does not
+/// allow a tracked file to be named `.git`.
 fn forget_git(dir: &Path) -> Result<()> {
     let parent = File::open(dir).map_err(io("open", dir))?;
     remove_tree_at(parent.as_fd(), OsStr::new(".git")).map_err(io("remove .git in", dir))?;

@@ -12,7 +12,7 @@ use gantry_dockerfile::Git;
 use gantry_model::url::without_secrets;
 use std::sync::Arc;
 
-/// For historical reasons, GitHub repositories may be given without a scheme.
+/// Prefix of GitHub repository URLs, which for historical reasons may omit the scheme.
 const GITHUB: &str = "github.com/";
 /// File name given to a downloaded context that is not an archive.
 const DOCKERFILE: &str = "Dockerfile";

@@ -43,8 +43,8 @@ impl Attributes {
         }
     }
 
-    /// Converts the metadata of a client's entry. Drops overlayfs attributes, which could hide files in lower
-    /// layers.
+    /// Builds the file attributes for an entry that the client sent. Extended attributes that belong to
+    /// overlayfs are dropped, because those attributes could hide files in lower layers.
     pub fn sent(entry: &Entry) -> Attributes {
         let time = entry.modified.as_nanosecond();
         let second = 1_000_000_000;
@@ -91,8 +91,8 @@ impl Attributes {
         }
     }
 
-    /// Applies the metadata, except extended attributes, by name. Intended for symlinks and special files,
-    /// which must not be opened.
+    /// Applies the owner, mode and mtime to the entry `name` in `dir` without opening it. Intended for
+    /// symlinks and special files.
     ///
     /// The caller must have just created `name` in a directory that has no other writers.
     pub fn apply_at(&self, dir: BorrowedFd<'_>, name: &OsStr, is_link: bool) -> io::Result<()> {

@@ -42,7 +42,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// File whose content changes on every boot; see random(4).
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
-/// Maximum number of characters of a key stored for display.
+/// Maximum number of characters of a context's key that are stored for display.
 const MAX_DISPLAYED_KEY_LEN: usize = 200;
 
 /// A read-only build context.
@@ -156,7 +156,7 @@ impl Contexts {
         }
         if !is_same_boot && let Err(error) = fs::write(&mark, boot) {
             // Tolerate a full disk. The only consequence is that the next start discards all contexts.
-            tracing::warn!(%error, file = %mark.display(), "failed to record the boot ID; cached build contexts will be discarded on restart");
+            tracing::warn!(%error, file = %mark.display(), "failed to record the boot ID. Without the boot ID, the daemon will discard cached build contexts at its next start");
         }
         let place = |dir| ContextDir { dir, trash: Arc::clone(&trash), is_kept: AtomicBool::new(true) };
         let kept = kept.into_iter().map(|(name, (_, dir))| (name, Arc::new(place(dir)))).collect();
@@ -223,8 +223,8 @@ impl Contexts {
         open_context(place, Some(Arc::new(index)))
     }
 
-    /// Evicts a context if the caller is its only user. Returns `true` if the caller may now move files out
-    /// of it.
+    /// Evicts a context from the cache if only the caller is using it. Returns `true` if the context was
+    /// evicted, in which case the caller may move files out of it.
     fn give_up(&self, key: &str, place: &Arc<ContextDir>) -> bool {
         let (mut kept, name) = (self.kept(), name_of(key));
         // The map and the caller hold one reference each. New references come only from the locked map.

@@ -49,7 +49,8 @@ pub struct Layer<'a> {
     pub upper: &'a Path,
     /// Directories of the lower layers, from top to bottom.
     pub below: &'a [PathBuf],
-    /// Disables hard links to the source, for files that will be modified in place.
+    /// If `true`, files are always copied instead of being hard linked to the source. Required if the files
+    /// will later be modified in place.
     pub has_own_files: bool,
 }
 
@@ -58,7 +59,8 @@ pub struct Layer<'a> {
 pub enum Input<'a> {
     /// The source of [`Item::Files`], or the files of [`Item::Git`].
     Tree(&'a Tree),
-    /// The downloaded file of [`Item::Url`], read from its current offset, and its mtime.
+    /// The file downloaded for an [`Item::Url`], and the file's mtime. The file is read starting at its
+    /// current offset.
     File(&'a File, Option<FileTime>),
     /// No input, for items with inline content.
     Nothing,
@@ -193,7 +195,7 @@ impl<'a> Copier<'a> {
         Ok(Copier { image, target: &copy.target, new, writer })
     }
 
-    /// Copies one match of a source.
+    /// Copies one file or directory that a source pattern matched.
     fn take(&mut self, found: Match, sieve: &SelectionFilter<'_>, unpack: bool) -> Result<()> {
         self.writer.links.next();
         match found.what {

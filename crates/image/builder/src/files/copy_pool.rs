@@ -44,7 +44,8 @@ struct Job {
 /// The path that failed, and its error.
 type Failure = (PathBuf, io::Error);
 
-/// A pool of copy threads. Dropping it joins them, so no writes occur afterward.
+/// A pool of threads that copy files. Dropping the pool waits for the threads to exit, so no file is written
+/// after the drop.
 #[derive(Default)]
 pub(crate) struct CopyPool {
     jobs: Option<SyncSender<Job>>,
@@ -135,8 +136,9 @@ fn work(waiting: &Mutex<Receiver<Job>>) -> Result<(), Failure> {
     }
 }
 
-/// Hard links `name` from one directory into another. Falls back to a copy, for example across file systems
-/// or at the link limit.
+/// Creates a hard link in directory `to` for the file `name` in directory `from`. If linking is not possible,
+/// copies the file instead. This happens, for example, when the directories are on different file systems or
+/// the file has the maximum number of links.
 pub(crate) fn link_or_copy(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     match rustix::fs::linkat(from, name, to, name, AtFlags::empty()) {
         Err(Errno::XDEV | Errno::MLINK | Errno::PERM) => copy(from, to, name, None, &mut Vec::new()),

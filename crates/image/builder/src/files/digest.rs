@@ -158,7 +158,8 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Computes the unfiltered result of [`Walk::content`] from the index, without disk access.
+/// Computes the digest of a directory's contents from the index, without reading the files. The result equals
+/// the digest that [`Walk::content`] computes when no filter is set.
 fn of_records(index: &Index, mut numbers: Range<usize>, depth: usize) -> Result<Option<Digest>> {
     let mut list = None;
     while let Some(number) = numbers.next() {

@@ -1,8 +1,8 @@
 //! The index of a cached context, with a metadata digest and a content digest for each path.
 //!
 //! Records are stored in transfer order and accessed without deserialization, because a context can have
-//! millions of files. Each consists of kind, size, stamp, digest, path length and path. Integers are
-//! little-endian.
+//! millions of files. Each record holds the entry's kind, size, metadata digest (`stamp`), content digest,
+//! path length and path. Integers are little-endian.
 
 use gantry_images::hasher::Hasher;
 use gantry_model::build::Entry;
@@ -16,9 +16,10 @@ use std::path::Path;
 
 /// File signature. Must change whenever the record format does.
 const MAGIC: &[u8; 8] = b"gtyctx01";
-/// Length in bytes of the header: the signature and the total size of all files.
+/// Length of the index header in bytes. The header contains the format signature and the total size of all
+/// files.
 pub(crate) const HEADER_LEN: usize = 16;
-/// Byte offset of the size within a record. The other fields follow.
+/// Byte offset of the size field within a record.
 const SIZE_OFFSET: usize = 1;
 const STAMP_OFFSET: usize = SIZE_OFFSET + 8;
 const DIGEST_OFFSET: usize = STAMP_OFFSET + 32;

@@ -11,7 +11,7 @@ use std::path::Path;
 
 type Result<T> = std::result::Result<T, TreeError>;
 
-/// A file or directory matched by a source.
+/// A file or directory that matches a source argument of `COPY`.
 #[derive(Debug)]
 pub struct Match {
     /// Last component of the source path, before resolving symlinks.

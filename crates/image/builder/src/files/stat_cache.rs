@@ -1,7 +1,8 @@
-//! An in-memory cache of host file digests.
+//! An in-memory cache of the digests of host files.
 //!
-//! Entries are keyed by inode and ctime, which users cannot set. Recently changed files are not cached:
-//! kernel timestamps are coarse, so they could change again with the same ctime.
+//! Entries are keyed by inode number and ctime, because users cannot set these values. A recently changed
+//! file is not cached. Kernel timestamps are coarse, so such a file could change again without getting a new
+//! ctime.
 
 use gantry_model::digest::Digest;
 use parking_lot::{Mutex, MutexGuard};
@@ -13,7 +14,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Maximum number of cached digests, about 20 MB.
 const MAX_ENTRIES: usize = 200_000;
-/// Age after which a further change is certain to produce a new ctime.
+/// Minimum time in seconds since a file last changed (ctime) before its digest is cached. This guarantees
+/// that any further change produces a different ctime.
 const MIN_AGE_SECS: i64 = 2;
 
 static DIGESTS: LazyLock<Mutex<HashMap<StatKey, Digest>>> = LazyLock::new(Mutex::default);
@@ -54,8 +56,8 @@ impl StatKey {
 
 /// A hash of the stat data of every entry visited by a walk.
 ///
-/// Equal fingerprints show that nothing changed between two walks. Equal content digests do not, because a
-/// file could have been changed and restored.
+/// Equal fingerprints prove that nothing changed between two walks. Content digests cannot prove this,
+/// because a file could have been changed and then restored.
 #[derive(Debug, Default)]
 pub(super) struct StatFingerprint(Mutex<DefaultHasher>);
 

@@ -12,8 +12,9 @@ use std::path::Path;
 pub(crate) enum Rewrite {
     /// Keep the actual timestamps.
     Nothing,
-    /// Reset the directories created by the step, which have no source timestamp. The value is independent of
-    /// `SOURCE_DATE_EPOCH`, so changing the epoch does not invalidate the cache.
+    /// Resets the timestamps of implicitly created directories, because such a directory has no source
+    /// directory to take timestamps from. The new timestamps do not depend on `SOURCE_DATE_EPOCH`, so
+    /// changing that variable does not invalidate the cache.
     MadeDirs,
     /// Clamp all timestamps to this time.
     Later(Timestamp),

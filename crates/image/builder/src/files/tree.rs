@@ -46,7 +46,7 @@ struct Rules {
     index: Option<Arc<Index>>,
     /// Prevents the underlying files from being removed.
     guard: Option<TreeGuard>,
-    /// Fingerprint of the visited entries, if the tree is watched.
+    /// Fingerprint of the entries visited so far. Set only in views created by [`Tree::watched`].
     trail: Option<StatFingerprint>,
 }
 
@@ -127,12 +127,14 @@ impl Tree {
         Tree::new(vec![dir], rules)
     }
 
-    /// Sets the tree's identity. `name` must never be reused for different content.
+    /// Sets the digest that identifies the tree's content to the hash of `name`. The caller must never use
+    /// the same name for trees with different content.
     pub(crate) fn identified(self, name: &str) -> Tree {
         Tree { identity: Some(Digest::from_content(name.as_bytes())), ..self }
     }
 
-    /// Returns the tree's identity, which only immutable trees have.
+    /// Returns a digest that identifies the tree's content, or `None` if it has no identity. Only immutable
+    /// trees can have an identity.
     pub(crate) fn identity(&self) -> Option<Digest> {
         self.identity
     }
@@ -145,8 +147,8 @@ impl Tree {
         Tree { root: self.root.with_rules(Arc::new(rules)), identity: None }
     }
 
-    /// Returns a view that fingerprints the entries it visits; see [`Tree::trail`]. Immutable trees are
-    /// returned unchanged.
+    /// Returns a view that hashes the entries it reads into a single fingerprint (see [`Tree::trail`]). An
+    /// immutable tree is returned unchanged.
     pub fn watched(&self) -> Tree {
         if self.origin() != Origin::Foreign {
             return self.clone();
@@ -156,7 +158,8 @@ impl Tree {
         Tree { root: self.root.with_rules(Arc::new(rules)), identity: None }
     }
 
-    /// Returns a hash of the inodes and ctimes visited so far, or `None` if the tree is not watched.
+    /// If [`Tree::watched`] created this view, returns a hash of the inode numbers and ctimes of the entries
+    /// visited so far. For any other view, returns `None`.
     pub fn trail(&self) -> Option<u64> {
         self.root.rules().trail.as_ref().map(StatFingerprint::sum)
     }

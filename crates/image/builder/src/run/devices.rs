@@ -40,8 +40,8 @@ pub(super) fn requests(
     Ok(requests)
 }
 
-/// Returns the matching devices: `KIND=NAME` selects one device, `KIND=*` all of that kind, and `KIND` the
-/// first.
+/// Returns the devices that match `name`. `KIND=NAME` selects one device, `KIND=*` selects all devices of
+/// that kind, and `KIND` alone selects the first device of that kind.
 fn matching<'a>(name: &str, there: &'a [String]) -> Vec<&'a String> {
     let (kind, which) = name.split_once('=').unwrap_or((name, ""));
     let of_kind = there.iter().filter(|whole| whole.split_once('=').is_some_and(|(its, _)| its == kind));

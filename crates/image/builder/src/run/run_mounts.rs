@@ -24,11 +24,13 @@ pub(crate) struct RunMounts {
     pub env: Vec<String>,
     agents: Vec<Relay>,
     bind_sources: Vec<BindSource>,
-    /// Acquired cache mounts, keyed by identity so that a command can mount one more than once.
+    /// The cache mounts acquired for this step, keyed by cache identity. If a command mounts the same cache
+    /// several times, the mounts share one entry.
     caches: Vec<(String, cache_mounts::Guard)>,
 }
 
-/// Returns the mounts' contribution to the cache key. For cache mounts, only the seed content is included.
+/// Returns the digests of the mounted files, for use in the step's cache key. For a cache mount, only its
+/// initial content (`from=`) counts.
 pub(crate) fn digest_of_mounts(run: &Run, trees: &Trees) -> Result<String> {
     let mut text = String::new();
     for mount in &run.mounts {

@@ -16,7 +16,8 @@ pub(super) fn stages_read(operation: &Operation) -> impl Iterator<Item = StageId
 
 /// Returns the key under which a cache stores the digest of an operation's input files.
 ///
-/// Returns `None` unless the operation reads only from stages whose definitions are known.
+/// Returns `None` if the operation reads from anything other than a stage, or if a source stage's definition
+/// is unknown.
 pub(super) fn read_key(
     work: &BuildState,
     operation: &Operation,
@@ -35,7 +36,8 @@ pub(super) fn read_key(
 }
 
 impl Definition {
-    /// Extends the definition by a step whose [`read_key`] is `read`.
+    /// Extends the stage definition with a step that reads from other stages. `read` is the step's
+    /// [`read_key`].
     pub(super) fn then_reading(
         self,
         work: &BuildState,

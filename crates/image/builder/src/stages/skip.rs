@@ -1,9 +1,9 @@
-//! Skips stages with the help of a remote cache that does not contain their layers.
+//! Uses a remote cache to skip stages, even if the cache does not contain the layers of those stages.
 //!
-//! The cache key of `COPY --from=build` includes the digest of the copied files, which normally requires
-//! running `build`. Most caches hold only the final image's layers, so they also record that digest, keyed by
-//! the definition of the source stage. A dry run before the build determines which steps can be resolved this
-//! way.
+//! The cache key of `COPY --from=build` includes the digest of the copied files. Computing that digest
+//! normally requires running the stage `build`, because most caches hold only the final image's layers. To
+//! avoid running the stage, a cache also records the digest, keyed by the stage's definition. Before the
+//! build, a dry run determines which steps can use a recorded digest.
 
 use super::reads::{read_key, stages_read};
 use super::{PreparedBuild, all_files, working};
@@ -20,7 +20,8 @@ use gantry_model::digest::Digest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Maximum number of steps per build whose source stages can be skipped. Selecting them takes quadratic time.
+/// Maximum number of steps per build that may use a cached input digest instead of running their source
+/// stages. The limit exists because selecting these steps takes quadratic time.
 const MAX_SKIPPING_STEPS: usize = 128;
 
 /// A stage and an index into its layer-producing steps.
@@ -35,7 +36,7 @@ pub(super) struct SkipPlan {
     pub steps: BTreeMap<StepId, StageRead>,
 }
 
-/// The recorded input that a step read from other stages.
+/// A cache's record of the files that a step read from other stages.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct StageRead {
     /// The step's [`read_key`].
@@ -69,9 +70,11 @@ impl SkipPlan {
         SkipPlan::without_a_mix(&build.stages, &in_image, walk.recalled)
     }
 
-    /// Builds a plan that never mixes files from two runs of one stage, since they may be inconsistent.
+    /// Chooses the stages to skip, making sure that the image never mixes files from two runs of the same
+    /// stage. Two runs of a stage may produce different output.
     ///
-    /// If any step forces a stage to run, no other step uses that stage's cached output.
+    /// If a stage has to run for any step, no other step uses cached output from an earlier run of that
+    /// stage.
     fn without_a_mix(
         stages: &[Arc<EvaluatedStage>],
         in_image: &BTreeSet<StageId>,
@@ -113,7 +116,8 @@ fn base(stage: &EvaluatedStage) -> Option<StageId> {
     }
 }
 
-/// Returns the target and its chain of base stages, whose layers make up the image.
+/// Returns the stages whose layers make up the image. These are the target stage and every stage that the
+/// target is based on, directly or indirectly.
 fn in_image(stages: &[Arc<EvaluatedStage>], target: StageId) -> BTreeSet<StageId> {
     let mut found = BTreeSet::from([target]);
     for stage in stages.iter().rev() {
@@ -154,23 +158,26 @@ struct Walk<'a> {
     work: &'a BuildState,
     entry: StepProgress,
     in_image: &'a BTreeSet<StageId>,
-    /// The image's last step that reads from another stage.
+    /// The last step of the final image that reads from another stage.
     last: StepId,
     foreseen: BTreeMap<StageId, PredictedStage>,
     /// Stages whose results are available locally. These take precedence over remote caches.
     here: EarlierStages,
-    /// The image's steps that were resolved through cached input digests, in order.
+    /// The final image's steps for which a cache has recorded the digest of the input files. The steps are in
+    /// build order.
     recalled: Vec<(StepId, StageRead)>,
 }
 
 impl Walk<'_> {
-    /// Returns whether a cache miss in this stage rules out skipping anything further.
+    /// Returns whether the dry run should stop at a cache miss in `stage`. It stops if the stage is part of
+    /// the final image, or if no remote cache has recorded input digests.
     async fn ends_at(&self, stage: &EvaluatedStage) -> bool {
         self.in_image.contains(&stage.stage)
             || self.work.caches().await.iter().all(|cache| cache.reads().is_empty())
     }
 
-    /// Predicts a stage's result. Returns `false` if it has no definition or the walk ends in it.
+    /// Predicts a stage's result. Returns `false` if the stage's definition cannot be determined, or if the
+    /// dry run ends within this stage.
     async fn through(&mut self, stage: &Arc<EvaluatedStage>) -> Result<bool> {
         if self.work.request.no_cache.has(self.work.name(stage.stage)) {
             return Ok(false);
@@ -203,8 +210,8 @@ impl Walk<'_> {
         Ok(true)
     }
 
-    /// Predicts the state after `step`, along with any cached input digest used. Returns `None` if the step
-    /// has no definition.
+    /// Predicts the stage's state after `step`. If the prediction used a cached digest of the step's input
+    /// files, also returns that digest. If the step's definition cannot be determined, returns `None`.
     async fn step(
         &self,
         stage: &EvaluatedStage,
@@ -243,7 +250,8 @@ impl Walk<'_> {
         })
     }
 
-    /// Looks up a step's result locally and, for layers of the final image, in the remote caches.
+    /// Looks up a step's result in the local cache. If the result is not there and the step's stage is part
+    /// of the final image, also searches the remote caches.
     async fn find(&self, below: StepBase<'_>, key: &Key, definition: Definition) -> Option<PredictedStage> {
         if let Some(record) = self.work.builder.inner.images.step(&key.digest) {
             return Some(PredictedStage { definition, layers: Some(record.layers), is_here: true });

@@ -21,13 +21,14 @@ const VERSION: u32 = 4;
 /// Maximum number of memoized digests, which occupy a few megabytes.
 const MAX_CACHED_DIGESTS: usize = 20_000;
 
-/// Memoized digests of immutable trees. Rehashing a large stage would otherwise dominate a fully cached
-/// build.
+/// A cache of the digests of immutable file trees. Without this cache, a build whose steps are all cached
+/// would spend most of its time hashing the files of large stages again.
 #[derive(Debug, Default)]
 pub(crate) struct DigestCache(Mutex<HashMap<Digest, String>>);
 
 impl DigestCache {
-    /// Returns the memoized digest for the selection `text` in `trees`, computing it on a miss.
+    /// Returns the digest of the files selected from `trees`. `text` describes which files are selected. If
+    /// the digest is not cached, calls `compute`.
     fn get_or_compute(
         &self,
         text: &str,
@@ -71,7 +72,8 @@ struct FilesSnapshot {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FileChange {
     Nothing,
-    /// The content is the same, but may have been different in between.
+    /// The files have the same content, but their metadata has changed. The files may therefore have been
+    /// modified and then restored.
     Touched,
     Changed,
 }
@@ -88,7 +90,8 @@ impl Key {
         Ok(Key::new(work, below, operation, read(&work.builder, operation, trees).await?, fetched))
     }
 
-    /// Computes the key of a step that reads only from stages, given the digest of its input files.
+    /// Computes the cache key of a step whose input files all come from other stages. `digest` is the digest
+    /// of those files.
     pub fn with_files(work: &BuildState, below: StepBase<'_>, operation: &Operation, digest: Digest) -> Key {
         Key::new(work, below, operation, FilesSnapshot { digest, trails: Vec::new() }, &[])
     }
@@ -139,10 +142,10 @@ impl Key {
         }
     }
 
-    /// Returns the key under which to store the result.
+    /// Returns the cache key under which to store the step's result.
     ///
-    /// If the inputs may have changed during the step, the key is made unique so that the result and its
-    /// dependents are never reused.
+    /// If the input files may have changed while the step ran, returns a unique key. Later builds then reuse
+    /// neither this result nor the results of the steps that depend on it.
     pub(super) fn after(self, since: FileChange) -> Key {
         if since == FileChange::Nothing {
             return self;

@@ -39,7 +39,7 @@ impl Receiver for Files {
     }
 
     async fn finish(&mut self, (key, content): Self::File) -> io::Result<()> {
-        self.0.get_mut(&key).expect("a file is listed before it comes").1 = content;
+        self.0.get_mut(&key).expect("a file is listed before its contents arrive").1 = content;
         Ok(())
     }
 }
@@ -262,7 +262,8 @@ impl Backend for Mock {
                     }
                     _ => {
                         let breaks = images[0].output.text.contains("break the output");
-                        let end = breaks.then(|| Err(io::Error::other("the mock was told to break off")));
+                        let end =
+                            breaks.then(|| Err(io::Error::other("the mock was told to abort the build")));
                         let chunks =
                             (0..3_000_000_u32).step_by(100_000).map(|_| Ok(Bytes::from(vec![b'x'; 100_000])));
                         session.send_file(exporter.number, stream::iter(chunks.chain(end))).await

@@ -156,7 +156,7 @@ impl<B: Backend> LlbBridge for Server<B> {
         Ok(Response::new(InputsResponse { definitions: running.inputs.clone() }))
     }
 
-    /// Ignores client-side lint warnings, because the backend reports its own.
+    /// Discards lint warnings sent by the client, because the backend already reports them.
     async fn warn(&self, _: Request<VertexWarning>) -> Result<Response<Empty>, Status> {
         Ok(Response::new(Empty {}))
     }
@@ -177,7 +177,7 @@ impl<B: Backend> LlbBridge for Server<B> {
     }
 
     async fn read_dir(&self, _: Request<ReadDirRequest>) -> Result<Response<ReadDirResponse>, Status> {
-        Err(Status::unimplemented("listing the files of a result is not supported"))
+        Err(Status::unimplemented("listing the files in a build result is not supported"))
     }
 
     async fn stat_file(
@@ -203,8 +203,8 @@ fn read(file: &File, (offset, length): (u64, u64)) -> std::io::Result<Vec<u8>> {
     file.read_exact_at(&mut data, offset).map(|()| data)
 }
 
-/// Extracts the nonempty IDs from a returned result. A client's initial capability probe returns an empty
-/// one.
+/// Returns the IDs in the result that a client returned. Empty IDs are skipped, because a client returns an
+/// empty ID when it first probes the server's capabilities.
 fn ids(result: Option<Wire>) -> Vec<String> {
     let ids = match result.and_then(|result| result.result) {
         Some(Refs::Ref(one)) => vec![one.id],

@@ -20,8 +20,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Worker label that makes clients enable image archives, multi-platform builds, cache export and direct
-/// push.
+/// The worker label that names the snapshotter. When clients see this label, they enable image archives,
+/// multi-platform builds, cache export and pushing directly to a registry.
 const SNAPSHOTTER_LABEL: &str = "org.mobyproject.buildkit.worker.snapshotter";
 const HOST_GATEWAY_LABEL: &str = "org.mobyproject.buildkit.worker.moby.host-gateway-ip";
 

@@ -24,7 +24,8 @@ pub struct HttpBuildRequest {
     pub options: BTreeMap<String, String>,
     /// Names for the image.
     pub names: Vec<Reference>,
-    /// Type and attributes of each `--output`. If empty, the image is stored locally.
+    /// The type and attributes of each `--output` flag. If the list is empty, the image is saved in the local
+    /// image store.
     pub outputs: Vec<(String, BTreeMap<String, String>)>,
     /// Location of the build context.
     pub origin: Origin,
@@ -108,8 +109,8 @@ impl<B: Backend> Server<B> {
         }
     }
 
-    /// Delivers an uploaded context to build `id`. Returns `false` if no such build requests it before the
-    /// timeout.
+    /// Delivers an uploaded context to build `id`. Returns `false` if no build with that ID asks for an
+    /// upload before the timeout.
     pub async fn upload(&self, id: &str, archive: Archive) -> bool {
         self.0.space.uploads.wait(id).await.is_some_and(|build| build.try_send(archive).is_ok())
     }

@@ -1,6 +1,8 @@
-//! Client-side handles to solved images: an ID, and an LLB graph whose only source refers to that ID.
+//! The handles that clients use to refer to solved images. A handle consists of an ID and an LLB graph. The
+//! graph has a single source operation, which refers to the ID.
 //!
-//! Clients treat the graph as opaque and send it back when another build uses the image.
+//! Clients do not interpret the graph. When another build uses the image, the client sends the graph back to
+//! the server.
 
 use crate::backend::Image;
 use crate::failure::Failure;
@@ -23,7 +25,7 @@ impl<O> Default for Results<O> {
     }
 }
 
-/// The interpretation of an LLB graph sent by a client.
+/// What an LLB graph sent by a client refers to.
 pub(super) enum Graph<O> {
     /// A previously solved image.
     Image(Arc<Image<O>>),
@@ -64,7 +66,8 @@ impl<O> Results<O> {
     pub(super) fn read(&self, graph: &Definition) -> Result<Graph<O>, Failure> {
         let (source, copies) = chain(graph).ok_or_else(|| {
             Failure::new(
-                "this builder only builds Dockerfiles: an LLB graph must consist of a single file source",
+                "unsupported LLB graph. This builder only builds Dockerfiles, so the builder accepts an \
+                 LLB graph only if the graph consists of a single file source",
             )
         })?;
         match source.identifier.strip_prefix(SCHEME) {
@@ -86,8 +89,8 @@ pub(super) fn graph(id: &str) -> Definition {
     Definition { def: vec![source, end], metadata: metadata.into() }
 }
 
-/// Decodes a linear graph: one source, any number of copies to `/`, and a terminal operation. Returns `None`
-/// for any other shape.
+/// Decodes an LLB graph that forms a simple chain. The chain must consist of one source operation, any number
+/// of operations that copy to `/`, and a terminal operation. Returns `None` for any other graph.
 fn chain(graph: &Definition) -> Option<(SourceOp, Vec<FileActionCopy>)> {
     let operations = graph.def.iter().map(|bytes| Op::decode(bytes.as_slice()).ok());
     let operations = operations.collect::<Option<Vec<Op>>>()?;

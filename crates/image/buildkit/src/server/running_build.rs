@@ -38,10 +38,11 @@ pub(super) struct RunningBuild<O> {
     pub(super) build: Build,
     pub(super) inputs: BTreeMap<String, Definition>,
     returned: Mutex<Option<oneshot::Sender<ClientResult<O>>>>,
-    /// IDs of the results to release when the build finishes, or `None` afterward.
+    /// IDs of the results to release when the build finishes. `None` after the build has finished.
     results: Mutex<Option<Vec<String>>>,
     solves: Arc<Semaphore>,
-    /// Tasks started by client calls. They shut down gracefully even if the call is aborted.
+    /// The tasks that the client's calls have spawned. If the client aborts a call, the call's task still
+    /// shuts down gracefully.
     pub(super) tasks: TaskTracker,
 }
 
@@ -66,8 +67,8 @@ fn build_request(request: &SolveRequest) -> Result<BuildRequest, Failure> {
     })
 }
 
-/// Runs backend work in a task, converting a panic into an error. Aborts the task 10 seconds after
-/// cancellation.
+/// Runs backend work in a separate task. If the task panics, returns an error. If the task is still running
+/// 10 seconds after the build was canceled, aborts the task.
 async fn run_in_task<T: Send + 'static>(
     stopped: &CancellationToken,
     work: impl Future<Output = Result<T, Failure>> + Send + 'static,
@@ -178,7 +179,9 @@ impl<B: Backend> Shared<B> {
         self.space.results.remove(&results.unwrap_or_default());
     }
 
-    /// Exports the client's returned result, or solves the request first if it names a frontend or graph.
+    /// Obtains a build's result and exports the result. If the request specifies a frontend or an LLB graph,
+    /// the server solves the request to get the result. If the request specifies neither, the server waits
+    /// for the client to send the result in a `Return` call.
     async fn solve_and_export(
         self: &Arc<Self>,
         running: &Arc<RunningBuild<B::Output>>,

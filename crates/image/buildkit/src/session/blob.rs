@@ -22,11 +22,11 @@ const READ: &str = "/containerd.services.content.v1.Content/Read";
 /// A content store on the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Store {
-    /// The directory of `--cache-to type=local,dest=…` or `--cache-from type=local,src=…`.
+    /// The cache directory given by `--cache-to type=local,dest=…` or `--cache-from type=local,src=…`.
     Cache(String),
-    /// The directory of an `oci-layout://…` context, identified by the name before the digest.
+    /// The directory of an `oci-layout://NAME@DIGEST` context. The value is `NAME`.
     Layout(String),
-    /// The directory of `--output type=oci,tar=false`.
+    /// The destination directory for `--output type=oci,tar=false`.
     Export,
 }
 

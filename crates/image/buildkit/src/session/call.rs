@@ -11,8 +11,8 @@ use tonic::metadata::MetadataMap;
 use tonic::{CancellationHandle, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-/// The outgoing half of a call. Dropping it without `finish` cancels the call, so truncated data is never
-/// mistaken for complete.
+/// The sending half of a streaming gRPC call. If this value is dropped before `finish` is called, the call is
+/// canceled. The client therefore never mistakes a truncated stream for a complete stream.
 pub(super) struct Outgoing<M> {
     messages: mpsc::Sender<M>,
     cancel: Option<CancellationHandle>,
@@ -45,8 +45,8 @@ impl<M> Drop for Outgoing<M> {
 }
 
 impl Session {
-    /// Starts a streaming call. The future resolves with the client's first response, possibly only after the
-    /// last request is sent.
+    /// Starts a streaming call. The returned future resolves when the client first responds, which might not
+    /// happen until all requests have been sent.
     pub(super) fn call<M: Message + 'static, R: Message + Default + 'static>(
         &self,
         method: &'static str,

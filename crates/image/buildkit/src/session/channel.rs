@@ -20,13 +20,14 @@ const STREAM_WINDOW_SIZE: u32 = 8 << 20;
 /// HTTP/2 flow control window per connection, large enough that one stalled call does not block others.
 const CONNECTION_WINDOW_SIZE: u32 = 32 << 20;
 const MAX_FRAME_SIZE: u32 = 1 << 20;
-/// Maximum header size in bytes. Clients put entire stack traces in error headers.
+/// Maximum header size in bytes. The limit is high because clients put entire stack traces in error headers.
 pub(crate) const MAX_HEADER_LIST_SIZE: u32 = 256 << 10;
 /// Time to wait for a ping response before considering the client disconnected.
 pub(crate) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(90);
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
-/// Header with unused error details. It is stripped because tonic panics if it is not valid base64.
+/// Name of the header that carries gRPC error details, which the daemon does not use. The header is stripped
+/// because tonic panics if its value is not valid base64.
 const STATUS_DETAILS_HEADER: &str = "grpc-status-details-bin";
 
 /// A gRPC channel to the client. Clones share the connection.

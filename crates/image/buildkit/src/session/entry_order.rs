@@ -17,16 +17,18 @@ const MAX_NAME_LEN: usize = 255;
 #[derive(Debug, Clone, thiserror::Error, PartialEq, Eq)]
 pub enum OrderError {
     /// The path is empty, absolute or too long, or has `.`, `..` or empty components.
-    #[error("entry {0:?}: not a valid path within the directory")]
+    #[error("entry {0:?}: not a valid path within the directory that is being transferred")]
     Path(PathBuf),
     /// The entry is out of order or a duplicate.
-    #[error("entry {0:?} is out of order: received after {1:?}")]
+    #[error(
+        "entry {0:?} is out of order: the entry was received after {1:?} but does not sort after that path"
+    )]
     Late(PathBuf, PathBuf),
     /// The entry's parent was not sent as a directory.
-    #[error("entry {0:?}: the parent directory was not sent first")]
+    #[error("entry {0:?}: the client did not send the parent directory before this entry")]
     NoDir(PathBuf),
     /// A hard link's target is not an earlier regular file.
-    #[error("entry {0:?}: hard link target {1:?} is not a previously sent file")]
+    #[error("entry {0:?} is a hard link to {1:?}, but the client has not sent a regular file with that path")]
     NoFile(PathBuf, PathBuf),
     /// A symlink's target is empty or invalid.
     #[error("entry {0:?}: invalid symlink target")]
@@ -37,9 +39,11 @@ pub enum OrderError {
 #[derive(Default)]
 pub(super) struct OrderValidator {
     last: PathBuf,
-    /// Ancestors of the last entry, plus the entry itself if it is a directory.
+    /// The directories that contain the most recent entry. If that entry is a directory, the list also
+    /// includes the entry.
     dirs: Vec<PathBuf>,
-    /// Valid hard link targets, stored as randomly keyed path hashes to save memory.
+    /// The paths that a hard link is allowed to point to. To save memory, only a hash of each path is stored.
+    /// The hash function uses a random key.
     files: HashSet<u64>,
     hasher: RandomState,
 }

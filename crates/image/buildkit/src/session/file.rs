@@ -13,7 +13,7 @@ pub(super) const METHOD: &str = "/moby.filesync.v1.FileSend/DiffCopy";
 /// Maximum payload per message in bytes. Older clients reject messages over 4 MiB.
 pub(super) const MAX_CHUNK_SIZE: usize = 1 << 20;
 
-/// Returns the metadata that selects one of the client's outputs.
+/// Returns the gRPC metadata that directs a call to the client's output with index `exporter`.
 pub(super) fn metadata(exporter: u32) -> MetadataMap {
     let mut metadata = MetadataMap::new();
     metadata.insert("buildkit-attachable-exporter-id", exporter.into());
@@ -32,7 +32,7 @@ impl Session {
         exporter: u32,
         content: impl Stream<Item = io::Result<Bytes>> + Send,
     ) -> Result<(), SessionError> {
-        let operation = format!("send an archive to output {exporter} of the client");
+        let operation = format!("send an archive to the client for output {exporter}");
         self.require(&operation, METHOD)?;
         let (outgoing, reply) = self.call::<BytesMessage, BytesMessage>(METHOD, metadata(exporter), 4);
         let write = async {

@@ -16,7 +16,8 @@ pub struct SessionHandshake {
 }
 
 impl SessionHandshake {
-    /// Parses the headers of a `/session` request, or the identical metadata of `Control/Session`.
+    /// Parses the headers of a `/session` request. Also accepts the gRPC metadata of a `Control/Session`
+    /// call, which has the same keys.
     pub fn read(headers: &HeaderMap) -> SessionHandshake {
         let name = |end: &str| HeaderName::try_from(format!("x-docker-expose-session-{end}"));
         let all = |end: &str| {

@@ -1,7 +1,7 @@
 //! Batches reads while the client is sending a one-way stream of small messages.
 //!
-//! Clients send each context entry separately. Waking three threads per entry uses more CPU than processing
-//! it, and takes that CPU time from the client.
+//! Clients send each context entry as a separate message. Without batching, each message would wake three
+//! threads. That costs more CPU time than processing the message, and leaves less CPU time for the client.
 
 use std::future::Future;
 use std::io;
@@ -11,12 +11,13 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// Number of consecutive small bursts after which reads are delayed.
+/// After this many consecutive small bursts, further reads are delayed. A burst is all the data that is read
+/// before the socket becomes empty.
 const SMALL_BURST_LIMIT: u32 = 8;
 /// Bursts below this size in bytes count as small. File data arrives in larger chunks and is never delayed.
 const MIN_BURST_SIZE: usize = 16 << 10;
-/// Read delay for fast clients, which stall once the socket holds about 260 messages. Timers may fire up to 1
-/// ms late.
+/// Delay between reads if the client sends quickly. The delay must be short, because the client stalls once
+/// about 260 unread messages are in the socket. In addition, a timer may fire up to 1 ms late.
 const SHORT_DELAY: Duration = Duration::from_millis(1);
 /// Read delay for clients that fill less than half of the socket buffer within `SHORT_DELAY`.
 const LONG_DELAY: Duration = Duration::from_millis(3);
@@ -25,7 +26,7 @@ pub(super) struct BatchedConnection<C> {
     connection: C,
     /// Bytes read since the socket was last empty.
     burst: usize,
-    /// Number of small bursts since the last large burst or write.
+    /// Number of consecutive small bursts. Reset by a large burst or by a write to the socket.
     small: u32,
     pause: Option<Pin<Box<Sleep>>>,
 }

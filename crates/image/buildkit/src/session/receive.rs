@@ -1,7 +1,8 @@
 //! Receives a directory from the client using the tonistiigi/fsutil protocol.
 //!
-//! The client lists all entries, and the daemon requests file contents by zero-based entry index. A single
-//! loop handles the transfer, so a slow receiver applies backpressure to the client.
+//! The client lists all entries. The daemon requests a file's content by sending the file's zero-based
+//! position in that list. A single loop both reads and processes the client's messages, so a slow receiver
+//! slows the client down.
 
 use super::call::Outgoing;
 use super::entry;
@@ -22,7 +23,8 @@ const METHOD: &str = "/moby.filesync.v1.FileSync/DiffCopy";
 
 /// Maximum number of outstanding file requests. Clients read four files at a time.
 const MAX_PENDING_FILES: usize = 256;
-/// Bytes by which a file may exceed its announced size. Allows for growing logs but stops endless streams.
+/// Number of bytes by which a file may exceed its announced size. This tolerates log files that grow during
+/// the transfer, while still rejecting endless streams.
 const MAX_FILE_GROWTH: u64 = 256 << 20;
 const MAX_ENTRIES: u32 = 8_000_000;
 
@@ -35,7 +37,8 @@ pub struct Selection {
     pub include: Vec<String>,
     /// Patterns to exclude. A leading `!` re-includes a path.
     pub exclude: Vec<String>,
-    /// If not empty, limits the transfer to these paths and the targets of symlinks along them. Supports `*`.
+    /// If not empty, limits the transfer to these paths, plus the targets of any symlinks encountered while
+    /// resolving them. Paths may contain `*` wildcards.
     pub follow: Vec<String>,
 }
 
@@ -51,16 +54,20 @@ impl fmt::Display for Selection {
 
 /// The destination of a directory transfer.
 pub trait Receiver: Send {
-    /// State of a requested file until its content arrives. Keep it small: every file may be pending at once.
+    /// The state that the receiver keeps for a requested file until the file's content arrives. Keep this
+    /// type small, because all files in the directory may be pending at the same time.
     type File: Send;
 
-    /// Handles the next entry. Returning `Some` requests the content of a regular file.
+    /// Handles the next directory entry. To request the content of a regular file, the implementation returns
+    /// `Some`.
     fn entry(&mut self, entry: Entry) -> impl Future<Output = io::Result<Option<Self::File>>> + Send;
 
-    /// Handles the next chunk of a file. Files are interleaved, and may have changed since they were listed.
+    /// Handles the next chunk of a file's content. Chunks of different files may be interleaved. A file may
+    /// have changed since the client listed it.
     fn write(&mut self, file: &mut Self::File, data: Bytes) -> impl Future<Output = io::Result<()>> + Send;
 
-    /// Completes a file. A file that the client cannot read arrives as empty, without an error.
+    /// Called when all of a file's content has arrived. If the client cannot read a file, the client sends
+    /// empty content and reports no error.
     fn finish(&mut self, file: Self::File) -> impl Future<Output = io::Result<()>> + Send;
 }
 
@@ -77,10 +84,10 @@ pub enum Violation {
     #[error("the client sent more than 8 million entries")]
     Endless,
     /// A file exceeds its announced size by more than the allowed growth.
-    #[error("the client sent a file more than 256 MiB larger than announced")]
+    #[error("the client sent a file that exceeds its announced size by more than 256 MiB")]
     Grown,
     /// A packet refers to a file that was not requested or offered.
-    #[error("the client sent a packet for an unexpected file")]
+    #[error("the client sent a packet for a file that the daemon did not request or offer")]
     Unasked,
     /// A message is unknown or invalid in the current state.
     #[error("the client sent an unexpected message")]
@@ -156,7 +163,8 @@ impl From<Violation> for TransferError {
     }
 }
 
-/// A requested file's remaining byte allowance and receiver state.
+/// State of a requested file: the number of bytes that the client may still send for it, and the receiver's
+/// handle.
 type PendingFile<F> = (u64, F);
 
 struct Transfer<'a, R: Receiver> {
@@ -231,10 +239,10 @@ impl<'a, R: Receiver> Transfer<'a, R> {
         self.receiver.write(file, data).await.map_err(TransferError::Local)
     }
 
-    /// Requests further files, and sends `Fin` once all have arrived.
+    /// Requests more files from the client. When all files have arrived, sends `Fin`.
     ///
-    /// The queue has a slot for every outstanding file, so `try_send` suffices. Waiting could deadlock if the
-    /// client is blocked on writing.
+    /// The request queue has a slot for every outstanding file, so `try_send` never finds the queue full.
+    /// Waiting to send could deadlock, because the client may itself be blocked while writing to the daemon.
     fn ask(&mut self) {
         while self.open.len() < MAX_PENDING_FILES
             && let Some((id, file)) = self.waiting.pop_front()

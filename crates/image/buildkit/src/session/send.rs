@@ -26,9 +26,10 @@ pub trait Tree: Send {
     /// A reader for a file's content.
     type Content: AsyncRead + Send + Unpin;
 
-    /// Returns the next entry, with a handle if it is a regular file rather than a hard link.
+    /// Returns the next entry. If the entry is a regular file, also returns a handle to the file. A hard link
+    /// has no handle.
     ///
-    /// Entries must be sorted bytewise by name, with each directory before its contents.
+    /// Entries must be sorted bytewise by name, and each directory must come before its contents.
     fn next(&mut self) -> impl Future<Output = io::Result<Option<(Entry, Option<Self::File>)>>> + Send;
 
     /// Opens a file for reading.
@@ -44,7 +45,7 @@ impl Session {
     /// Fails if `tree` cannot be read, or if the client does not accept files, reports an error, violates the
     /// protocol or disconnects.
     pub async fn send_directory(&self, exporter: u32, tree: &mut impl Tree) -> Result<(), SessionError> {
-        let operation = format!("send a directory to output {exporter} of the client");
+        let operation = format!("send a directory to the client (output {exporter})");
         self.require(&operation, file::METHOD)?;
         let mut metadata = file::metadata(exporter);
         // Declare that this transfer covers all platforms. Clients require that before deleting files absent
@@ -98,8 +99,8 @@ fn packet(kind: Type, id: u32, data: Bytes) -> Packet {
 
 /// Reads file requests until the client sends `Fin`.
 ///
-/// Runs concurrently with sending, because a client that is blocked on a request stops reading. The number of
-/// listed files bounds the queue.
+/// Must run concurrently with sending, because a client stops reading while it is blocked on writing a
+/// request. The request queue cannot grow beyond the number of listed files.
 async fn listen(
     reply: impl Future<Output = Result<Streaming<Packet>, Status>>,
     asked: mpsc::UnboundedSender<u32>,
@@ -125,8 +126,8 @@ async fn listen(
     Err(Violation::Short.into())
 }
 
-/// Lists the tree and sends the requested files. Returns early if the client closes the call, which `listen`
-/// reports.
+/// Lists the tree and sends the requested files. If the client closes the call, returns early and leaves it
+/// to `listen` to report the error.
 async fn answer<T: Tree>(
     tree: &mut T,
     packets: &Outgoing<Packet>,

@@ -33,7 +33,8 @@ impl Session {
     }
 }
 
-/// Adapts a message stream to a byte reader, keeping `keep` alive as long as the stream.
+/// Converts a stream of gRPC messages into a byte reader. The reader holds the value `keep`, so that the
+/// value is not dropped before the stream.
 pub(super) fn reader<M: 'static, K: Send + 'static>(
     incoming: Streaming<M>,
     operation: String,

@@ -8,9 +8,12 @@ use http::StatusCode;
 
 use crate::problem::Problem;
 
-/// Authorizes requests that the registry's own settings do not decide, and is notified of those that they do.
+/// An external source of users and permissions. If the registry's own settings do not decide whether a
+/// request is allowed, the authorizer decides. If the registry's settings do decide, the authorizer is only
+/// notified of the request.
 pub trait ExternalAuthorizer: Debug + Send + Sync {
-    /// Returns whether any users exist. If not, only the registry's own settings apply.
+    /// Returns whether the external authorizer has any users. Without users, only the registry's own
+    /// authentication settings apply.
     fn has_users(&self) -> bool;
 
     /// Authorizes a request, or returns the reason for denying it.

@@ -70,7 +70,7 @@ impl Users {
         self.current().contains(user)
     }
 
-    /// Verifies a user's password. Takes the same time for unknown users.
+    /// Verifies a user's password. Takes the same time whether or not the user exists.
     pub async fn verify(&self, user: &str, password: &str) -> bool {
         let is_correct = self.current().verify(user, password).await;
         if !is_correct {
@@ -79,8 +79,8 @@ impl Users {
         is_correct
     }
 
-    /// Returns the current users, reloading the file if it changed. An invalid line locks out only that user.
-    /// If the file is unreadable, the previous users remain valid.
+    /// Returns the current users, reloading the file if it changed. An invalid line locks out only the user
+    /// on that line. If the file is unreadable, the previous users remain valid.
     fn current(&self) -> Arc<htpasswd::Users> {
         let mut state = self.state.lock();
         let stamp = FileStamp::from_path(&self.path);
@@ -90,13 +90,13 @@ impl Users {
         match stamp.and_then(|stamp| Ok((stamp, read(&self.path)?))) {
             Ok((stamp, (users, invalid_lines))) => {
                 for line in invalid_lines {
-                    tracing::error!(path = %self.path.display(), line, "ignoring htpasswd line without a username and bcrypt hash");
+                    tracing::error!(path = %self.path.display(), line, "ignoring an htpasswd line that does not contain a username and a bcrypt hash");
                 }
                 tracing::info!(path = %self.path.display(), users = users.len(), "reloaded the registry's htpasswd file");
                 *state = State { stamp: Some(stamp), users: Arc::new(users) };
             }
             Err(error) if state.stamp.is_some() => {
-                tracing::error!(path = %self.path.display(), %error, "failed to reload the registry's htpasswd file; keeping the previous users");
+                tracing::error!(path = %self.path.display(), %error, "failed to reload the registry's htpasswd file. The registry keeps using the previously loaded list of users");
                 state.stamp = None;
             }
             Err(_) => {}

@@ -26,14 +26,15 @@ use crate::repository::Name;
 use crate::storage::ChunkStream;
 use crate::upload::receive;
 
-/// In-progress fills. The key includes the repository because the upstream authorizes blob access per
-/// repository.
+/// The blob downloads in progress, keyed by repository and digest. The key includes the repository because
+/// the upstream registry authorizes blob access separately for each repository.
 #[derive(Debug, Default)]
 pub(super) struct Fills(Mutex<HashMap<(Name, Digest), watch::Receiver<Progress>>>);
 
 #[derive(Clone, Debug, Default)]
 struct Progress {
-    /// The spool file and the blob size, once the upstream has reported the size.
+    /// The temporary file that receives the download, and the blob's total size. `None` until the upstream
+    /// has reported the size.
     growing: Option<(Arc<File>, u64)>,
     written: u64,
     end: Option<FillOutcome>,
@@ -54,8 +55,9 @@ impl Fills {
 }
 
 impl Cache {
-    /// Fetches a blob that is missing from the repository. Returns its size and a data source, or `None` if
-    /// it can now be read from storage.
+    /// Fetches a missing blob from the upstream registry. If the download is in progress, returns the blob's
+    /// size and a source that streams the data as it arrives. If the blob can already be read from local
+    /// storage, returns `None`.
     pub async fn blob(
         self: &Arc<Self>,
         registry: &Arc<Registry>,
@@ -155,7 +157,8 @@ fn share(pieces: ChunkStream, file: Arc<File>, progress: watch::Sender<Progress>
     pieces.and_then(write).boxed()
 }
 
-/// Streams `range` of the growing file, withholding the blob's last byte until it is stored.
+/// Streams `range` of a blob that is still being downloaded into `file`. The last byte is withheld until the
+/// blob has been verified and stored.
 fn follow(file: Arc<File>, size: u64, progress: watch::Receiver<Progress>, range: Range<u64>) -> ChunkStream {
     let stretches = stream::try_unfold((progress, range), move |(mut progress, range)| async move {
         if range.is_empty() {

@@ -1,8 +1,9 @@
 //! Writes blobs to a bucket. A blob appears under its key only after its digest is verified.
 //!
-//! Multipart uploads must name a key before verification. If the client announced the digest, the parts
-//! target the final key and the upload is completed only if the digest matches. Otherwise they are staged
-//! under `uploads/` and copied on the server. A blob that fits in one part is written directly.
+//! A multipart upload must choose its key before the digest can be verified. If the client announced the
+//! digest, the parts target the final key and the upload is completed only if the digest matches. If no
+//! digest was announced, the parts are staged under `uploads/` and copied on the server. A blob that fits in
+//! one part is written directly.
 
 use gantry_images::content::ContentError;
 use gantry_images::hasher::Hasher;
@@ -19,7 +20,7 @@ pub(super) struct BucketBlobWriter {
     storage: BucketStorage,
     writer: Writer,
     hasher: Hasher,
-    /// Whether the object has been created. A retried commit skips that step.
+    /// Whether the S3 object has already been created, so that a retried commit does not create it again.
     is_finished: bool,
     /// Protects the writer's key from garbage collection.
     _pass: GcGuard<String>,
@@ -79,7 +80,9 @@ impl BlobWriter for BucketBlobWriter {
         let key = self.storage.blob_key(digest);
         let is_staged = self.writer.key().starts_with(&self.storage.key("uploads/"));
         if !is_staged && self.writer.key() != key {
-            return Err(Problem::UploadInvalid("an earlier request specified a different digest".to_owned()));
+            return Err(Problem::UploadInvalid(
+                "the digest in this request does not match: an earlier request for this upload specified a different digest".to_owned(),
+            ));
         }
         // The copy may also be a multipart upload, which garbage collection must not abort.
         let _pass = self.storage.0.uploading.keep([key.clone()]);
@@ -95,7 +98,8 @@ impl BlobWriter for BucketBlobWriter {
         {
             tracing::warn!(
                 error = gantry_model::error::chain(&error),
-                "failed to delete a staged upload; garbage collection will remove it"
+                "failed to delete the temporary copy of a finished upload; garbage collection will remove \
+                 the copy later"
             );
         }
         Ok(())

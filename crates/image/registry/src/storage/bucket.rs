@@ -36,11 +36,13 @@ use super::{
 use crate::gc_lock::GcLock;
 use crate::problem::Problem;
 
-/// How long a change is remembered to correct stale listings.
+/// How long this process remembers the objects that it has written or deleted. The process uses this
+/// information to correct bucket listings that are out of date.
 const RECENT_CHANGE_TTL: Duration = Duration::from_secs(10 * 60);
 /// How long to wait for the S3 server at startup.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many times garbage collection polls for up-to-date listings (about three seconds with backoff).
+/// Maximum number of times that garbage collection checks whether the bucket's listings are up to date. With
+/// backoff, all attempts together take about three seconds.
 const MAX_SETTLE_ATTEMPTS: u32 = 6;
 
 /// Storage in an S3 bucket. Cloning is cheap.
@@ -86,8 +88,8 @@ impl BucketStorage {
         })))
     }
 
-    /// Checks that the server responds within the startup timeout, so that the daemon need not wait for all
-    /// retries before it starts.
+    /// Checks that the S3 server responds within the startup timeout, so that retries against an unreachable
+    /// server do not delay daemon startup.
     pub fn answers(&self) -> Result<()> {
         let asked = async {
             tokio::time::timeout(STARTUP_TIMEOUT, self.0.bucket.head(&self.key(FORMAT_RECORD))).await
@@ -125,13 +127,15 @@ impl BucketStorage {
         self.wait(self.0.lease.check())
     }
 
-    /// Checks the write lease, and that no unacknowledged delete could still remove `key`.
+    /// Checks that it is safe to write `key`. Fails if this registry does not hold the write lease. Also
+    /// fails if an earlier request to delete `key` got no response, because that request could still delete
+    /// the new object.
     pub(super) fn may_write(&self, key: &str) -> Result<()> {
         self.may_change()?;
         self.0.bucket.pending_delete(key).map_or(Ok(()), |rest| {
             Err(Problem::Waiting(format!(
-                "the bucket did not acknowledge the deletion of {key}; retry in {} s, after that request \
-                 has expired",
+                "cannot write {key} yet: an earlier delete request got no response and could delete the \
+                 new object; retry in {}s",
                 rest.as_secs()
             )))
         })
@@ -150,8 +154,8 @@ impl BucketStorage {
         self.recent_changes().changes.insert(key, (Some(SystemTime::now()), Instant::now()));
     }
 
-    /// Returns an object's modification time, preferring the more precise local record for this process's
-    /// writes.
+    /// Returns an object's modification time. If this process wrote the object recently, uses the locally
+    /// recorded time, which is more precise than the server's.
     fn time(&self, object: &Object) -> SystemTime {
         self.recent_changes().changes.get(&object.key).and_then(|(time, _)| *time).unwrap_or(object.modified)
     }
@@ -169,8 +173,8 @@ impl BucketStorage {
         Ok(listing.objects.into_iter().map(|object| object.key).collect())
     }
 
-    /// Returns whether `key` looks like a registry upload target. The bucket may also contain unrelated
-    /// objects.
+    /// Returns whether `key` matches the registry's naming scheme for blob uploads. Other applications may
+    /// have uploads in the same bucket.
     fn is_of_upload(&self, key: &str) -> bool {
         let digits = |dir, count| {
             let name = key.strip_prefix(&self.key(dir));
@@ -229,8 +233,11 @@ impl Storage for BucketStorage {
         Ok(found.map(|object| Stat { size: object.size, time: self.time(&object) }))
     }
 
-    /// Only checks existence: S3 cannot update a timestamp without copying the object, so old blobs are
-    /// protected by in-memory leases alone.
+    /// Returns `false` if the blob is missing or pending deletion.
+    ///
+    /// This backend does not update the blob's timestamp, because S3 would have to copy the whole object to
+    /// do so. If a push reuses an old blob, only the in-memory lease protects the blob from garbage
+    /// collection.
     fn touch(&self, digest: &Digest) -> Result<bool> {
         Ok(self.0.bucket.pending_delete(&self.blob_key(digest)).is_none() && self.stat(digest)?.is_some())
     }
@@ -285,19 +292,21 @@ impl Storage for BucketStorage {
         Ok(())
     }
 
-    /// Releases the lease with a short timeout, because the process is exiting. An unreleased lease expires.
+    /// Releases the bucket's write lease. The timeout is short because the process is exiting. If the release
+    /// fails, the lease expires on its own.
     fn release(&self) -> Result<()> {
         let released =
             self.wait(async { tokio::time::timeout(Duration::from_secs(2), self.0.lease.release()).await });
         released.unwrap_or_else(|_| {
             Err(Problem::Waiting(
-                "timed out releasing the bucket lease; it will expire automatically".to_owned(),
+                "timed out while releasing the registry's lease on the bucket; the lease will expire automatically".to_owned(),
             ))
         })
     }
 
-    /// Waits until a listing shows this process's marker, which implies that it reflects earlier processes'
-    /// writes. The marker is kept on timeout, so the next run succeeds even if listings always lag.
+    /// Waits until bucket listings include all earlier writes. To detect this, writes a marker object and
+    /// polls until a listing includes the marker. After a timeout, the next call polls for the same marker,
+    /// so retries eventually succeed even if listings always lag.
     fn settle(&self) -> Result<()> {
         let path = format!("marks/{}", self.0.lease.process());
         if self.record(&path)?.is_none() {
@@ -312,7 +321,8 @@ impl Storage for BucketStorage {
             }
         }
         Err(Problem::Waiting(format!(
-            "bucket listings are stale: garbage collection is postponed until they include the object {mark}"
+            "garbage collection is postponed because bucket listings are stale. The registry wrote the \
+             marker object {mark}, but the bucket does not list the marker yet"
         )))
     }
 

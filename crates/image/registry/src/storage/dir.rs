@@ -24,7 +24,8 @@ use crate::range;
 pub(crate) struct DirStorage {
     root: PathBuf,
     content: ContentStore,
-    /// Read-locked while a record is written, and write-locked while an empty directory is removed.
+    /// Prevents a directory from being removed while a record is being written. Writing a record takes the
+    /// read lock. Removing an empty directory takes the write lock.
     dirs: RwLock<()>,
 }
 

@@ -1,10 +1,10 @@
-//! The bucket's write lease. There can be only one writer, because only it knows which blobs in-progress
-//! pushes need.
+//! The bucket's write lease. Only one registry may write to a bucket, because a second registry would not
+//! know which blobs the first one needs for its in-progress pushes.
 //!
-//! The lease is an object that its holder rewrites periodically. Other registries are rejected until it
-//! expires by the server's clock, and the holder starts writes only shortly after a renewal by its own clock,
-//! so two clocks are never compared. A registry that loses the lease has stale state and cannot reacquire the
-//! lease without a restart.
+//! The lease is an object that its holder rewrites periodically. Other registries are rejected until the
+//! lease expires, as measured by the S3 server's clock. The holder starts writes only within a short time
+//! after a renewal, as measured by its own clock. The two clocks are therefore never compared. A registry
+//! that loses the lease has stale state and cannot reacquire the lease without a restart.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::path::Path;
@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 use super::{Result, random_name};
 use crate::problem::Problem;
 
-/// How long after the start of a renewal the holder may start writes.
+/// How long the lease holder may start new writes, counted from the start of the last renewal.
 const LEASE_VALIDITY: Duration = Duration::from_secs(30);
-/// Seconds after a renewal until another registry may take the lease. The margin over [`LEASE_VALIDITY`] lets
-/// in-flight writes finish.
+/// Number of seconds after the last renewal at which the lease expires and another registry may take it. This
+/// time is longer than [`LEASE_VALIDITY`], so that the previous holder's writes can finish first.
 const LEASE_EXPIRY_SECS: u64 = 90;
 
 /// The JSON content of the lease object.
@@ -28,8 +28,9 @@ const LEASE_EXPIRY_SECS: u64 = 90;
 struct Holder {
     /// Hostname and data directory, for error messages.
     name: String,
-    /// Persistent ID of the data directory. Only one process can use that directory, so a restarted registry
-    /// can reclaim its lease immediately.
+    /// Persistent ID of the lease holder's data directory. Only one process at a time can use a data
+    /// directory. If a restarted registry finds its own directory ID in the lease, the previous holder must
+    /// have exited, so the registry can take the lease immediately.
     #[serde(rename = "folder")]
     dir: String,
     process: String,
@@ -41,9 +42,9 @@ struct Holder {
 #[derive(Clone, Debug)]
 enum State {
     Wanted,
-    /// Held, with the start time of the last renewal.
+    /// This registry holds the lease. Contains the start time of the last renewal.
     Held(Instant),
-    /// Lost or released, with the reason.
+    /// The lease was lost or released. Contains the reason.
     Ended(String),
 }
 
@@ -54,7 +55,8 @@ pub(super) struct Lease {
     key: String,
     own: Holder,
     state: Mutex<State>,
-    /// Serializes renewals and stores the end time and error of the last failed one.
+    /// Ensures that only one renewal runs at a time. If the last renewal failed, the mutex contains the time
+    /// of the failure and the error message.
     renewing: tokio::sync::Mutex<Option<(Instant, String)>>,
 }
 
@@ -125,10 +127,14 @@ impl Lease {
             return Ok(());
         }
         self.admit(now.as_ref())?;
-        Err(Problem::Waiting(format!("the registry's lease {} is not visible in the bucket yet", self.key)))
+        Err(Problem::Waiting(format!(
+            "the registry wrote its lease to {}, but the lease is not visible in the bucket yet",
+            self.key
+        )))
     }
 
-    /// Checks whether this registry may overwrite the lease object `seen`.
+    /// Checks that this registry may acquire or renew the lease. `seen` is the lease object currently in the
+    /// bucket, if any.
     fn admit(&self, seen: Option<&Document>) -> Result<()> {
         let seen = seen.map(|seen| (holder(seen), seen.age.as_secs()));
         let mut state = self.state();
@@ -138,16 +144,17 @@ impl Lease {
             (State::Held(_), seen) => {
                 let name = seen.map_or("no longer running".to_owned(), |(other, _)| other.name);
                 let reason = format!(
-                    "another registry ({name}) has taken over the storage: this one only serves pulls \
-                     until it is restarted"
+                    "another registry ({name}) has taken over the storage. Until you restart this \
+                     registry, it only serves pulls"
                 );
                 *state = State::Ended(reason.clone());
                 Err(Problem::Taken(reason))
             }
             (State::Wanted, Some((other, age))) if other.dir != self.own.dir && age < other.seconds => {
                 Err(Problem::Taken(format!(
-                    "another registry ({}) writes to this storage: stop it, or start this one with \
-                     --read-only; if it has crashed, its lease expires in {} s",
+                    "another registry ({}) writes to this storage. Stop the other registry, or start this \
+                     registry with --read-only. If the other registry has crashed, wait {}s for its lease \
+                     to expire",
                     other.name,
                     other.seconds - age
                 )))

@@ -114,7 +114,7 @@ async fn insecure_registries_may_have_any_certificate_or_none() {
     // Configuring a CA for a host disables the fallback to plain HTTP.
     trusted.put(&plain.address.to_string(), "ca.crt", &Authority::new().pem);
     let error = refusal(&plain.address.to_string(), trusted.registries()).await;
-    assert!(error.contains("not TLS") && error.contains("--insecure-registry"), "{error}");
+    assert!(error.contains("did not respond with TLS") && error.contains("--insecure-registry"), "{error}");
     let insecure = InsecureHosts::new([plain.address.to_string()]);
     round_trip(
         &plain.reference("app:2"),

@@ -136,8 +136,9 @@ impl Node {
         if self.host_path.is_empty() { &self.path } else { &self.host_path }
     }
 
-    /// Returns whether the device exists. Given major and minor numbers, it only has to be known to the
-    /// kernel and needs no node on the host.
+    /// Returns whether the device exists on the host. The device exists if its device node exists. If the CDI
+    /// spec gives major and minor numbers, the device also counts as existing when the kernel lists those
+    /// numbers in /sys/dev.
     fn is_there(&self) -> bool {
         let class = if self.r#type == "b" { "block" } else { "char" };
         let is_known = || Path::new(&format!("/sys/dev/{class}/{}:{}", self.major, self.minor)).exists();

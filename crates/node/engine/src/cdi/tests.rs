@@ -156,7 +156,7 @@ fn a_device_counts_once_whatever_its_names() {
     ];
     assert_eq!(seen, expected.map(|(names, is_free)| (names.to_owned(), is_free)));
     let reason = devices.choose(&[DeviceRequest::named("nvidia.com/gpu=2:0")], &[]).unwrap_err().to_string();
-    assert!(reason.ends_with("but /dev/nvidia-gone does not exist"), "{reason}");
+    assert!(reason.ends_with("but its device node /dev/nvidia-gone does not exist"), "{reason}");
     let mut spec = oci::Spec::default();
     give(&devices, &[gpus(1)], &mut spec);
     assert_eq!(spec.process.unwrap().user.additional_gids, [44]);

@@ -1,5 +1,5 @@
-//! Emits events when devices are added or removed. Uses polling, because watching only spec files or only
-//! device nodes would miss changes.
+//! Emits events when devices are added or removed. Changes are detected by polling. A device depends on both
+//! its spec file and its device nodes, so watching only one of the two would miss changes.
 
 use super::Devices;
 use crate::claims::Device;

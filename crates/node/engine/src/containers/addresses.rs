@@ -1,8 +1,8 @@
-//! IP address reservations: each container's static and most recently used addresses.
+//! Reserves each container's static IP addresses and the addresses that the container used most recently.
 //!
-//! Some clients resolve a container's address only once. Reservations keep that address valid when the
-//! container is restarted or replaced by one with the same name. They are derived from the records on every
-//! start, so they cannot become stale.
+//! Some clients resolve a container's address only once. A reservation keeps that address valid when the
+//! container is restarted, or is replaced by a new container with the same name. Reservations cannot become
+//! stale, because the engine derives them from the container records on every start.
 
 use super::Containers;
 use crate::container::Container;
@@ -12,10 +12,12 @@ use gantry_network::Attachment;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
-/// Maximum number of former names to track. Containers are usually replaced almost immediately.
+/// Maximum number of removed or renamed containers whose addresses are remembered. A small limit suffices
+/// because replacements are usually created right away.
 const MAX_FORMER_NAMES: usize = 200;
 
-/// Addresses of removed or renamed containers by former name, oldest first.
+/// Last addresses of removed or renamed containers, keyed by the container's former name. The oldest entry
+/// comes first.
 #[derive(Debug, Default)]
 pub(crate) struct FormerAddresses(VecDeque<(String, BTreeMap<NetworkId, Vec<IpAddr>>)>);
 
@@ -39,8 +41,9 @@ impl FormerAddresses {
 }
 
 impl Containers {
-    /// Adds the container's previous addresses and other containers' reservations to each attachment, as
-    /// hints for dynamic address allocation.
+    /// Adds two hints for dynamic address allocation to each network attachment. The first hint lists the
+    /// addresses that this container used last. The second hint lists the addresses that are reserved for
+    /// other containers.
     pub(crate) fn claim_addresses(&self, own: &Record, places: &mut [Attachment]) {
         // Nothing to allocate if both address families have a static address.
         if places.iter().all(|place| place.addresses.len() == 2) {

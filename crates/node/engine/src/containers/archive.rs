@@ -57,8 +57,10 @@ impl Containers {
         .await
     }
 
-    /// Returns a path in a container as a tar stream. Entry names are prefixed with the last path component
-    /// (`.` for `DIR/.`, `/` for the root), which clients replace with the destination name.
+    /// Returns the file or directory at `path` in a container as a tar stream.
+    ///
+    /// Each entry name starts with the last component of `path`. That prefix is `.` if the path has the form
+    /// `DIR/.`, and `/` if the path is the root. Clients replace the prefix with the destination name.
     ///
     /// # Errors
     ///
@@ -84,8 +86,8 @@ impl Containers {
     /// Extracts a tar stream (plain, gzip or zstd) into a directory in a container.
     ///
     /// `keep_kind` forbids replacing a directory with a non-directory and vice versa. If `own` is set and the
-    /// container has a configured user, that user owns the files. Otherwise they keep the archive's numeric
-    /// owners.
+    /// container has a configured user, that user owns the files. In all other cases, the files keep the
+    /// archive's numeric owners.
     ///
     /// # Errors
     ///
@@ -216,8 +218,8 @@ fn go_mode(mode: u32) -> u32 {
     kind | bit(0o4000, 23) | bit(0o2000, 22) | bit(0o1000, 20) | (mode & 0o777)
 }
 
-/// Runs `pack` on a blocking thread and returns its output as a stream. A failure is logged and truncates the
-/// stream, which tar readers detect.
+/// Runs `pack` on a blocking thread and returns the output as a stream. If `pack` fails, the error is logged
+/// and the stream ends early. A tar reader then detects that the archive is truncated.
 fn packed(
     pack: impl FnOnce(&mut dyn Write) -> std::io::Result<()> + Send + 'static,
 ) -> Result<ArchiveReader> {
@@ -259,8 +261,8 @@ fn beneath(base: &[u8], path: &Path) -> Vec<u8> {
     [base, slash, path.as_os_str().as_bytes()].concat()
 }
 
-/// A tar writer that preserves entry names exactly, including non-UTF-8 bytes, `./x` and `/x`, which the tar
-/// library would normalize.
+/// A tar writer that stores entry names byte for byte, even if they are not UTF-8. The tar library would
+/// normalize names such as `./x` and `/x`.
 struct Packer<'a> {
     tar: tar::Builder<&'a mut dyn Write>,
     /// Names of files with several hard links, by device and inode.

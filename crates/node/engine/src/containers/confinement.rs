@@ -11,8 +11,8 @@ use gantry_model::container::{IpcMode, MountSource, PidMode, Spec};
 use gantry_runtime::oci;
 
 impl Containers {
-    /// Selects the profile and labels for a new container. The labels never change, because they are applied
-    /// to files.
+    /// Selects the AppArmor profile and SELinux labels for a new container. The SELinux labels cannot change
+    /// later, because they are stored on the container's files.
     pub(super) fn confinement(&self, spec: &Spec) -> Result<Confinement> {
         let (process_label, mount_label) = self.labels(spec)?.unwrap_or_default();
         Ok(Confinement { apparmor_profile: apparmor::profile(&spec.security)?, process_label, mount_label })
@@ -40,7 +40,8 @@ impl Containers {
         Ok(Some(selinux::labels(&selinux::contexts(), asked, &selinux::new_level(&used))))
     }
 
-    /// Adds the confinement to the OCI spec, loads the AppArmor profile and relabels files. Blocking.
+    /// Adds the AppArmor profile and SELinux labels to the OCI spec. Also loads the AppArmor profile and
+    /// relabels the container's files. Performs blocking I/O.
     pub(super) fn confine(
         &self,
         container: &Container,

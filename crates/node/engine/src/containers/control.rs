@@ -83,7 +83,8 @@ impl Containers {
         self.end_run(container, run, signal, time_limit).await
     }
 
-    /// Sends `signal`, then SIGKILL after `timeout`, and waits until the exit is persisted.
+    /// Sends `signal` to the container's process. If the process is still running after `timeout`, sends
+    /// SIGKILL. Returns when the exit has been saved in the container's record.
     async fn end_run(
         &self,
         container: &Arc<Container>,
@@ -107,7 +108,7 @@ impl Containers {
         if !gone {
             self.signal_run(container, &run, signal::KILL).await?;
             if !self.gone_within(&run, container, Some(KILL_TIMEOUT)).await {
-                return Err(refused("stop", container, "it did not exit within 10s of SIGKILL"));
+                return Err(refused("stop", container, "the container did not exit within 10s of SIGKILL"));
             }
         }
         self.index.event(container, "stop", &[]);
@@ -138,7 +139,8 @@ impl Containers {
         }
     }
 
-    /// Waits until the run's exit has been recorded. Returns false on timeout.
+    /// Waits until the container's process has exited and the exit has been recorded. Returns `false` on
+    /// timeout.
     async fn gone_within(&self, run: &Run, container: &Container, timeout: Option<Duration>) -> bool {
         let mut life = container.life.subscribe();
         let same = || container.run().is_some_and(|now| now.is(run));
@@ -169,8 +171,9 @@ impl Containers {
         Ok(())
     }
 
-    /// Signals the process. If it has just started and would drop the signal for lack of a handler, delivery
-    /// is deferred until the handler is installed.
+    /// Sends a signal to the container's process. If the process has just started, it may not have installed
+    /// a signal handler yet and would ignore the signal. In that case, the engine waits for the process to
+    /// install the handler before sending the signal.
     fn deliver(&self, container: &Container, run: &Run, signal: i32) -> Result<()> {
         let age = {
             let started = container.record().state.started_at;
@@ -244,7 +247,7 @@ impl Containers {
             self.index.event(container, "kill", &[("signal", signal.to_string())]);
         }
         if signal == signal::KILL && !self.gone_within(&run, container, Some(KILL_TIMEOUT)).await {
-            return Err(refused("kill", container, "it did not exit within 10s of SIGKILL"));
+            return Err(refused("kill", container, "the container did not exit within 10s of SIGKILL"));
         }
         Ok(())
     }
@@ -298,8 +301,9 @@ impl Containers {
         self.index.find(reference).is_ok_and(|container| container.record().stopped_by_user)
     }
 
-    /// Makes all future starts of a container fail with `reason`. Waits for any start in progress, so a
-    /// subsequent stop is final.
+    /// Makes all future attempts to start the container fail with `reason`. If the container is currently
+    /// starting, waits for the start to finish. A caller that then stops the container can therefore rely on
+    /// the container staying stopped.
     pub async fn disable(&self, reference: &str, reason: String) {
         let Ok(container) = self.index.find(reference) else { return };
         let _operation = container.operation.lock().await;
@@ -315,7 +319,7 @@ impl Containers {
     }
 
     /// Waits until the predicate `holds` is true for a container. The predicate runs immediately and after
-    /// every start, pause, exit and health change, but never during an operation.
+    /// every start, pause, exit and health change, but never while a lifecycle operation is in progress.
     ///
     /// # Errors
     ///

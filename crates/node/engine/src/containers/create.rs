@@ -26,7 +26,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Number of random names to try before falling back to the short ID.
+/// Number of random container names to try. If all of them are taken, the container's short ID becomes its
+/// name.
 const NAME_ATTEMPTS: u32 = 200;
 /// Option that limits the size of the writable layer, as shown in error messages.
 pub(super) const DISK_LIMIT: &str = "--storage-opt size";
@@ -92,8 +93,9 @@ impl Containers {
         Ok(CreateResult { id, warnings })
     }
 
-    /// Creates a container whose name is already reserved, rolling back on failure. `fill` populates the new
-    /// directories and may block.
+    /// Creates a container whose name is already reserved. If creation fails, frees the name and removes
+    /// everything created so far. The callback `fill` populates the container's new directories and may
+    /// block.
     pub(super) async fn make_or_roll_back(
         &self,
         record: Record,
@@ -209,8 +211,8 @@ impl Containers {
             let wanted = Platform::parse(wanted).map_err(rejected)?;
             let id = images.for_platform(name, &wanted).map_err(|error| match error {
                 gantry_images::Error::OtherPlatform { found, .. } => Error::NoSuchImage(format!(
-                    "{name}: it was found but does not provide the specified platform ({wanted}); it is \
-                     for {found}"
+                    "{name}: it was found but does not provide the specified platform ({wanted}); the \
+                     image's platform is {found}"
                 )),
                 other => image_error(other),
             })?;
@@ -281,8 +283,9 @@ impl Containers {
         self.context.need_cgroups("limit the resources of a container")
     }
 
-    /// Looks up a container referenced by a create request. A missing container is reported as an invalid
-    /// parameter, because clients react to "not found" by pulling the image.
+    /// Looks up an existing container that a create request refers to. If that container is missing, returns
+    /// an invalid-parameter error instead of "not found". Clients would take "not found" to mean that the
+    /// image is missing, and would pull the image.
     pub(super) fn named_in_request(&self, reference: &str) -> Result<Arc<Container>> {
         self.index.find(reference).map_err(|error| match error {
             Error::NoSuchContainer(_) => rejected(error),
@@ -290,7 +293,9 @@ impl Containers {
         })
     }
 
-    /// Returns the writable flag and the mounts of each `--volumes-from` container.
+    /// Returns one pair for each `--volumes-from` container. The first element is `true` if the user
+    /// requested read-write access. The second element lists the mounts inherited from that container. tmpfs
+    /// mounts are not inherited.
     pub(super) fn inherited_mounts(&self, spec: &Spec) -> Result<Vec<(bool, Vec<ContainerMount>)>> {
         let of = |from: &VolumesFrom| {
             let mounts = self.named_in_request(&from.container)?.record().mounts.clone();
@@ -340,7 +345,8 @@ fn is_id(name: &str) -> bool {
     name.strip_prefix("sha256:").unwrap_or(name).bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Appends the default tag if needed, to match Docker's "No such image" message.
+/// If the image name has no tag or digest, appends `:latest`. Docker shows the name in this form in its "No
+/// such image" message.
 fn with_tag(name: &str) -> String {
     let last = name.rsplit('/').next().unwrap_or(name);
     if last.contains([':', '@']) { name.to_owned() } else { format!("{name}:latest") }

@@ -12,10 +12,11 @@ use gantry_network::{Attachment, DnsSettings, PortSpec, Sandbox, options};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Label of swarm task containers, whose addresses the cluster has already assigned.
+/// Label that identifies swarm task containers. The cluster assigns their IP addresses in advance.
 pub(crate) const TASK_LABEL: &str = "com.docker.swarm.task.id";
 
-/// Returns a new container's networks: the one selected by its network mode and any additional ones.
+/// Returns the networks that a new container joins. These are the network that the network mode `first`
+/// selects and the networks listed in `asked`.
 pub(crate) fn memberships(
     first: &NetworkMode,
     asked: &BTreeMap<String, EndpointSpec>,
@@ -59,7 +60,8 @@ pub(crate) fn is_shared(mode: &NetworkMode) -> bool {
     matches!(mode, NetworkMode::Container(_) | NetworkMode::Sandbox(_))
 }
 
-/// Rejects settings that have no effect in a joined network namespace and must be set on its owner instead.
+/// If a container joins an existing network namespace, rejects the network settings that would have no
+/// effect. The user must instead apply those settings to the container or sandbox that owns the namespace.
 pub(crate) fn check_shared(spec: &Spec) -> Result<()> {
     if spec.host_uts && !spec.hostname.is_empty() {
         return Err(parameter("conflicting options: hostname and the UTS mode"));
@@ -93,7 +95,10 @@ pub(crate) fn check(network: &str, membership: &Membership) -> Result<()> {
     let invalid = |reason: &str| parameter(format!("invalid config for network {network}: {reason}"));
     if matches!(network, "host" | "none") {
         if !wanted.options.is_empty() {
-            return Err(invalid("driver options are not supported because the network creates no interface"));
+            return Err(invalid(
+                "driver options are not supported because this network does not add an interface to the \
+                 container",
+            ));
         }
         if wanted.mac.is_some() {
             return Err(parameter("conflicting options: mac-address and the network mode"));
@@ -125,8 +130,8 @@ pub(crate) fn warnings(memberships: &Memberships, networks: &gantry_network::Net
         // A network unknown to this node is a cluster network.
         if membership.network_id.is_empty() && wanted.mac.is_some() {
             all.push(format!(
-                "The MAC address for network {network} is discarded: on cluster networks it is derived \
-                 from the IP address"
+                "The MAC address for network {network} is discarded. On a cluster network, a container's \
+                 MAC address is always derived from the container's IP address"
             ));
         }
     }
@@ -164,7 +169,8 @@ fn port_spec(port: Port, place: HostPort) -> Result<PortSpec> {
     })
 }
 
-/// Maps a running container's ports to host addresses. Ports that are only exposed map to an empty list.
+/// Maps each port of a running container to the host addresses on which the port is published. A port that is
+/// exposed but not published maps to an empty list.
 pub(crate) fn port_map(record: &Record, sandbox: &Sandbox) -> BTreeMap<Port, Vec<BoundAddress>> {
     let exposed = record.spec.program.exposed_ports.iter();
     let mut map: BTreeMap<Port, Vec<BoundAddress>> = exposed.map(|port| (*port, Vec::new())).collect();
@@ -176,7 +182,8 @@ pub(crate) fn port_map(record: &Record, sandbox: &Sandbox) -> BTreeMap<Port, Vec
     map
 }
 
-/// Converts a membership to a network-layer attachment.
+/// Converts a container's stored settings for one network (its membership) to an attachment request for the
+/// network layer.
 pub(crate) fn attachment(name: &str, membership: &Membership) -> Result<Attachment> {
     let wanted = &membership.wanted;
     let driver = options::endpoint(&wanted.options).map_err(error)?;
@@ -241,7 +248,7 @@ pub(crate) fn keep_endpoint(memberships: &mut Memberships, endpoint: &Endpoint) 
     memberships.insert(endpoint.network_name.clone(), membership);
 }
 
-/// Returns whether the endpoint is on the membership's network.
+/// Returns whether `endpoint` is on the network that `name` and `membership` refer to.
 pub(crate) fn belongs(name: &str, membership: &Membership, endpoint: &Endpoint) -> bool {
     name == endpoint.network_name
         || name == endpoint.network_id.as_str()

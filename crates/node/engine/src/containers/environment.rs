@@ -19,7 +19,8 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Mounts with their host source paths, plus the file descriptors that back some of those paths.
+/// The resolved mount sources. The first list pairs each mount with its source path on the host. The second
+/// list holds file descriptors that must stay open, because some source paths refer to those descriptors.
 type Sources = (Vec<(ContainerMount, PathBuf)>, Vec<Arc<OwnedFd>>);
 
 impl Containers {
@@ -80,7 +81,8 @@ impl Containers {
         cgroups_path(&self.parent_cgroup(&record), record.id.as_str())
     }
 
-    /// Resolves a namespace of another running container.
+    /// Returns the /proc path for joining the `kind` namespace of the container `other`. Fails if that
+    /// container is not running.
     fn joined(&self, kind: &str, other: &str) -> Result<NamespaceMode> {
         let other = self.index.find(other)?;
         let Some(run) = other.run() else {
@@ -124,8 +126,8 @@ impl Containers {
         Ok(dir)
     }
 
-    /// Writes /etc/hostname, /etc/hosts and /etc/resolv.conf. A container that joins another container's
-    /// network reuses the owner's files.
+    /// Writes a container's /etc/hostname, /etc/hosts and /etc/resolv.conf. If the container joins another
+    /// container's network namespace, the other container's files are used instead.
     fn write_etc(
         &self,
         container: &Container,
@@ -228,7 +230,8 @@ fn bind_source(path: &Path, create: bool) -> Result<PathBuf> {
     Ok(path.to_owned())
 }
 
-/// Rejects a propagation mode that the host mount containing `source` does not support.
+/// Checks that the propagation mode `wanted` is possible for a bind mount of `source`. The possible modes
+/// depend on the host mount that contains `source`.
 fn check_propagation(wanted: Propagation, source: &Path) -> Result<()> {
     if wanted.is_private() {
         return Ok(());

@@ -1,4 +1,5 @@
-//! Injects secrets and configs into containers from a tmpfs. They are never written to a layer, log or disk.
+//! Injects secrets and configs into containers. The files are kept on a tmpfs, so their content is never
+//! written to a layer, a log or a disk.
 
 use super::Containers;
 use crate::dirs::{is_mount_point, remove_small};
@@ -19,9 +20,9 @@ impl Containers {
         self.context.config.run_dir.join("f").join(&id.as_str()[..32])
     }
 
-    /// Mounts a tmpfs for injected files if the run directory is disk-backed, so that secrets never reach a
-    /// disk. Also does so if it is `noexec` (like Debian's /run), because configs and build steps may be
-    /// scripts.
+    /// Mounts a tmpfs for injected files if the run directory is unsuitable for them. A disk-backed run
+    /// directory is unsuitable because secrets must never reach a disk. A run directory mounted `noexec`,
+    /// such as Debian's /run, is unsuitable because configs and build steps may contain executable scripts.
     fn keep_files_in_memory(&self) -> Result<()> {
         use rustix::mount::{MountFlags, mount};
         let dir = self.context.config.run_dir.join("f");
@@ -73,7 +74,10 @@ impl Containers {
         let mut written = Vec::new();
         for (number, file) in files.into_iter().enumerate() {
             if !file.path.starts_with('/') {
-                return Err(parameter(format!("invalid file target {:?}: it must be absolute", file.path)));
+                return Err(parameter(format!(
+                    "invalid file target {:?}: the path must be absolute",
+                    file.path
+                )));
             }
             let path = dir.join(number.to_string());
             if let Some(place) = file.path.strip_suffix("/.") {

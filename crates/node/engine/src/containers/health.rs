@@ -28,7 +28,8 @@ struct Check {
 }
 
 impl Check {
-    /// Returns `None` if the check is disabled or has no command.
+    /// Applies defaults to a health check configuration. Returns `None` if the check is disabled or has no
+    /// command.
     fn new(check: &HealthCheck, shell: Option<&[String]>) -> Option<Check> {
         let command = match check.test.as_ref()? {
             HealthTest::Exec(words) if !words.is_empty() => words.clone(),
@@ -196,7 +197,8 @@ impl Containers {
     }
 }
 
-/// Formats a health log entry from the error or timeout, if any, and the truncated output.
+/// Formats an entry for the health check log. If `problem` holds an error or timeout message, the entry
+/// starts with that message. The command's output follows and is truncated to [`MAX_OUTPUT_BYTES`].
 fn report(problem: Option<String>, output: &[u8]) -> String {
     let (kept, more) =
         if output.len() > MAX_OUTPUT_BYTES { (&output[..MAX_OUTPUT_BYTES], "...") } else { (output, "") };

@@ -1,8 +1,9 @@
 //! Converts between image configurations and container process configurations.
 //!
-//! Images come from many tools, and configuration errors go unnoticed until run time. As in Docker, invalid
-//! image settings are dropped: the user cannot fix them, and the application may not need them. User-supplied
-//! settings are validated elsewhere.
+//! Many different tools build images, so an image can contain invalid settings that go unnoticed until run
+//! time. Like Docker, the engine drops an invalid image setting instead of failing, because the user cannot
+//! fix the setting and the application may not need it. Settings that the user supplies are validated
+//! elsewhere.
 
 use gantry_images::oci::{Healthcheck, RunConfig};
 use gantry_model::container::{Empty, HealthCheck, HealthTest, Port, ProcessConfig, StopTimeout, clean_path};
@@ -10,7 +11,8 @@ use gantry_model::overlay::Transport;
 use std::path::Path;
 use std::time::Duration;
 
-/// Minimum health check duration in nanoseconds. Smaller values are seconds written to the field by mistake.
+/// Minimum health check duration in nanoseconds. A smaller value indicates that the image mistakenly
+/// specified seconds instead of nanoseconds.
 const MIN_HEALTH_DURATION: i64 = 1_000_000;
 
 /// Converts an image configuration to a process configuration, dropping invalid settings.

@@ -1,8 +1,8 @@
 //! Read-only image mounts (`--mount type=image`).
 //!
-//! The image store pins the layers for the container's lifetime. On each start they are mounted in the
-//! container directory and bind-mounted into the container from there. They are unmounted when the container
-//! exits.
+//! The image store keeps the mounted image's layers for as long as the container exists. Each time the
+//! container starts, the engine mounts the layers in the container's directory on the host. That mount is
+//! then bind-mounted into the container. When the container exits, the engine unmounts the layers.
 
 use super::{Containers, image_error};
 use crate::container::Container;
@@ -38,7 +38,7 @@ impl Containers {
                 let image = images.resolve(&wanted).map_err(|error| match error.kind() {
                     // Avoid "not found", which would make the client pull the container's own image.
                     ErrorKind::NotFound => {
-                        parameter(format!("no such image to mount: {wanted}; pull it first"))
+                        parameter(format!("no such image to mount: {wanted}; pull the image first"))
                     }
                     _ => image_error(error),
                 })?;
@@ -63,8 +63,9 @@ impl Containers {
         mount.map_err(|error| failed(crate::error::whole(&error)))
     }
 
-    /// Mounts an image as the source of mount `number`. A subpath is resolved beneath the image root and
-    /// returned as a /proc path, along with the file descriptor that backs it.
+    /// Mounts an image to serve as the source of the container's mount at index `number`. If `subpath` is not
+    /// empty, the subpath is resolved beneath the image's root and opened. The result then contains the open
+    /// file descriptor and a /proc path that refers to the descriptor.
     pub(crate) fn image_source(
         &self,
         record: &Record,

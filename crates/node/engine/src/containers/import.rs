@@ -104,7 +104,8 @@ impl Containers {
     }
 }
 
-/// Points the mounts at their original volumes, which already exist and are populated.
+/// Makes an imported container's mounts use the volumes that the container had in the source engine. Those
+/// volumes already exist and contain data.
 fn name_volumes(mounts: &mut [ContainerMount], had: &BTreeMap<String, String>) {
     for mount in mounts {
         let known = had

@@ -1,11 +1,14 @@
-//! The init layer, which sits between the image and the writable layer. It contains `/.dockerenv` and the
-//! mount points that every container needs. Build steps get a smaller layer so that they can read and write
-//! the image's `/etc/hostname` and `/etc/mtab`.
+//! The init layer, which sits between the image and the writable layer. The init layer contains `/.dockerenv`
+//! and the mount points that every container needs. A build step gets a smaller init layer, so that the step
+//! can read and write the image's `/etc/hostname` and `/etc/mtab`.
 //!
-//! The layer masks whatever the image has at these paths. For example, if `/etc/resolv.conf` were a symlink
-//! into `/run`, a bind mount would land on the target and be hidden by any later mount on `/run`. The layer
-//! also keeps these files out of `docker diff`. If `/etc` itself is a symlink, it is left alone, because a
-//! directory would hide the image's files.
+//! The init layer hides the image's own files at these paths. This matters if, for example, the image's
+//! `/etc/resolv.conf` is a symlink into `/run`. Without the init layer, the bind mount would follow the
+//! symlink, and a later mount on `/run` would hide the bind mount. The init layer also keeps the mount points
+//! out of `docker diff`.
+//!
+//! If the image's `/etc` is itself a symlink, the init layer has no `/etc` directory, because that directory
+//! would hide the symlink and the files behind it.
 
 use crate::error::{Result, io};
 use std::fs::{self, File, Permissions};
@@ -24,8 +27,11 @@ pub(crate) enum LayerKind {
     Step,
 }
 
-/// Returns the init layer for the given image layers, creating it if necessary. overlayfs exposes the mode
-/// and owner of the topmost `/etc`, so each combination gets its own layer.
+/// Returns the init layer for the given image layers, creating the init layer if necessary.
+///
+/// overlayfs takes the mode and owner of `/etc` from the topmost layer that has the directory. The init
+/// layer's `/etc` must therefore match the image's `/etc`, so there is one init layer for each combination of
+/// mode and owner.
 pub(crate) fn layer(dir: &Path, image: &[PathBuf], user: LayerKind) -> Result<PathBuf> {
     let etc = image.iter().find_map(|layer| layer.join("etc").symlink_metadata().ok());
     if etc.as_ref().is_some_and(fs::Metadata::is_symlink) {

@@ -6,7 +6,8 @@ use crate::label_guard::{LABEL_SAME, check, check_image};
 use gantry_model::container::{IpcMode, MountSource, NetworkMode, PidMode, Spec};
 
 impl Containers {
-    /// Checks ownership of referenced containers and mounted images, and resolves them to IDs.
+    /// Checks the ownership of the containers that `spec` refers to and of the images that `spec` mounts.
+    /// Replaces their names in `spec` with IDs.
     pub(super) fn check_label_guard(&self, spec: &mut Spec) -> Result<()> {
         let own = &spec.program.labels;
         if !own.contains_key(LABEL_SAME) {

@@ -31,11 +31,12 @@ struct Namespaces {
     users: Option<UserNs>,
 }
 
-/// A launch whose files have been written.
+/// Everything needed to start a container once the monitor's input files have been written.
 struct PreparedLaunch {
     dir: PathBuf,
     monitor: MonitorConfig,
-    /// Holds the file descriptors behind mount source paths. Must stay alive until the mounts exist.
+    /// Owns the file descriptors that the mount source paths refer to. Must not be dropped until the mounts
+    /// are set up.
     around: Environment,
     /// Keeps the user namespace alive until the process has joined it.
     _users: Option<UserNs>,
@@ -74,7 +75,7 @@ impl Containers {
         launched
     }
 
-    /// Releases the resources of a run: network, volume and image mounts, and shared memory.
+    /// Releases a container's network, volume mounts, image mounts and shared memory after its process exits.
     pub(super) async fn after_run(&self, container: &Arc<Container>) {
         self.context.claims.release(&container.id);
         self.processes.forwarders.end(container.id.as_str());
@@ -121,7 +122,8 @@ impl Containers {
         Ok((Namespaces { network, users: Some(users) }, spawned))
     }
 
-    /// Spawns the monitor in a fresh run directory, so that its startup overlaps with the remaining setup.
+    /// Spawns the container's monitor process in a new run directory. The monitor is spawned early, so that
+    /// it can initialize while the engine finishes setting up the container.
     async fn begin_monitor(
         &self,
         container: &Arc<Container>,
@@ -308,9 +310,10 @@ impl Containers {
     }
 }
 
-/// Removes the marker that a volatile mount leaves in the workdir. overlayfs rejects a marked workdir because
-/// a power failure may have corrupted it (Documentation/filesystems/overlayfs.rst). Removal is safe here
-/// because the host has not rebooted.
+/// Removes the marker that an overlayfs mount with the `volatile` option leaves in the workdir. overlayfs
+/// refuses to mount a workdir that has the marker, because a power failure may have corrupted the data
+/// (Documentation/filesystems/overlayfs.rst). Removing the marker is safe here, because the host has not
+/// rebooted since the last mount.
 fn forget_volatile(work: &Path) -> Result<()> {
     let mark = work.join("work/incompat");
     match std::fs::remove_dir_all(&mark) {
@@ -319,8 +322,9 @@ fn forget_volatile(work: &Path) -> Result<()> {
     }
 }
 
-/// Adds a hint to a "not found" failure with `--init`. The init binary is mounted, so the missing file is its
-/// dynamic loader.
+/// If a container that uses `--init` fails to start with a "not found" error, adds a hint to the error. The
+/// init binary cannot be missing, because the engine mounts it into the container. The missing file must
+/// therefore be the init binary's dynamic loader.
 fn explain_init(mut failure: Failure, around: &Environment) -> Failure {
     if around.init.is_some() && failure.exit_code == 127 {
         failure.message +=
@@ -329,7 +333,8 @@ fn explain_init(mut failure: Failure, around: &Environment) -> Failure {
     failure
 }
 
-/// Uses Docker's exit codes for a failed start: 127 not found, 126 not executable, 128 anything else.
+/// Converts a start failure to an error with Docker's exit code: 127 if the command was not found, 126 if it
+/// is not executable, and 128 otherwise.
 fn start_error(failure: Failure) -> Error {
     let exit_code = if matches!(failure.exit_code, 126 | 127) { failure.exit_code } else { 128 };
     Error::Start(Failure { exit_code, ..failure })

@@ -21,11 +21,13 @@ use std::time::{Duration, Instant};
 use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 
-/// Docker's exit code for a container whose exit was not observed because the host went down.
+/// The exit code that Docker reports if the host went down while a container was running, so that the real
+/// exit code is unknown.
 pub(crate) const UNKNOWN_EXIT_CODE: i32 = 255;
 
 impl Containers {
-    /// Runs an operation on a container in its own task, so that a client disconnect cannot cancel it.
+    /// Runs a container operation in a separate task, so that the operation finishes even if the client
+    /// disconnects.
     pub(crate) async fn run_to_completion<T: Send + 'static>(
         &self,
         reference: &str,
@@ -120,7 +122,7 @@ impl Containers {
                 tracing::warn!(
                     container = container.id.short(),
                     error = error.full_message(),
-                    "failed to remove container after a failed start"
+                    "failed to remove a container that could not be started"
                 );
             }
         } else {
@@ -165,7 +167,8 @@ impl Containers {
         self.index.event(container, "start", &[]);
     }
 
-    /// Propagates the QoS class's memory protection to the ancestor cgroups so that it takes effect.
+    /// Propagates the container's memory protection to its ancestor cgroups. The kernel honors the protection
+    /// only if the ancestors have it too.
     fn protect_memory(&self, container: &Container) {
         if container.record().spec.class.as_ref().is_none_or(|class| class.memory_protection == 0) {
             return;
@@ -183,7 +186,7 @@ impl Containers {
         }
     }
 
-    /// Sets the container's current run and starts its exit watcher and health checks.
+    /// Stores the handle to the container's running process and starts the exit watcher and health checks.
     pub(crate) fn adopt(&self, container: &Arc<Container>, launched: LaunchedRun) {
         let LaunchedRun { run, exit } = launched;
         container.set_run(Some(run.clone()));
@@ -197,8 +200,8 @@ impl Containers {
         self.start_health(container, &run);
     }
 
-    /// Waits for the process to exit. Every running container holds this future, so large sub-futures are
-    /// boxed.
+    /// Waits for the container's process to exit. This function's future stays in memory for as long as the
+    /// container runs. To keep the future small, large nested futures are boxed.
     async fn watch(self, container: Arc<Container>, run: Run, stream: UnixStream) {
         let told = tokio::select! {
             told = monitor::wait_exit(stream) => told,
@@ -219,7 +222,7 @@ impl Containers {
     }
 
     /// Determines the exit status after the monitor connection is lost. The monitor may have died before
-    /// writing it.
+    /// writing the status to disk.
     async fn exit_of(&self, container: &Container, run: &Run) -> Option<ExitStatus> {
         if let Some(status) = read_exit(&run.dir) {
             return Some(status);
@@ -264,7 +267,7 @@ impl Containers {
             tracing::warn!(
                 container = container.id.short(),
                 error = error.full_message(),
-                "failed to clean up after a dead monitor"
+                "failed to clean up a container after its monitor process died"
             );
         }
     }
@@ -324,7 +327,11 @@ impl Containers {
         }
     }
 
-    /// Stores the exit in the record. Returns the restart delay, the run duration and the auto-remove flag.
+    /// Stores the exit status in the container's record. Returns three values:
+    ///
+    /// - The delay before the container restarts, or `None` if it will not restart.
+    /// - How long the container ran.
+    /// - Whether the container must be auto-removed.
     fn record_exit(
         &self,
         container: &Container,

@@ -35,13 +35,13 @@ impl Containers {
             network.spec.options.get(gantry_network::options::ICC).is_some_and(|value| value == "false")
         });
         if apart {
-            warnings.push("Inter-container communication is disabled on the default network: links resolve names but do not open ports".to_owned());
+            warnings.push("Inter-container communication is disabled on the default network. This container can resolve the names of linked containers, but cannot connect to their ports".to_owned());
         }
         Ok(())
     }
 
-    /// Returns link names (`CONTAINER/ALIAS`) grouped by target container ID. `accepts` filters the linking
-    /// containers by name and labels.
+    /// Returns the legacy link names (`CONTAINER/ALIAS`), grouped by the ID of the target container. Includes
+    /// only links from containers whose name and labels satisfy `accepts`.
     pub fn link_names(
         &self,
         accepts: impl Fn(&str, &BTreeMap<String, String>) -> bool,

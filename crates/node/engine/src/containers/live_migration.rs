@@ -1,8 +1,9 @@
 //! Live migration of a running container to another engine, using criu(8).
 //!
-//! While two copies exist, both are *held*: all their network traffic is dropped so that peers never see
-//! both. The source is also frozen, and resumes automatically after a deadline in case the migration is
-//! abandoned. The hold is recorded in the run directory and survives an engine restart.
+//! While the container exists on both engines, both copies are *held*. All network traffic of a held
+//! container is dropped, so that peers never communicate with two copies. The source copy is also frozen. If
+//! the migration is abandoned, the source copy resumes automatically after a deadline. The engine records a
+//! hold in the run directory, so the hold survives an engine restart.
 
 use super::{Containers, refused};
 use crate::config::RuntimeKind;
@@ -32,8 +33,9 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Marker file of a held container. Empty on the destination. On the source, it contains the resume deadline
-/// and the migration name, separated by a space.
+/// Name of the marker file that exists while a live migration blocks a container's network traffic. On the
+/// destination node, the file is empty. On the source node, the file contains the time at which the container
+/// resumes automatically, a space, and the migration's name.
 const HOLD_FILE: &str = "held";
 /// Subdirectory of the container directory for CRIU images. Exists only during checkpoint or restore.
 const CRIU_IMAGES_DIR: &str = "move";
@@ -62,7 +64,11 @@ impl Containers {
         let status = format!("/proc/{}/status", self.get(reference)?.state.pid);
         let is_traced = |line: &str| line.strip_prefix("TracerPid:").is_some_and(|pid| pid.trim() != "0");
         if std::fs::read_to_string(status).is_ok_and(|status| status.lines().any(is_traced)) {
-            return Err(refused("move", &container, "it is being traced by fault injection or a debugger"));
+            return Err(refused(
+                "move",
+                &container,
+                "the container is being traced by fault injection or a debugger",
+            ));
         }
         let (criu, upper) = (self.context.config.criu.clone(), container.record().rootfs.upper.clone());
         blocking("checking criu", move || {
@@ -98,9 +104,9 @@ impl Containers {
             Some(mount) => {
                 &format!("the files mounted at {} would stay on the source node", mount.destination)
             }
-            None if shares => "it shares a namespace with its node or with other containers",
+            None if shares => "the container shares a namespace with its node or with other containers",
             None if has_devices => "it uses host devices",
-            None if spec.tty || spec.open_stdin => "it has a terminal or an open stdin",
+            None if spec.tty || spec.open_stdin => "the container has a terminal or an open stdin",
             None if self.is_shifted(spec) => "it has a user namespace",
             None if runtime.is_some_and(|entry| entry.kind == RuntimeKind::External) => {
                 "it uses an external runtime"
@@ -111,7 +117,7 @@ impl Containers {
     }
 
     /// Checkpoints a running container and returns an archive of its memory and files. The container stays
-    /// held for at most `limit`. `name` identifies the migration.
+    /// held (frozen, with its network traffic blocked) for at most `limit`. `name` identifies the migration.
     ///
     /// # Errors
     ///
@@ -125,7 +131,7 @@ impl Containers {
                 return Err(refused(
                     "move",
                     &container,
-                    "it is paused, has exited, or is already being migrated",
+                    "the container is paused, has exited, or is already being migrated",
                 ));
             }
             let departed = this.depart_locked(&container, &name, limit).await;
@@ -221,7 +227,8 @@ impl Containers {
         .await
     }
 
-    /// If a checkpoint is present, configures the monitor to restore it and holds the container. Blocking.
+    /// If a checkpoint is present, configures the monitor to restore it and blocks the container's network
+    /// traffic. Blocking.
     pub(super) fn prepare_arrival(&self, record: &Record, monitor: &mut MonitorConfig) -> Result<()> {
         let images = self.images_of(record);
         if record.has_run || !images.exists() {
@@ -235,13 +242,14 @@ impl Containers {
         self.hold(record, "")
     }
 
-    /// Returns whether a live migration is holding the container.
+    /// Returns whether the container is held, meaning that a live migration has blocked its network traffic.
     pub fn is_held(&self, id: &ContainerId) -> bool {
         self.held_file(id).exists()
     }
 
-    /// Resumes a held container. Pass `None` on the destination and the migration name on the source. Does
-    /// nothing if a different migration holds the container, since that one may be about to finish.
+    /// Resumes a container that is held by a live migration. On the source node, `name` must be the
+    /// migration's name. On the destination node, `name` must be `None`. If a different migration holds the
+    /// container, does nothing, because that migration may be about to finish.
     ///
     /// # Errors
     ///
@@ -319,9 +327,12 @@ impl Containers {
         self.context.run_dir(id).join(HOLD_FILE)
     }
 
-    /// Opens and locks the hold file. CRIU inherits it as stdin and keeps the lock until it exits, even if
-    /// the engine dies first. This matters because CRIU refreezes the container on exit, and killing CRIU
-    /// could corrupt the processes.
+    /// Opens and locks the container's `HOLD_FILE`. CRIU inherits the file as stdin, so the file stays locked
+    /// until CRIU exits, even if the engine dies first.
+    ///
+    /// The container must not be resumed while CRIU is running, because CRIU freezes the container again when
+    /// CRIU exits. Killing CRIU is not an option either, because that could corrupt the container's
+    /// processes.
     fn lock_held(&self, id: &ContainerId) -> Result<File> {
         let path = self.held_file(id);
         let file = File::open(&path).map_err(io("open", &path))?;
@@ -340,7 +351,8 @@ impl Containers {
         self.context.container_dir(&record.id).join(CRIU_IMAGES_DIR)
     }
 
-    /// Creates an empty CRIU image directory. It is root-only because process memory contains secrets.
+    /// Creates an empty directory for CRIU's checkpoint images. Only root can access the directory, because
+    /// the images contain process memory, which can include secrets.
     fn fresh_images(&self, record: &Record) -> Result<PathBuf> {
         let images = self.images_of(record);
         self.context.discard(&images)?;
@@ -368,8 +380,8 @@ fn run(mut command: Command, limit: Duration) -> std::result::Result<(), Command
     Err(CommandError::Exited { status: output.status, stderr })
 }
 
-/// Fails if two copies of the writable layer would use more than half of the free space. Archives expand
-/// sparse files, which could otherwise fill the disk.
+/// Fails if two copies of the writable layer would use more than half of the free space. Archiving expands
+/// sparse files, so without this check a migration could fill the disk.
 fn check_disk_space(upper: &Path) -> Result<()> {
     let size = gantry_images::changes::tree_size(upper)
         .map_err(|error| io("measure", upper)(std::io::Error::other(whole(&error))))?;

@@ -3,8 +3,8 @@
 use crate::error::{Result, parameter};
 use gantry_model::container::{HealthCheck, ProcessConfig, clean_path};
 
-/// Returns whether a label is reserved for tying a container to a task, run or function. The daemon acts on
-/// these labels, so they are never inherited from images.
+/// Returns whether `key` is one of the reserved labels that name a container's owning task, run or function.
+/// The daemon acts on these labels, so they are never inherited from images.
 pub fn is_own_label(key: &str) -> bool {
     key.starts_with("com.docker.swarm.")
         || key.starts_with("gantry.task.")
@@ -38,7 +38,8 @@ pub(crate) fn merge(mut user: ProcessConfig, image: &ProcessConfig) -> Result<Pr
     Ok(user)
 }
 
-/// If the user sets an entrypoint, the image's command is dropped. `[""]` drops the image's entrypoint.
+/// Merges the user's entrypoint and command with those of the image. If the user sets an entrypoint, the
+/// image's command is not used. If the user sets the entrypoint to `[""]`, the container has no entrypoint.
 fn merge_command(user: &mut ProcessConfig, image: &ProcessConfig) {
     let no_words = |words: &Option<Vec<String>>| words.as_ref().is_none_or(Vec::is_empty);
     if no_words(&user.entrypoint) {
@@ -89,8 +90,11 @@ fn key(variable: &str) -> &str {
     variable.split_once('=').map_or(variable, |(key, _)| key)
 }
 
-/// Returns the user's variables followed by the image variables that the user neither overrides nor unsets.
-/// An unset entry (`KEY` without `=`) stays in the list for inspect but is not passed to the process.
+/// Merges environment variables. The user's variables come first. Each image variable follows unless the user
+/// overrides or unsets that variable.
+///
+/// A user unsets a variable by giving `KEY` without `=`. Such an entry stays in the list so that `inspect`
+/// shows it, but the entry is not passed to the process.
 fn merge_env(user: &[String], image: &[String]) -> Vec<String> {
     let mut merged = user.to_vec();
     // Ignore image environment entries without `=`, which have no meaning.

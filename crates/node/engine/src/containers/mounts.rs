@@ -93,8 +93,9 @@ pub(crate) fn name_anonymous(mounts: &mut [ContainerMount], names: &AnonymousVol
     }
 }
 
-/// Requires `rslave` or `rshared` propagation for bind mounts that overlap the data directory. Otherwise host
-/// unmounts would not propagate, and the container would keep those mounts busy.
+/// If a bind mount overlaps the engine's data directory, requires `rslave` or `rshared` propagation. With any
+/// other mode, unmounting a file system on the host would not unmount it in the container. The container
+/// would then keep that file system busy.
 pub(crate) fn let_go_of(mounts: &mut [ContainerMount], data: &Path) -> Result<()> {
     for mount in mounts {
         let MountSource::Bind { path, read_only, .. } = &mount.source else { continue };

@@ -25,8 +25,8 @@ pub(crate) struct Network {
 }
 
 impl Containers {
-    /// Sets up networking for a run, rolling back on failure. `owner` is the path of the container's user
-    /// namespace.
+    /// Sets up networking for a starting container, rolling back on failure. `owner` is the path of the
+    /// container's user namespace.
     pub(crate) async fn begin_network(
         &self,
         container: &Container,
@@ -101,7 +101,7 @@ impl Containers {
         })
     }
 
-    /// Requests an attachment from the cluster if the network is not local to this node.
+    /// If the network is not local to this node, asks the cluster to attach the container to the network.
     async fn attach_cluster_network(
         &self,
         container: &Container,
@@ -184,8 +184,8 @@ impl Containers {
         }
     }
 
-    /// Registers a container's new name on its networks. On failure the rename still stands, and the name is
-    /// registered on the next start.
+    /// Registers a renamed container's new name on the container's networks. If the registration fails, the
+    /// container keeps the new name, and the name is registered the next time the container starts.
     pub(crate) async fn rename_in_networks(&self, container: &Container) {
         let record = container.record().clone();
         match self.sandboxes.rename(&SandboxId::from(&record.id), &record.name).await {
@@ -219,15 +219,16 @@ impl Containers {
         }
     }
 
-    /// Returns whether the engine obtained this attachment from the cluster.
+    /// Returns whether `membership` connects a standalone container (not a swarm task) to a cluster network.
     fn is_cluster_network(&self, record: &Record, membership: &Membership) -> bool {
         !record.spec.program.labels.contains_key(TASK_LABEL)
             && !membership.network_id.is_empty()
             && self.sandboxes.network(membership.network_id.as_str()).is_none()
     }
 
-    /// Repairs a running container's networks after an engine died during a connect, disconnect or rename. An
-    /// unacknowledged connect is undone, and an unfinished disconnect is completed.
+    /// Repairs a running container's networks if the previous engine process died during a connect,
+    /// disconnect or rename operation. A connect operation that was not acknowledged is undone. A disconnect
+    /// operation that was interrupted is completed.
     pub(crate) async fn repair_networks(&self, container: &Container) {
         self.recover_shared_sandbox(container);
         if let NetworkMode::Sandbox(id) = &container.record().spec.network {
@@ -271,7 +272,7 @@ impl Containers {
             tracing::warn!(
                 container = container.id.short(),
                 error,
-                "failed to roll back a partial network connect"
+                "failed to roll back an incomplete attempt to connect the container to a network"
             );
         }
     }
@@ -411,8 +412,8 @@ impl Containers {
         self.index.save(&container).await
     }
 
-    /// Rewrites resolv.conf and hosts in place. They are bind-mounted, so the container would not see a
-    /// replacement by rename.
+    /// Overwrites a container's resolv.conf and hosts files in place. The files cannot be replaced by a
+    /// rename, because they are bind-mounted and the container would keep seeing the old files.
     pub(crate) fn write_texts(&self, container: &Container, resolv_conf: &str, hosts: &str) -> Result<()> {
         let dir = self.context.container_dir(&container.id);
         let record = container.record().clone();
@@ -425,7 +426,8 @@ impl Containers {
     }
 }
 
-/// Rejects network changes in a shared sandbox, which the successor container inherits.
+/// Fails if the container is in a shared sandbox. The networks of such a container must not be changed,
+/// because a replacement container uses the same sandbox and would inherit the change.
 fn check_is_alone(record: &Record) -> Result<()> {
     match record.spec.shared_sandbox {
         Some(_) => Err(Forbidden::SharedSandbox(record.name.clone()).into()),
@@ -451,7 +453,8 @@ fn cluster_dns_names(record: &Record, wanted: &EndpointSpec) -> Vec<String> {
     names
 }
 
-/// Returns the networks in interface order: the primary network (eth0), then by descending priority.
+/// Returns the container's networks in interface order: the primary network (eth0) first, then the others by
+/// descending priority.
 fn in_order(record: &Record) -> Vec<(&String, &Membership)> {
     let main = match &record.spec.network {
         NetworkMode::Named(name) => name.as_str(),

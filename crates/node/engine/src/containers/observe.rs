@@ -43,8 +43,10 @@ impl Containers {
         Ok(processes)
     }
 
-    /// Records new OOM kills in running containers and emits `oom` events. Monitors only report them on exit,
-    /// but a container such as a database can survive the loss of a worker process. Blocking.
+    /// Records new OOM kills in running containers and emits `oom` events. Performs blocking I/O.
+    ///
+    /// Polling is needed because a monitor reports OOM kills only when the container exits. A container may
+    /// keep running after an OOM kill, for example if a database loses only a worker process.
     pub fn poll_oom_kills(&self) {
         for container in self.index.all().iter().filter(|_| self.context.config.has_cgroups) {
             let Some(run) = container.run() else { continue };

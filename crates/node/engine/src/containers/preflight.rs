@@ -49,7 +49,8 @@ impl Containers {
     }
 }
 
-/// Tests sysctls in throwaway namespaces. The caller must have verified that they are all namespaced.
+/// Tests sysctl settings by applying them in temporary namespaces. The caller must first verify that every
+/// sysctl is namespaced, because any other sysctl would change the host.
 fn try_sysctls(settings: &BTreeMap<String, String>) -> Result<()> {
     if settings.is_empty() {
         return Ok(());
@@ -70,7 +71,9 @@ fn try_sysctls(settings: &BTreeMap<String, String>) -> Result<()> {
             ));
         }
         if !sysctl::path(&tried).is_ok_and(|path| path.exists()) {
-            return Err(parameter(format!("sysctl '{name}' does not exist for containers in this kernel")));
+            return Err(parameter(format!(
+                "sysctl '{name}' does not exist for containers on this host's kernel"
+            )));
         }
         match sysctl::write(&tried, value) {
             Err(sysctl::Error::Access { source, .. }) => {

@@ -102,7 +102,9 @@ pub(crate) fn columns(arguments: &str) -> Result<Vec<Column>> {
             let column = known(&name.to_ascii_lowercase())
                 .ok_or_else(|| parameter(format!("unknown ps column {name:?}")))?;
             if !title.is_empty() {
-                return Err(parameter(format!("ps column {name:?}: custom headers are not supported")));
+                return Err(parameter(format!(
+                    "invalid ps column {name:?}: custom headers are not supported"
+                )));
             }
             chosen.push(column);
         }
@@ -247,7 +249,8 @@ fn elapsed(process: &Process, host: &Host) -> String {
     }
 }
 
-/// Formats the start time in UTC, or the start date if it was more than 24 hours ago.
+/// Formats when a process started, in UTC. If the process started within the last 24 hours, returns the time
+/// of day. For an older process, returns the date.
 fn started(process: &Process, host: &Host) -> String {
     let Ok(time) = Timestamp::from_second(start_second(process, host)) else { return "?".to_owned() };
     let zoned = time.to_zoned_datetime(TimeZone::UTC);

@@ -1,5 +1,5 @@
-//! Container removal. The record is deleted before the files, and the next engine start cleans up anything
-//! left by a crash.
+//! Container removal. The engine deletes the container's record first and the container's files second. If
+//! the engine crashes in between, it deletes the leftover files on its next start.
 
 use super::{Containers, image_error};
 use crate::container::Container;
@@ -84,7 +84,7 @@ impl Containers {
         tokio::time::timeout(Duration::from_secs(10), gone).await.map_err(|_| Error::Refused {
             operation: "remove",
             container: container.id.short().to_owned(),
-            reason: "it did not exit within 10s of SIGKILL".to_owned(),
+            reason: "the container did not exit within 10s of SIGKILL".to_owned(),
         })
     }
 
@@ -116,7 +116,7 @@ impl Containers {
         self.erase(container, options, Timestamp::now()).await
     }
 
-    /// Removes a stopped container, recording `used` as the last use of its image and volumes.
+    /// Removes a stopped container, recording `used` as the last-used time of its image and volumes.
     fn erase<'a>(
         &'a self,
         container: &'a Arc<Container>,
@@ -290,8 +290,9 @@ impl Containers {
     }
 }
 
-/// Returns the container's anonymous volumes, including inherited ones. Checks the mount rather than the
-/// volume label, which named volumes can also have.
+/// Returns the container's anonymous volumes, including volumes inherited from other containers. A volume
+/// counts as anonymous if its mount has the `anonymous` flag. The volume's anonymous label is not used,
+/// because a named volume can also have that label.
 fn anonymous_volumes(container: &Container) -> Vec<String> {
     let name = |mount: &gantry_model::container::ContainerMount| match &mount.source {
         Source::Volume { name, anonymous: true, .. } => Some(name.clone()),

@@ -75,8 +75,9 @@ impl Containers {
         Ok(())
     }
 
-    /// Recreates a new container's directories after a power failure. Creation syncs only the record, so it
-    /// may survive without them. The image store does the same for `upper` and `work`.
+    /// Recreates a container's directories if they were lost in a power failure shortly after the container
+    /// was created. Creating a container syncs only the record to disk, so the record can survive without the
+    /// directories. The image store recreates the `upper` and `work` directories.
     fn restore_dirs(&self, record: &Record) -> Result<()> {
         let dir = self.context.container_dir(&record.id);
         if !dir.exists() {
@@ -130,8 +131,7 @@ impl Containers {
             None if ran && dir.exists() => {
                 self.destroy(container, None).await;
                 let status = lost(
-                    "the container's monitor was killed while the daemon was not running, so the container \
-                     was killed",
+                    "the container was killed because its monitor died while the daemon was not running",
                 );
                 self.ended(container, status).await;
             }
@@ -214,8 +214,8 @@ impl Containers {
         self.index.save_soon(container);
     }
 
-    /// Returns whether the restart policy requires a start now. Exits handled by [`Containers::ended`]
-    /// already have their restart scheduled.
+    /// Returns whether the restart policy requires starting the container at engine startup. Excludes
+    /// containers for which [`Containers::ended`] has already scheduled a restart.
     fn wants_start(&self, container: &Container, was: ContainerStatus) -> bool {
         let record = container.record();
         let running =
@@ -232,8 +232,8 @@ impl Containers {
             )
     }
 
-    /// Starts a container in the background. Failures, such as a cluster network that is not available yet,
-    /// are retried with the restart policy's backoff.
+    /// Starts a container in the background. If the start fails, the engine retries with the restart policy's
+    /// backoff. A start can fail, for example, because a cluster network is not available yet.
     fn start_again(&self, container: &Arc<Container>) {
         {
             let mut record = container.record();
@@ -284,7 +284,8 @@ impl Containers {
         }
     }
 
-    /// Kills a container whose monitor outlived an interrupted removal, and deletes its run directory.
+    /// Cleans up after an interrupted container removal. If the container's monitor is still running, kills
+    /// the container. Then deletes the container's run directory.
     async fn end_stray(&self, dir: &Path) -> Result<()> {
         if let Some(launched) = run::find(dir).await {
             let _ = launched.run.signal(crate::signal::KILL);

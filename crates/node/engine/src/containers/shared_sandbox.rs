@@ -1,8 +1,9 @@
-//! Shared sandboxes: network namespaces with listening sockets, used by successive or concurrent containers.
+//! Shared sandboxes. A shared sandbox is a network namespace with listening sockets that several containers
+//! use, either at the same time or one after another.
 //!
-//! A shared sandbox has no record. It exists while any of its containers is running or waiting for its first
-//! start. Both the engine and each container's monitor hold the sockets, so a restarted engine can recover
-//! them from the monitors.
+//! The engine stores no record for a shared sandbox. The sandbox exists as long as one of its containers is
+//! running or is waiting to start for the first time. The engine and each container's monitor all keep the
+//! sockets open, so a restarted engine can recover the sockets from the monitors.
 
 use super::Containers;
 use crate::container::Container;
@@ -38,13 +39,13 @@ pub(super) struct SharedSandboxes {
 #[derive(Debug, Default)]
 struct SandboxState {
     sockets: BTreeMap<Port, Arc<OwnedFd>>,
-    /// Starting or running containers and the ports that each listens on.
+    /// Listening ports of each starting or running container in the sandbox.
     users: BTreeMap<ContainerId, BTreeSet<Port>>,
 }
 
 impl SandboxState {
-    /// Closes sockets that no container uses. An empty sandbox keeps all its sockets so that connections
-    /// queue for the next container.
+    /// Closes the sockets that no container in the sandbox uses. If the sandbox currently has no containers,
+    /// all sockets stay open, so that incoming connections wait for the next container.
     fn close_unwanted(&mut self) {
         let Self { sockets, users } = self;
         sockets.retain(|port, _| users.is_empty() || users.values().any(|ports| ports.contains(port)));
@@ -96,8 +97,8 @@ impl Containers {
         }
     }
 
-    /// Returns the named listening sockets for a starting container. `netns` is its network namespace, or
-    /// `None` for the host's.
+    /// Returns the named listening sockets to pass to a starting container. `netns` is the path of the
+    /// container's network namespace. If `netns` is `None`, the container uses the host's network namespace.
     pub(super) async fn sockets_of(
         &self,
         container: &Container,
@@ -184,8 +185,8 @@ fn bind(port: Port, netns: Option<&Path>) -> io::Result<OwnedFd> {
     }
 }
 
-/// Duplicates a file descriptor from the monitor in `dir`. The container's copy is untrusted, since its
-/// process may have replaced it.
+/// Duplicates a file descriptor from the monitor in `dir`. The container's own copy of the descriptor is not
+/// used, because the container could have replaced it.
 fn from_monitor(dir: &Path, number: i32) -> io::Result<OwnedFd> {
     let connection = std::os::unix::net::UnixStream::connect(dir.join(ATTACH_SOCKET))?;
     let monitor = rustix::net::sockopt::socket_peercred(&connection)?.pid;

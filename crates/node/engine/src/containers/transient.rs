@@ -22,7 +22,7 @@ use std::sync::Arc;
 pub struct TransientRequest {
     /// The process spec, already merged with the image configuration. Supports bind and tmpfs mounts.
     pub spec: Spec,
-    /// The root file system. Its writable layer belongs to the caller, and is kept.
+    /// The root file system. The caller owns the writable layer, which is kept after the process exits.
     pub rootfs: Rootfs,
     /// Whether to attach stdin.
     pub stdin: bool,

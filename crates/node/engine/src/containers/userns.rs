@@ -37,8 +37,11 @@ impl UserNs {
     }
 }
 
-/// Returns the container whose namespaces `spec` joins. PID and IPC take precedence over network, because the
-/// kernel is stricter about their ownership.
+/// If `spec` joins the namespaces of another container, returns that container.
+///
+/// If `spec` joins several containers, the container that provides the PID or IPC namespace takes precedence
+/// over the container that provides the network namespace. The reason is that the kernel checks ownership
+/// more strictly for PID and IPC namespaces.
 fn namespace_peer(spec: &Spec) -> Option<&str> {
     match (&spec.pid, &spec.ipc, &spec.network) {
         (PidMode::Container(other), ..) | (_, Some(IpcMode::Container(other)), _) => Some(other),
@@ -60,16 +63,16 @@ impl Containers {
         }
     }
 
-    /// Returns whether the referenced container has a user namespace. Host root must not join its namespaces
-    /// unless explicitly requested.
+    /// Returns whether the container `reference` runs in a user namespace. If it does, another container may
+    /// join its namespaces as the host's root user only if the user explicitly requests this.
     fn has_own_users(&self, reference: &str) -> bool {
         let Ok(other) = self.index.find(reference) else { return false };
         let is_private = other.record().spec.users == UserNamespace::Private;
         is_private || self.context.claims.root_of(&other.id).is_some()
     }
 
-    /// Allocates an ID range for a `--userns private` container that has none yet. The range is persisted
-    /// before any file can use it.
+    /// If a container uses `--userns private` and has no UID and GID range yet, allocates a range. The range
+    /// is saved before any file can be created with an owner from that range.
     pub(super) async fn choose_ids(&self, container: &Container) -> Result<()> {
         let record = container.record().clone();
         if record.spec.users != UserNamespace::Private
@@ -99,7 +102,9 @@ impl Containers {
             () if !userns::is_initial() => "rootless mode".to_owned(),
             () if spec.security.privileged => "privileged mode".to_owned(),
             () if spec.network == NetworkMode::Host => "the host's network namespace".to_owned(),
-            () if spec.shared_sandbox.is_some() => "a network namespace with listening sockets".to_owned(),
+            () if spec.shared_sandbox.is_some() => {
+                "sharing a network namespace to hand over listening sockets".to_owned()
+            }
             () if spec.pid == PidMode::Host => "the host's PID namespace".to_owned(),
             () if runtime.is_some_and(|entry| entry.kind == RuntimeKind::External) => {
                 format!("the runtime {}", spec.runtime)
@@ -107,11 +112,13 @@ impl Containers {
             () => return Ok(()),
         };
         Err(parameter(format!(
-            "{wish} is incompatible with user namespaces: use --userns=host, or build without it"
+            "{wish} is incompatible with user namespaces. For a container, use --userns=host. For a build, \
+             remove the conflicting option"
         )))
     }
 
-    /// Creates the user namespace for a run, or opens that of the container being joined. Blocking.
+    /// Creates the user namespace for a starting container. If the container joins another container's
+    /// namespaces, opens that container's user namespace instead. Blocking.
     pub(super) fn begin_users(&self, record: &Record) -> Result<UserNs> {
         self.check_users(&record.spec)?;
         let joined = namespace_peer(&record.spec).map(|other| self.users_of(other)).transpose()?;
@@ -123,7 +130,8 @@ impl Containers {
             .ok_or_else(|| parameter("no ID mapping is available for the user namespace"))?;
         if record.spec.users == UserNamespace::Private && Some(&shift) == remap {
             return Err(parameter(
-                "--userns private cannot join a container that uses the daemon-wide ID mapping",
+                "a container with --userns private cannot join the namespaces of a container that uses the \
+                 daemon-wide ID mapping",
             ));
         }
         self.context.claims.add((id, &record.name), &self.context.run_dir(id), |own, _| {
@@ -151,7 +159,8 @@ impl Containers {
         match opened.map_err(io("open the user namespace of", other.id.short()))? {
             (namespace, Some(shift)) => Ok(UserNs { shift, namespace }),
             (_, None) => Err(parameter(format!(
-                "cannot join container {}: it has no user namespace; use --userns=host",
+                "cannot join container {} because that container has no user namespace. To join it, use \
+                 --userns=host for this container",
                 other.id.short()
             ))),
         }
@@ -185,7 +194,8 @@ impl Containers {
         Ok(())
     }
 
-    /// Returns whether a mount's source is managed by the engine or builder rather than being a host path.
+    /// Returns `true` if the engine or builder manages the mount's source, and `false` if the source is an
+    /// arbitrary host path.
     fn is_own(&self, record: &Record, mount: &ContainerMount, source: &Path) -> bool {
         match &mount.source {
             MountSource::Volume { name, .. } => self.volumes.is_plain(name),
@@ -199,7 +209,8 @@ impl Containers {
     }
 }
 
-/// Rejects unmapped UIDs and GIDs with a clearer error than the kernel's `EINVAL`.
+/// Checks that the process's UID and GIDs are mapped in the user namespace. The kernel also rejects unmapped
+/// IDs, but reports only `EINVAL`.
 fn check_ids(user: &oci::User, shift: &IdMap) -> Result<()> {
     let groups = user.additional_gids.iter().chain([&user.gid]).map(|gid| ("group", *gid, &shift.gids));
     for (kind, id, ranges) in std::iter::once(("user", user.uid, &shift.uids)).chain(groups) {
@@ -214,7 +225,8 @@ fn check_ids(user: &oci::User, shift: &IdMap) -> Result<()> {
     Ok(())
 }
 
-/// Creates missing bind sources, owned by the container's root user so that it can write to them.
+/// Creates missing bind mount sources and makes the container's root user their owner, so that the container
+/// can write to them.
 fn make_bind_sources(record: &Record, shift: &IdMap) -> Result<()> {
     let (uid, gid) = shift.outside((0, 0)).unzip();
     for mount in &record.mounts {
@@ -228,8 +240,9 @@ fn make_bind_sources(record: &Record, shift: &IdMap) -> Result<()> {
     Ok(())
 }
 
-/// Creates a sibling copy of an injected file with remapped ownership. ID-mapped tmpfs mounts require Linux
-/// 6.3.
+/// Creates a copy of an injected file next to the original, and translates the copy's UID and GID through the
+/// ID mapping `shift`. An ID-mapped mount would make the copy unnecessary, but tmpfs supports ID-mapped
+/// mounts only since Linux 6.3.
 fn shifted_copy(path: &Path, shift: &IdMap) -> Result<PathBuf> {
     let copy = path.with_extension("shifted");
     let about = path.metadata().map_err(io("stat", path))?;

@@ -1,5 +1,5 @@
-//! Errors for well-formed requests that the engine rejects. Docker's wording is used where it exists, because
-//! clients match on it.
+//! Errors for requests that are well formed but that the engine rejects. If Docker has the same error, the
+//! message uses Docker's wording, because clients match on the message text.
 
 use gantry_model::id::ContainerId;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ pub enum Conflict {
     /// A restart policy cannot be combined with auto-remove.
     #[error("Restart policy cannot be updated because AutoRemove is enabled for the container")]
     RestartWithAutoRemove,
-    /// The container whose namespace was requested is not running.
+    /// A container cannot join another container's namespace because the other container is not running.
     #[error("cannot join {what} of a non running container: {other}")]
     JoinStopped {
         /// Namespace type.
@@ -31,7 +31,7 @@ pub enum Conflict {
         other: ContainerId,
     },
     /// The container does not share its IPC namespace.
-    #[error("cannot join IPC of container {0}: non-shareable IPC: start it with --ipc shareable")]
+    #[error("cannot join IPC of container {0}: non-shareable IPC. Start that container with --ipc shareable")]
     PrivateIpc(ContainerId),
     /// A linked container is not running.
     #[error("Cannot link to a non running container: /{child} AS /{parent}/{alias}")]
@@ -43,11 +43,11 @@ pub enum Conflict {
         /// Link alias.
         alias: String,
     },
-    /// A user's container references an administrator's container.
-    #[error("cannot share resources with container {0}: it belongs to an administrator")]
+    /// A regular user's container tried to share resources with a container that belongs to an administrator.
+    #[error("cannot share resources with container {0} because that container belongs to an administrator")]
     Administrators(String),
-    /// The request references an object with a different owner.
-    #[error("{kind} {name} belongs to another owner: it lacks the label {label}")]
+    /// The request references an object that belongs to another owner.
+    #[error("{kind} {name} belongs to another owner (the {kind} lacks the label {label})")]
     SomebodyElses {
         /// Object type: `container`, `volume` or `image`.
         kind: &'static str,
@@ -92,34 +92,48 @@ pub enum Conflict {
     /// The volume already exists with different options.
     #[error("create {0}: conflict: volume already exists but specified options are different")]
     VolumeOptions(String),
-    /// A volume move has fenced the volume or reserved its name.
-    #[error("volume {0} is moving between nodes; see `gantry volume ls --cluster`")]
+    /// The volume is being moved between nodes. Until the move ends, it cannot be mounted on the source node,
+    /// and its name is reserved on the destination node.
+    #[error(
+        "volume {0} is moving between nodes. To check the status of the move, run `gantry volume ls \
+         --cluster`"
+    )]
     VolumeMoving(String),
-    /// The volume is in use, so the final pass of a move could miss writes.
-    #[error("volume {0} is still in use by a container, a backup or `cp`; retry when it is no longer in use")]
+    /// The volume cannot finish moving to another node, because the volume is still in use. Data written
+    /// during the final copy could be missed.
+    #[error(
+        "cannot complete the move because volume {0} is still in use by a container, a backup or a `cp` \
+         command. Retry when the volume is no longer in use"
+    )]
     MoveInUse(String),
     /// The destination node already has a different volume with this name.
-    #[error("this node already has a volume {0}; remove it if it is no longer needed")]
+    #[error(
+        "the destination node already has a volume {0}. If you no longer need the volume on the \
+         destination node, remove it"
+    )]
     MoveOccupied(String),
     /// The destination node has lost its copy of the volume being moved.
-    #[error("the copy of volume {0} no longer exists on this node")]
+    #[error("cannot complete the move: the copy of volume {0} no longer exists on the destination node")]
     MoveIncomplete(String),
     /// Restoring a backup would replace files that containers are using.
-    #[error("cannot restore volume {volume}: it is in use; remove its containers first: {}", users.join(", "))]
+    #[error("cannot restore volume {volume}: it is in use. First remove the containers that use the volume: {}", users.join(", "))]
     RestoreInUse {
         /// Volume name.
         volume: String,
         /// Short IDs of the containers that use the volume.
         users: Vec<String>,
     },
-    /// The volume is not a plain local directory.
+    /// A backup cannot be restored to a volume that has a plugin driver or driver options.
     #[error(
-        "cannot restore volume {0}: volumes with a plugin driver or options cannot be replaced atomically; \
-         restore to a new volume and copy from there"
+        "cannot restore volume {0} because a volume that uses a plugin or driver options cannot be \
+         replaced atomically. Instead, restore to a new volume and then copy the files into {0}"
     )]
     RestoreNotLocal(String),
-    /// The volume is not empty.
-    #[error("cannot restore volume {0}: it is not empty; use --force to replace its contents")]
+    /// A backup cannot be restored to a non-empty volume without `--force`.
+    #[error(
+        "cannot restore volume {0}: it is not empty. To replace the volume's contents with the backup, use \
+         --force"
+    )]
     RestoreOccupied(String),
     /// The matching devices are reserved by tasks.
     #[error("the requested devices are reserved: {}", holders(held))]
@@ -153,7 +167,7 @@ pub enum Conflict {
         name: String,
     },
     /// `criu check` failed.
-    #[error("{} does not work on this node (install a version that supports this kernel, or set its path with `gantry daemon --criu`): {said}", criu.display())]
+    #[error("{} does not work on this node. Install a CRIU version that supports this kernel, or select another executable with `gantry daemon --criu`. The check failed with: {said}", criu.display())]
     CriuUnusable {
         /// Path of the `criu` executable.
         criu: PathBuf,
@@ -165,7 +179,7 @@ pub enum Conflict {
     CriuAtWork {
         /// Container ID.
         container: String,
-        /// The error from locking the hold file.
+        /// The error from locking the migration's marker file, which CRIU keeps locked while it runs.
         source: std::fs::TryLockError,
     },
     /// The runtime failed to checkpoint the container.
@@ -175,7 +189,7 @@ pub enum Conflict {
         said: String,
     },
     /// There is not enough disk space for a live migration.
-    #[error("not enough disk space: the writable layer is {} MiB including sparse regions, and migration needs four times that, but only {} MiB is free", size >> 20, free >> 20)]
+    #[error("not enough disk space to migrate the container. Its writable layer is {} MiB, including sparse regions. Migration needs four times that size, but only {} MiB is free", size >> 20, free >> 20)]
     NoSpaceToMigrate {
         /// Apparent size of the writable layer in bytes.
         size: u64,
@@ -216,10 +230,10 @@ pub enum Forbidden {
         /// Network name or ID, as given in the request.
         network: String,
     },
-    /// The container's networks belong to a shared sandbox.
+    /// The container's networks cannot be changed because it runs in a shared sandbox.
     #[error(
-        "cannot change the networks of container {0}: they are handed over with its listening sockets; \
-         update its service instead"
+        "cannot change the networks of container {0} because the tasks of its service share a network \
+         namespace to hand over listening sockets. To change the networks, update its service instead"
     )]
     SharedSandbox(String),
 }

@@ -1,7 +1,8 @@
 //! Persists events across daemon restarts and reboots.
 //!
-//! A background thread appends to `events.log` and rotates it to `events.log.1` when it is full. Publishers
-//! never wait for the disk and nothing is synced, so a power failure or a full disk loses the newest events.
+//! A background thread appends events to `events.log`. When that file is full, the thread renames it to
+//! `events.log.1`. Publishers never wait for the write, and the files are never synced to disk. If the power
+//! fails or the disk is full, the newest events are therefore lost.
 
 use super::Event;
 use super::history::MAX_EVENTS;
@@ -69,7 +70,8 @@ fn write(dir: &Path, events: mpsc::Receiver<Arc<Event>>) {
     }
 }
 
-/// Appends an event. `open` caches the current file and its size, and is reset after an error or rotation.
+/// Appends an event to the journal. `open` caches the open journal file and its size between calls. The cache
+/// is cleared after a write error or a rotation.
 fn append(dir: &Path, open: &mut Option<(File, u64)>, mut event: Event) -> io::Result<()> {
     // Command lines often contain passwords, which must not reach the disk or backups.
     if event.action.starts_with("exec_")

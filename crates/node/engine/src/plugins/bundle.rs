@@ -108,7 +108,10 @@ fn mounts(dir: &PluginDirs, plugin: &Installed) -> Result<Vec<oci::Mount>> {
     }
     for asked in &settings.mounts {
         let unset = || {
-            parameter(format!("the mount at {} has no source; set {}.source", asked.destination, asked.name))
+            parameter(format!(
+                "the plugin's mount at {} has no source. Use `gantry plugin set` to set {}.source",
+                asked.destination, asked.name
+            ))
         };
         let source = Path::new(asked.source.as_ref().ok_or_else(unset)?);
         let options: Vec<&str> = asked.options.iter().map(String::as_str).collect();

@@ -46,7 +46,7 @@ fn discard(context: &Context, path: &Path) {
     if let Err(error) = context.discard(path) {
         tracing::warn!(
             error = error.full_message(),
-            "failed to remove plugin files; will retry on the next start"
+            "failed to remove plugin files; will retry the next time the daemon starts"
         );
     }
 }
@@ -123,7 +123,8 @@ impl PluginDirs {
         PluginPackage(self.path().join(&record.package))
     }
 
-    /// Returns the information needed to call the plugin. `pid` is its init process if it is enabled.
+    /// Returns the information needed to call the plugin. `pid` is the PID of the plugin's init process, if
+    /// the plugin is enabled.
     pub fn managed(&self, record: &Record, pid: Option<i32>) -> Managed {
         let Installed { name, config, .. } = &record.plugin;
         let inside = Some(&config.propagated_mount).filter(|path| !path.is_empty());
@@ -165,7 +166,7 @@ impl PluginDirs {
         write().map_err(io("write", &path))
     }
 
-    /// Deletes the record, which commits the plugin's removal.
+    /// Deletes the plugin's record. From then on, the plugin counts as removed even if its files remain.
     pub fn forget(&self) -> Result<()> {
         let path = self.path().join(RECORD_FILE);
         fs::remove_file(&path).map_err(io("remove", &path))

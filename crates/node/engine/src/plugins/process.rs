@@ -49,7 +49,8 @@ impl Supervisor {
         }
     }
 
-    /// Adopts the plugin's process after an engine restart, or starts a new one in the background.
+    /// Resumes supervising a plugin after an engine restart. If the plugin's process is still running,
+    /// reconnects to that process. If not, starts a new process in the background.
     pub async fn resume(dir: &PluginDirs, record: &Record) -> Self {
         Self::spawn(dir, record, run::find(&dir.run().join("monitor")).await)
     }
@@ -179,8 +180,8 @@ fn own_dir(path: &Path, record: &Record) -> Result<()> {
         .map_err(io("create directory", path))
 }
 
-/// Turns a directory into a shared mount in a new peer group, which only the plugin joins (see
-/// mount_namespaces(7)).
+/// Turns a directory into a mount with shared propagation. The mount gets a new peer group, so that mount
+/// events propagate only between this mount and the plugin (see mount_namespaces(7)).
 fn share(path: &Path) -> rustix::io::Result<()> {
     mount_bind(path, path)?;
     mount_change(path, MountPropagationFlags::PRIVATE)?;

@@ -1,4 +1,5 @@
-//! Attaching to a container's stdio, even before its start, and reading its log.
+//! Attaches clients to a container's stdio and reads the container's log. A client can attach before the
+//! container starts.
 
 use super::Processes;
 use super::logs::{self, EndReason, Log};
@@ -15,8 +16,8 @@ use std::sync::Arc;
 use tokio_stream::wrappers::ReceiverStream;
 
 impl Processes {
-    /// Attaches to a container's stdio. If the container is not running, it is attached during its next
-    /// start, before the process runs, so no output is missed.
+    /// Attaches to a container's stdio. If the container is not running, the client is attached during the
+    /// container's next start, before the process runs, so no output is missed.
     ///
     /// # Errors
     ///
@@ -75,8 +76,8 @@ impl Processes {
         }
     }
 
-    /// Returns the options for attaching to the current or starting run. `own` means that the client attached
-    /// before the start.
+    /// Returns the options for attaching a client to a running or starting container. Set `own` if the client
+    /// attached before the container started.
     pub(crate) fn joining(&self, container: &Arc<Container>, own: bool) -> JoinOptions {
         let mut life = container.life.subscribe();
         let seen = life.borrow().exits;

@@ -51,7 +51,8 @@ struct State {
 #[derive(Debug, Clone)]
 struct ExecRun {
     pid: i32,
-    /// `None` if the process exited before the pidfd was opened. Its exit is then already being reported.
+    /// The pidfd of the exec's process. `None` if the process exited before the engine could open the pidfd.
+    /// In that case, the exit is already being reported.
     pidfd: Option<Arc<OwnedFd>>,
     dir: PathBuf,
 }
@@ -404,8 +405,8 @@ impl Processes {
         }
     }
 
-    /// Returns the IDs of a container's unfinished execs. Finished ones are retained only for their exit
-    /// codes.
+    /// Returns the IDs of a container's exec instances that have not finished. Finished exec instances are
+    /// omitted, because the engine keeps them only to report their exit codes.
     pub(crate) fn open(&self, container: &Container) -> Vec<ExecId> {
         let ids = container.execs.lock().clone();
         let known = self.lock();
@@ -413,8 +414,9 @@ impl Processes {
         ids.into_iter().filter(open).collect()
     }
 
-    /// Drops a removed container's unstarted execs. Started ones keep their exit codes for a while, since an
-    /// exec may itself have stopped the container.
+    /// After a container is removed, discards its exec instances that were never started. Started exec
+    /// instances are kept for a while. An exec may itself have stopped the container, and its client may
+    /// still need the exit code.
     pub(crate) fn forget_all(&self, container: &Container) {
         let ids = std::mem::take(&mut *container.execs.lock());
         let mut known = self.lock();
@@ -539,8 +541,11 @@ fn write_json(path: &Path, document: &impl Serialize) -> Result<()> {
     std::fs::write(path, bytes).map_err(io("write", path))
 }
 
-/// Maps an exec start failure to Docker's exit code: 127 if the executable or working directory does not
-/// exist, 126 if it cannot be executed or entered, and 128 otherwise.
+/// Returns Docker's exit code for an exec that failed to start:
+///
+/// - 127 if the executable or the working directory does not exist.
+/// - 126 if the executable cannot be run or the working directory cannot be entered.
+/// - 128 for any other failure.
 fn dockers_exit_code(failure: &Failure) -> i32 {
     match failure.exit_code {
         126 | 127 => failure.exit_code,

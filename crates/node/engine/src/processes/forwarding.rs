@@ -20,7 +20,8 @@ pub(super) fn forwarders(context: &Arc<Context>) -> Forwarders {
     Forwarders::new(dir, plugins, Arc::new(move |origin, report| context.publish(event(origin, report))))
 }
 
-/// Converts a forwarder report to an event. Uses `origin` because the container may have been removed.
+/// Converts a log forwarder's status report to an engine event. The container's details come from `origin`,
+/// because the container itself may already have been removed.
 fn event(origin: &Origin, report: Report) -> Event {
     let name = origin.plain_name();
     let about = |action: &str| {
@@ -54,7 +55,8 @@ impl Processes {
         self.forwarders.begin(origin).await.map(Some).map_err(failed)
     }
 
-    /// Reports dropped lines that the monitor could not record in the queue.
+    /// Publishes an event reporting that `lines` log lines were dropped. Used when the monitor could not
+    /// report the loss through the forwarding queue.
     pub(crate) fn report_dropped_lines(&self, container: &Container, lines: u64) {
         if lines > 0
             && let Some(origin) = origin(container)

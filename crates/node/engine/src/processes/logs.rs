@@ -1,8 +1,8 @@
-//! Reads json-file logs across rotated files, with support for tail and follow.
+//! Reads json-file logs, including rotated files. Supports the `tail` and `follow` options.
 //!
-//! The monitor may rename or remove files at any time, so readers open all existing files up front instead of
-//! relying on names. When following, they receive later files from the monitor as open file descriptors (see
-//! `gantry_runtime::monitor::followers`).
+//! The monitor may rename or remove a log file at any time, so a reader opens all existing files before it
+//! starts reading. If the reader follows the log, the monitor sends each new file to the reader as an open
+//! file descriptor (see `gantry_runtime::monitor::followers`).
 
 pub(crate) mod compression;
 mod feed;
@@ -26,10 +26,11 @@ use std::time::Duration;
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
 
-/// Maximum attempts to list the files without a concurrent rotation.
+/// Maximum number of attempts to list the log files. Listing is retried if the log is rotated in the
+/// meantime.
 const MAX_LIST_ATTEMPTS: usize = 100;
-/// Upper bound on the size of a valid record. The monitor splits lines at 16 KiB, and escaping expands them
-/// at most sixfold.
+/// Maximum size of a valid log record in bytes. No valid record exceeds this size, because the monitor splits
+/// lines at 16 KiB and JSON escaping makes a line at most six times longer.
 const MAX_LINE_BYTES: usize = 1 << 20;
 
 /// Location and rotation settings of a container's log.
@@ -58,8 +59,11 @@ impl Log {
         self.scan()
     }
 
-    /// Opens the files from newest to oldest. Rotation only increases file numbers, so none is missed, though
-    /// one may be seen twice. The numbering may have temporary gaps.
+    /// Opens all log files and returns them, oldest first.
+    ///
+    /// The scan goes from the newest file (number 0) to the oldest. A concurrent rotation only increases a
+    /// file's number, so the scan cannot miss a file. The scan may find the same file twice, and then skips
+    /// the duplicate. The scan continues past missing numbers, because the numbering may have temporary gaps.
     fn scan(&self) -> Result<Vec<LogFile>> {
         let mut found: Vec<LogFile> = Vec::new();
         for number in 0..=self.max_file {
@@ -73,8 +77,9 @@ impl Log {
         Ok(found)
     }
 
-    /// Opens the file with the given rotation number. Tries the plain file first, since it is only removed
-    /// after the compressed one exists.
+    /// Opens the log file with the given rotation number. Tries the uncompressed file first and the
+    /// compressed file second. This order cannot miss a file that is being compressed, because the
+    /// uncompressed file is removed only after the compressed file exists.
     fn numbered(&self, number: u32) -> Result<Option<LogFile>> {
         for form in [Form::Plain, Form::Packed] {
             let path = name(&self.path, number, form);
@@ -86,7 +91,8 @@ impl Log {
         Ok(None)
     }
 
-    /// Opens the log, positioned at the last `tail` records or else at the oldest record.
+    /// Opens the log for reading. If `tail` is set, reading starts that many records before the end. If
+    /// `tail` is not set, reading starts at the oldest record.
     pub async fn open(&self, options: &LogOptions) -> Result<Reader> {
         // Subscribe to the feed first. Any file that it does not deliver already exists and can be opened by
         // name.
@@ -106,12 +112,12 @@ pub(crate) struct Reader {
     file: Option<LogFile>,
     /// Files to read after the current one, in order.
     next: VecDeque<LogFile>,
-    /// Source of files created after the reader was opened.
+    /// Delivers the log files that the monitor creates after this reader was opened.
     feed: Option<Feed>,
-    /// Offset in the last file at which to stop when not following. Otherwise, reading a fast-growing log
-    /// might never finish.
+    /// If the reader is not following the log, the offset in the newest file at which reading stops. Without
+    /// this limit, the reader might never reach the end of a fast-growing log.
     end: Option<u64>,
-    /// Bytes after the last newline.
+    /// Incomplete last line, buffered until its newline is read.
     rest: Vec<u8>,
 }
 
@@ -220,14 +226,15 @@ impl Reader {
         Ok(true)
     }
 
-    /// Queues a file unless it is a duplicate, which happens when the monitor reopens its log after an error.
+    /// Adds a log file to the files to read, unless the file is the same as the previous file. The monitor
+    /// sends the same file again if it reopens the log after an error.
     fn append(&mut self, file: LogFile) {
         if self.next.back().or(self.file.as_ref()).is_none_or(|last| last.id != file.id) {
             self.next.push_back(file);
         }
     }
 
-    /// Finds newer files by name, as a fallback for older monitors that do not provide a feed.
+    /// Finds newer files by name, as a fallback for older monitors that do not send new log files to readers.
     fn look_for_successors(&mut self) -> Result<bool> {
         let mut files = self.log.files()?;
         if let Some(present) = &self.file

@@ -10,7 +10,7 @@ const MIN_MEMORY: i64 = 6 << 20;
 /// Default length of a CPU period in microseconds.
 const DEFAULT_CPU_PERIOD: i64 = 100_000;
 
-/// Host capabilities that limits are validated against.
+/// The host's CPUs, memory nodes and kernel limits, used to validate a container's resource limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HostResources {
     /// Number of CPUs.
@@ -63,7 +63,8 @@ pub(crate) fn drop_unsupported(r: &mut Resources, unified: bool) -> Vec<String> 
     warnings
 }
 
-/// Returns a warning for each updated field that can only be set at container creation.
+/// Returns a warning for each field in the update `new` that cannot be changed after the container is
+/// created.
 pub(crate) fn fixed(new: &Resources) -> Vec<String> {
     let given = [
         ("CgroupParent", !new.cgroup_parent.is_empty()),
@@ -79,8 +80,9 @@ pub(crate) fn fixed(new: &Resources) -> Vec<String> {
         ("OomKillDisable", new.oom_kill_disable.is_some()),
         ("Ulimits", !new.ulimits.is_empty()),
     ];
-    let told =
-        |name: &str| format!("{name} cannot be changed after the container is created and was ignored");
+    let told = |name: &str| {
+        format!("ignoring {name} because this setting cannot be changed after the container is created")
+    };
     given.iter().filter(|(_, given)| *given).map(|(name, _)| told(name)).collect()
 }
 
@@ -97,7 +99,10 @@ pub(crate) fn check(r: &Resources, available: &HostResources) -> Result<()> {
         return Err(parameter("Minimum memory limit allowed is 6MB"));
     }
     if r.memory_swap < -1 {
-        return Err(parameter(format!("Invalid value {} for MemorySwap: -1 means no limit", r.memory_swap)));
+        return Err(parameter(format!(
+            "Invalid value {} for MemorySwap: expected a size in bytes, or -1 for no limit",
+            r.memory_swap
+        )));
     }
     if r.memory_reservation < 0 || (r.memory_reservation > 0 && r.memory_reservation < MIN_MEMORY) {
         return Err(parameter("Minimum memory reservation allowed is 6MB"));
@@ -449,7 +454,9 @@ mod tests {
         assert_eq!(drop_unsupported(&mut r, false).len(), 1, "no memory limit");
         assert_eq!(r, asked);
         assert!(fixed(&Resources { memory: 7 << 20, ..Resources::default() }).is_empty());
-        assert!(fixed(&asked)[0].starts_with("MemorySwappiness cannot be changed"));
+        assert!(fixed(&asked)[0].starts_with(
+            "ignoring MemorySwappiness because this setting cannot be changed after the container is created"
+        ));
     }
 
     #[test]

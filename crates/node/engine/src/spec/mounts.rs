@@ -1,5 +1,5 @@
-//! Builds the mounts of the OCI spec: Docker's defaults first, then engine and user mounts with parents
-//! before children.
+//! Builds the mount list of the OCI spec. Docker's default mounts come first. The engine's mounts and the
+//! user's mounts follow, sorted so that a directory is mounted before any mount inside that directory.
 
 use super::{Environment, INIT};
 use gantry_model::container::{

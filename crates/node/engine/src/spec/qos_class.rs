@@ -10,7 +10,8 @@ pub(super) fn apply(spec: &Spec, has_v2: bool, resources: &mut oci::Resources) -
     let Some(class) = &spec.class else { return Ok(()) };
     if class.network.has_numbers() && matches!(spec.network, NetworkMode::Host | NetworkMode::Container(_)) {
         return Err(parameter(format!(
-            "class {} sets network rates, but the container has no network of its own",
+            "cannot apply QoS class {}: the class sets network bandwidth, but the container has no network \
+             of its own",
             class.name
         )));
     }
@@ -46,7 +47,7 @@ pub(super) fn apply(spec: &Spec, has_v2: bool, resources: &mut oci::Resources) -
     if class.disk_latency > 0 {
         if !has_v2 {
             return Err(parameter(format!(
-                "class {}: disk-latency needs cgroup v2, but this node uses v1",
+                "cannot apply QoS class {}: disk-latency needs cgroup v2, but this node uses cgroup v1",
                 class.name
             )));
         }

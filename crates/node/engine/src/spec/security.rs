@@ -40,8 +40,8 @@ pub(crate) fn check(security: &Security) -> Result<()> {
     filter(&security.options, security.privileged, &capabilities).map(drop)
 }
 
-/// Returns a container's effective capabilities. With an egress rate limit, `NET_RAW` must be added
-/// explicitly, because packet sockets can bypass the limit.
+/// Returns a container's effective capabilities. A container with an egress rate limit gets `NET_RAW` only if
+/// that capability is added explicitly, because packet sockets can bypass the limit.
 pub(crate) fn granted(spec: &gantry_model::container::Spec) -> Result<Vec<String>> {
     let mut security = spec.security.clone();
     if spec.class.as_ref().is_some_and(|class| class.network.outward.limit > 0) {
@@ -74,8 +74,9 @@ pub(crate) fn capabilities(security: &Security) -> Result<Vec<String>> {
     Ok(set)
 }
 
-/// Returns the capabilities that the engine holds and can therefore grant. The set may be reduced, for
-/// example inside a container.
+/// Returns the capabilities that the engine can grant to containers. The engine can grant only the
+/// capabilities that it holds itself. It may lack some capabilities, for example if it runs inside a
+/// container.
 pub(crate) fn grantable() -> Vec<String> {
     let own: Vec<&str> = CapSet::permitted().iter().map(|cap| cap.name()).collect();
     let all = defaults::all_capabilities();

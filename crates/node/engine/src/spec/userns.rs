@@ -1,4 +1,5 @@
-//! Adjusts an OCI spec for a user namespace, either the container's own or that of a rootless engine.
+//! Adjusts an OCI spec for a container that runs in a user namespace. The namespace belongs either to the
+//! container or to a rootless engine.
 
 use crate::devices;
 use gantry_linux::namespace::IdRange;
@@ -21,7 +22,7 @@ pub(crate) fn enter(config: &mut oci::Spec, shift: &IdMap, path: PathBuf) {
     fit(config, &shift.gids);
 }
 
-/// Returns whether [`fit`] rewrites this sysctl value.
+/// Returns whether this sysctl is the default `ping_group_range`, which [`fit`] narrows to the mapped GIDs.
 pub(crate) fn is_fitted(name: &str, value: &str) -> bool {
     (name, value) == (PING_GROUP_RANGE, ALL_GROUPS)
 }
@@ -66,8 +67,9 @@ pub(crate) fn fit_to_own(config: &mut oci::Spec) {
     fit(config, &text.lines().filter_map(range).collect::<Vec<_>>());
 }
 
-/// Clamps `oom_score_adj` to the engine's own value in rootless mode. Only host root can lower it, and
-/// systemd raises it for user services.
+/// Returns the `oom_score_adj` to use for a container. In rootless mode, the result is at least the engine's
+/// own `oom_score_adj`. systemd raises the value for user services such as a rootless engine, and only the
+/// host's root user can lower the value again.
 pub(crate) fn oom_score(asked: i32) -> i32 {
     let own = || std::fs::read_to_string("/proc/self/oom_score_adj").ok()?.trim().parse().ok();
     if userns::is_initial() { asked } else { own().map_or(asked, |own: i32| own.max(asked)) }

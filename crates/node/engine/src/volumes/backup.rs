@@ -6,8 +6,8 @@
 //! ```
 //!
 //! A restore extracts into a temporary directory and renames it into place only after reading the whole
-//! stream, so an interrupted restore leaves the volume unchanged. The directory is in `leaving`, which is
-//! emptied on the next start.
+//! stream, so an interrupted restore leaves the volume unchanged. The temporary directory is inside the
+//! `leaving` directory, which the engine empties on its next start.
 
 use super::{LOCAL, Volumes, local, run_to_completion};
 use crate::context::{blocking, random_id};
@@ -33,7 +33,7 @@ use tokio_util::io::{ReaderStream, StreamReader};
 /// One of the 16 magic numbers for zstd skippable frames.
 const MAGIC: [u8; 4] = 0x184D_2A57_u32.to_le_bytes();
 const FORMAT: u32 = 1;
-/// Large enough for any set of labels that the API accepts.
+/// Maximum size of the backup header in bytes. Large enough for any set of labels that the API accepts.
 const MAX_HEADER_BYTES: u32 = 16 << 20;
 const CHUNK_SIZE: usize = 128 << 10;
 
@@ -108,7 +108,8 @@ impl Volumes {
             if let Err(error) = this.inner.context.discard(&stage) {
                 tracing::warn!(
                     error = error.full_message(),
-                    "failed to remove temporary restore files; will retry on the next start"
+                    "failed to remove the temporary files used to restore a volume; will retry when the \
+                     daemon restarts"
                 );
             }
             restored

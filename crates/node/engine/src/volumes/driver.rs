@@ -18,11 +18,16 @@ pub struct DiscoveredVolume {
     pub created: Timestamp,
 }
 
-/// A storage backend for volumes. All methods may block. The engine serializes create and remove calls for
-/// each volume.
+/// A storage backend for volumes. All methods may block. The engine never runs create or remove calls for the
+/// same volume concurrently.
 ///
-/// Removal has two phases for crash safety: the driver sets the data aside, the engine deletes its record,
-/// and the driver then discards the data. A driver that cannot do this deletes the data in the first phase.
+/// To be safe against crashes, a volume is removed in three steps:
+///
+/// 1. The driver sets the volume's data aside.
+/// 2. The engine deletes the volume's record.
+/// 3. The driver discards the data.
+///
+/// If a driver cannot set data aside, the driver deletes the data in step 1.
 pub trait VolumeDriver: Send + Sync + 'static {
     /// Validates volume options.
     ///
@@ -38,10 +43,12 @@ pub trait VolumeDriver: Send + Sync + 'static {
     /// Fails if the storage cannot be allocated or the options cannot be applied.
     fn create(&self, name: &str, options: &Options) -> Result<()>;
 
-    /// Returns the path of the volume's data when mounted, or an empty path if it is not known in advance.
+    /// Returns the path at which the volume's data is available while the volume is mounted. If the driver
+    /// does not know the path before mounting, returns an empty path.
     fn path(&self, name: &str) -> PathBuf;
 
-    /// Mounts the volume for `user`. Must be idempotent and safe to call concurrently for different users.
+    /// Mounts the volume on behalf of `user`, the ID of the container or operation that needs it. Must be
+    /// idempotent and safe to call concurrently with different IDs.
     ///
     /// # Errors
     ///
@@ -55,7 +62,8 @@ pub trait VolumeDriver: Send + Sync + 'static {
     /// Fails if the backing file system cannot be unmounted.
     fn unmount(&self, name: &str, options: &Options, user: &str) -> Result<()>;
 
-    /// Begins a removal. Afterward, a new volume with the same name would be empty.
+    /// Begins removing a volume by setting its data aside. A volume created with the same name afterward
+    /// starts out empty.
     ///
     /// # Errors
     ///
@@ -80,7 +88,8 @@ pub trait VolumeDriver: Send + Sync + 'static {
     /// Returns `None` if volumes with these options are never populated.
     fn filling_mark(&self, name: &str, options: &Options) -> Option<PathBuf>;
 
-    /// Lists the volumes that have no engine record, after completing or rolling back interrupted removals.
+    /// Completes or rolls back any interrupted volume removals. Then lists the volumes that exist in the
+    /// storage but have no record in the engine.
     ///
     /// # Errors
     ///

@@ -1,7 +1,8 @@
 //! Populates an empty volume with the image's files at the mount destination.
 //!
-//! A marker file exists during the copy. After a crash, the marker makes the next container created with the
-//! volume repeat the copy. Starting a container clears the marker, so that its data is never overwritten.
+//! A marker file exists during the copy. If a crash leaves the marker behind, the copy is repeated the next
+//! time a container is created with the volume. Starting a container clears the marker, so that data written
+//! by the container is never overwritten.
 
 use super::{Volumes, copy};
 use crate::context::blocking;
@@ -43,7 +44,8 @@ impl Volumes {
         .await
     }
 
-    /// Clears the marker when a container starts, so that its data is not overwritten by a repeated copy.
+    /// Removes the marker left by an interrupted attempt to populate the volume from an image. Called when a
+    /// container starts, so that a later retry cannot overwrite the container's data.
     pub(super) fn take_over(&self, record: &VolumeRecord) {
         if let Some(mark) = self.driver(&record.driver).filling_mark(&record.name, &record.options) {
             // The marker usually does not exist. A failed removal only matters if the volume becomes empty

@@ -25,7 +25,8 @@ pub enum Contents {
     Empty,
     /// The volume contains files that use this many bytes.
     Files(u64),
-    /// The data is stored elsewhere, through a plugin, mount options, a mount point or a symlink.
+    /// The volume's data is stored outside the engine's data directory. Either the volume uses a plugin or
+    /// mount options, or the volume's directory is a mount point or a symlink.
     Elsewhere,
 }
 
@@ -81,8 +82,9 @@ impl Volumes {
         self.drop_unused(record).await.map(|()| true)
     }
 
-    /// Updates the release time of ownerless anonymous volumes used by a container that is being removed. The
-    /// container still references them, so they cannot be removed concurrently.
+    /// When a container is being removed, records the time at which the container released its anonymous
+    /// volumes. Volumes that have an owner are skipped. No other operation can remove the volumes during this
+    /// call, because the container still references them.
     pub(crate) fn record_release(&self, container: &ContainerId, used: Timestamp) {
         let users = self.inner.users.lock();
         let own: Vec<String> = users

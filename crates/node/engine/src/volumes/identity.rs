@@ -1,5 +1,7 @@
-//! Local volume IDs, stored in `<data>/volumes/<name>/id`. The cluster uses them to distinguish volumes that
-//! have the same name. The file sits next to the data so that both are lost, copied and restored together.
+//! IDs of local volumes. The cluster uses these IDs to distinguish volumes that have the same name.
+//!
+//! Each ID is stored in `<data>/volumes/<name>/id`, next to the volume's data. If the volume's directory is
+//! lost, copied or restored, the same therefore happens to the ID.
 
 use super::{Volumes, local};
 use crate::context::{blocking, random_id};
@@ -59,7 +61,8 @@ impl Volumes {
             .await
     }
 
-    /// Returns the state of this node's named volumes, omitting those whose directory is missing.
+    /// Returns the state of each named volume on this node. If a volume's directory is missing, the volume is
+    /// omitted.
     pub async fn inventory(&self) -> Inventory {
         let is_named = |record: &&VolumeRecord| record.owner.is_none() && record.released.is_none();
         let named: Vec<(String, bool)> = {

@@ -32,8 +32,8 @@ const SIZE_DESCRIPTION: &str = "the volume size";
 /// The built-in `local` volume driver.
 pub(super) struct Local {
     context: Arc<Context>,
-    /// `(volume, user)` pairs for volumes with mount options. A volume is mounted for its first user and
-    /// unmounted after its last.
+    /// The current users of each volume that has mount options, as `(volume, user)` pairs. The driver mounts
+    /// a volume when the first user needs the volume, and unmounts the volume when the last user releases it.
     mounted: Mutex<BTreeSet<(String, String)>>,
 }
 
@@ -142,8 +142,8 @@ impl VolumeDriver for Local {
                 tracing::error!(
                     volume = name,
                     error,
-                    "failed to restore volume after an interrupted removal; its data remains in the \
-                     `leaving` directory"
+                    "failed to restore a volume whose removal was interrupted. The volume's data remains \
+                     in the `leaving` directory"
                 );
             }
         }
@@ -179,15 +179,16 @@ fn size(options: &Options) -> Result<Option<u64>> {
     let Some(text) = options.get("size") else { return Ok(None) };
     match gantry_model::size::parse(text) {
         _ if !is_dir(options) => Err(parameter(
-            "the volume option size cannot be combined with other options; for a tmpfs, use o=size=SIZE",
+            "the volume option `size` cannot be combined with other options. To limit the size of a tmpfs \
+             volume, use o=size=SIZE",
         )),
-        Ok(0) => Err(parameter(format!("cannot set {SIZE_DESCRIPTION}: it must be greater than zero"))),
+        Ok(0) => Err(parameter(format!("cannot set {SIZE_DESCRIPTION}: the size must be greater than zero"))),
         other => other.map(Some).map_err(|error| invalid(format!("cannot set {SIZE_DESCRIPTION}"), error)),
     }
 }
 
-/// Removes an empty volume directory and returns whether it did. `_data` may be missing after an interrupted
-/// create or remove.
+/// Removes an empty volume directory and returns `true` if it was removed. `_data` may be missing after an
+/// interrupted create or remove.
 fn is_removed_empty(dir: &Path) -> bool {
     let bare = names(dir).is_ok_and(|names| names.iter().all(|name| name == "_data"));
     let _gone = bare && std::fs::remove_dir(dir.join("_data")).is_ok();
@@ -231,8 +232,8 @@ fn mount_options(options: &Options, path: &Path) -> Result<()> {
     })
 }
 
-/// Resolves the hostname in a network file system's `addr=HOST` option. The kernel does not resolve names,
-/// and mount(8) is not used.
+/// Replaces the hostname in a network file system's `addr=HOST` option with an IP address. The engine must
+/// resolve the name itself, because it does not use mount(8) and the kernel does not resolve names.
 fn with_address(kind: &str, option: &str) -> Result<String> {
     use std::net::{IpAddr, ToSocketAddrs};
     let network = matches!(kind, "nfs" | "nfs4" | "cifs" | "smb3");
@@ -243,15 +244,15 @@ fn with_address(kind: &str, option: &str) -> Result<String> {
     let found = (host, 0).to_socket_addrs().map(|mut all| all.next());
     match found {
         Ok(Some(address)) => Ok(format!("addr={}", address.ip())),
-        Ok(None) => {
-            Err(parameter(format!("error resolving {host:?} of volume option {option:?}: no address")))
-        }
+        Ok(None) => Err(parameter(format!(
+            "error resolving {host:?} in volume option {option:?}: no address was found for this host"
+        ))),
         Err(error) => Err(invalid(format!("error resolving {host:?} of volume option {option:?}"), error)),
     }
 }
 
-/// Bind-mounts a host directory as a volume. mount(2) ignores flags for bind mounts, so they are set before
-/// the mount is attached.
+/// Bind-mounts a host directory as a volume. mount(2) ignores mount flags when it creates a bind mount. This
+/// function therefore creates a detached mount, sets the flags on that mount, and then attaches the mount.
 fn bind_device(device: &Path, path: &Path, flags: u64) -> Result<()> {
     use gantry_linux::mount::{Attributes, Depth, DetachedMount, MountError, attr};
     let failed = |error: MountError| {

@@ -43,7 +43,7 @@ struct Manifest {
     anonymous: bool,
 }
 
-/// A volume opened for one transfer pass.
+/// A source volume, opened for one incremental copy pass to another node.
 #[derive(Debug)]
 pub struct Export {
     root: Root,
@@ -52,7 +52,7 @@ pub struct Export {
 }
 
 impl Export {
-    /// Sends one pass to a [`Staging`] on another node. Blocking.
+    /// Sends the changes since the previous copy pass to a [`Staging`] on another node. Blocking.
     ///
     /// # Errors
     ///
@@ -62,25 +62,27 @@ impl Export {
         // full comparison.
         let boot_id = std::fs::read_to_string(BOOT_ID_PATH).map_err(io("read", Path::new(BOOT_ID_PATH)))?;
         let header = serde_json::to_vec(&(&self.manifest, boot_id))
-            .expect("a manifest has only maps with string keys");
+            .expect("serializing a manifest cannot fail because all of its map keys are strings");
         transfer::send(&self.root, &header, Pass::new(&self.root, self.is_final), stream)
     }
 }
 
-/// An incoming copy of a volume that has not been published yet.
+/// A volume that is being received from another node and is not yet available to containers.
 pub struct Staging {
-    /// `None` once the copy is complete.
+    /// State of the unfinished copy. `None` once the copy is complete.
     open: Option<OpenStaging>,
 }
 
 struct OpenStaging {
-    /// Held open rather than by path, because the directory may be discarded during a pass and its name
-    /// reused.
+    /// An open handle to the staging directory. The directory is not accessed by path, because the directory
+    /// may be discarded during a copy pass and a new directory may take its name.
     dir: Root,
-    /// Opened early because syncfs(2) only reports errors that occurred after the open.
+    /// File descriptor for syncfs(2). Opened before any data is written, because syncfs(2) only reports
+    /// errors that occurred after the descriptor was opened.
     sync: File,
     mirror: Mirror,
-    /// Whether an earlier pass has stored the manifest. A volume's labels and options never change.
+    /// Whether an earlier copy pass has stored the volume's manifest. Storing the manifest once is enough,
+    /// because a volume's labels and options never change.
     has_manifest: bool,
 }
 
@@ -119,7 +121,8 @@ impl Staging {
     }
 }
 
-/// Validates and stores the source's manifest, and sets the quota while the copy is still empty.
+/// Validates and stores the manifest sent by the source node. Also sets the volume's quota, before any data
+/// is copied.
 fn accept_manifest(dir: &Root, header: &[u8]) -> std::result::Result<(), TransferError> {
     // Reject options that would mount a device or directory of this node.
     let manifest = serde_json::from_slice::<(Manifest, String)>(header).ok().map(|(manifest, _)| manifest);
@@ -127,7 +130,8 @@ fn accept_manifest(dir: &Root, header: &[u8]) -> std::result::Result<(), Transfe
     let manifest = manifest.ok_or(TransferError::Protocol("invalid labels or options"))?;
     local::limit(&dir.host_path().join(DATA_DIR), &manifest.options)?;
     let mut file = dir.create_new(MANIFEST_DRAFT, 0o600).map_err(Error::from)?;
-    let json = serde_json::to_vec(&manifest).expect("a manifest has only maps with string keys");
+    let json = serde_json::to_vec(&manifest)
+        .expect("serializing a manifest cannot fail because all of its map keys are strings");
     Ok(file.write_all(&json).map_err(io("write the manifest in", dir.host_path()))?)
 }
 
@@ -158,7 +162,7 @@ impl Volumes {
         self.driver(LOCAL).path(name).with_file_name(FENCE_FILE)
     }
 
-    /// Fails if the volume is fenced or its name is reserved for an incoming move.
+    /// Fails if the volume is being moved to or from this node.
     pub(super) fn check_not_moving(&self, name: &str) -> Result<()> {
         // Plugin volume names can be arbitrary paths, so validate the name before joining it.
         let is_moving = check_volume_name(name).is_ok()
@@ -171,7 +175,8 @@ impl Volumes {
         self.inner.mounted.lock().iter().any(|(volume, _)| volume == name)
     }
 
-    /// Returns the record of a move's source volume, unless it has been removed or replaced.
+    /// Returns the record of the volume that is being moved. Returns `None` if that volume has been removed
+    /// or replaced.
     async fn original(&self, volume: &MovedVolume) -> Option<VolumeRecord> {
         let id = self.id(&volume.name).await.unwrap_or_default();
         self.known(&volume.name).filter(|record| is_bound(record) && id == volume.source_id)
@@ -222,8 +227,8 @@ impl Volumes {
         .await
     }
 
-    /// Removes the source volume after a move, if it is still fenced. Ignores references from the containers
-    /// of finished tasks, which are only kept for their logs.
+    /// Removes the source volume after a move. Does nothing unless the volume is still fenced. Containers of
+    /// finished tasks do not prevent the removal, because those containers are kept only for their logs.
     ///
     /// # Errors
     ///
@@ -236,8 +241,9 @@ impl Volumes {
         }
     }
 
-    /// Reserves a volume's name and returns a staging copy, which is empty unless this move already completed
-    /// it. Replaces an empty volume that no task has used.
+    /// Reserves the name of an incoming volume and returns its staging copy. The copy starts out empty,
+    /// unless this move has already finished copying. An existing volume with that name is replaced if it is
+    /// empty and no task has used it.
     ///
     /// # Errors
     ///
@@ -270,7 +276,7 @@ impl Volumes {
         Ok(staging)
     }
 
-    /// Publishes a complete staging copy as the volume.
+    /// Turns a complete staging copy into a regular volume on this node.
     ///
     /// # Errors
     ///
@@ -309,8 +315,8 @@ impl Volumes {
         Ok(())
     }
 
-    /// Lifts all fences except those in `fenced`, and deletes all staging directories except those in
-    /// `staged`.
+    /// Cleans up after moves that have ended. Allows mounts again for all volumes not listed in `fenced`, and
+    /// deletes the staging copies of all volumes not listed in `staged`.
     ///
     /// # Errors
     ///

@@ -20,7 +20,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Prefix of the pending-cleanup keys for volume mounts, followed by the container ID.
+/// Prefix of the key `volume CONTAINER_ID`. The record under that key lists the container's volume mounts
+/// that still need cleanup.
 pub(super) const HOLDER_PREFIX: &str = "volume ";
 
 /// Timeout for optional plugin queries.
@@ -77,7 +78,8 @@ impl PluginDriver {
         }
     }
 
-    /// Returns whether a successful listing confirms that the volume does not exist.
+    /// Returns `true` if the volume is absent from the plugin's volume list, and `false` if it is present or
+    /// listing fails.
     pub async fn lacks(&self, name: &str) -> bool {
         let answer =
             async { self.plugin().await?.call::<VolumeResponse>("VolumeDriver.List", &json!({})).await };
@@ -102,7 +104,7 @@ impl PluginDriver {
 enum MountPointError {
     #[error("it is relative")]
     Relative,
-    #[error("it is the host's root")]
+    #[error("it is the host's root directory")]
     HostRoot,
     #[error("its file system is not responding")]
     Timeout,
@@ -208,8 +210,10 @@ impl Volumes {
         PluginDriver { context: Arc::clone(&self.inner.context), name: name.to_owned() }
     }
 
-    /// Searches all plugins for a volume that has no record. Plugin errors are ignored unless that plugin has
-    /// listed the name, in which case a new volume must not shadow it.
+    /// Searches all plugins for a volume that the engine has no record of.
+    ///
+    /// If a plugin fails and has previously listed a volume with this name, returns the plugin's error. The
+    /// error prevents a new volume from shadowing the plugin's volume. All other failing plugins are skipped.
     pub(super) async fn locate(&self, name: &str) -> Result<Option<VolumeRecord>> {
         let (plugins, request) = (&self.inner.context.config.plugins, json!({ "Name": name }));
         let listed_by =

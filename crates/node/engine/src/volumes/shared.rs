@@ -30,7 +30,8 @@ impl Volumes {
     pub async fn share(&self, mut request: VolumeRequest, content: PathBuf) -> Result<VolumeView> {
         LOCAL.clone_into(&mut request.driver);
         self.check(&mut request)?;
-        let name = request.name.clone().ok_or_else(|| parameter("a shared volume needs a name"))?;
+        let name =
+            request.name.clone().ok_or_else(|| parameter("cannot create a shared volume without a name"))?;
         let _alone = self.inner.locks.acquire(&name).await;
         if self.known(&name).is_some() {
             return Err(Conflict::VolumeExists(name).into());

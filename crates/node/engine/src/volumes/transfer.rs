@@ -50,7 +50,8 @@ pub enum TransferError {
     },
     /// The receiver does not have enough disk space.
     #[error(
-        "not enough space: {} MiB required, {} MiB available; free up space or choose another node",
+        "not enough space: {} MiB required, {} MiB available. Free up space on the destination node, or \
+         choose another node",
         .needed >> 20,
         .free >> 20
     )]
@@ -65,7 +66,8 @@ pub enum TransferError {
     Mismatch(String),
     /// This path changed during the final pass.
     #[error(
-        "{0:?} changed after the services were stopped; stop any other process that writes to the volume"
+        "{0:?} changed after the services were stopped, so another process is writing to the volume. Stop \
+         that process"
     )]
     Changed(String),
     /// An engine operation on the volume failed.

@@ -27,7 +27,8 @@ impl Volumes {
         }
     }
 
-    /// Drops the references of a container that was removed or failed to be created.
+    /// Releases all volumes that a container references. Called after the container is removed or after its
+    /// creation fails.
     pub(crate) fn release(&self, container: &ContainerId) {
         self.inner.mounted.lock().retain(|(_, user)| user != container.as_str());
         self.inner.users.lock().retain(|_, containers| {
@@ -51,8 +52,8 @@ impl Volumes {
         Ok(())
     }
 
-    /// Creates and references a new container's volumes, populating empty ones from the image. Writes
-    /// generated volume names back to `mounts`.
+    /// Creates a new container's volumes, marks them as in use, and populates the empty ones from the image.
+    /// Writes generated volume names back to `mounts`.
     pub(crate) async fn prepare(
         &self,
         container: &ContainerId,
@@ -100,14 +101,14 @@ impl Volumes {
                 tracing::warn!(
                     volume = record.name,
                     error,
-                    "failed to remove volume after container creation failed"
+                    "container creation failed, and the volume created for the container could not be removed"
                 );
             }
         }
     }
 
-    /// Clears an anonymous volume's owner so that it survives the container's removal. The write is ordered
-    /// before any later record change.
+    /// Clears the owner of an anonymous volume, so that removing the owning container does not remove the
+    /// volume. The updated record is written before any record change that is requested later.
     pub(crate) fn disown(&self, name: &str, used: Timestamp) {
         let Some(record) = self.known(name).filter(|record| record.owner.is_some()) else { return };
         let record = VolumeRecord { owner: None, released: Some(used), ..record };
@@ -137,8 +138,8 @@ impl Volumes {
         Ok((named.into(), Some(fd)))
     }
 
-    /// Re-registers a running container's mount after an engine restart. Plugins track their mounts
-    /// themselves.
+    /// After an engine restart, records again that a running container has the volume mounted. Does nothing
+    /// for plugin volumes, because plugins track their own mounts.
     pub(crate) fn mount_again(&self, name: &str, container: &ContainerId) -> Result<()> {
         match self.external(&self.record(name)?.driver) {
             Some(_) => Ok(()),
@@ -168,8 +169,9 @@ impl Volumes {
         }
     }
 
-    /// Registers a mount until [`Self::end_use`], even if it is then rejected. Registering first ensures that
-    /// either a move sees the mount or the mount sees the fence.
+    /// Records that `user` is mounting the volume, then fails if the volume is being moved between nodes. The
+    /// mount is recorded before the check so that a move that starts concurrently sees the mount. The caller
+    /// must call [`Self::end_use`] even after a failure.
     fn begin_use(&self, name: &str, user: &str) -> Result<()> {
         self.inner.mounted.lock().insert((name.to_owned(), user.to_owned()));
         self.check_not_moving(name)
@@ -205,11 +207,11 @@ impl Volumes {
     }
 }
 
-/// Keeps a volume mounted for the engine's own use. Dropping it blocks.
+/// Keeps a volume mounted for the engine's own use. Dropping the guard performs blocking I/O.
 #[derive(Debug)]
 pub(crate) struct MountGuard {
     volumes: Volumes,
-    /// A copy, since the volume may be removed while the guard exists.
+    /// A copy of the volume's record, since the volume may be removed while the guard exists.
     record: VolumeRecord,
     user: String,
 }

@@ -90,7 +90,7 @@ fn a_killed_monitor_takes_its_container_along_and_says_so() {
         let node = node.reopen().await;
         let state = node.engine.containers.get(&id).unwrap().state;
         assert_eq!((state.status, state.exit_code), (ContainerStatus::Exited, 137));
-        assert!(state.error.contains("monitor was killed"), "{}", state.error);
+        assert!(state.error.contains("monitor died while the daemon was not running"), "{}", state.error);
         node.engine.containers.start(&id).await.unwrap();
         node
     });

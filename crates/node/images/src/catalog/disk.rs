@@ -40,7 +40,8 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Acquires the writer lock, which must be held from computing a change until it is visible.
+    /// Acquires the writer lock. Callers must hold it from the time they compute a change until the change is
+    /// visible to readers.
     pub fn lock(&self) -> MutexGuard<'_, ()> {
         self.writer.lock()
     }
@@ -61,8 +62,9 @@ impl Disk {
         })
     }
 
-    /// Journals unsynced records. If that fails, commits everything to the database, which has space reserved
-    /// for a full disk. The caller must hold the writer lock.
+    /// Appends records to the journal without syncing. If the append fails, commits all pending records
+    /// directly to the database. The database has reserved space, so the commit works even on a full disk.
+    /// The caller must hold the writer lock.
     pub fn add_unsynced(&self, documents: &[Document]) -> Result<()> {
         let Err(error) = self.unsynced.add(documents) else { return Ok(()) };
         tracing::debug!(%error, "failed to write the image catalog's journal");
@@ -77,7 +79,7 @@ impl Disk {
         self.unsynced.mark_synced(newest).map_err(CatalogError::Journal)
     }
 
-    /// Syncs files to disk, followed by their records.
+    /// Syncs the store's files to disk, then durably commits the records that refer to them.
     pub fn flush(&self) -> Result<()> {
         let _settling = self.flushing.lock();
         if self.unsynced.is_empty() {

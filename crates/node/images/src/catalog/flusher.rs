@@ -26,7 +26,7 @@ impl Flusher {
         Ok(Flusher { requests: Some(orders), thread: Some(thread) })
     }
 
-    /// Schedules a flush to start after at most `within`.
+    /// Schedules a flush to start after a delay of at most `within`.
     pub fn schedule(&self, within: Duration) {
         // The thread runs until this handle is dropped, so sending cannot fail.
         let _ = self.requests.as_ref().map(|orders| orders.send(within));

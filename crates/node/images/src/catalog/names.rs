@@ -8,7 +8,8 @@ use gantry_model::reference::Reference;
 use super::{Change, PinRecord, State};
 
 impl State {
-    /// Normalizes `text` to a reference in the catalog. Returns `None` for an ID or an unknown name.
+    /// Parses `text` as an image name and returns the normalized reference. Returns `None` if `text` is an
+    /// image ID or the name is not in the catalog.
     pub(crate) fn name(&self, text: &str) -> Option<Reference> {
         let reference = Reference::parse(text).ok()?;
         let name = match reference.digest() {
@@ -18,7 +19,7 @@ impl State {
         self.main(&name).map(|_| name)
     }
 
-    /// Returns the default image of `name`.
+    /// Returns the image that `name` resolves to when no platform is specified.
     pub(crate) fn main(&self, name: &Reference) -> Option<ImageId> {
         match name.digest() {
             Some(_) => self.pins.get(name).map(|pin| pin.image),

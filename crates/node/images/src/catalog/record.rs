@@ -34,10 +34,12 @@ pub struct ImageRecord {
     /// The parent of a committed image.
     #[serde(default)]
     pub parent: Option<ImageId>,
-    /// Attestation blobs by predicate type. In a new record, `None` keeps the existing attestations.
+    /// Maps each predicate type to the digest of its attestation blob. If this field is `None` when the
+    /// record is stored, the image keeps its existing attestations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub statements: Option<BTreeMap<String, Digest>>,
-    /// The familiar names under which the image was pulled or pushed.
+    /// The names under which the image was pulled or pushed, in Docker's short form (without
+    /// `docker.io/library/`).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub remote: BTreeSet<String>,
 }

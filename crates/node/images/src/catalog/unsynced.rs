@@ -1,8 +1,9 @@
-//! Unsynced records: visible to readers and safe against a process crash, but lost in a host crash because
-//! their files may not be on disk yet.
+//! Catalog records that have not been synced to disk yet. These records are visible to readers and survive a
+//! process crash. After a host crash, the records are discarded because the files they describe may not have
+//! reached the disk.
 //!
-//! Records are flushed in order and in atomic groups, so the durable state is always one that readers have
-//! observed.
+//! Each group of records is flushed atomically, and groups are flushed in order. The state on disk therefore
+//! always matches a state that was visible to readers at some point.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{HashMap, VecDeque};
@@ -31,10 +32,10 @@ pub(super) struct UnsyncedRecords {
 
 #[derive(Debug, Default)]
 struct Records {
-    /// Sequence number of the newest group.
+    /// Sequence number of the most recently appended group of records.
     number: u64,
     groups: VecDeque<(u64, Vec<Document>)>,
-    /// Sequence number of the newest group that contains each key.
+    /// Maps each record key to the sequence number of the last group that changed it.
     keys: HashMap<String, u64>,
 }
 
@@ -68,7 +69,7 @@ impl UnsyncedRecords {
         self.lock().keys.keys().any(|key| key.starts_with("layer/"))
     }
 
-    /// Returns whether any non-container record is unsynced.
+    /// Returns whether any records are waiting to be synced to disk. Container records are ignored.
     pub fn has_images(&self) -> bool {
         self.lock().keys.keys().any(|key| !key.starts_with(CONTAINER_PREFIX))
     }
@@ -89,7 +90,8 @@ impl UnsyncedRecords {
         Ok(())
     }
 
-    /// Returns the newest group's sequence number. The files of all groups up to it have been written.
+    /// Returns the sequence number of the newest group of records. The files described by that group and all
+    /// earlier groups have already been written.
     pub fn newest(&self) -> u64 {
         self.lock().number
     }
@@ -101,8 +103,9 @@ impl UnsyncedRecords {
         old.flat_map(|(_, documents)| documents).cloned().collect()
     }
 
-    /// Drops the groups up to `number` once they are in the database. Keeps them on error, which can occur
-    /// only if later groups remain.
+    /// Removes all record groups up to and including `number` from the journal. The caller must first commit
+    /// those groups to the database. If the removal fails, the journal keeps all groups. If `number` is the
+    /// newest group, the removal cannot fail.
     pub fn mark_synced(&self, number: u64) -> io::Result<()> {
         let mut records = self.lock();
         let rest = records.groups.iter().filter(|(found, _)| *found > number);

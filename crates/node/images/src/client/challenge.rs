@@ -12,8 +12,8 @@ pub(super) enum Challenge {
 }
 
 impl Challenge {
-    /// Returns a response's supported challenges. Bearer comes first because it reveals the password only to
-    /// the token server.
+    /// Returns the supported authentication challenges in a response, in order of preference. Bearer is
+    /// preferred over Basic because Bearer authentication sends the password only to the token server.
     pub fn all(headers: &HeaderMap) -> Vec<Challenge> {
         let values = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
         let mut found: Vec<Challenge> = values.flat_map(parse).collect();

@@ -46,7 +46,7 @@ pub enum ClientError {
     /// There is no such manifest.
     #[error("manifest for {reference} not found: {message}")]
     NotFound {
-        /// The reference in its familiar form.
+        /// The image reference in Docker's short form, such as `alpine:latest`.
         reference: String,
         /// The registry's error message.
         message: String,

@@ -18,8 +18,8 @@ use super::{
 };
 use crate::oci::{self, DOCKER_INDEX, DOCKER_MANIFEST, Index, OCI_INDEX, OCI_MANIFEST};
 
-/// Header that marks a replicated change. The receiver does not forward it, so two registries can replicate
-/// to each other.
+/// Header that marks a request as replication traffic. The receiver does not replicate such changes again,
+/// which prevents a loop when two registries replicate to each other.
 pub const REPLICATED_HEADER: HeaderName = HeaderName::from_static("gantry-replicated");
 
 /// A repository in a remote registry. Cheap to clone.
@@ -119,8 +119,9 @@ impl Peer {
         self.0.has_blob(digest).await
     }
 
-    /// Returns a blob's size, if known, and its unverified content, or `None` if it does not exist. The
-    /// stream resumes after interruptions.
+    /// Starts downloading a blob. Returns the blob's size, if known, and a stream of its content. Returns
+    /// `None` if the blob does not exist. The stream resumes after interruptions but does not verify the
+    /// digest.
     ///
     /// # Errors
     ///

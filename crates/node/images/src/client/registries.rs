@@ -19,10 +19,11 @@ pub struct Registries {
     pub mirrors: Vec<Mirror>,
     /// Path of the signature policy file.
     pub signature_policy: Option<PathBuf>,
-    /// Receives the pulls that the signature policy rejects.
+    /// Channel that is notified of each pull rejected by the signature policy.
     pub refusals: Option<tokio::sync::mpsc::Sender<Refusal>>,
-    /// Whether untrusted tenants can choose registries. If so, a plain HTTP token server must be the registry
-    /// itself; otherwise a registry could read responses from services that only the host can reach.
+    /// Whether untrusted tenants can choose which registry the daemon contacts. A malicious registry could
+    /// name a host-internal service as its token server (SSRF). When this flag is set, a token server that
+    /// uses plain HTTP must therefore have the same origin as the registry.
     pub has_tenants: Arc<AtomicBool>,
 }
 
@@ -46,10 +47,12 @@ pub struct Mirror {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MirrorError {
     /// The scheme is neither `http` nor `https`.
-    #[error("registry mirror {0:?}: expected http://HOST[:PORT] or https://HOST[:PORT]")]
+    #[error("invalid registry mirror {0:?}: expected http://HOST[:PORT] or https://HOST[:PORT]")]
     Scheme(String),
     /// The host is invalid, or the URL includes credentials, a path or a query.
-    #[error("registry mirror {0:?}: expected only a host and port, without credentials, path or query")]
+    #[error(
+        "invalid registry mirror {0:?}: expected only a host and port, without credentials, path or query"
+    )]
     Rest(String),
 }
 

@@ -83,7 +83,8 @@ pub async fn search(
     Ok(found.results)
 }
 
-/// Splits a search term into a registry and a free-form query, detecting the registry as in image names.
+/// Splits a search term into a registry host and a query. As in image names, the part before the first `/` is
+/// a host if it contains `.` or `:` or is `localhost`.
 fn split(term: &str) -> Option<(String, String)> {
     if term.contains("://") {
         return None;

@@ -16,7 +16,8 @@ use super::auth::secret;
 use super::challenge::Challenge;
 use super::{Access, ClientError, RegistryAuth, Result, error_message, read_limited, retry_after, shown};
 
-/// Token lifetime if the server specifies none, per the distribution project's token specification.
+/// Token lifetime to assume when the token server's response does not include a lifetime. The value comes
+/// from the distribution project's token specification.
 const DEFAULT_TOKEN_TTL: Duration = Duration::from_secs(60);
 /// How long before expiry a token is renewed, to allow for latency and clock skew.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(5);
@@ -29,7 +30,7 @@ pub(super) struct Authorizer {
     auth: RegistryAuth,
     access: Access,
     security: Security,
-    /// Required URL prefix for plain HTTP token servers; `None` imposes no prefix.
+    /// If set, a token server may use plain HTTP only if its URL starts with this prefix.
     plain_only_at: Option<String>,
     state: Mutex<State>,
     /// Held while fetching a token, so that concurrent requests fetch only one.
@@ -67,7 +68,7 @@ impl std::fmt::Debug for RefreshToken {
 pub(super) enum ChallengeOutcome {
     /// New credentials are available; retry the request.
     Anew,
-    /// No untried credentials remain. Contains the reason, if known.
+    /// All available credentials have already been tried. Contains the reason for the failure, if known.
     Nothing(Option<&'static str>),
 }
 
@@ -120,12 +121,14 @@ impl Authorizer {
         }
     }
 
-    /// Returns the refresh token to store in place of the password, if one was issued.
+    /// If the token server issued a refresh token, returns that token. The client can store the token instead
+    /// of the password.
     pub fn refresh_token(&self) -> Option<String> {
         self.state.lock().refresh_token.clone().map(|token| token.0)
     }
 
-    /// Returns the header value, first renewing a nearly expired token so that an upload is not wasted.
+    /// Returns the `Authorization` header value. A token that is about to expire is renewed first, so that an
+    /// upload is not rejected after its data has been sent.
     pub async fn header(&self, transport: &Transport) -> Result<Option<HeaderValue>> {
         let (header, source) = {
             let state = self.state.lock();
@@ -140,7 +143,8 @@ impl Authorizer {
         }
     }
 
-    /// Obtains credentials for the preferred challenge. `sent` is the header value that was rejected.
+    /// Obtains credentials for the first authentication challenge in `challenges`. `sent` is the
+    /// `Authorization` header value that the registry just rejected.
     pub async fn answer(
         &self,
         transport: &Transport,
@@ -173,8 +177,8 @@ impl Authorizer {
         ChallengeOutcome::Anew
     }
 
-    /// Adds the actions that a challenge requires on repositories already in scope. Scopes for other
-    /// repositories are ignored.
+    /// Extends the token scope with the actions that an authentication challenge requests. An action is added
+    /// only if the scope already includes the action's repository.
     fn widen(&self, scope: Option<&str>) {
         let mut state = self.state.lock();
         let known: Vec<String> = state.scopes.iter().filter_map(|scope| repository_of(scope)).collect();
@@ -237,14 +241,16 @@ impl Authorizer {
     ) -> Result<TokenResponse> {
         let protocol = |what: &str| ClientError::Protocol { url: shown(realm), what: what.to_owned() };
         if self.security == Security::Verified && !realm.starts_with("https://") {
-            return Err(protocol("the registry uses https but its token server does not"));
+            return Err(protocol(
+                "insecure token server: the registry uses https but its token server does not",
+            ));
         }
         if !realm.starts_with("https://")
             && self.plain_only_at.as_ref().is_some_and(|own| !realm.starts_with(own))
         {
             return Err(protocol(
-                "on a node with users or scoped sockets, the token server must use https or be the \
-                 registry itself",
+                "insecure token server: because this node has users or scoped sockets, the token server \
+                 must use https or be the registry itself",
             ));
         }
         // A server that gives a new refresh token may revoke the old one.

@@ -11,7 +11,7 @@ pub enum SignatureError {
     /// The policy could not be loaded, which blocks all pulls.
     #[error(transparent)]
     Policy(#[from] PolicyError),
-    /// The image lacks a signature that its rule requires.
+    /// The image lacks a signature that the matching policy rule requires.
     #[error("image {image} was rejected: the rule for {rule} {wanted}; {found}")]
     Refused {
         /// Name of the image.
@@ -25,13 +25,14 @@ pub enum SignatureError {
     },
     /// No rule requires a signature for this image.
     #[error(
-        "cannot verify {0}: no rule requires a signature for this name (see signature-policy in daemon.json)"
+        "cannot verify {0}: no rule requires a signature for this image name. The rules are configured by \
+         signature-policy in daemon.json"
     )]
     NoRule(String),
     /// No signature policy is configured.
     #[error(
-        "cannot verify {0}: this daemon has no signature policy and accepts every image (set \
-         signature-policy in daemon.json)"
+        "cannot verify {0}: this daemon has no signature policy and accepts every image. To verify \
+         signatures, set signature-policy in daemon.json"
     )]
     NoPolicy(String),
 }
@@ -54,20 +55,26 @@ pub(crate) enum InvalidPolicy {
     Json(#[from] serde_json::Error),
     #[error("invalid rule for {images}")]
     Rule { images: String, source: RuleError },
-    #[error("the rule for {images} is shadowed by the earlier rule for {earlier}")]
+    #[error(
+        "the rule for {images} is shadowed by the earlier rule for {earlier}, so the later rule would \
+         never apply"
+    )]
     Shadowed { images: String, earlier: String },
 }
 
 /// The reason a policy rule is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RuleError {
-    #[error("it requires all signers but lists none")]
+    #[error("the rule requires signatures from all signers, but its list of signers is empty")]
     NoSigners,
     #[error("it lists signers but requires no signature")]
     UnusedSigners,
     #[error("expected *, REGISTRY/PATH/* or a name without a tag")]
     Pattern,
-    #[error("a signer must have either a key or an authority; identity and subject require an authority")]
+    #[error(
+        "a signer must have either `key` or `authority`. The fields `identity` and `subject` are only \
+         allowed if the signer has `authority`"
+    )]
     SignerFields,
     #[error("failed to read {}", path.display())]
     KeyFile { path: PathBuf, source: KeyFileError },
@@ -76,7 +83,7 @@ pub(crate) enum RuleError {
 /// An error in a signer's public key or CA certificate file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeyFileError {
-    #[error("no PUBLIC KEY found; private keys are not accepted")]
+    #[error("no PUBLIC KEY block found in the file (private keys are not accepted)")]
     NoPublicKey,
     #[error("no certificate found")]
     NoCertificate,

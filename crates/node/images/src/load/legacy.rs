@@ -1,7 +1,8 @@
 //! Loads `docker save` archives from before Docker 1.10 (2016).
 //!
-//! They contain a directory and config per layer, and list names in `repositories`. Their IDs are random, so
-//! a modern image config, and thus a new ID, is built from the layer configs.
+//! They contain a directory and config per layer, and list names in `repositories`. Legacy image IDs are
+//! random and cannot be kept. A modern image config is built from the layer configs, and its digest becomes
+//! the new ID.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::store::Store;
 /// The `repositories` file: legacy IDs by repository and tag.
 type Names = BTreeMap<String, BTreeMap<String, String>>;
 
-/// A legacy layer's metadata, including the config of the image that has it as its top layer.
+/// Metadata of one layer in a legacy archive. The legacy format stores an image config with every layer.
 struct Step {
     origin: Origin,
     image: ImageConfig,

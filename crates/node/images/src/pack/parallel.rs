@@ -4,11 +4,12 @@ use std::sync::mpsc::sync_channel;
 
 /// Number of results that each thread may buffer.
 const QUEUE_DEPTH: usize = 2;
-/// Thread limit. More threads would only wait for the consumer and use memory.
+/// Maximum number of worker threads. A single thread consumes all results, so additional workers would sit
+/// idle while using memory.
 const MAX_THREADS: usize = 8;
 
-/// Runs `work` on the items in parallel and passes the results, in order, to `take` on the calling thread.
-/// Stops at the first error from `take`.
+/// Runs `work` on the items in parallel. Calls `take` with each result on the calling thread, in the order of
+/// `items`. Stops as soon as `take` returns an error.
 pub(super) fn in_order<I: Sync, T: Send, E>(
     items: &[I],
     work: impl Fn(&I) -> T + Sync,

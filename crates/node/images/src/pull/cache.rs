@@ -31,7 +31,7 @@ pub struct RemoteCache {
 enum CacheLocation {
     Registry(Arc<Client>),
     Dir(Arc<dyn BlobDir>),
-    /// A local image with unpacked layers.
+    /// The cache comes from a local image, whose layers are already unpacked.
     Image,
 }
 
@@ -58,7 +58,7 @@ impl RemoteCache {
         RemoteCache { steps: steps.collect(), reads: config.reads.clone(), location }
     }
 
-    /// Maps the exported cache keys to local keys using `inside`.
+    /// Converts each exported cache key to its local form by calling `inside`.
     pub fn with_keys(self, inside: impl Fn(Digest) -> Digest) -> RemoteCache {
         let steps = self.steps.into_iter().map(|(key, step)| (inside(key), step)).collect();
         RemoteCache { steps, ..self }
@@ -74,7 +74,8 @@ impl RemoteCache {
         &self.reads
     }
 
-    /// Returns the number of cached steps, which is 0 for images from other builders.
+    /// Returns the number of build steps in the cache. Returns 0 if the cache image was created by a builder
+    /// other than Gantry.
     pub fn len(&self) -> usize {
         self.steps.len()
     }
@@ -121,8 +122,8 @@ impl Store {
         Ok(RemoteCache::new(&manifest, &parse(&config, "configuration", &name)?, CacheLocation::Dir(dir)))
     }
 
-    /// Imports the result of the step `key`, or returns `None` on a cache miss. `below` are the step's input
-    /// layers.
+    /// Imports the cached result of the build step with the cache key `key`. Returns `None` on a cache miss.
+    /// `below` lists the layers that the step builds on.
     ///
     /// # Errors
     ///

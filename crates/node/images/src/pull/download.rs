@@ -101,7 +101,7 @@ impl LayerTask {
     }
 }
 
-/// The network side of a download.
+/// The half of a layer download that fetches the blob from the registry.
 pub(super) struct Source<'a> {
     pub client: &'a Client,
     pub descriptor: &'a Descriptor,
@@ -114,7 +114,8 @@ impl Source<'_> {
         self.progress.report(Progress::Layer { id: self.descriptor.digest.short(), status, current, total });
     }
 
-    /// Streams the unverified blob to `take` on a blocking thread.
+    /// Downloads the blob and passes a reader for it to `take`, which runs on a blocking thread. The content
+    /// is not verified.
     pub async fn read_with(
         &self,
         take: impl FnOnce(&mut dyn Read) -> Result<()> + Send + 'static,
@@ -232,7 +233,7 @@ enum Chunk {
     End,
 }
 
-/// The disk side of a download.
+/// The half of a layer download that verifies, stores and unpacks the received data.
 struct Sink {
     store: Arc<Store>,
     descriptor: Descriptor,

@@ -15,7 +15,8 @@ use crate::error::{Error, Result};
 use crate::oci::{ImageConfig, MAX_CONFIG, MAX_MANIFEST};
 use crate::store::Store;
 
-/// An image imported from an OCI layout. Only its layers are stored; it has no name and is not listed.
+/// An image imported from an OCI layout. Only the image's layers are stored. The image has no name and does
+/// not appear in the image list.
 #[derive(Debug)]
 pub struct LayoutImage {
     /// Digest of the image manifest.
@@ -27,8 +28,9 @@ pub struct LayoutImage {
 }
 
 impl Store {
-    /// Imports the image for `platform` from the manifest or index `top`. Its layers are kept in the build
-    /// cache, under the key that `key` derives from the manifest digest.
+    /// Imports the image for `platform` from an OCI layout. `top` is the digest of the image's manifest or
+    /// index. The image's layers are stored in the build cache. The callback `key` computes their cache key
+    /// from the manifest digest.
     ///
     /// # Errors
     ///

@@ -57,8 +57,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Fails if they cannot be fetched, the manifest does not describe a valid plugin for this platform, or
-    /// the signature policy rejects it.
+    /// Fails if the manifest or config cannot be fetched, the manifest does not describe a valid plugin for
+    /// this platform, or the signature policy rejects it.
     pub async fn remote_plugin(
         &self,
         reference: &Reference,
@@ -100,7 +100,7 @@ impl Store {
         let wrong = |what| Error::Document { document: "manifest", image: reference.familiar(), what };
         if manifest.config.media_type != CONFIG_TYPE {
             return Err(wrong(format!(
-                "it is not a plugin: its configuration is {:?}",
+                "the image is not a plugin (its config media type is {:?})",
                 manifest.config.media_type
             )));
         }
@@ -149,10 +149,11 @@ impl PluginPackage {
         Ok(ContentStore::open(&self.0.join("content"))?)
     }
 
-    /// Creates the package from an archive that contains `config.json` and `rootfs/`. Performs blocking I/O.
+    /// Creates the plugin package from an archive that contains `config.json` and `rootfs/`. Returns the
+    /// stored config. Performs blocking I/O.
     ///
-    /// `complete` receives the config and the layer's diff ID, and produces the final config, which is stored
-    /// and returned.
+    /// The callback `complete` receives the archive's config and the layer's diff ID. It returns the config
+    /// to store.
     ///
     /// # Errors
     ///
@@ -217,7 +218,13 @@ impl PluginPackage {
         let root = open(&self.rootfs())?;
         let is_first = root.read_dir("").is_ok_and(|names| names.is_empty());
         let whiteouts = if is_first { Vec::new() } else { whiteouts(file()?)? };
-        let stuck = |error| Error::archive_because(OPERATION, "a whiteout cannot be applied", error);
+        let stuck = |error| {
+            Error::archive_because(
+                OPERATION,
+                "failed to remove a file that a layer marks as deleted with a whiteout entry",
+                error,
+            )
+        };
         for whiteout in &whiteouts {
             let (dir, name) =
                 (whiteout.parent().unwrap_or(Path::new("")), whiteout.file_name().unwrap_or_default());

@@ -39,8 +39,9 @@ pub(crate) async fn admit(
     Err(error)
 }
 
-/// Returns the accepted signatures, or `None` if none are required. The policy is read on every call, so
-/// changes need no restart.
+/// Checks an image against the signature policy and returns the accepted signatures. Returns `None` if the
+/// policy requires no signature. The policy file is read on every call, so edits take effect without a
+/// restart.
 async fn check(
     client: &Client,
     reference: &Reference,

@@ -14,7 +14,8 @@ use super::{Family, ParsedSignature, Rejection, Signature, is_about, parse};
 pub(super) const SIMPLE: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
 /// Media type prefix shared by all bundle versions.
 pub(super) const BUNDLE: &str = "application/vnd.dev.sigstore.bundle";
-/// Predicate type of a signature. Other bundles are attestations, which do not imply approval of the image.
+/// Predicate type that identifies a bundle as a signature. A bundle with any other predicate type is an
+/// attestation, and does not mean that the signer approved the image.
 pub(super) const SIGN_PREDICATE: &str = "https://sigstore.dev/cosign/sign/v1";
 const STATEMENT: &str = "application/vnd.in-toto+json";
 

@@ -8,11 +8,13 @@ use crate::client::{Client, ClientError};
 use crate::oci::{Descriptor, Manifest};
 use crate::referrer;
 
-/// Maximum number of manifests, and of signatures, read per digest.
+/// Maximum number of signatures read for one image digest. The same limit applies to the manifests that
+/// contain them.
 const MAX_SIGNATURES: usize = 100;
 const MAX_SIGNATURE_SIZE: u64 = 256 << 10;
 
-/// Artifact types that may contain signatures. Some clients list a bundle under its empty config's type.
+/// Artifact types that may contain signatures. The empty config's media type is included because some clients
+/// use that type as the artifact type of a signature bundle.
 const ARTIFACT_TYPES: [&str; 4] = [
     cosign::BUNDLE,
     notation::ARTIFACT,

@@ -80,8 +80,8 @@ pub(super) fn cose(bytes: &[u8], digest: &Digest, now: Timestamp) -> ParsedSigna
     Ok(signature)
 }
 
-/// Decodes a `COSE_Sign1` envelope (tag 18). Headers 2, 3 and 33 are `crit`, the content type and the
-/// certificate chain (RFC 9360).
+/// Decodes a `COSE_Sign1` envelope (CBOR tag 18). Header 2 is `crit`, header 3 is the content type, and
+/// header 33 is the certificate chain (RFC 9360).
 fn cose_parts(bytes: &[u8]) -> Option<(Protected, Vec<u8>, Signature)> {
     let envelope: Cbor = ciborium::from_reader(bytes).ok()?;
     let (18, parts) = envelope.as_tag()? else { return None };

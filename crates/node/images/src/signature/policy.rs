@@ -35,7 +35,7 @@ struct RawRule {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Threshold {
-    /// At least one. With no signers, every image is rejected.
+    /// At least one signer must have signed. If the rule lists no signers, every image is rejected.
     #[default]
     Any,
     All,
@@ -126,7 +126,7 @@ impl Rule {
         signed >= if self.needs == Threshold::All { self.signers.len() } else { 1 }
     }
 
-    /// Describes the unmet requirement as a phrase that follows "the rule".
+    /// Describes the unmet requirement for an error message, such as `needs a signature by alice or bob`.
     pub(super) fn wanted(&self, missing: &[&str]) -> String {
         match missing {
             [] => "rejects all images".to_owned(),
@@ -212,11 +212,11 @@ mod tests {
                 "is shadowed by",
             ),
             (r#"{"images": "*", "signers": [{"key": "/dev/null"}]}"#, "no PUBLIC KEY"),
-            (r#"{"images": "*", "needs": "all"}"#, "lists none"),
+            (r#"{"images": "*", "needs": "all"}"#, "list of signers is empty"),
             (r#"{"images": "*", "signers": [{"key": "none.pub"}]}"#, "none.pub"),
             (
                 r#"{"images": "*", "signers": [{"key": "a", "identity": "me"}]}"#,
-                "either a key or an authority",
+                "either `key` or `authority`",
             ),
         ] {
             let error = policy(rule).unwrap_err();

@@ -1,5 +1,6 @@
-//! Signers, identified by a public key or a CA-issued certificate. Certificates must be currently valid,
-//! because no timestamp authority or transparency log is consulted.
+//! Signers, identified by a public key or a CA-issued certificate. Verification uses no timestamp authority
+//! or transparency log, so the signing time cannot be proven. A certificate must therefore still be valid
+//! when the signature is verified.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -60,11 +61,11 @@ pub(super) enum Mismatch {
     NoCertificate,
     #[error("its certificate is malformed")]
     Malformed(#[source] x509_parser::nom::Err<X509Error>),
-    #[error("its certificate is only valid from {from} to {to}")]
+    #[error("the signing certificate is only valid from {from} to {to}")]
     Validity { from: ASN1Time, to: ASN1Time },
     #[error("its certificate is not trusted")]
     Untrusted(#[source] webpki::Error),
-    #[error("its certificate was issued to {subject} {names:?}")]
+    #[error("the signing certificate was issued to {subject} (alternative names: {names:?})")]
     Identity { subject: String, names: Vec<String> },
     #[error(transparent)]
     Unsupported(#[from] UnsupportedKey),

@@ -1,5 +1,5 @@
-//! Assigns signatures to a rule's signers. Each key counts for only one signer, so one certificate that
-//! matches two signers cannot satisfy both.
+//! Assigns signatures to a rule's signers. Each key counts for only one signer. If a certificate matches two
+//! required signers, the image still needs a signature made with a second key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,8 @@ use super::AcceptedSignature;
 pub(super) struct Tally {
     /// The matching signatures of each signer, with their public keys.
     pub fitting: Vec<Vec<(Vec<u8>, AcceptedSignature)>>,
-    /// Rejection reasons by signer index; `None` applies to all signers.
+    /// The reasons why signatures were rejected, as `(signer index, reason)`. The index is `None` if the
+    /// reason applies to all signers.
     pub reasons: Vec<(Option<usize>, String)>,
 }
 
@@ -21,7 +22,8 @@ impl Tally {
         Tally { fitting: vec![Vec::new(); signers], reasons: Vec::new() }
     }
 
-    /// Returns the signature assigned to each signer, maximizing the number of satisfied signers.
+    /// Returns the signature assigned to each signer, or `None` for a signer without a signature. The
+    /// assignment gives a signature to as many signers as possible.
     pub fn accepted(&self) -> Vec<Option<&AcceptedSignature>> {
         let (mut shares, mut accepted) = (KeyAssignments::new(), vec![None; self.fitting.len()]);
         for signer in 0..self.fitting.len() {
@@ -31,8 +33,8 @@ impl Tally {
         accepted
     }
 
-    /// Assigns a key to `signer`, reassigning other signers if necessary (Kuhn's bipartite matching
-    /// algorithm).
+    /// Assigns a key to `signer` and returns whether that succeeded. If a matching key is already assigned to
+    /// a different signer, tries to find that signer another key (Kuhn's bipartite matching algorithm).
     fn find_key<'t>(
         &'t self,
         signer: usize,

@@ -1,7 +1,8 @@
-//! Leases protect the layers and blobs of in-progress operations, which no record references yet.
+//! Leases protect the layers and blobs that an operation is using but has not yet recorded in the catalog.
 //!
-//! Any lease suspends garbage collection. Because a busy node always has one, long-running operations claim
-//! the specific content they need, and [`crate::eviction`] can still free the rest.
+//! Garbage collection is suspended while any lease is held. On a busy node, some operation always holds a
+//! lease. Long-running operations therefore claim the specific content they need, so that [`crate::eviction`]
+//! can still free all unclaimed content.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -18,7 +19,8 @@ pub(crate) enum LeaseScope {
     All,
     /// Only the content claimed through this lease.
     Claimed,
-    /// The content claimed by any build. Builds share steps, so they also share claims.
+    /// Protects all content that any build has claimed. Builds use one common set of claims because they can
+    /// share build steps.
     Builds,
 }
 
@@ -38,7 +40,7 @@ pub(crate) struct Leases {
     next: u64,
     /// Whether to run garbage collection when the last lease is released.
     pub wanted: bool,
-    /// Layers and blobs of evicted objects that await deletion.
+    /// Layers and blobs that eviction left unreferenced and that have not been deleted yet.
     pub orphans: HashSet<Digest>,
 }
 
@@ -92,7 +94,8 @@ impl Lease {
         self.store.leases.lock().open.get_mut(&self.number).map(change);
     }
 
-    /// Protects `digests` from eviction. Callers must check for existence after claiming.
+    /// Protects `digests` from eviction. Call this method before checking that the content exists, so that
+    /// the content cannot be evicted after the check.
     pub fn claim(&self, digests: impl IntoIterator<Item = Digest>) {
         self.change(|terms| terms.claims.extend(digests));
     }

@@ -10,7 +10,7 @@ pub enum HeaderError {
     #[error("unknown entry type")]
     UnknownType,
     /// The UID or GID does not fit in 32 bits.
-    #[error("owner is out of range")]
+    #[error("the owner's UID or GID is out of range")]
     OwnerOutOfRange,
     /// An unsigned field is negative.
     #[error("negative number in header")]
@@ -25,31 +25,31 @@ pub enum HeaderError {
     #[error("malformed PAX record")]
     PaxRecord,
     /// A path in a PAX record contains a NUL byte.
-    #[error("PAX record with a NUL")]
+    #[error("PAX record contains a NUL byte")]
     PaxNul,
     /// A number in a PAX record or a sparse map is invalid.
-    #[error("PAX number is not decimal")]
+    #[error("a number in a PAX header is not decimal")]
     PaxNumber,
     /// A timestamp in a PAX record is invalid.
-    #[error("PAX time is not decimal")]
+    #[error("a timestamp in a PAX header is not decimal")]
     PaxTime,
     /// The sparse format is not 0.0, 0.1 or 1.0.
     #[error("unknown version of the sparse format")]
     SparseVersion,
     /// The size of the expanded file is missing.
-    #[error("sparse entry without its real size")]
+    #[error("sparse entry does not specify the real file size")]
     SparseWithoutSize,
-    /// No `GNU.sparse.offset` precedes a `GNU.sparse.numbytes`.
+    /// A `GNU.sparse.numbytes` record has no preceding `GNU.sparse.offset` record.
     #[error("sparse segment without offset")]
     SegmentWithoutOffset,
     /// `GNU.sparse.numbytes` is empty.
     #[error("sparse segment without length")]
     SegmentWithoutLength,
     /// The last offset of the sparse map has no length.
-    #[error("sparse map of odd length")]
+    #[error("sparse map has an odd number of values")]
     MapOddLength,
     /// A number in the sparse map is missing.
-    #[error("sparse map with an empty number")]
+    #[error("sparse map contains an empty value")]
     MapEmptyNumber,
     /// The sparse map has too many segments.
     #[error("sparse map is too long")]
@@ -57,7 +57,7 @@ pub enum HeaderError {
     /// A line of the sparse map is too long.
     #[error("sparse map line is too long")]
     MapWithoutNewlines,
-    /// The entry ends within its sparse map.
+    /// The entry's data ends before its sparse map is complete.
     #[error("sparse map is longer than the entry")]
     MapBeyondEntry,
     /// Segments overlap or are out of order.
@@ -70,6 +70,6 @@ pub enum HeaderError {
     #[error("sparse map extends beyond the end of the file")]
     MapBeyondFile,
     /// The segments do not add up to the size of the entry.
-    #[error("sparse map does not match the stored data")]
+    #[error("the segment lengths in the sparse map do not add up to the size of the stored data")]
     MapSizeMismatch,
 }

@@ -64,7 +64,8 @@ impl MapText {
     }
 }
 
-/// Checks that segments ascend, lie within the file, and match the stored data exactly.
+/// Validates a sparse map. The segments must be in ascending order and must end within the file's `size`. The
+/// segment lengths must add up to `stored` bytes.
 pub(super) fn check(map: &[Segment], size: u64, stored: u64) -> Result<(), HeaderError> {
     let mut end = 0u64;
     let mut sum = 0u64;

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 /// Delay applied to a reordered packet.
 const REORDER_DELAY: Duration = Duration::from_millis(10);
-/// Buffer size of a throttled link, as a transmission time and a minimum in bytes.
+/// Buffer size of a bandwidth-limited link, as `(duration, minimum bytes)`. The buffer holds as much data as
+/// the link can transmit in that duration, but never less than the minimum.
 const BUFFER: (Duration, usize) = (Duration::from_millis(100), 8 * 1500);
 
 /// The action to take for a packet.

@@ -10,7 +10,8 @@ use std::net::IpAddr;
 const UDP: u8 = 17;
 const UDP_HEADER: usize = 8;
 
-/// Returns the verdict for an IP packet, or `None` if it is not a DNS response for one of `names`.
+/// Decides what to do with an IP packet that carries a DNS response. Returns `None` if the packet is not a
+/// DNS response or if the queried name does not match `names`. If `names` is empty, every name matches.
 pub fn verdict(packet: &[u8], wrong: Option<DnsAnswer>, names: &[String]) -> Option<Verdict> {
     let header = match packet.first()? >> 4 {
         4 => usize::from(packet[0] & 15).max(5) * 4,

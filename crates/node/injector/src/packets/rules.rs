@@ -97,7 +97,8 @@ impl Rules {
         t.commit(&mut self.socket).map_err(failed("update the queue rules"))
     }
 
-    /// Stops diverting packets. The chains are kept because deleting one makes the kernel flush the queues.
+    /// Stops diverting packets to the queues. The nftables chains are left in place, because deleting a chain
+    /// makes the kernel drop the queued packets.
     pub fn clear(&mut self) -> Result<()> {
         self.set_peers(Some(&[]))
     }

@@ -1,9 +1,10 @@
-//! Wall clock skew. Linux has no namespace for the wall clock, but programs read it through three vDSO
-//! functions (vdso(7)) regardless of language or C library. In each process, these functions are patched to
-//! jump to a routine that makes the system call and adds the offset.
+//! Wall clock skew. Linux has no namespace for the wall clock. However, programs read that clock through the
+//! same three vDSO functions (vdso(7)) regardless of language or C library. The injector patches these
+//! functions in each process to jump to an injected routine. The routine gets the real time with a system
+//! call and adds the offset.
 //!
-//! The routine stops adding the offset at the end of the round, so the clock recovers even if the patch is
-//! never removed.
+//! The routine stops adding the offset at the scheduled end of the fault, so the clock recovers even if the
+//! patch is never removed.
 
 use super::{TraceEffect, state, threads};
 use crate::{Error, Result, failed};
@@ -50,7 +51,8 @@ const CODE: [u8; 95] = [
 /// The patched functions and the offsets of their replacements in the routine.
 const FUNCTIONS: [(&str, usize); 3] =
     [("__vdso_clock_gettime", 39), ("__vdso_gettimeofday", 65), ("__vdso_time", 85)];
-/// Space for the routine at the end of the vDSO. Only debuggers read the data it overwrites.
+/// Number of bytes at the end of the vDSO that the injected routine may overwrite. Only debuggers read the
+/// original data there.
 const RESERVED_BYTES: usize = 128;
 /// The length of `jmp rel32`.
 const JUMP_LEN: usize = 5;
@@ -191,8 +193,8 @@ fn vdso_range(pid: i32) -> Option<Range<u64>> {
     Some(u64::from_str_radix(start, 16).ok()?..u64::from_str_radix(end, 16).ok()?)
 }
 
-/// Returns the offsets of the clock functions in an ELF image (elf(5)), or `None` if one is missing or there
-/// is no space for the routine.
+/// Returns the offsets of the clock functions in the vDSO's ELF image (elf(5)). Returns `None` if a clock
+/// function is missing or the image has no space for the injected routine.
 fn entries(image: &[u8]) -> Option<Vec<usize>> {
     const SHT_DYNSYM: usize = 11;
     let number = |at: usize, length: usize| {

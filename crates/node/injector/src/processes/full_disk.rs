@@ -34,7 +34,9 @@ pub struct FullDisk {
     mount: Option<u64>,
     /// The file system's type and block count, used to recognize its statfs(2) results.
     looks: (u64, u64),
-    /// The index and original value of the file descriptor argument, for each thread in a rejected call.
+    /// The injector makes a system call fail by replacing the call's file descriptor argument. This map saves
+    /// the original argument so that it can be restored. Maps each thread ID to
+    /// `(argument index, original value)`.
     refused: BTreeMap<i32, (usize, u64)>,
 }
 
@@ -61,7 +63,7 @@ impl FullDisk {
     /// Creates the effect for the mount that contains `path`, as seen by process `pid`.
     pub fn new(pid: i32, path: &str) -> Result<Self> {
         if !Registers::SUPPORTED {
-            return Err(Error::Unsuitable("full disk faults require x86-64"));
+            return Err(Error::Unsuitable("simulating a full disk requires x86-64"));
         }
         let operation = || format!("find directory {path} in the container");
         let dir = Root::open(format!("/proc/{pid}/root"))
@@ -77,8 +79,8 @@ impl FullDisk {
         })
     }
 
-    /// Returns the index of the file descriptor argument if the call would grow a file on the mount. As on a
-    /// real full disk, existing data can be overwritten.
+    /// If a system call would grow a file on the mount, returns the position of its file descriptor argument.
+    /// As on a real full disk, overwriting existing data is allowed.
     fn growing(&self, thread: i32, registers: &Registers) -> Option<usize> {
         const FALLOC_FL_PUNCH_HOLE: u64 = 2;
         let [_, b, c, d, e, _] = registers.arguments();

@@ -1,5 +1,5 @@
-//! UDP transport. Each line is a datagram whose cost is mostly in the kernel, so sends are batched and use
-//! generic segmentation offload (GSO).
+//! UDP transport, which sends one datagram per line. To reduce the kernel's per-datagram overhead, sends are
+//! batched and use generic segmentation offload (GSO).
 
 use super::{Host, lost};
 use crate::line::Batch;
@@ -10,17 +10,18 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-/// Maximum GSO batches per system call, which then takes 1 to 2 ms.
+/// Maximum number of GSO batches per system call. A call of this size takes 1 to 2 ms.
 const MAX_GSO_BATCHES: usize = 256;
 /// Maximum datagrams per GSO batch. Linux allows 64 segments and 64 KiB in total.
 const MAX_GSO_SEGMENTS: usize = 50;
-/// Maximum GSO segment size. Segments cannot be fragmented, and this size fits the minimum IPv6 MTU.
+/// Maximum GSO segment size in bytes. The kernel cannot fragment a GSO segment, so the size is chosen to fit
+/// within the minimum IPv6 MTU.
 const MAX_SEGMENT_BYTES: usize = 1232;
 /// Retry delay when the send buffer is full.
 const FULL_SOCKET_BACKOFF: Duration = Duration::from_millis(1);
 
-/// A connected UDP socket. Not registered with Tokio, because every sent datagram would wake a runtime
-/// thread.
+/// A connected UDP socket. The socket is not registered with Tokio. If it were, every sent datagram would
+/// wake a runtime thread.
 pub(crate) struct Udp(UdpSocket);
 
 impl Udp {
@@ -77,7 +78,8 @@ impl Udp {
         Ok(too_large)
     }
 
-    /// Returns any pending socket error. A closed port is only detected after a datagram has been sent to it.
+    /// Fails if the socket has a pending error. With UDP, the kernel reports that the receiver's port is
+    /// closed only after a datagram has been sent to that port.
     fn check_refused(&self) -> io::Result<()> {
         self.0.take_error()?.map_or(Ok(()), Err)
     }

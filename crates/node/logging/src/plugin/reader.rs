@@ -10,7 +10,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Maximum message size. Lines are sent in 16 KiB fragments, but a plugin may reassemble them.
+/// Maximum size of a message read from a plugin. The daemon sends lines in 16 KiB fragments, but the plugin
+/// may join the fragments and return longer messages.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
 /// Go's zero `time.Time`, which means unset.
 const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
@@ -36,7 +37,8 @@ pub struct Selection {
     pub until: Option<Timestamp>,
     /// Number of lines to read from the end of the log. `None` reads all lines.
     pub tail: Option<usize>,
-    /// Whether to stream new lines until the plugin is notified that the container has exited.
+    /// Whether to keep streaming new lines. The stream ends when the plugin learns that the container has
+    /// exited.
     pub follow: bool,
 }
 

@@ -53,8 +53,9 @@ struct CollectorResponse {
 }
 
 impl CollectorResponse {
-    /// Returns the index of the event that was rejected for its content, out of `count` sent. Token and index
-    /// errors do not qualify, since they can be fixed.
+    /// If Splunk rejected an event as invalid, returns the position of that event in the request. `count` is
+    /// the number of events in the request. A configuration error, such as a bad token or Splunk index,
+    /// returns `None` because the events can be resent after the configuration is fixed.
     fn bad_event(&self, count: usize) -> Option<usize> {
         if self.status == StatusCode::PAYLOAD_TOO_LARGE {
             return (count == 1).then_some(0);
@@ -76,8 +77,8 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Sends a batch, skipping permanently rejected events so that they do not block the rest. Returns the
-    /// number skipped.
+    /// Sends a batch and returns the number of skipped events. If Splunk permanently rejects an event, the
+    /// event is skipped so that later events can still be delivered.
     pub async fn send(&mut self, batch: &Batch) -> io::Result<u64> {
         let events: Vec<&[u8]> = batch.messages().collect();
         let (mut rest, mut most, mut refused) = (events.as_slice(), events.len(), 0);

@@ -19,13 +19,13 @@ use tokio::net::unix::pipe;
 
 /// FIFO directory as seen by plugins.
 const DIR: &str = "/run/docker/logging";
-/// Time allowed for a plugin to start reading. `StopLogging` is awaited for half as long.
+/// Time allowed for a plugin to start reading. The timeout for `StopLogging` is half this value.
 const PLUGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A logging plugin and the metadata of one container.
 pub(crate) struct Target {
     pub name: String,
-    /// Key of the container's pending cleanups.
+    /// Key under which the container's `StopLogging` call is registered as a pending cleanup.
     pub holder: String,
     pub info: Value,
 }
@@ -52,7 +52,8 @@ impl Target {
         Ok(fifo)
     }
 
-    /// Stops the logging session, if any, including one started before a daemon restart.
+    /// If the plugin has a logging session for the container, stops that session. This also works for a
+    /// session that began before the daemon restarted.
     pub async fn stop(&self, plugins: &Plugins) {
         let (plugins, holder) = (plugins.clone(), self.holder.clone());
         let (done, is_done) = tokio::sync::oneshot::channel::<()>();
@@ -76,14 +77,15 @@ fn remove(place: &HostPath) {
 pub(crate) struct Fifo {
     path: HostPath,
     writer: pipe::Sender,
-    /// Placeholder read end, since a plugin may open the FIFO after responding. Closed once the plugin reads,
-    /// so that its exit can be detected.
+    /// The daemon's own read end of the FIFO. Writing to a FIFO requires a reader, but the plugin may open
+    /// the FIFO only after `StartLogging` returns. Once the plugin starts reading, the daemon closes this end
+    /// so that writes fail if the plugin exits.
     reader: Option<OwnedFd>,
 }
 
 impl Fifo {
-    /// Creates and opens the FIFO. Paths are resolved beneath the plugin's directory, which a managed plugin
-    /// can modify concurrently.
+    /// Creates and opens the FIFO. A managed plugin can modify its directory at any time, so path resolution
+    /// is confined to that directory.
     fn make(plugin: &Plugin, path: &Path) -> io::Result<Fifo> {
         let place = plugin.host_path(path);
         let open = || {

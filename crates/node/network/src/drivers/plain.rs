@@ -33,7 +33,9 @@ impl LocalNetwork for SpecialNetwork {
         match self {
             Self::Null => Ok(Wiring::Nothing),
             Self::Host => Err(NetworkError::Refused(
-                "container cannot be connected to host network: it has its own network sandbox".into(),
+                "container cannot be connected to host network because the container already has its own \
+                 network sandbox"
+                    .into(),
             )),
         }
     }

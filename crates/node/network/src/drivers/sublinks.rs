@@ -71,7 +71,8 @@ impl NetworkDriver for Ipvlan {
     }
 }
 
-/// Parses an option with a fixed set of values. The first value is the default.
+/// Parses a driver option that must be one of `words`. Defaults to the first entry if the option is unset or
+/// empty.
 fn choice<T: Copy>(spec: &NetworkSpec, option: &str, what: &str, words: &[(&str, T)]) -> Result<T> {
     let given = spec.options.get(option).map_or("", String::as_str);
     let found = words.iter().find(|(word, _)| given.is_empty() || *word == given);
@@ -100,8 +101,8 @@ struct Sublinks {
     kind: Sublink,
     /// Name of the parent interface on the node.
     parent: String,
-    /// Whether the parent is created with the network because none was specified. Such a parent has no
-    /// external connectivity.
+    /// Whether Gantry creates the parent interface itself. Gantry does so when the spec names no parent. The
+    /// created interface has no external connectivity.
     own_parent: bool,
     layouts: Vec<Layout>,
     mtu: Option<u32>,

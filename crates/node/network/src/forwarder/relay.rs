@@ -20,7 +20,7 @@ use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
 /// Maximum number of UDP senders per port. A new sender evicts the least recently active one.
 const MAX_UDP_SENDERS: usize = 1024;
-/// Time without a reply from the container after which a sender is dropped.
+/// How long a UDP flow is kept after the container's last reply.
 const UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 const MAX_DATAGRAM_LEN: usize = 65_535;
 
@@ -132,11 +132,12 @@ async fn copy(mut client: TcpStream, to: SocketAddr) -> io::Result<()> {
     tokio::io::copy_bidirectional_with_sizes(&mut client, &mut server, 32 << 10, 32 << 10).await.map(drop)
 }
 
-/// A datagram's sender and the host address it was sent to. The sender only accepts replies from that
-/// address.
+/// The key of a UDP flow: the sender's address, and the host address that the sender targeted. The sender
+/// only accepts replies that come from that host address.
 type FlowKey = (SocketAddr, Option<IpAddr>);
 
-/// A UDP flow, with a dedicated socket in the namespace that maps replies back to the sender.
+/// A UDP flow. Each flow has its own socket inside the namespace, so that replies can be matched to the
+/// sender.
 struct Sender {
     inside: Arc<UdpSocket>,
     answering: AbortHandle,
@@ -174,8 +175,9 @@ async fn datagrams(port: UdpSocket, to: SocketAddr) {
     }
 }
 
-/// Frees a slot for a new sender. DNS clients use a new port for each query, so stale senders must not block
-/// new ones.
+/// Removes finished UDP senders to make space for a new sender. If the table is still full, also evicts the
+/// least recently active sender. DNS clients use a new source port for each query, so stale entries would
+/// otherwise fill the table.
 fn evict_senders(senders: &mut HashMap<FlowKey, Sender>) {
     senders.retain(|_, sender| !sender.answering.is_finished());
     if senders.len() >= MAX_UDP_SENDERS

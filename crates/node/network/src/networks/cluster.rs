@@ -16,12 +16,12 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// Maximum delay between an incremental update and a full check of the links, which may have been modified
-/// externally.
+/// Maximum delay between an incremental update and the next full check of the links. The full check detects
+/// changes that other software has made to the links.
 const LINK_RECHECK_DELAY: Duration = Duration::from_secs(5);
 
-/// Starts a thread that verifies the links after updates, so that updates do not wait for the check. It exits
-/// when `Networks` is dropped.
+/// Starts a thread that compares the kernel's links with the desired state after updates. Running this check
+/// in the background keeps updates fast. The thread exits when `Networks` is dropped.
 pub(super) fn watch(networks: Weak<Networks>) {
     std::thread::spawn(move || {
         while let Some(networks) = networks.upgrade() {
@@ -37,7 +37,8 @@ pub(super) fn watch(networks: Weak<Networks>) {
     });
 }
 
-/// Describes an overlay network from the fields known to a worker. Only managers have the full spec.
+/// Builds the API representation of an overlay network. It is incomplete because only managers have the full
+/// spec.
 fn described(network: &OverlayNetwork) -> Network {
     let config = |subnet: &Subnet| {
         let gateway = network.gateways.iter().find(|gateway| subnet.contains(**gateway));
@@ -80,8 +81,8 @@ impl Networks {
         self.follow_overlay()
     }
 
-    /// Records the cluster state, which takes effect immediately for new containers.
-    /// [`Networks::follow_overlay`] applies it to existing resources.
+    /// Records the latest cluster state. New containers use the state immediately. Existing resources are not
+    /// updated until [`Networks::follow_overlay`] is called.
     pub fn learn_overlay(&self, state: OverlayState) {
         self.overlay.learn(Some(state));
     }
@@ -221,15 +222,15 @@ impl Networks {
         failure.map_or(Ok(()), Err)
     }
 
-    /// Returns whether a sandbox's table may need an update. A table that is being written counts as unknown,
-    /// so that no change is missed.
+    /// Returns whether a sandbox's nftables table may need an update. If the table is being written, its
+    /// contents are treated as unknown, because the write in progress may not include the latest change.
     fn is_outdated(&self, id: &SandboxId) -> bool {
         let inner = self.lock();
         inner.sandboxes.get(id).is_some_and(|record| self.overlay.is_outdated(record))
     }
 
-    /// Updates one sandbox's table. Skips sandboxes that are being removed, and those under construction,
-    /// whose table is written on completion.
+    /// Updates one sandbox's nftables table. Skips a sandbox that is being removed or is still being created.
+    /// A new sandbox's table is written when its creation completes.
     fn update_one(&self, id: &SandboxId, updates: &mut Updates) -> Result<()> {
         self.locks.hold(id, || {
             let wanted = {

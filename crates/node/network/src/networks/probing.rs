@@ -13,15 +13,16 @@ impl Networks {
         self.probes.reports()
     }
 
-    /// Returns previously reachable nodes that have not responded for several seconds, even to ICMP echo.
-    /// They are either down or partitioned from this node. Nodes where only the daemon is down are not
-    /// included.
+    /// Returns the nodes that used to be reachable but have not responded for several seconds, even to ICMP
+    /// echo requests. These nodes are either down or partitioned from this node. If only a node's daemon is
+    /// down, the node's kernel still answers ICMP, so the node is not listed.
     pub fn silent_nodes(&self) -> Vec<NodeId> {
         self.probes.silent_nodes()
     }
 
-    /// Returns the paths that are blocked or have too small an MTU, for the node description. Completely
-    /// unresponsive nodes are omitted, because the managers already know that they are down.
+    /// Returns the problems on network paths to other nodes, for use in this node's description. A path has a
+    /// problem if it is blocked or its MTU is too small. Nodes that do not respond at all are omitted,
+    /// because the managers already know that those nodes are down.
     pub fn path_problems(&self) -> Vec<PathProblem> {
         let broken =
             |report: &PathReport| matches!(report.state, PathState::Blocked | PathState::MtuTooSmall { .. });

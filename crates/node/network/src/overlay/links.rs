@@ -11,7 +11,7 @@ use gantry_model::id::NetworkId;
 use parking_lot::MutexGuard;
 use std::collections::BTreeSet;
 
-/// The links as last applied.
+/// The link configuration most recently applied to the kernel.
 #[derive(Debug)]
 pub(super) struct Links {
     desired: DesiredLinks,
@@ -29,15 +29,17 @@ impl Overlay {
         self.links().as_ref().is_none_or(|links| !links.is_checked)
     }
 
-    /// Returns whether an overlay network's bridge exists. Waits for any update in progress, which may
-    /// predate the caller's container and be about to delete the bridge.
+    /// Returns whether an overlay network's bridge exists. If a link update is in progress, waits for the
+    /// update to finish first. That update may not know about the caller's new container yet, and so may
+    /// delete the bridge as unused.
     pub(crate) fn has_link(&self, host: &Host, bridge: &str) -> Result<bool> {
         let _order = self.links();
         Ok(host.link(bridge)?.is_some())
     }
 
-    /// Reconciles links, tunnel entries and routes, incrementally if possible. `used_networks` returns the
-    /// IDs of the networks with a local sandbox, and is called with the links locked.
+    /// Reconciles links, tunnel entries and routes, incrementally if possible. The callback `used_networks`
+    /// must return the IDs of the networks that have a sandbox on this node. The callback runs while the
+    /// links lock is held.
     pub(crate) fn sync(
         &self,
         host: &Host,
@@ -225,14 +227,16 @@ impl Entries {
         }
     }
 
-    /// Returns the netlink messages that turn `there` into `self`.
+    /// Returns the netlink messages that change the existing entries (`there`) into the desired entries
+    /// (`self`).
     fn differences(&self, there: &Self) -> Vec<Message> {
         differences(&self.neighbours, &there.neighbours, &self.forwards, &there.forwards)
     }
 }
 
-/// Diffs the entries. Deletions come first, because deleting an entry after changing its tunnel endpoint
-/// would remove the new one.
+/// Returns the netlink messages that change the existing entries into the desired entries. Deletions are
+/// ordered before additions. When an entry's tunnel endpoint changes, deleting the old entry last would
+/// remove the entry that was just added.
 fn differences(
     wanted_neighbours: &BTreeSet<Neighbour>,
     neighbours: &BTreeSet<Neighbour>,

@@ -1,16 +1,23 @@
-//! The routing mesh: every node accepts connections on a published port, wherever the tasks run, and the
-//! client's source address is preserved.
+//! The routing mesh. Every node accepts connections on a published port, regardless of where the tasks run.
+//! The client's source address is preserved.
 //!
-//! Each node *t* has a subnet of mesh addresses, in which address *i* means "node *t*, entered at node *i*".
-//! Entry node *i* DNATs a connection to that address. Node *t* identifies the entry node from the address,
-//! marks the connection, and DNATs it to a local task. The task's replies go to its default gateway on node
-//! *t*, where the mark selects a routing table whose default route is node *i*. That node then reverses its
-//! own translation.
+//! The *entry node* is the node that the client connects to, and the *target node* is the node that runs the
+//! task. Each target node has a subnet of mesh addresses, with one address per entry node. A connection is
+//! handled as follows:
 //!
-//! There is one address per pair of nodes. With only one per node, a client using the same source port for
-//! two entry nodes would get replies through the wrong one. While a node's last task is being stopped, the
-//! node forwards late connections to another node as if it were their entry node, and replies return along
-//! the same path.
+//! 1. The entry node DNATs the connection to the mesh address assigned to that entry node in the target
+//!    node's subnet.
+//! 2. The target node identifies the entry node from that address, marks the connection, and DNATs the
+//!    connection to a local task.
+//! 3. The task sends its replies to its default gateway on the target node. The mark selects a routing table
+//!    whose default route points to the entry node.
+//! 4. The entry node reverses its own translation.
+//!
+//! A single mesh address per target node would not be enough. If a client used the same source port for two
+//! entry nodes, replies would return through the wrong entry node.
+//!
+//! While a node's last task is being stopped, the node forwards late connections to another node and acts as
+//! their entry node. Replies return along the same path.
 
 use super::plan::{DesiredLinks, Mesh, mesh_pools};
 use super::{MESH_LINK, host_address};
@@ -180,8 +187,8 @@ pub fn apply(host: &Host, desired: &DesiredLinks) -> Result<()> {
     })
 }
 
-/// Returns whether a route belongs to the mesh: it is in a mesh routing table, or points to a mesh subnet
-/// through the mesh link.
+/// Returns whether a route belongs to the routing mesh. All routes in the mesh's routing tables belong to the
+/// mesh, as do routes to a mesh subnet through the mesh link.
 fn is_ours(route: &Route, link: Option<u32>) -> bool {
     let table = is_mark(route.table);
     // The kernel's own local route for the link's address has the full prefix length.
@@ -223,7 +230,8 @@ fn routes(mesh: &Mesh, pool: Subnet, link: u32) -> BTreeSet<Route> {
     routes
 }
 
-/// Returns whether any target was removed since `old`. Assumes so if `old` is unknown.
+/// Returns whether any mesh target was removed between `old` and `new`. If `old` is `None`, the previous
+/// targets are unknown, so a removal is assumed unless `new` has no ports.
 fn loses(old: Option<&MeshRules>, new: &MeshRules) -> bool {
     let Some(old) = old else { return !new.ports.is_empty() };
     old.ports.iter().any(|was| {
@@ -244,11 +252,11 @@ fn gains(old: &MeshRules, new: &MeshRules) -> bool {
     })
 }
 
-/// Deletes the conntrack entries of mesh connections to removed tasks, which would otherwise blackhole UDP
-/// and hang TCP.
+/// Deletes the conntrack entries of mesh connections to removed tasks. Leaving these entries in place would
+/// blackhole UDP traffic and hang TCP connections.
 ///
-/// TCP connections to a draining task are kept until it exits. Untranslated UDP flows that predate their
-/// published port are also deleted.
+/// TCP connections to a draining task are kept until the task exits. If a UDP flow began before its port was
+/// published, the flow's entry is also deleted, because that entry bypasses address translation.
 pub fn forget_stale(host: &Host, old: Option<&OverlayState>, state: &OverlayState) {
     // Treat draining tasks as closed, so that UDP flows are rebalanced.
     let rules_of = |state: &OverlayState| rules(state, &leaving_here(state));

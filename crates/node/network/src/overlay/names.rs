@@ -43,8 +43,8 @@ pub fn change(old: &OverlayNetwork, new: &OverlayNetwork) -> ZoneChange {
     ZoneChange::between(&part(old, is_affected, has), &part(new, is_affected, has))
 }
 
-/// Returns the items that are in only one of the lists, by pointer identity. Usually only a few in the middle
-/// differ.
+/// Returns the items that appear in only one of the two lists, compared by pointer identity. The lists
+/// usually differ only by a few items in the middle.
 fn differing<'l, T>(old: &'l [Shared<T>], new: &'l [Shared<T>]) -> impl Iterator<Item = &'l Shared<T>> {
     let same = |(a, b): &(&Shared<T>, &Shared<T>)| a.is_same(b);
     let begin = old.iter().zip(new).take_while(same).count();
@@ -78,8 +78,8 @@ fn names_of(service: &ServiceVip) -> impl Iterator<Item = &str> {
     std::iter::once(&service.name).chain(&service.aliases).map(String::as_str)
 }
 
-/// Builds a partial zone from the names accepted by `is_named` and the reverse records of addresses accepted
-/// by `has`.
+/// Builds part of a network's DNS zone. `is_named` selects the names to include, and `has` selects the
+/// addresses that get reverse records.
 fn part(network: &OverlayNetwork, is_named: impl Fn(&str) -> bool, has: impl Fn(&IpAddr) -> bool) -> Zone {
     let mut zone = Zone::default();
     for endpoint in &network.endpoints {

@@ -28,7 +28,7 @@ pub struct BridgeLink {
     pub name: String,
     /// VXLAN network identifier.
     pub vni: u32,
-    /// Addresses of the bridge, each with its subnet.
+    /// The bridge's IP addresses, with their prefix lengths.
     pub addresses: Vec<Subnet>,
     /// MTU in bytes.
     pub mtu: u32,
@@ -64,7 +64,7 @@ pub struct Peer {
     pub node: IpAddr,
 }
 
-/// The mesh as this node sees it.
+/// The routing mesh's address pools and member nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mesh {
     /// Mesh address pools, one per IP family used by published services.
@@ -143,8 +143,8 @@ fn gateways(network: &OverlayNetwork) -> Vec<Subnet> {
     network.gateways.iter().filter_map(|ip| Some(Subnet::new(*ip, within(ip)?.prefix()))).collect()
 }
 
-/// Returns the virtual IPs of services that wake on their first connection. They are assigned to each node's
-/// bridge so that connections reach the local reverse proxy.
+/// Returns the virtual IPs of services that scale up from zero when a client connects. Every node assigns
+/// these IPs to its own bridge, so that the node's reverse proxy receives the connections.
 pub fn wakes(network: &OverlayNetwork) -> impl Iterator<Item = IpAddr> {
     network.services.iter().filter(|service| service.wakes).flat_map(|service| service.vips.iter().copied())
 }
@@ -154,8 +154,8 @@ fn alone(ip: IpAddr) -> Subnet {
     Subnet::new(ip, if ip.is_ipv4() { 32 } else { 128 })
 }
 
-/// Returns the mesh address pools. IPv6 is only included once a published service has an IPv6 address, so
-/// nodes' IPv6 settings are left alone until then.
+/// Returns the mesh address pools. The IPv6 pool is included only if a published service has an IPv6 address.
+/// This avoids changing the nodes' IPv6 settings in clusters that do not need IPv6.
 pub fn mesh_pools(ingress: &IngressState) -> Vec<Subnet> {
     let tasks = ingress.ports.iter().flat_map(|port| port.tasks.iter().chain(&port.leaving));
     let has_ipv6 = tasks.flat_map(|task| &task.addresses).any(IpAddr::is_ipv6);
@@ -195,11 +195,12 @@ pub struct ObservedTunnel {
     pub mtu: u32,
     /// MAC address.
     pub mac: Mac,
-    /// Whether the device is up and, unless it is the mesh link, attached to a bridge.
+    /// Whether the device is up and attached to a bridge. The mesh link has no bridge and only needs to be
+    /// up.
     pub whole: bool,
 }
 
-/// Selects the links of cluster networks by kind and name.
+/// Extracts the overlay and mesh links from the node's full list of links, recognizing them by kind and name.
 pub fn observed(links: &[Link]) -> ObservedLinks {
     let numbered = |name: &str, prefix: &str| {
         name.strip_prefix(prefix)

@@ -1,9 +1,10 @@
-//! Keeps the per-sandbox nftables tables that translate virtual IPs ([`super::vip`]) in sync with the
-//! services.
+//! Keeps each sandbox's nftables table in sync with the services. The table translates virtual IPs (see
+//! [`super::vip`]).
 //!
-//! Each table is written through a long-lived socket in the sandbox's namespace. Entering the namespace and
-//! opening a socket would take ten times as long as the update itself, and closing one shortly after a
-//! deletion takes 13 ms while the kernel waits for an RCU grace period.
+//! Each table is written through a long-lived socket in the sandbox's namespace, because a new socket per
+//! update would be too slow. Entering the namespace and opening a socket takes ten times as long as the
+//! update itself. Closing a socket shortly after an nftables deletion takes 13 ms, because the kernel waits
+//! for an RCU grace period.
 
 use super::Overlay;
 use super::vip::{self, ExistingTable, Updates, VipRules};
@@ -17,7 +18,7 @@ use gantry_model::id::SandboxId;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The table of one sandbox.
+/// A sandbox's nftables table, with the socket used to update it.
 #[derive(Debug)]
 pub(super) struct SandboxTable {
     /// The rules last written to the table.
@@ -114,8 +115,8 @@ impl Overlay {
     }
 }
 
-/// Returns whether a table is up to date. A table with no cache entry can only have been written by a
-/// previous daemon.
+/// Returns whether a sandbox's cached table matches `wanted`. A sandbox with no cached table is treated as up
+/// to date only if `wanted` is empty.
 fn agrees(table: Option<&SandboxTable>, wanted: &VipRules) -> bool {
     table.map_or(wanted.is_empty(), |table| table.says.is_same(wanted))
 }

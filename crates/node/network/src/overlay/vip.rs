@@ -18,20 +18,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Maps a virtual IP and slot to a backend.
+/// Name of the map from (virtual IP, load-balancing slot) to backend address.
 const BACKENDS_MAP: &str = "backends";
 /// The set of virtual IPs with no backends.
 const IDLE_SET: &str = "idle";
-/// The chain with one rule per distinct backend count.
+/// Name of the load-balancing chain. Services with the same number of backends share one rule.
 const BALANCE_CHAIN: &str = "output";
 
 /// The backends of each virtual IP on a network, shared by all of its sandboxes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Services {
     by_address: BTreeMap<IpAddr, Backends>,
-    /// The distinct backend counts, for IPv4 and IPv6.
+    /// The backend counts in use by services, for IPv4 (index 0) and IPv6 (index 1). All services with the
+    /// same number of backends share one load-balancing rule.
     counts: [Counts; 2],
-    /// Whether there are any IPv4 and IPv6 virtual IPs, respectively.
+    /// Whether the network has any IPv4 virtual IPs (index 0) and any IPv6 virtual IPs (index 1).
     families: [bool; 2],
 }
 
@@ -120,7 +121,8 @@ impl VipRules {
         self.0.is_empty()
     }
 
-    /// Compares by pointer identity. This is cheap, but may return `false` for equal rules.
+    /// Returns whether both values share the same `Arc` for each network. Comparing pointers is cheap, but
+    /// returns `false` for equal rules that were allocated separately.
     pub fn is_same(&self, other: &Self) -> bool {
         self.0.len() == other.0.len()
             && self.0.iter().zip(&other.0).all(|(a, b)| a.0 == b.0 && Arc::ptr_eq(a.1, b.1))
@@ -141,8 +143,9 @@ impl VipRules {
         self.0.values().flat_map(|services| services.counts[six].iter().copied()).collect()
     }
 
-    /// Returns whether a conntrack entry points to a removed backend. UDP flows become stale as soon as the
-    /// backend starts draining, while TCP connections are allowed to finish.
+    /// Returns whether a conntrack entry points to a removed backend. For UDP, a draining backend already
+    /// counts as removed. For TCP, a draining backend does not count as removed, so that open connections can
+    /// finish.
     pub fn is_stale(&self, entry: &Entry) -> bool {
         self.leads_nowhere(entry.original.protocol, entry.original.destination, entry.reply.source)
     }
@@ -193,14 +196,14 @@ impl Difference {
 pub struct Update {
     old: VipRules,
     new: VipRules,
-    /// A transaction for each of [`FAMILIES`].
+    /// One nftables transaction per address family, in the order of [`FAMILIES`].
     pub transactions: [Transaction; 2],
     /// Whether the update may leave stale conntrack entries.
     pub loses: bool,
 }
 
-/// A cache of updates for one table name. Most sandboxes on a network need the same update, so it is computed
-/// only once.
+/// A cache of computed table updates. Most sandboxes on a network need the same update, so the update is
+/// computed only once. The table name is not part of the cache key, so all lookups must pass the same name.
 #[derive(Debug, Default)]
 pub struct Updates(Vec<Update>);
 

@@ -1,5 +1,6 @@
-//! The network driver plugin protocol. The plugin creates a link on the node and returns its name. Gantry
-//! moves the link into the sandbox, and moves it back before the plugin deletes it.
+//! The network driver plugin protocol. The plugin creates a link in the node's namespace and returns the
+//! link's name. Gantry then moves the link into the sandbox. Before the plugin deletes the link, Gantry moves
+//! the link back to the node's namespace.
 
 use super::{endpoint_holder, network_holder};
 use crate::drivers::{self, Wiring};
@@ -129,7 +130,8 @@ impl Networks {
         Ok(self.pending_cleanups().flush(&holder)?)
     }
 
-    /// Creates and joins a sandbox's plugin endpoints, and stores the results in `planned` and `record`.
+    /// Calls the plugin's `CreateEndpoint` and `Join` for each planned endpoint on a plugin network, and
+    /// stores the results in `planned` and `record`.
     pub(crate) fn join_plugins(
         &self,
         record: &mut SandboxRecord,
@@ -200,7 +202,9 @@ impl Networks {
         let has_address =
             addresses.iter().any(|it| it.link == link.index && !crate::host::is_link_local(it.ip));
         if has_address || link.master != 0 || link.alias.starts_with(&format!("{}:", self.config.table)) {
-            return Err(NetworkError::Invalid(format!("link {src_name} is in use by the node")));
+            return Err(NetworkError::Invalid(format!(
+                "link {src_name} is in use by the node and cannot be moved into a container"
+            )));
         }
         let endpoint = &mut plan.record.endpoint;
         if endpoint.mac.is_empty() {
@@ -231,7 +235,7 @@ impl Networks {
 enum InterfaceError {
     #[error(transparent)]
     Address(#[from] InvalidSubnet),
-    #[error("the plugin changed the address from {from} to {to}")]
+    #[error("the plugin changed the endpoint's IP address from {from} to {to}")]
     AddressChanged { from: Subnet, to: Subnet },
     #[error("invalid MAC address {0:?}")]
     Mac(String),
@@ -240,8 +244,8 @@ enum InterfaceError {
 }
 
 impl Interface {
-    /// Fills in the endpoint's missing IP and MAC addresses. Fails if the plugin changed one that was already
-    /// set.
+    /// Fills in the endpoint's missing IP and MAC addresses. Fails if the plugin changed an address that was
+    /// already set.
     fn complete(&self, endpoint: &mut Endpoint) -> Result<(), InterfaceError> {
         for text in [&self.address, &self.address_ipv6].into_iter().filter(|text| !text.is_empty()) {
             let ip = Subnet::parse(text)?;
@@ -264,8 +268,9 @@ impl Interface {
     }
 }
 
-/// Builds the endpoint options from the user's options and the container's port mappings, which the plugin is
-/// responsible for publishing.
+/// Builds the endpoint options to send to a network plugin. The result contains the user's options and the
+/// container's port mappings. The mappings are included because the plugin is responsible for publishing the
+/// ports.
 fn endpoint_options(wanted: &Attachment, ports: &[PortSpec]) -> Value {
     let mapping = |port: &PortSpec| {
         json!({

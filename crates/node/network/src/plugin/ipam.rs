@@ -19,7 +19,8 @@ use std::net::IpAddr;
 
 const REQUEST_POOL: &str = "IpamDriver.RequestPool";
 const REQUEST_ADDRESS: &str = "IpamDriver.RequestAddress";
-/// The address type for gateway requests, and the pool data key that may hold the gateway.
+/// Identifies the gateway in the IPAM plugin protocol. An address request with this label asks for a gateway
+/// address. A plugin may also return the gateway under this key in its response to a pool request.
 const GATEWAY: &str = "com.docker.network.gateway";
 const MAC_ADDRESS: &str = "com.docker.network.endpoint.macaddress";
 
@@ -36,7 +37,8 @@ struct LeasedPools {
 struct Pool {
     id: String,
     subnet: Subnet,
-    /// The request to replay to get the same pool again.
+    /// The request that allocated this pool. If the plugin restarts and loses its state, Gantry resends the
+    /// request to obtain the same pool.
     request: Value,
 }
 
@@ -59,7 +61,7 @@ fn ask(plugin: &Plugin, method: &str, request: &Value) -> gantry_plugin::Result<
 }
 
 impl Networks {
-    /// Requests a new network's subnets from its IPAM plugin, if it has one.
+    /// Requests a new network's subnets from its IPAM plugin, if the network uses such a plugin.
     pub(crate) fn lease_pools(&self, network: &NetworkId, spec: &mut NetworkSpec) -> Result<()> {
         let Some(name) = ipam_of(spec).filter(|_| !spec.config_only) else { return Ok(()) };
         let (plugin, holder) = (self.plugin(Kind::Ipam, name)?, network_holder(network));
@@ -164,12 +166,14 @@ impl Networks {
         self.pending_cleanups().register(holder, plugin, Kind::Ipam, "IpamDriver.ReleaseAddress", release)?;
         match pool.subnet.contains(given) && wanted.is_none_or(|wanted| wanted == given) {
             true => Ok(given),
-            false => Err(invalid(&format!("is not the requested address in {}", pool.subnet))),
+            false => {
+                Err(invalid(&format!("is not the requested address, or is outside subnet {}", pool.subnet)))
+            }
         }
     }
 
-    /// Returns `wanted` with addresses from the network's IPAM plugin, if it has one. On error, the caller
-    /// must call `settle_endpoint`.
+    /// Returns a copy of `wanted` with addresses leased from the network's IPAM plugin, if the network uses
+    /// such a plugin. On error, the caller must call `settle_endpoint`.
     pub(crate) fn lease_addresses(&self, sandbox: &SandboxId, wanted: &Attachment) -> Result<Attachment> {
         let mut attachment = wanted.clone();
         let network = find(&self.lock(), &wanted.network).map(|local| local.network.clone());

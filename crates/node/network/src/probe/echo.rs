@@ -1,7 +1,8 @@
-//! ICMP echo probes (RFC 792, RFC 4443), which a node's kernel answers even if its daemon is down.
+//! ICMP echo probes (RFC 792, RFC 4443).
 //!
-//! They distinguish a node that is down or partitioned from one whose daemon was killed but whose containers
-//! are still running.
+//! A node's kernel answers echo requests even if the node's daemon is down. A reply therefore shows that the
+//! node is reachable and that its containers may still be running. A node that is down or partitioned sends
+//! no reply.
 
 use gantry_model::overlay::IpFamily;
 use rustix::net::{

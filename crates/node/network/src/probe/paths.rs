@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 
 /// Size of the small probe in bytes, chosen to fit any working IP path.
 pub const SMALL_PROBE_SIZE: u32 = 256;
-/// Maximum age at which a received packet still counts.
+/// Maximum age at which a received packet still counts as evidence that the path works.
 const WINDOW: Duration = Duration::from_millis(3500);
 /// Time without any response after which a node is considered silent.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(2500);
-/// Time to wait before reporting problems with a new peer.
+/// After a peer is added, problems on the path to that peer are not reported for this long.
 const GRACE_PERIOD: Duration = Duration::from_secs(4);
 
 /// Returns the intermediate probe sizes below `full`, used to estimate the path MTU.
@@ -78,12 +78,12 @@ pub struct PathReport {
 struct Peer {
     node: MeshNode,
     since: Instant,
-    /// Time of the last probe received through the tunnel, by size.
+    /// For each probe size, the time at which a probe of that size last arrived through the tunnel.
     heard: BTreeMap<u32, Instant>,
     control: Option<Control>,
     /// Time of the last ICMP echo reply.
     echo: Option<Instant>,
-    /// The last reported state in each direction, and the time it was entered.
+    /// For each direction, the last reported path state and the time at which the path changed to that state.
     states: HashMap<Direction, (PathState, Timestamp)>,
 }
 
@@ -94,9 +94,9 @@ struct Control {
     at: Instant,
     /// The peer's tunnel MTU.
     full: u32,
-    /// Start of the peer's current uninterrupted listening period.
+    /// Time since which the peer has been listening for probes without interruption.
     listening: Instant,
-    /// Time at which the peer last received a probe from this node, by size.
+    /// For each probe size, the time at which the peer last received a probe of that size from this node.
     heard: BTreeMap<u32, Instant>,
 }
 
@@ -106,7 +106,7 @@ pub struct Paths {
     own: Option<MeshNode>,
     full: u32,
     peers: BTreeMap<NodeId, Peer>,
-    /// Start of this node's current uninterrupted listening period.
+    /// Time since which this node has been listening for probes without interruption.
     listening: Option<Instant>,
 }
 
@@ -147,8 +147,9 @@ impl Paths {
         }
     }
 
-    /// Records a control packet: the peer's tunnel MTU, how long it has been listening, and the size and age
-    /// of each probe it received. Times are in milliseconds.
+    /// Records a control packet from a peer. `full` is the peer's tunnel MTU. `listening` is how long the
+    /// peer has been listening for probes. `heard` lists the size and age of each probe that the peer
+    /// received. Times are in milliseconds.
     pub fn heard_control(
         &mut self,
         from: &NodeId,
@@ -175,13 +176,14 @@ impl Paths {
         }
     }
 
-    /// Starts a new listening period, initially or after a stall. Earlier packets may have been missed.
+    /// Records that this node started listening for probes at `now`. Probes sent before that time may have
+    /// been missed. Called at startup and after the probe thread stalls.
     pub fn begin_listening(&mut self, now: Instant) {
         self.listening = Some(now);
     }
 
-    /// Returns the nodes that have not responded for `SILENCE_TIMEOUT`. Nodes that have never replied to ICMP
-    /// echo are excluded, because they may be configured to ignore it.
+    /// Returns the nodes that have not responded for `SILENCE_TIMEOUT`. If a node has never replied to an
+    /// ICMP echo request, the node is excluded, because it may be configured to ignore such requests.
     pub fn silent_nodes(&self, now: Instant) -> Vec<NodeId> {
         let long_ago = |when: Instant| now.saturating_duration_since(when) >= SILENCE_TIMEOUT;
         if !self.listening.is_none_or(long_ago) {
@@ -195,7 +197,8 @@ impl Paths {
         self.peers.iter().filter(|(_, peer)| silent(peer)).map(|(id, _)| id.clone()).collect()
     }
 
-    /// Returns the size and age in milliseconds of recent probes from `peer`, for the next control packet.
+    /// Returns the probes recently received from `peer`, as (size, age in milliseconds) pairs. This node
+    /// sends the list to the peer in the next control packet.
     pub fn heard(&self, peer: &NodeId, now: Instant) -> Vec<(u32, u64)> {
         let Some(peer) = self.peers.get(peer) else { return Vec::new() };
         let ago = |when: &Instant| millis(now.saturating_duration_since(*when));
@@ -216,9 +219,10 @@ impl Paths {
 
     /// Determines the state of a path.
     ///
-    /// Probe ages are measured from the last control packet rather than from `now`, because probes and
-    /// control packets stop at slightly different times when a peer's daemon dies. Missing probes are
-    /// inconclusive if either end has only just started listening.
+    /// When a peer's daemon dies, its probes and control packets stop at slightly different times. To avoid
+    /// mistaking that gap for a blocked tunnel, probe ages are measured from the last control packet rather
+    /// than from `now`. If either node has only just started listening, missing probes do not count as a
+    /// failure.
     fn state(&self, peer: &Peer, direction: Direction, now: Instant) -> PathState {
         let young = |since: Instant| now.saturating_duration_since(since) < GRACE_PERIOD;
         let begun = young(peer.since) || self.listening.is_some_and(young);
@@ -244,7 +248,8 @@ impl Paths {
         }
     }
 
-    /// Returns a report for every path. `clock` is recorded as the `since` time of paths whose state changed.
+    /// Returns a report for every path. If a path's state has changed, the report's `since` field is set to
+    /// the wall clock time `clock`.
     pub fn reports(
         &mut self,
         now: Instant,
@@ -310,19 +315,19 @@ fn detail(
         PathState::Pending => format!("the path from node {from} to node {to} is being probed"),
         PathState::Ok => format!("the path from node {from} to node {to} carries packets of {full} bytes"),
         PathState::Blocked => format!(
-            "UDP port {vxlan} is blocked from node {from} to node {to}: other packets arrive, but VXLAN \
-             packets do not; open UDP port {vxlan} in the firewalls between them"
+            "UDP port {vxlan} is blocked from node {from} to node {to}. VXLAN packets do not arrive, \
+             although other packets do. Open UDP port {vxlan} in the firewalls between the two nodes"
         ),
         PathState::MtuTooSmall { largest } => format!(
-            "the MTU between node {from} and node {to} is too small: the tunnel drops packets of {full} \
-             bytes, and the largest delivered was {largest} bytes; raise the MTU of the network between \
-             them to {}, or lower the MTU of the nodes' interfaces to {}",
+            "the MTU between node {from} and node {to} is too small. The tunnel drops packets of {full} \
+             bytes. The largest packet that arrived was {largest} bytes. Either raise the MTU of the \
+             network between the nodes to {}, or lower the MTU of the nodes' interfaces to {}",
             full + 50,
             largest + 50
         ),
         PathState::Unreachable => format!(
-            "node {} is unreachable from node {}: it is down or partitioned, or UDP port {control} is \
-             blocked",
+            "node {} is unreachable from node {}. Either the unreachable node is down, the network is \
+             partitioned, or UDP port {control} is blocked",
             name(peer),
             name(own)
         ),

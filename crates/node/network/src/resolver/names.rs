@@ -26,7 +26,7 @@ pub enum Lookup {
 }
 
 impl Names {
-    /// Adds a sandbox, or replaces its data.
+    /// Registers a sandbox's DNS configuration, replacing any previous configuration for that sandbox.
     pub fn add(&mut self, sandbox: SandboxNames) {
         self.remove(&sandbox.id);
         for place in &sandbox.networks {
@@ -99,8 +99,9 @@ impl Names {
         self.sandboxes.get(id)
     }
 
-    /// Resolves a name for a sandbox. Each of its networks is tried in order, matching link aliases, plain
-    /// names and `NAME.NETWORK`. Multiple addresses are rotated on each call.
+    /// Resolves a DNS name for a sandbox by searching the sandbox's networks in order. The name can be a link
+    /// alias, a plain name or `NAME.NETWORK`. If the name has several addresses, their order is rotated on
+    /// each call.
     pub fn lookup(&mut self, sandbox: &SandboxId, name: &str) -> Lookup {
         let name = name.trim_end_matches('.').to_ascii_lowercase();
         let Some(from) = self.sandboxes.get(sandbox) else { return Lookup::Unknown };
@@ -127,8 +128,9 @@ impl Names {
         Lookup::Addresses(addresses)
     }
 
-    /// Returns the sandbox's own addresses if it is the only task of a service with this alias. Applications
-    /// often bind to their own name, which would fail if it resolved to a virtual IP.
+    /// Resolves a task's own service alias to the task's addresses instead of the virtual IP. Applies only if
+    /// the task is the service's only task. Applications often listen on the address of their own name, and
+    /// binding to a virtual IP would fail.
     fn own(&self, place: &EndpointNames, name: &str) -> Option<Vec<IpAddr>> {
         let is_called = place.names.iter().any(|own| own.eq_ignore_ascii_case(name));
         let tasks = self.cluster.get(&place.network)?.names.get(&format!("tasks.{name}"))?;

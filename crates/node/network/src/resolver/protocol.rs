@@ -14,10 +14,11 @@ pub const IDENTITY: Identity =
 /// A request from the daemon to the resolver.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Request {
-    /// Lists the sandboxes being served.
+    /// Lists the sandboxes registered with the resolver.
     Sandboxes,
-    /// Starts serving a sandbox on the attached UDP and TCP sockets. Without sockets, updates an existing
-    /// sandbox.
+    /// Registers or updates a sandbox. If UDP and TCP sockets are attached to the request, the resolver
+    /// starts serving the sandbox on those sockets. If no sockets are attached, the resolver updates the
+    /// sandbox's existing registration.
     Add(SandboxNames),
     /// Stops serving a sandbox.
     Remove(SandboxId),
@@ -52,7 +53,7 @@ pub struct SandboxNames {
     pub id: SandboxId,
     /// The sandbox's endpoints, in lookup order.
     pub networks: Vec<EndpointNames>,
-    /// Upstream servers for all other names.
+    /// Upstream DNS servers, used for names that the resolver cannot answer itself.
     pub servers: Vec<IpAddr>,
 }
 

@@ -25,8 +25,8 @@ const TTL: u32 = 1;
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout after which an idle TCP connection is closed.
 const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of concurrent queries per sandbox. Further queries wait, and UDP queries are dropped once
-/// the socket buffer fills.
+/// Maximum number of queries that the resolver handles concurrently for one sandbox. Additional queries wait
+/// in the socket buffer. If that buffer is full, the kernel drops new UDP queries.
 const QUERY_CONCURRENCY: usize = 256;
 
 /// The resolver's state.
@@ -295,8 +295,8 @@ fn encode(message: &Message, carrier: QueryTransport) -> Option<Vec<u8>> {
     short.to_vec().ok()
 }
 
-/// Forwards a query to each upstream server in turn until one responds. Only the ID is changed, to a random
-/// value that resists spoofing.
+/// Forwards a query to each upstream server in turn until one responds. The query is sent unchanged, except
+/// that its ID is randomized to resist spoofing.
 async fn forward(question: &[u8], servers: &[IpAddr], carrier: QueryTransport) -> Option<Vec<u8>> {
     for server in servers {
         let mut sent = question.to_vec();

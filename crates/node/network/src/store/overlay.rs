@@ -1,11 +1,12 @@
 //! Persists the latest cluster state, so that the node can restart without a manager.
 //!
-//! `overlay.json` holds a snapshot, and `overlay.log` holds one line per subsequent membership change, so the
-//! cost of adding a service does not depend on the number of services. When the log grows as large as the
-//! snapshot, a new snapshot and log are written.
+//! `overlay.json` holds a snapshot. Each later membership change appends one line to `overlay.log`. The cost
+//! of adding a service therefore does not depend on the number of services. When the log grows as large as
+//! the snapshot, a new snapshot and log are written.
 //!
-//! Log writes are not synced. They can only be lost in a machine crash, which leaves no containers that could
-//! observe the older state before the agent fetches the latest one.
+//! Log writes are not synced, so a host crash can lose them. That loss is harmless because the crash also
+//! stops all containers. The agent fetches the latest state before any container could observe the stale
+//! state.
 
 use super::{Durability, file, read, remove, write};
 use crate::error::Result;
@@ -25,12 +26,13 @@ const MIN_COMPACTION_BYTES: u64 = 64 << 10;
 #[derive(Serialize, Deserialize)]
 struct Snapshot<S> {
     state: S,
-    /// The ID on the first line of this snapshot's log. Omitted by releases that predate the log.
+    /// ID of the change log that belongs to this snapshot. The first line of the log contains the same ID.
+    /// Empty if the snapshot was written by a release that had no change log.
     #[serde(default)]
     log: String,
 }
 
-/// The snapshot and log files.
+/// The on-disk copy of the cluster network state, stored as a snapshot plus a change log.
 #[derive(Debug)]
 pub(crate) struct SavedOverlay {
     whole: PathBuf,
@@ -42,7 +44,8 @@ pub(crate) struct SavedOverlay {
 #[derive(Debug)]
 struct PersistedState {
     state: OverlayState,
-    /// The open log, or `None` if a previous process wrote it and its last line may be torn.
+    /// The log file, open for appending, or `None` if a previous daemon process wrote the log. A log from a
+    /// previous process may end in a partial line, so appending to that log is unsafe.
     log: Option<Log>,
 }
 
@@ -78,7 +81,8 @@ impl SavedOverlay {
         Ok(state)
     }
 
-    /// Saves `state`. Nothing is written if it is unchanged, so that case succeeds even on a full disk.
+    /// Saves `state` to disk. If the state is unchanged, nothing is written, so the call succeeds even on a
+    /// full disk.
     pub fn keep(&self, state: &OverlayState) -> Result<()> {
         let mut written = self.lock();
         if written.as_ref().is_some_and(|written| written.state == *state) {

@@ -76,7 +76,7 @@ fn a_configuration_holds_for_the_networks_that_follow_it() {
     let from = Some(ConfigFrom { network: "plan".into() });
     let own = NetworkSpec { config_from: from.clone(), ..network("own", "10.56.0.0/24") };
     let refusal = networks.create(own).expect_err("two subnets");
-    assert!(refusal.to_string().contains("takes subnet and options from plan"), "{refusal}");
+    assert!(refusal.to_string().contains("inherits its subnet and options from network plan"), "{refusal}");
     let made = networks
         .create(NetworkSpec { config_from: from, internal: true, ..network("made", "") })
         .expect("a network by the plan");

@@ -16,7 +16,8 @@ const CLIENT_HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum ClientHello size: twice the largest TLS record.
 const MAX_CLIENT_HELLO_LEN: usize = 32 << 10;
 
-/// Serves a connection through the TCP route that matches its server name, or else as HTTPS.
+/// Serves an incoming TLS connection. If the requested server name (SNI) matches a TCP route, the connection
+/// is passed to that route. If no TCP route matches, the connection is served as HTTPS.
 pub async fn serve(worker: Rc<Worker>, mut stream: TcpStream, client: Client) -> io::Result<()> {
     let (greeting, name) = timeout(CLIENT_HELLO_TIMEOUT, read_client_hello(&mut stream)).await??;
     let table = worker.shared.table();

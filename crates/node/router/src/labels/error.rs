@@ -35,20 +35,20 @@ pub enum LabelError {
     Middleware { name: String, source: Box<LabelError> },
     #[error("middleware {0} is not defined by any service")]
     UndefinedMiddleware(String),
-    #[error("{first} and {second} define middleware {name} differently")]
+    #[error("{first} and {second} have conflicting definitions of middleware {name}")]
     ConflictingMiddleware { name: String, first: String, second: String },
-    #[error("middleware chain {name} is cyclic or has more than {limit} entries")]
+    #[error("middleware chain {name} is cyclic, or the chain has more than {limit} entries")]
     ChainTooLong { name: String, limit: usize },
 
     #[error("service {0} is not defined in the labels")]
     UndefinedService(String),
-    #[error("multiple services are defined, but the router does not specify one")]
+    #[error("multiple services are defined, but the router does not specify which service to use")]
     AmbiguousService,
     #[error("{option} of service {service} is not supported")]
     UnsupportedServiceOption { service: String, option: String },
     #[error(
-        "{option} of service {service} is not supported: give each service the same rule and a \
-         loadbalancer.server.weight"
+        "{option} of service {service} is not supported. To split traffic between services, give each \
+         service the same rule and a loadbalancer.server.weight label"
     )]
     WeightedService { service: String, option: String },
     #[error("unsupported backend scheme {0}: use http or h2c")]
@@ -58,12 +58,15 @@ pub enum LabelError {
     NoTcpRule,
     #[error("only HostSNI(`…`) is supported, not {0}")]
     TcpRule(String),
-    #[error("TCP routes require TLS to match on the server name: publish the port instead")]
+    #[error(
+        "a TCP route without TLS cannot match on the server name (SNI). To expose a plain TCP service, \
+         publish the port instead"
+    )]
     TcpWithoutTls,
     #[error("the label traefik.tcp.services.{0}.loadbalancer.server.port is missing")]
     NoTcpPort(String),
 
-    /// An invalid regular expression or subnet outside a rule.
+    /// An invalid regular expression or subnet in a label other than a routing rule.
     #[error(transparent)]
     Matcher(#[from] RuleError),
     #[error(transparent)]

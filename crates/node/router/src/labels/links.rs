@@ -1,5 +1,5 @@
-//! Extracts the references from a service's labels to other services and external hosts, for permission
-//! checks.
+//! Finds the services and external hosts that a service's labels refer to. The results are used for
+//! permission checks.
 
 use super::tree::Tree;
 use crate::forward_auth::AuthTarget;
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 /// The cross-service references in a service's labels.
 #[derive(Debug, Default)]
 pub struct Links {
-    /// Names of the middleware that the service defines, which any service can use.
+    /// Names of the middleware that the service defines. Any other service can reference these names.
     pub defined: BTreeSet<String>,
     /// Names of the middleware that the service uses.
     pub used: BTreeSet<String>,

@@ -12,8 +12,8 @@ use http::{HeaderName, HeaderValue};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The supported options for each middleware type. Other options are rejected, because they may be
-/// security-relevant.
+/// The supported options for each middleware type. An unsupported option is rejected, because ignoring the
+/// option could leave a service unprotected.
 const KNOWN_OPTIONS: &[(&str, &[&str])] = &[
     ("redirectscheme", &["scheme", "port", "permanent"]),
     ("redirectregex", &["regex", "replacement", "permanent"]),
@@ -35,7 +35,7 @@ const KNOWN_OPTIONS: &[(&str, &[&str])] = &[
     ("inflightreq", &["amount"]),
 ];
 
-/// The `headers` options handled by [`shared`].
+/// The CORS and HTTPS redirect options of the `headers` middleware, which [`shared`] parses.
 const SHARED_OPTIONS: [&str; 10] = [
     "accesscontrolallowmethods",
     "accesscontrolallowheaders",
@@ -140,7 +140,9 @@ fn parse_middleware(name: &str, kind: &str, tree: &Tree, service: &str) -> Resul
             let period = tree.text("period").map_or(Ok(Duration::from_secs(1)), period)?;
             let average: f64 = number("average", 0.0)?;
             if average == 0.0 {
-                return Ok(Middleware::Nothing("ratelimit has no effect without average".to_owned()));
+                return Ok(Middleware::Nothing(
+                    "ratelimit has no effect unless ratelimit.average is set to a nonzero value".to_owned(),
+                ));
             }
             Middleware::Limit(RateLimit::new(name, average / period.as_secs_f64(), number("burst", 1.0)?)?)
         }
@@ -154,7 +156,10 @@ fn parse_middleware(name: &str, kind: &str, tree: &Tree, service: &str) -> Resul
             Some(size) => {
                 Middleware::MaxBody(size.parse().map_err(|_| LabelError::value(size, "number of bytes"))?)
             }
-            None => Middleware::Nothing("requests and responses are never buffered".to_owned()),
+            None => Middleware::Nothing(
+                "buffering has no effect because the reverse proxy never buffers requests or responses"
+                    .to_owned(),
+            ),
         },
         "headers" => Middleware::Headers(headers(tree)?),
         // Ignoring these does not weaken security.

@@ -11,10 +11,12 @@ use gantry_model::http_ingress::HttpIngressService;
 use std::sync::Arc;
 
 const PREFIX: &str = "gantry.http.";
-/// Priority offset that ranks native routes above Traefik routes with a rule of the same length.
+/// Value added to the priority of routes defined by `gantry.http.*` labels. If such a route and a Traefik
+/// route have rules of the same length, the Gantry route wins.
 const BASE_PRIORITY: u64 = 1;
 
-/// Parses a service's native labels. An invalid label disables all of its native routes.
+/// Parses a service's `gantry.http.*` labels. If even one label is invalid, every route defined by these
+/// labels rejects all requests.
 pub fn read(service: &HttpIngressService, options: &mut ServiceRoutes) {
     let mut form = RouteOptions::default();
     let mut closed = None;
@@ -25,12 +27,12 @@ pub fn read(service: &HttpIngressService, options: &mut ServiceRoutes) {
             // Fail closed, since this may be a misspelled security label.
             Ok(false) => {
                 let reason = format!("unknown label {key}");
-                options.warnings.push(format!("{reason}; the route is disabled until this is fixed"));
+                options.warnings.push(format!("{reason}; the route is disabled until you fix the label"));
                 closed = Some(reason);
             }
             Err(error) => {
                 let reason = format!("label {key}: {}", chain(&error));
-                options.warnings.push(format!("{reason}; the route is disabled until this is fixed"));
+                options.warnings.push(format!("{reason}; the route is disabled until you fix the label"));
                 closed = Some(reason);
             }
         }
@@ -72,7 +74,7 @@ pub fn read(service: &HttpIngressService, options: &mut ServiceRoutes) {
     }
 }
 
-/// The combined settings from a service's native labels.
+/// The route settings collected from a service's `gantry.http.*` labels.
 struct RouteOptions {
     places: Vec<String>,
     target: Target,

@@ -44,7 +44,9 @@ pub fn read(service: &HttpIngressService, named: &NamedMiddlewares, options: &mu
         }
     }
     if !labels.at("udp").is_empty() {
-        options.warnings.push("UDP routes are not supported: publish the port instead".to_owned());
+        options.warnings.push(
+            "UDP routes are not supported. To expose a UDP service, publish the port instead".to_owned(),
+        );
     }
     // Like Traefik, create a default route for an enabled service that defines none.
     if routers.is_empty() && tcp.is_empty() && labels.flag("enable") {
@@ -94,12 +96,13 @@ fn route(
     let made = complete(open.clone(), router, labels, (named, &service.name), warnings);
     Ok(made.unwrap_or_else(|error| {
         let reason = describe(&error);
-        warnings.push(format!("route {name}: {reason}; the route is disabled until this is fixed"));
+        warnings.push(format!("route {name}: {reason}; the route is disabled until you fix its labels"));
         Route { closed: Some(reason), ..open }
     }))
 }
 
-/// Applies a router's options other than its rule.
+/// Completes `route` with a Traefik router's remaining options, such as its entry points, TLS, middleware and
+/// service.
 fn complete(
     route: Route,
     router: &Tree,
@@ -138,7 +141,8 @@ fn priority(router: &Tree) -> Result<Option<u64>, LabelError> {
     router.text("priority").filter(|value| *value != "0").map(number).transpose()
 }
 
-/// Maximum number of middleware per route, including chain members. Nested chains can grow exponentially.
+/// Maximum number of middleware per route, including the members of chains. The limit is needed because
+/// nested chains can expand exponentially.
 const MAX_MIDDLEWARES: usize = 100;
 
 /// Resolves a middleware name, expanding chains recursively.
@@ -166,8 +170,8 @@ fn chain(
     Ok(all)
 }
 
-/// Maps entry point names to listeners. Traefik allows arbitrary names, so this accepts the ones used in its
-/// documentation.
+/// Maps Traefik entry point names to the HTTP and HTTPS listeners. Traefik users can choose any names, but
+/// only conventional names such as `web` and `websecure` are recognized here. Any other name is an error.
 fn entry_points(names: &[&str], has_tls: bool) -> Result<EntryPoints, LabelError> {
     let mut entry_points = (false, false);
     for name in names {

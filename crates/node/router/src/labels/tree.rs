@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-/// Maximum tree depth, which bounds recursion. The remainder of a longer key becomes a single segment.
+/// Maximum depth of the label tree, which limits recursion. If a key has more dot-separated segments than
+/// this, the extra segments are not split.
 const MAX_DEPTH: usize = 16;
 
 /// A node in the label tree.

@@ -13,7 +13,7 @@ use crate::{
     plan,
 };
 
-/// Parses an option shared by `checkpoint` and `restore`. Returns `false` if `name` is not one of them.
+/// Parses an option shared by `checkpoint` and `restore`. Returns `false` if `name` is not a shared option.
 pub fn shared(settings: &mut Settings, name: &str, parser: &mut lexopt::Parser) -> Result<bool> {
     match name {
         "image-path" => settings.images = crate::state::absolute(&path(parser)?)?,

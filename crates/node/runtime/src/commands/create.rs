@@ -129,8 +129,9 @@ impl Options {
         })
     }
 
-    /// Writes the PID file and sends the pidfd and PTY master to their sockets. Returns the PTY master if
-    /// there is no console socket.
+    /// Writes the PID file, sends the pidfd to `--pidfd-socket`, and sends the PTY master to
+    /// `--console-socket`. Each step runs only if its option was given. If there is no console socket,
+    /// returns the PTY master to the caller.
     pub fn publish(&self, child: &Child, terminal: Option<OwnedFd>) -> Result<Option<OwnedFd>> {
         if let Some(socket) = &self.pidfd_socket {
             send_pidfd(socket, child)?;
@@ -164,8 +165,9 @@ pub fn send_pidfd(socket: &Path, child: &Child) -> Result<()> {
     channel::send(connection.as_fd(), b"pidfd", Some(child.pidfd.as_fd())).context(words)
 }
 
-/// Writes a PID file atomically. The directory may be world-writable, like /tmp, so this uses a per-process
-/// temporary name and never writes through an existing file or symlink.
+/// Writes a PID file atomically. The directory may be world-writable, like /tmp, so another user could have
+/// placed a symlink there. The PID is therefore written to a newly created temporary file, which is then
+/// renamed.
 pub fn write_pid(file: &Path, pid: i32) -> Result<()> {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     let temporary = file.with_file_name(format!(".{name}.{}", std::process::id()));

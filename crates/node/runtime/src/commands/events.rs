@@ -1,5 +1,5 @@
-//! `events`: prints a container's resource usage in runc's format, once with `--stats` and periodically
-//! otherwise.
+//! `events`: prints a container's resource usage in runc's format. Prints periodically by default, or once if
+//! `--stats` is given.
 
 mod usage;
 
@@ -101,8 +101,8 @@ fn watch(record: &Record, group: &Cgroup, pidfd: BorrowedFd<'_>, interval: Durat
     }
 }
 
-/// Waits up to 100 ms for the OOM kill count to exceed `before` and returns the count. Cgroup v1 sends the
-/// notification just before it increments the counter.
+/// Waits up to 100 ms for the OOM kill count to exceed `before`, then returns the count. The wait is needed
+/// because cgroup v1 sends the OOM notification before incrementing the counter.
 fn counted(group: &Cgroup, before: u64) -> u64 {
     for _ in 0..50 {
         let now = group.oom_kills();

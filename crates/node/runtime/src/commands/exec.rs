@@ -159,8 +159,9 @@ pub fn run(global: &Global, parser: lexopt::Parser) -> Result<i32> {
     Ok(foreground::supervise(&entered.child, &signals, master, None)?.exit_code())
 }
 
-/// Publishes the process's pidfd, PTY master and PID, then starts it. Returns the PTY master if there is no
-/// console socket.
+/// Starts an exec process. Before the start, sends the pidfd to `--pidfd-socket`, sends the PTY master to
+/// `--console-socket`, and writes the PID file. Each of these steps runs only if its option was given. If
+/// there is no console socket, returns the PTY master.
 fn start(options: &Options, entered: &ExecProcess, master: Option<OwnedFd>) -> Result<Option<OwnedFd>> {
     if let Some(socket) = &options.pidfd_socket {
         create::send_pidfd(socket, &entered.child)?;

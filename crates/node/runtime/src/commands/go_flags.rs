@@ -84,7 +84,7 @@ const VALUES: &[&str] = &[
     "work-path",
 ];
 
-/// The result of translating one argument.
+/// The result of converting one argument from Go's flag syntax to getopt syntax.
 #[derive(Debug, PartialEq, Eq)]
 enum Rewrite {
     AsItIs,

@@ -39,7 +39,7 @@ pub fn run(global: &Global, mut parser: lexopt::Parser) -> Result<i32> {
 
 /// Sends `signal` to the init process, or to every process in the container if `all` is set.
 pub fn send(record: &Record, signal: i32, all: bool) -> Result<()> {
-    log::debug(|| format!("sending signal {signal} to process {} of {}", record.pid, record.id));
+    log::debug(|| format!("sending signal {signal} to process {} of container {}", record.pid, record.id));
     let group = record.group()?;
     let pidfd = process::pidfd(record.pid);
     let status = record.status(&group);

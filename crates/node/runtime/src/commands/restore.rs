@@ -42,8 +42,8 @@ struct Options {
 }
 
 impl Options {
-    /// Returns whether the container has a terminal, and checks that `--console-socket` is consistent with
-    /// that.
+    /// Returns whether the container has a terminal. Fails if `--console-socket` is given for a container
+    /// without a terminal. Also fails if a detached container has a terminal but no `--console-socket`.
     fn terminal(&self, spec: &Spec) -> Result<bool> {
         let terminal = spec.process.as_ref().is_some_and(|process| process.terminal);
         match (terminal, &self.console_socket) {
@@ -146,8 +146,8 @@ impl TargetCgroup {
         Ok(TargetCgroup { path, group, scope })
     }
 
-    /// Creates the cgroup and applies its limits. A systemd scope needs an initial process, so it is created
-    /// with CRIU's PID and inherited by the restored children.
+    /// Creates the cgroup and applies its limits. A systemd scope needs an initial process, so the scope is
+    /// created with CRIU's PID. The restored processes inherit the scope from CRIU.
     fn make(&self, id: &str, spec: &Spec, criu: Option<i32>) -> Result<()> {
         let resources = spec.linux.as_ref().and_then(|linux| linux.resources.as_ref());
         if let (Some(scope), Some(criu)) = (&self.scope, criu) {
@@ -262,8 +262,9 @@ fn run_criu(
     Ok((pid, None))
 }
 
-/// Returns the path at which to mount the null device for CRIU. From inside a user namespace, CRIU cannot
-/// access the root-only state directory.
+/// Returns the path at which to mount the null device for CRIU. The path is normally in the state directory,
+/// which only the host's root user can open. If the container has a user namespace, CRIU cannot access that
+/// directory, so a path in `/run` is used instead.
 fn null_path(global: &Global, id: &str, spec: &Spec) -> PathBuf {
     if criu::has_user_namespace(spec) {
         PathBuf::from(format!("/run/gantry-runtime-null.{}", std::process::id()))
@@ -272,8 +273,9 @@ fn null_path(global: &Global, id: &str, spec: &Spec) -> PathBuf {
     }
 }
 
-/// A read-only mount of /dev/null that serves as the source for masked files, because CRIU copies a mount's
-/// flags from its source. It lives in this process's mount namespace and is unmounted on drop.
+/// A read-only mount of /dev/null, used as the mount source for masked files. The source must be read-only
+/// because CRIU copies a mount's flags from its source. The mount exists in this process's mount namespace
+/// and is unmounted on drop.
 struct ReadOnlyNull(PathBuf);
 
 impl ReadOnlyNull {
@@ -297,8 +299,8 @@ impl Drop for ReadOnlyNull {
 /// Bind-mounts the rootfs onto itself in a new mount namespace, because CRIU requires the root to be a mount
 /// point.
 ///
-/// All mounts in that namespace are slaves, so nothing propagates to the host and CRIU can reattach the
-/// container's mounts to their original masters.
+/// All mounts in the new namespace use slave propagation, so no mount propagates to the host. Slave
+/// propagation also lets CRIU reconnect the container's mounts to their original master mounts.
 fn mount_root(root: &Path) -> Result<()> {
     let words = || format!("mount root file system {}", root.display());
     namespace::unshare(Namespaces::MOUNT).context(words)?;

@@ -44,15 +44,15 @@ pub fn ordinary(args: &[&str]) -> Spec {
     }
 }
 
-/// The user that the generated spec is intended for.
+/// Whether the generated spec is for a rootful or rootless container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RunAs {
     Root,
     Caller,
 }
 
-/// Converts `spec` for rootless use: maps the user to root in a user namespace, uses the host network and
-/// removes the cgroup settings.
+/// Converts `spec` for rootless use. The converted spec maps the user to root in a new user namespace, uses
+/// the host network, and has no cgroup settings.
 fn without_root(spec: &mut Spec, uid: u32, gid: u32) {
     let linux = spec.linux.get_or_insert_default();
     linux.namespaces.retain(|namespace| namespace.kind != NamespaceKind::Network);

@@ -1,10 +1,10 @@
-//! CRIU RPC client. Unlike CRIU's command line, RPC can return a container's PTY master, and it lets systemd
-//! move CRIU into the container's scope before the restore begins.
+//! CRIU RPC client. The RPC interface has two advantages over CRIU's command line. CRIU can return the
+//! container's PTY master, and systemd can move CRIU into the container's scope before the restore begins.
 //!
-//! `criu swrk FD` serves one request on the socket FD. It reports progress through notifications, each of
-//! which must be acknowledged, and then sends a response. Messages are protobuf (images/rpc.proto in CRIU).
-//! Requests are translated from the arguments built by [`super::Settings`], so both modes share one set of
-//! options.
+//! `criu swrk FD` serves one request on the socket FD. CRIU first sends progress notifications, which the
+//! client must acknowledge, and then sends the response. Messages are protobuf (images/rpc.proto in CRIU).
+//! This module builds each request from the command-line arguments that [`super::Settings`] produces, so both
+//! interfaces share one set of options.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -208,14 +208,16 @@ impl Request {
             // The response contains the PID.
             "--pidfile" => {}
             _ => {
-                let problem = format!("option {name} is not supported over criu RPC");
+                let problem =
+                    format!("option {name} is not supported when criu is called through its RPC interface");
                 return Err(io::Error::new(io::ErrorKind::Unsupported, problem));
             }
         }
         Ok(())
     }
 
-    /// Sets a directory field. CRIU opens the directory through this process's file descriptor.
+    /// Opens the directory at `path` and stores its file descriptor number in `field`. CRIU accesses the
+    /// directory through that file descriptor.
     fn dir(&mut self, field: u64, path: &OsStr) -> io::Result<()> {
         let dir = OwnedFd::from(fs::File::open(path)?);
         self.options.number(field, u64::from(dir.as_raw_fd().unsigned_abs()));

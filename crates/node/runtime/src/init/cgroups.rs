@@ -16,14 +16,15 @@ use crate::{
     plan::{Plan, PlannedMount},
 };
 
-/// Joins the cgroups on first use. The runtime creates them concurrently, so joining may block.
+/// Moves the init process into the container's cgroups at the first setup step that needs them. If the
+/// runtime has not finished creating the cgroups by then, init waits.
 pub struct CgroupJoiner<'a> {
     channel: &'a Channel,
     group: gantry_linux::cgroup::Cgroup,
     id: String,
     new_namespace: bool,
-    /// Whether init moves itself into the cgroups. In a user namespace it lacks permission, so the runtime
-    /// moves it.
+    /// Whether init moves itself into the cgroups. In a user namespace init lacks permission to do so, and
+    /// the runtime moves init instead.
     joins: bool,
     joined: bool,
 }
@@ -77,7 +78,10 @@ pub fn mount(
             return match mount.kind.as_str() {
                 "cgroup2" => Err(Error::Config {
                     field: "mounts".into(),
-                    problem: format!("{}: cgroup v2 is not available on this host", mount.destination),
+                    problem: format!(
+                        "cannot mount {}: cgroup v2 is not available on this host",
+                        mount.destination
+                    ),
                 }),
                 // The host has no cgroups to mount.
                 _ => Ok(()),
@@ -118,7 +122,7 @@ fn set_options(tree: &DetachedMount, mount: &PlannedMount) -> Result<()> {
     tree.set(Depth::Recursive, mount.options.recursive).context(words)
 }
 
-/// Returns a mount of one hierarchy, rooted at the container's cgroup.
+/// Returns a detached mount of one cgroup hierarchy, with the container's cgroup as its root.
 fn view(dir: &CgroupDir, own_namespace: bool) -> Result<DetachedMount> {
     let words = || format!("mount cgroup {}", dir.path.display());
     if !own_namespace {

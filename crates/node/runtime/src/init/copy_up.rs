@@ -1,4 +1,5 @@
-//! The `tmpcopyup` mount option, which fills a new tmpfs with the contents of the directory that it covers.
+//! The `tmpcopyup` mount option. When a tmpfs is mounted over a directory, the directory's existing contents
+//! are copied into the tmpfs.
 
 use std::{
     ffi::OsStr,

@@ -59,13 +59,15 @@ fn mismatch_error(device: &Device) -> Error {
     Error::Config {
         field: "linux.devices".into(),
         problem: format!(
-            "{} must be bind-mounted in a user namespace, but is a different device on the host",
+            "{} is a different device on the host than in the container's configuration. The two must \
+             match, because a container with a user namespace can only bind-mount host devices",
             device.path
         ),
     }
 }
 
-/// Checks that the host has the same device at `device.path`.
+/// Checks that the host's device node at `device.path` has the type and major/minor numbers given in the
+/// spec.
 ///
 /// # Errors
 ///
@@ -195,8 +197,8 @@ impl Rootfs {
     }
 }
 
-/// Returns whether the container runs in a non-initial user namespace, which may be inherited from the
-/// runtime.
+/// Returns whether the container runs outside the host's initial user namespace. This is the case if the
+/// container has its own user namespace or inherits a user namespace from the runtime.
 pub fn is_in_user_namespace(plan: &Plan) -> bool {
     plan.namespaces.has_user() || Privilege::current() != Privilege::Root
 }

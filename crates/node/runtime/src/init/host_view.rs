@@ -13,8 +13,9 @@ use crate::{
     plan::Plan,
 };
 
-/// Unmounts or covers the host's full procfs and sysfs mounts. While one is fully visible, the kernel lets
-/// the container mount a new instance without the masked paths.
+/// Hides the host's procfs and sysfs mounts by unmounting them or mounting over them. If one of these mounts
+/// stayed fully visible, the kernel would let the container mount a new instance of that file system. The new
+/// instance would expose the masked paths.
 pub fn cover(plan: &Plan) -> Result<()> {
     let words = || "read the mount table".to_owned();
     let flags = OFlags::RDONLY | OFlags::CLOEXEC;
@@ -28,7 +29,8 @@ pub fn cover(plan: &Plan) -> Result<()> {
     Ok(())
 }
 
-/// Returns the mount points of full procfs and sysfs mounts, in mount order.
+/// Returns the procfs and sysfs mount points in a mountinfo table, in mount order. Mounts that expose only a
+/// subtree of the file system are omitted.
 fn full_views(table: &str) -> impl DoubleEndedIterator<Item = String> {
     table.lines().filter_map(|line| {
         // proc_pid_mountinfo(5): ... (4) root (5) mount point ... - type source options

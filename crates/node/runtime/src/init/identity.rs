@@ -71,7 +71,8 @@ impl Program {
     }
 }
 
-/// Deduplicates environment variables so that the last value wins. Programs would otherwise see the first.
+/// Deduplicates environment variables so that the last value wins. If duplicates were kept, programs would
+/// see the first value.
 fn last_of_each(env: Vec<String>) -> Vec<String> {
     let mut places: HashMap<String, usize> = HashMap::with_capacity(env.len());
     let mut kept: Vec<String> = Vec::with_capacity(env.len());
@@ -108,9 +109,10 @@ fn home(uid: u32) -> String {
 /// Behavior when the working directory does not exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IfCwdMissing {
-    /// Create it, as runc does for the init process.
+    /// Create the directory, as runc does for the init process.
     Make,
-    /// Fail, so that a typo in `exec` does not leave directories in the container.
+    /// Fail instead of creating the missing working directory. This prevents a mistyped `exec` working
+    /// directory from being created in the container.
     Refuse,
 }
 
@@ -153,7 +155,8 @@ pub fn place_stdio(stdio: [BorrowedFd<'_>; 3]) -> Result<()> {
     Ok(())
 }
 
-/// Changes the owner of the standard streams so that the user can reopen paths such as /dev/stdout.
+/// Makes the container's user the owner of stdin, stdout and stderr, so that the process can reopen paths
+/// such as /dev/stdout.
 fn own_stdio(user: &User) {
     let stdio = [rustix::stdio::stdin(), rustix::stdio::stdout(), rustix::stdio::stderr()];
     for fd in stdio {
@@ -166,8 +169,9 @@ fn own_stdio(user: &User) {
     }
 }
 
-/// Switches to the container's user, sets capabilities and installs the seccomp filter, as the last step
-/// before execve(2). A seccomp listener is sent over `channel` to be forwarded to the agent.
+/// Switches to the container's user, sets capabilities and installs the seccomp filter. This is the last step
+/// before execve(2). If the filter has a listener, sends the listener over `channel` to the runtime, which
+/// forwards it to the seccomp agent.
 ///
 /// # Errors
 ///
@@ -257,15 +261,17 @@ fn write_attribute(proc: BorrowedFd<'_>, path: &str, value: &str) -> Result<()> 
     rustix::io::write(&file, value.as_bytes()).context(words).map(drop)
 }
 
-/// Closes all file descriptors except stdio, the preserved ones and `channel`, which is close-on-exec.
+/// Closes all file descriptors except stdio, the preserved descriptors and `channel`. The kernel closes
+/// `channel` during execve(2).
 ///
-/// `O_CLOEXEC` alone is not enough. The image's executable or its interpreter could point into
-/// `/proc/self/fd` and be resolved through any file descriptor that is still open, such as the host's /proc
-/// (compare CVE-2024-21626).
+/// `O_CLOEXEC` alone is not enough, because the kernel resolves the executable's path while close-on-exec
+/// descriptors are still open. A malicious image could point its executable or interpreter into
+/// `/proc/self/fd`. That path could then reach an open host directory, such as the host's /proc (compare
+/// CVE-2024-21626).
 ///
 /// # Errors
 ///
-/// Fails if the kernel rejects the request to close them.
+/// Fails if the kernel rejects the request to close the file descriptors.
 pub fn close_others(preserved: i32, channel: BorrowedFd<'_>) -> Result<()> {
     process::close_from(3 + preserved.max(0), channel).context(|| "close file descriptors".to_owned())
 }

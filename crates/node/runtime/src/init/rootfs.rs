@@ -28,7 +28,8 @@ pub struct Rootfs {
     /// Handle for resolving paths safely inside the rootfs.
     pub root: Root,
     mount: Option<OwnedFd>,
-    /// Mounts to make read-only last, because later mount points are created inside them.
+    /// Mounts that are made read-only at the end of setup, because other mount points must first be created
+    /// inside them.
     late: Vec<OwnedFd>,
     /// Verified handle to the host's /dev/null, used to mask files (CVE-2025-31133).
     pub(super) null: OwnedFd,
@@ -70,8 +71,8 @@ impl Rootfs {
         })
     }
 
-    /// Uses the directory directly, for containers that share the host's mount namespace and must not mount
-    /// anything.
+    /// Uses `dir` as the rootfs without mounting it. A container that shares the host's mount namespace must
+    /// not create mounts.
     fn without_mount(dir: OwnedFd) -> Result<Rootfs> {
         Ok(Rootfs {
             root: Root::from_fd(dir, "the container's root"),
@@ -115,8 +116,9 @@ impl Rootfs {
         }
     }
 
-    /// Opens a bind mount source that the runtime deferred to init. A source inside the rootfs may depend on
-    /// an earlier mount and is controlled by the image, so it is resolved within the root.
+    /// Opens the source of a bind mount if the runtime has not already opened the source. A source inside the
+    /// rootfs has to be opened this late because an earlier mount may provide it. The image controls such a
+    /// path, so path resolution is confined to the rootfs.
     fn open(&self, mount: &mut PlannedMount) -> Result<()> {
         let (Kind::Bind(depth), Some(inside), None) = (mount.options.kind, &mount.inside, &mount.tree) else {
             return mount.open();
@@ -129,8 +131,8 @@ impl Rootfs {
         Ok(())
     }
 
-    /// Returns the octal mode of the directory that a tmpfs covers, unless `mode=` is set. Inheriting the
-    /// mode preserves the image's permissions.
+    /// Returns the octal mode of the directory that a tmpfs will cover. The tmpfs is given this mode to
+    /// preserve the permissions set in the image. Returns `None` if the mount sets `mode=` explicitly.
     fn covered_mode(&self, mount: &PlannedMount) -> Option<String> {
         if mount.kind != "tmpfs" || mount.options.parameters.iter().any(|word| word.starts_with("mode=")) {
             return None;
@@ -177,9 +179,12 @@ impl Rootfs {
         Ok(())
     }
 
-    /// Returns a bind mount of the host's sysfs, procfs or mqueue, as a fallback when a user namespace may
-    /// not mount a new instance. Returns `None` if the container has a separate PID or IPC namespace for
-    /// which the host's contents would be wrong.
+    /// Returns a bind mount of the host's sysfs, procfs or mqueue. Used when a container in a user namespace
+    /// is not permitted to mount a new instance.
+    ///
+    /// Returns `None` for procfs if the container has a separate PID namespace, and for mqueue if the
+    /// container has a separate IPC namespace. In those cases, the host's instance would show the wrong
+    /// contents.
     fn host_view(&self, mount: &PlannedMount, plan: &Plan) -> Option<DetachedMount> {
         let (path, about) = match mount.kind.as_str() {
             "sysfs" => ("/sys", Namespaces::EMPTY),
@@ -255,7 +260,8 @@ impl Rootfs {
     }
 
     /// Rejects a mount point that resolves into the container's /proc through a symlink or `..`
-    /// (CVE-2019-16884). [`check_proc`] checks the path only lexically.
+    /// (CVE-2019-16884). [`check_proc`] cannot detect this case because it examines the path without
+    /// resolving it.
     fn check_reached(&self, destination: &str, place: &OwnedFd) -> Result<()> {
         let path = Path::new(destination);
         let judged = path.starts_with("/proc") && !path.components().any(|part| part == Component::ParentDir);
@@ -333,7 +339,8 @@ impl Rootfs {
     }
 }
 
-/// Adds a `--no-pivot` hint if the host's root is an initramfs, since the kernel's error does not reveal that
+/// Builds the error context for a failed pivot_root(2). If the host's root appears to be an initramfs,
+/// appends a hint to use `--no-pivot`. The kernel's error alone would not reveal that the initramfs is the
 /// cause.
 fn pivot_context(words: String) -> String {
     // RAMFS_MAGIC from linux/magic.h. An initramfs can also be a tmpfs.
@@ -341,13 +348,13 @@ fn pivot_context(words: String) -> String {
     const TMPFS: i64 = 0x0102_1994;
     match rustix::fs::statfs("/") {
         Ok(stat) if matches!(stat.f_type, RAMFS | TMPFS) => {
-            format!("{words} (the host's root is a ramfs, which may need --no-pivot)")
+            format!("{words} (the host's root is a ramfs, so you may need --no-pivot)")
         }
         _ => words,
     }
 }
 
-/// Prefixes an error with context, preserving its exit code.
+/// Prefixes an error with context, preserving the error's exit code.
 pub(super) fn error_in(words: &str, error: Error) -> Error {
     match error {
         Error::Config { .. } => error,
@@ -382,8 +389,8 @@ pub enum MountPointKind {
     File,
 }
 
-/// Paths under /proc that may be mounted over, such as those provided by lxcfs. Other mounts could hide
-/// security-critical files.
+/// The only paths under /proc that a container may mount over, such as the files that lxcfs provides. A mount
+/// anywhere else in /proc could hide security-critical files.
 const PROC_ALLOWED: [&str; 10] = [
     "cpuinfo",
     "diskstats",
@@ -416,7 +423,8 @@ fn inside_proc(destination: &str) -> Error {
     }
 }
 
-/// Returns `/proc` or `/sys` if `destination` normalizes to either (CVE-2023-27561).
+/// Returns the normalized `destination` if it is `/proc` or `/sys`, and `None` for any other path
+/// (CVE-2023-27561).
 fn system_dir(destination: &str) -> Option<&'static str> {
     let mut parts: Vec<&str> = Vec::new();
     for part in destination.split('/') {
@@ -448,7 +456,10 @@ fn check_is_proc(tree: &DetachedMount) -> Result<()> {
     if kind == rustix::fs::PROC_SUPER_MAGIC {
         return Ok(());
     }
-    Err(Error::Config { field: "mounts".into(), problem: "/proc can only be a proc file system".into() })
+    Err(Error::Config {
+        field: "mounts".into(),
+        problem: "only a proc file system can be mounted on /proc".into(),
+    })
 }
 
 fn root_propagation(plan: &Plan) -> Result<Option<(Propagation, Depth)>> {

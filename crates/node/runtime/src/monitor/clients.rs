@@ -64,7 +64,8 @@ impl Client {
         !self.gone && self.unsent() > CLIENT_BUFFER
     }
 
-    /// Returns whether this client may block the container's output indefinitely.
+    /// Returns whether this client is exempt from the slow-client timeout. If an exempt client stops reading,
+    /// the container's output stays blocked until the client resumes.
     fn is_own(&self) -> bool {
         self.wanted.is_some_and(|wanted| wanted.has(Subscription::BLOCKING))
     }
@@ -108,7 +109,7 @@ impl Client {
         frames
     }
 
-    /// Marks the client for removal if it has closed its write side without subscribing.
+    /// Marks the client for removal if it has closed its write side and is not subscribed to any output.
     pub fn leave_if_idle(&mut self) {
         self.gone |= self.ended && self.wanted.is_none();
     }
@@ -213,8 +214,8 @@ impl Clients {
         self.list.iter().any(Client::is_full)
     }
 
-    /// Disconnects non-blocking clients whose buffers have been full for too long. Returns the time until the
-    /// next such deadline.
+    /// Disconnects clients whose buffers have been full for too long. Clients with [`Subscription::BLOCKING`]
+    /// are exempt. If another client could still time out, returns the time until the earliest timeout.
     pub fn give_up_slow(&mut self, now: Instant) -> Option<Duration> {
         let timeout = Duration::from_secs(SLOW_CLIENT_SECONDS);
         let mut next: Option<Duration> = None;
@@ -249,8 +250,8 @@ impl Clients {
         Some(self.list.remove(index).socket)
     }
 
-    /// Blocks until every client has received its buffered output or hung up. There is no timeout, because
-    /// the container has already exited.
+    /// Blocks until every client has either received its buffered output or disconnected. No timeout is
+    /// needed, because the container has already exited and a slow client can no longer stall it.
     pub fn flush_all(&mut self) -> io::Result<()> {
         use rustix::event::{PollFd, PollFlags, poll};
         loop {

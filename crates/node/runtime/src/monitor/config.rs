@@ -18,10 +18,11 @@ pub struct MonitorConfig {
     /// Whether to allocate a PTY instead of three pipes.
     #[serde(default)]
     pub terminal: bool,
-    /// Keep standard input open for clients. Otherwise it is /dev/null (or an idle terminal).
+    /// Whether attached clients can write to the process's standard input. If `false`, a process without a
+    /// terminal reads from /dev/null, and a process with a terminal receives no input.
     #[serde(default)]
     pub open_stdin: bool,
-    /// Close stdin when the first client to send input disconnects.
+    /// Whether to close the container's stdin when the first client that sent input disconnects.
     #[serde(default)]
     pub stdin_once: bool,
     /// Rows and columns of the terminal.
@@ -37,7 +38,8 @@ pub struct MonitorConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<PathBuf>,
     /// Number of listening sockets that the monitor inherits, starting at file descriptor 3. The monitor
-    /// keeps them open and passes them to the container. `LISTEN_FDNAMES` holds their names.
+    /// keeps the sockets open and passes them to the container. The environment variable `LISTEN_FDNAMES`
+    /// lists the socket names.
     #[serde(default)]
     pub sockets: u16,
     /// Checkpoint to restore with the runtime's `restore` command. A restored container runs as soon as it is

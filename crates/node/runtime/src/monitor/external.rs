@@ -1,5 +1,5 @@
-//! Support for external OCI runtimes with a runc-compatible CLI. The monitor is a subreaper, so it adopts the
-//! container process when the runtime exits.
+//! Support for external OCI runtimes with a runc-compatible CLI. The external runtime exits after creating
+//! the container process. The monitor is a subreaper, so the monitor then becomes the parent of that process.
 
 use std::{
     fs, io,
@@ -135,7 +135,8 @@ impl External {
         Ok((pid, terminal))
     }
 
-    /// Receives the PTY master. Does not block, because the runtime sent it before exiting.
+    /// Receives the PTY master from the external runtime. The call does not block, because the runtime has
+    /// already sent the file descriptor and exited.
     fn take_terminal(&self, listener: &OwnedFd) -> Result<OwnedFd> {
         let words = || format!("receive the terminal from {}", self.path.display());
         let connection = rustix::net::accept_with(listener, SocketFlags::CLOEXEC).context(words)?;
@@ -170,7 +171,8 @@ impl External {
         Err(self.failure(name, if said.is_empty() { "failed without an error message" } else { &said }))
     }
 
-    /// Builds an error from the last error entry in the runtime's log, falling back to `otherwise`.
+    /// Builds the error for a failed runtime command. The message is the last error in the runtime's log. If
+    /// the log contains no error, the `otherwise` argument is used as the message.
     fn failure(&self, command: &'static str, otherwise: &str) -> Error {
         let log = fs::read_to_string(self.log()).unwrap_or_default();
         let message = log

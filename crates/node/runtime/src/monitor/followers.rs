@@ -1,8 +1,9 @@
-//! Log followers, which receive a file descriptor for the current log file and for each later one.
+//! Clients that follow a container's log. The monitor sends each follower a file descriptor for the current
+//! log file, and a new descriptor after every rotation.
 //!
-//! Opening log files by name races with rotation, which can rename or delete them at any time. A file
-//! descriptor stays valid regardless. Each one is sent with a one-byte tag, and the connection is closed when
-//! the log ends.
+//! Followers cannot safely open log files by name, because rotation can rename or delete a file at any time.
+//! An open file descriptor is not affected by rotation. Each descriptor is sent with a one-byte tag. The
+//! monitor closes the connection when the log ends.
 
 use std::{
     os::fd::{BorrowedFd, OwnedFd},
@@ -16,8 +17,8 @@ use rustix::{
 
 use crate::channel;
 
-/// How long a stalled follower may block logging. This applies only once its socket is full, which takes
-/// hundreds of files.
+/// Timeout for sending a file descriptor to a log follower. Logging pauses while a send is blocked. A send
+/// blocks only if the follower's socket buffer is full, which takes hundreds of log rotations without a read.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The followers' sockets.
@@ -41,8 +42,8 @@ impl Followers {
         self.0.is_empty()
     }
 
-    /// Sends a new log file to every follower. Followers that do not accept it are disconnected, so they can
-    /// detect the gap.
+    /// Sends the new log file's descriptor to every log follower. If a send fails, that follower is
+    /// disconnected so that it does not silently miss a file.
     pub fn hand_out(&mut self, file: BorrowedFd<'_>) {
         self.0.retain(|socket| give(socket, file));
     }

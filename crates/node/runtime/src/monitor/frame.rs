@@ -1,13 +1,15 @@
-//! Framing for the attach socket: an 8-byte header `[kind, 0, 0, 0, length u32 BE]` followed by the payload.
+//! Framing for the attach socket. Each frame is an 8-byte header `[kind, 0, 0, 0, length u32 BE]` followed by
+//! the payload.
 //!
 //! Output frames are identical to Docker's multiplexed stream format, so the API server can forward them
 //! without parsing. A client receives nothing until it sends [`FrameKind::Subscribe`]. When the process
 //! exits, subscribed clients receive [`FrameKind::Exit`] followed by EOF.
 //!
-//! The monitor buffers up to [`CLIENT_BUFFER`] bytes per client, then stops reading from the container until
-//! the client catches up. The client that started the process ([`Subscription::BLOCKING`]) can block it
-//! indefinitely. Any other client is disconnected after [`SLOW_CLIENT_SECONDS`], which it can detect by the
-//! missing exit frame. Once the process has exited, there is no time limit for reading the remaining output.
+//! The monitor buffers up to [`CLIENT_BUFFER`] bytes per client. If a client's buffer is full, the monitor
+//! stops reading from the container until the client catches up. The client that started the process
+//! ([`Subscription::BLOCKING`]) may stall the output indefinitely. Any other client is disconnected after
+//! stalling the output for [`SLOW_CLIENT_SECONDS`], and sees EOF without an exit frame. Once the process has
+//! exited, there is no time limit for reading the remaining output.
 
 /// Size of a frame header in bytes.
 pub const HEADER_LEN: usize = 8;
@@ -15,7 +17,8 @@ pub const HEADER_LEN: usize = 8;
 pub const MAX_PAYLOAD: usize = 64 * 1024;
 /// Bytes of output buffered per client before backpressure applies.
 pub const CLIENT_BUFFER: usize = 64 * 1024;
-/// Seconds that a non-blocking client may stall the output before it is disconnected.
+/// If a client stalls the output for this many seconds, the monitor disconnects the client. Clients with
+/// [`Subscription::BLOCKING`] are exempt.
 pub const SLOW_CLIENT_SECONDS: u64 = 10;
 
 /// The frame type, stored in the first header byte.
@@ -67,7 +70,8 @@ impl Subscription {
     pub const EXIT: Subscription = Subscription(4);
     /// Standard output, standard error and the exit status.
     pub const ALL: Subscription = Subscription(7);
-    /// Modifier that lets this client block the process's output indefinitely.
+    /// Flag that exempts the client from the slow-client timeout, so that it can block the process's output
+    /// indefinitely.
     pub const BLOCKING: Subscription = Subscription(8);
     /// Requests log file descriptors instead of frames, and overrides all other bits. See
     /// [`super::followers`].
@@ -101,7 +105,7 @@ pub enum FrameError {
     #[error("unknown frame type {0}")]
     UnknownKind(u8),
     /// The payload is longer than [`MAX_PAYLOAD`].
-    #[error("frame of {0} bytes exceeds the limit of {MAX_PAYLOAD}")]
+    #[error("frame of {0} bytes exceeds the limit of {MAX_PAYLOAD} bytes")]
     TooLong(usize),
 }
 

@@ -34,7 +34,7 @@ pub struct JsonFile {
 }
 
 impl JsonFile {
-    /// Opens the log for appending. If that fails, each flush retries.
+    /// Opens the log for appending. If opening fails, it is retried on each flush.
     pub fn open(config: &LogConfig) -> JsonFile {
         let LogConfig::JsonFile { path, max_size, max_file } = config;
         let mut log = JsonFile {
@@ -131,7 +131,8 @@ impl JsonFile {
         if self.is_due() { self.rotate() } else { Ok(()) }
     }
 
-    /// Appends `lines` to the file. An error includes the number of bytes that were kept.
+    /// Appends `lines` to the log file. If the write fails partway, returns the error together with the
+    /// number of bytes that were written and kept.
     fn append(&mut self, lines: &[u8]) -> Result<(), (io::Error, usize)> {
         let Some(file) = self.file.as_mut() else { return Err((io::ErrorKind::NotFound.into(), 0)) };
         let Err(error) = file.write_all(lines) else {

@@ -1,8 +1,11 @@
-//! The node lease: a file holding the deadline until which containers may run. The engine renews it, and each
-//! monitor kills its container on expiry, so fencing works even if the daemon has crashed or hung.
+//! The node lease, a file that contains a deadline. Containers may run only until that deadline, and the
+//! engine keeps extending it.
 //!
-//! The deadline is in milliseconds of `CLOCK_BOOTTIME`, which cannot be set and keeps counting during
-//! suspend.
+//! If the deadline passes, each monitor kills its own container. Containers are therefore stopped even if the
+//! daemon has crashed or hung.
+//!
+//! The deadline is a `CLOCK_BOOTTIME` value in milliseconds. That clock cannot be set, and it keeps counting
+//! while the host is suspended.
 
 use std::{
     io,
@@ -12,7 +15,8 @@ use std::{
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Maximum time between lease checks. Needed because poll(2) timeouts do not advance during suspend.
+/// Maximum time between lease checks. A poll(2) timeout does not advance while the host is suspended, so a
+/// single long wait could end well after the lease has expired.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 fn now() -> Duration {
@@ -32,7 +36,7 @@ pub fn extend(path: &Path, until: Instant) -> io::Result<()> {
     std::fs::rename(new, path)
 }
 
-/// A monitor's view of a lease.
+/// A reader for the node's lease file, which the monitor polls to detect expiry.
 pub(super) struct Lease {
     path: PathBuf,
     end: Duration,

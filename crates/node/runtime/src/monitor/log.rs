@@ -83,7 +83,7 @@ impl Log {
         self.file.as_ref().map_or(0, JsonFile::dropped)
     }
 
-    /// Returns the number of dropped lines that are not recorded in the forwarding queue.
+    /// Returns the number of lines that the forwarding queue has dropped but not yet reported to the daemon.
     pub fn unreported_drops(&self) -> u64 {
         self.queue.as_ref().map_or(0, Queue::unreported_drops)
     }
@@ -93,7 +93,8 @@ impl Log {
         self.queue.as_ref().is_some_and(Queue::holds_output)
     }
 
-    /// Rechecks a full queue. Returns the time until the next check, if one is needed.
+    /// If the forwarding queue was full, checks whether it now has space. Returns the time until the next
+    /// check, or `None` if no further check is needed.
     pub fn watch(&mut self) -> Option<Duration> {
         self.queue.as_mut()?.watch()
     }

@@ -1,11 +1,12 @@
 //! On-disk queue of log lines for the daemon to forward.
 //!
-//! The monitor appends records to segment files and wakes the daemon through a FIFO. Segments are named by
-//! cumulative byte offset, so the backlog can be computed from the names. The daemon deletes a segment once
-//! it has been forwarded and a newer one exists. Files are never renamed or rewritten, so no locking is
-//! needed and either side may crash at any time.
+//! The monitor appends records to segment files and wakes the daemon through a FIFO. Each segment is named
+//! after its starting byte offset in the queue, so the backlog can be computed from the file names. The
+//! daemon deletes a segment after forwarding all of its records, but always keeps the newest segment. Files
+//! are never renamed or rewritten. The queue therefore needs no locking and tolerates a crash of the monitor
+//! or the daemon at any time.
 //!
-//! A record is a [`Header`] followed by its payload. A truncated record is always the last in its segment.
+//! A record is a [`Header`] followed by its payload. Only the last record in a segment can be truncated.
 
 use std::{
     fs::{self, File},
@@ -77,7 +78,8 @@ pub fn segment(dir: &Path, number: u64) -> PathBuf {
 #[derive(Debug)]
 pub struct Queue {
     config: QueueConfig,
-    /// The wakeup FIFO, opened read-write so that it retains data while the daemon is not reading.
+    /// The FIFO that wakes the daemon. The monitor opens the FIFO for both reading and writing, so that
+    /// wakeups stay buffered while the daemon does not have the FIFO open.
     wakeup: Option<File>,
     /// The current segment and its length in bytes.
     present: Option<(File, u64)>,
@@ -111,18 +113,21 @@ impl Queue {
         self.lines += 1;
     }
 
-    /// Writes the buffered lines, or drops them if the queue is full and in [`WhenFull::Drop`] mode.
+    /// Writes the buffered lines to the queue. If the queue is full and its mode is [`WhenFull::Drop`], the
+    /// lines are dropped instead.
     pub fn flush(&mut self) {
         self.write_out(self.config.when_full == WhenFull::Wait);
     }
 
-    /// Flushes at the end of output and records the dropped line count, even if the queue is full.
+    /// Flushes the buffered lines when the process's output ends. If any lines were dropped, writes a record
+    /// with their count. That record is written even if the queue is full.
     pub fn finish(&mut self) {
         self.flush();
         self.write_out(true);
     }
 
-    /// Returns the number of dropped lines for which no [`Kind::Dropped`] record could be written.
+    /// Returns the number of dropped lines that have not been reported to the daemon. Lines remain unreported
+    /// until a [`Kind::Dropped`] record can be written to the queue.
     pub fn unreported_drops(&self) -> u64 {
         self.unreported_drops
     }
@@ -132,7 +137,8 @@ impl Queue {
         self.is_full && self.config.when_full == WhenFull::Wait
     }
 
-    /// Checks whether a full queue has space again. Returns the time until the next check, if one is needed.
+    /// If the queue was full, checks whether it now has space. Returns the time until the next check, or
+    /// `None` if no further check is needed.
     pub fn watch(&mut self) -> Option<Duration> {
         if self.holds_output() {
             self.is_full = self.waiting().is_ok_and(|waiting| waiting >= self.config.limit);
@@ -173,13 +179,15 @@ impl Queue {
         Ok(())
     }
 
-    /// Returns the backlog in bytes, excluding the oldest segment, which may be mostly forwarded already.
+    /// Returns the number of bytes waiting to be forwarded. The oldest segment is not counted, because the
+    /// daemon may already have forwarded most of that segment.
     fn waiting(&self) -> io::Result<u64> {
         let all = segments(&self.config.dir)?;
         all.get(1).map_or(Ok(0), |second| Ok(self.end(&all)? - second))
     }
 
-    /// Returns the next segment number, which is unique even if the newest segment is empty.
+    /// Returns the number for the next segment, which is the newest segment's end offset plus 1. Adding 1
+    /// keeps the numbers distinct when the newest segment is empty.
     fn end(&self, all: &[u64]) -> io::Result<u64> {
         let Some(newest) = all.last() else { return Ok(0) };
         Ok(newest + segment(&self.config.dir, *newest).metadata()?.len() + 1)

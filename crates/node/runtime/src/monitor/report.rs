@@ -10,8 +10,9 @@ use crate::error::LEASE_EXPIRED;
 
 /// A status line that the monitor writes to stdout.
 ///
-/// The monitor reports `created`, then `started` after the start command. For an exec, `started` includes the
-/// PID. Either step may report `failed` instead.
+/// The monitor first reports `created`. After the engine sends the start command, the monitor reports
+/// `started`. For an exec, `started` includes the PID. If either step fails, the monitor reports `failed`
+/// instead.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Report {
@@ -30,7 +31,8 @@ pub enum Report {
     Failed(Failure),
 }
 
-/// Line sent to the stdin of a monitor started with `--early` once its configuration has been written.
+/// The line that the engine sends to the monitor's stdin after writing the monitor's configuration. Only a
+/// monitor started with `--early` waits for this line.
 pub const CONFIGURED: &str = "configured\n";
 /// Line sent to the monitor's stdin to start the process.
 pub const START_COMMAND: &str = "start\n";
@@ -53,8 +55,9 @@ pub struct ExitStatus {
     /// Number of log lines that could not be written, for example because the disk was full.
     #[serde(default)]
     pub dropped_log_lines: u64,
-    /// Number of lines dropped from the forwarding queue whose loss could not be recorded in the queue
-    /// itself.
+    /// Number of dropped log lines that the daemon has not yet been told about. The monitor normally reports
+    /// drops by writing a record to the forwarding queue. This field counts the lines for which that write
+    /// failed.
     #[serde(default, rename = "untold_log_lines")]
     pub unreported_log_lines: u64,
     /// Error from a failed start, an expired lease or a failed cleanup.

@@ -1,8 +1,8 @@
-//! Log rotation: `path` becomes `path.1`, `path.1` becomes `path.2`, and the oldest file is deleted.
+//! Log rotation. `path` becomes `path.1`, `path.1` becomes `path.2`, and the oldest file is deleted.
 //!
-//! The engine later compresses `path.N` to `path.N.gz`, which keeps compression out of the monitor. Both hold
-//! a [`RotationLock`] while renaming files. The lock is non-blocking: if it is held, the monitor retries on
-//! the next line.
+//! The monitor does not compress logs. The engine later compresses `path.N` to `path.N.gz`. Both processes
+//! take a [`RotationLock`] before renaming files. If the engine holds the lock, the monitor does not wait,
+//! and instead retries the rotation when it writes the next line.
 
 use std::{
     fs::{self, File},
@@ -53,7 +53,9 @@ impl RotationLock {
         }
     }
 
-    /// Shifts each file to the next number, keeping at most `max_file` files including the new current one.
+    /// Rotates the log by renaming each file to the next higher number and deleting the oldest file.
+    /// `max_file` is the number of files to keep, including the new log file that the caller creates
+    /// afterward.
     ///
     /// # Errors
     ///

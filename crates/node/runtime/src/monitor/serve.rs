@@ -37,18 +37,19 @@ use crate::{
     init, start_socket,
 };
 
-/// The monitor's `oom_score_adj`, chosen so that it is killed after its container but before critical host
-/// processes.
+/// The monitor's `oom_score_adj`. With this value, the OOM killer targets the container first, then the
+/// monitor, and critical host processes last.
 const OOM_SCORE: i32 = -500;
 
 /// Size of the read buffer in bytes.
 const CHUNK: usize = 16 * 1024;
 
-/// Maximum bytes to drain from a stream after exit, equal to the largest pipe capacity (pipe(7),
-/// pipe-max-size).
+/// Maximum number of bytes to read from an output stream after the process exits. The value is the most that
+/// a pipe can hold (see `pipe-max-size` in pipe(7)).
 const MAX_DRAIN_BYTES: usize = 1 << 20;
 
-/// How long to keep reading output from an exec's surviving children. Matches dockerd.
+/// How long to keep reading output from an exec's background processes after the exec has exited. Matches
+/// dockerd.
 const EXEC_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether the monitor's configuration exists at startup.
@@ -56,7 +57,8 @@ const EXEC_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 pub enum Start {
     /// `monitor.json` has already been written.
     Configured,
-    /// The engine writes `monitor.json` while the monitor starts, and signals completion on stdin.
+    /// The monitor starts before its configuration is ready. After writing `monitor.json`, the engine
+    /// notifies the monitor on stdin.
     Early,
 }
 
@@ -115,8 +117,8 @@ fn read_config(dir: &Path) -> Result<MonitorConfig> {
     serde_json::from_slice(&bytes).map_err(|source| Error::State { path, source })
 }
 
-/// Reads the next command line from the engine, or nothing at EOF. One read is enough, because the engine
-/// waits for a reply before sending more.
+/// Reads one command from the engine on stdin. Returns an empty buffer at EOF. One read is enough, because
+/// the engine waits for a reply before sending more.
 fn read_line() -> Vec<u8> {
     let mut buffer = [0_u8; 64];
     let length = rustix::io::read(rustix::stdio::stdin(), &mut buffer).unwrap_or(0);
@@ -187,7 +189,7 @@ struct Monitor {
     stdin_owner: Option<ClientId>,
     phase: Phase,
     ended: Option<Termination>,
-    /// Deadline for reading output from an exited exec's children.
+    /// Deadline for reading output from child processes that outlive an exec process.
     drain_deadline: Option<Instant>,
     started_at: String,
     buffer: Vec<u8>,
@@ -232,9 +234,9 @@ impl Monitor {
         left
     }
 
-    /// Returns whether to keep reading output from an exec's children. With `program &` or `> >(tee log)`,
-    /// they briefly outlive their shell. Containers need no grace period, because their processes die with
-    /// init.
+    /// Returns whether to keep reading output after an exec's main process has exited. Child processes
+    /// started with `program &` or `> >(tee log)` can briefly outlive their shell and write more output.
+    /// Always `false` for a container, because all of a container's processes die when init exits.
     fn is_draining(&mut self) -> bool {
         if !self.target.is_exec() || self.streams.outputs.is_empty() {
             return false;
@@ -320,7 +322,8 @@ impl Monitor {
         Ok(())
     }
 
-    /// Reads the start command and starts the process. On EOF or any other input, kills it and cleans up.
+    /// Reads the start command and starts the process. On EOF or any other input, kills the process and
+    /// cleans up.
     fn read_start_command(&mut self) -> Result<Option<i32>> {
         if !read_line().starts_with(START_COMMAND.as_bytes()) {
             self.target.kill();
@@ -349,8 +352,9 @@ impl Monitor {
         }
     }
 
-    /// Accepts pending clients and handles their frames, so that earlier subscriptions take effect before a
-    /// start or exit.
+    /// Accepts pending attach clients and handles the frames they have sent. Called just before the process
+    /// starts and again when the process exits. A client whose subscription was still unread would otherwise
+    /// miss output or the exit status.
     fn read_all_clients(&mut self) {
         self.clients.accept(self.listener.as_fd());
         let ids: Vec<ClientId> = self.clients.iter().map(|client| client.id).collect();
@@ -493,8 +497,10 @@ impl Monitor {
             self.remember(&status);
         }
         if self.phase == Phase::Created {
-            let reason =
-                format!("the init process exited with code {} before it was started", status.exit_code);
+            let reason = format!(
+                "the init process exited with code {} before the container was started",
+                status.exit_code
+            );
             report(&Report::Failed(Failure::new(reason, 125)));
         }
         self.report_exit(&status);

@@ -36,8 +36,8 @@ impl Input {
         }
     }
 
-    /// Closes stdin after the queued data has been written. Does nothing for a terminal, which cannot be
-    /// half-closed.
+    /// Closes the container's stdin once the queued data has been written. Does nothing for a terminal,
+    /// because its input cannot be closed separately from its output.
     pub fn close(&mut self) {
         if !self.terminal {
             self.closing = true;
@@ -130,7 +130,7 @@ fn nonblocking(fd: &OwnedFd) -> io::Result<()> {
 }
 
 impl Streams {
-    /// Creates stdio pipes and returns the monitor's and the container's ends.
+    /// Creates the stdio pipes. Returns the monitor's ends and the container's ends, in that order.
     pub fn pipes(open_stdin: bool) -> error::Result<(Streams, Stdio)> {
         let words = || "create pipes".to_owned();
         let (stdin, writer) = if open_stdin {

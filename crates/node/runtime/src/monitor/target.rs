@@ -64,7 +64,7 @@ pub enum Target {
     },
 }
 
-/// Creates the target and its streams, ready to be started.
+/// Creates the container or exec process and its stdio streams, without starting it.
 pub fn make(config: &MonitorConfig, dir: &Path) -> Result<(Target, Streams)> {
     let (mut streams, stdio) = if config.terminal {
         (Streams::without_pipes(), Stdio::Terminal)
@@ -172,8 +172,9 @@ fn own_exec(
     Ok((Target::Exec(Box::new(entered)), terminal))
 }
 
-/// Makes the stdio pipes world-accessible so that processes in a user namespace can reopen /dev/stdout. They
-/// cannot chown the pipes, whose owner is unmapped. This is safe because the pipes are anonymous.
+/// If the container has a user namespace, makes the stdio pipes accessible to all users so that the container
+/// can reopen /dev/stdout. The container cannot chown the pipes itself, because their owner is not mapped in
+/// its namespace. The wider permissions are safe because the pipes are anonymous.
 fn open_to_shifted_users(spec: &Spec, stdio: &Stdio) -> Result<()> {
     let is_shifted = spec.linux.as_ref().is_some_and(|linux| !linux.uid_mappings.is_empty());
     let (true, Stdio::Given(streams)) = (is_shifted, stdio) else { return Ok(()) };

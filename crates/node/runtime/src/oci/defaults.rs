@@ -134,7 +134,8 @@ pub fn devices() -> Vec<Device> {
     ]
 }
 
-/// Returns the default devices merged with `listed`, whose entries override defaults at the same path.
+/// Returns the default devices plus the devices in `listed`. If a listed device has the same path as a
+/// default device, the listed device replaces the default.
 pub fn devices_with(listed: &[Device]) -> impl Iterator<Item = Device> {
     let given = |path: &str| listed.iter().any(|device| device.path == path);
     devices().into_iter().filter(move |device| !given(&device.path)).chain(listed.iter().cloned())
@@ -144,7 +145,8 @@ fn rule(allow: bool, kind: Option<&str>, major: Option<i64>, minor: Option<i64>,
     DeviceRule { allow, kind: kind.map(str::to_owned), major, minor, access: Some(access.to_owned()) }
 }
 
-/// Returns the default device rules, which deny everything except mknod and access to the default devices.
+/// Returns the default device cgroup rules. The rules allow creating any device node with mknod, but allow
+/// reading and writing only the default devices.
 pub fn device_rules() -> Vec<DeviceRule> {
     let mut rules = vec![rule(false, None, None, None, "rwm")];
     rules.extend(runtime_device_rules());

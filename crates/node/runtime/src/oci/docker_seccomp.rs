@@ -65,17 +65,19 @@ const BY_CAPABILITY: [(&str, &str); 14] = [
     ("CAP_PERFMON", "perf_event_open"),
 ];
 
-/// Allowed personality(2) values: PER_LINUX and PER_LINUX32, each with or without UNAME26, and the query
-/// value.
+/// The personality(2) values that containers may use. The first four are `PER_LINUX` and `PER_LINUX32`, each
+/// with and without `UNAME26`. The last value, 0xffffffff, only queries the current personality.
 const PERSONALITIES: [u64; 5] = [0x0, 0x0008, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
 /// Every CLONE_NEW* flag that clone(2) accepts. CLONE_NEWTIME is not among them.
 const CLONE_NAMESPACES: u64 = 0x7E02_0000;
 
-/// AF_VSOCK would let a container talk to the hypervisor.
+/// The vsock address family, which is denied because it would let a container communicate with the
+/// hypervisor.
 const AF_VSOCK: u64 = 40;
 
-/// ENOSYS makes a C library fall back from clone3 to clone.
+/// The errno that the seccomp profile returns for clone3. On this error, the C library assumes that the
+/// kernel lacks clone3 and uses clone instead.
 const ENOSYS: u32 = 38;
 
 /// Returns Docker's default seccomp profile for a container with the given `CAP_*` capabilities.

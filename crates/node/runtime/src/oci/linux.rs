@@ -35,10 +35,10 @@ pub struct Linux {
     /// System call filter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seccomp: Option<Seccomp>,
-    /// Kernel parameters of the container's namespaces.
+    /// Sysctls to set in the container's namespaces, keyed by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub sysctl: BTreeMap<String, String>,
-    /// Offsets of a new time namespace, by clock: `monotonic`, `boottime`.
+    /// Clock offsets for a new time namespace, keyed by clock name (`monotonic` or `boottime`).
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub time_offsets: BTreeMap<String, TimeOffset>,
     /// Network devices to move into the container, keyed by their name on the host.
@@ -53,7 +53,7 @@ pub struct Linux {
     /// SELinux label of mounts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mount_label: Option<String>,
-    /// Execution domain of the processes.
+    /// Linux execution domain of the container's processes, as in personality(2).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub personality: Option<Personality>,
     /// NUMA memory policy (added in spec 1.3).
@@ -81,17 +81,17 @@ pub struct Namespace {
 pub enum NamespaceKind {
     /// Process IDs.
     Pid,
-    /// Network devices, addresses, routes, ports.
+    /// Isolates network devices, addresses, routes and ports.
     Network,
     /// The mount table.
     Mount,
-    /// System V IPC and POSIX message queues.
+    /// Isolates System V IPC objects and POSIX message queues.
     Ipc,
     /// Hostname and domain name.
     Uts,
-    /// User IDs, group IDs and capabilities.
+    /// Isolates user IDs, group IDs and capabilities.
     User,
-    /// Root of the cgroup tree.
+    /// Gives the container its own view of the cgroup hierarchy.
     Cgroup,
     /// Boot and monotonic clocks.
     Time,
@@ -111,7 +111,7 @@ pub struct TimeOffset {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetDevice {
-    /// Interface name in the container. Empty keeps the name used on the host.
+    /// Interface name in the container. If empty, the device keeps its name from the host.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
 }

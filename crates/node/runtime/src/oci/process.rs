@@ -25,7 +25,7 @@ pub struct Process {
     pub env: Vec<String>,
     /// Working directory, absolute inside the container.
     pub cwd: String,
-    /// Capability sets; absent means none.
+    /// The process's capability sets. If absent, the process has no capabilities.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub capabilities: Option<Capabilities>,
     /// Resource limits.
@@ -46,7 +46,7 @@ pub struct Process {
     /// I/O priority of the process.
     #[serde(rename = "ioPriority", skip_serializing_if = "Option::is_none")]
     pub io_priority: Option<IoPriority>,
-    /// CPU scheduling of the process.
+    /// The process's CPU scheduling policy and parameters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scheduler: Option<Scheduler>,
     /// CPU affinity, for exec processes only.
@@ -87,7 +87,7 @@ pub struct ConsoleSize {
     pub width: u16,
 }
 
-/// Numeric identity of a process.
+/// The numeric user and group IDs that a process runs as.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct User {
@@ -151,7 +151,8 @@ pub struct IoPriority {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Scheduler {
-    /// `SCHED_OTHER`, `SCHED_FIFO`, `SCHED_RR`, `SCHED_BATCH`, `SCHED_IDLE`, `SCHED_DEADLINE`.
+    /// Scheduling policy: `SCHED_OTHER`, `SCHED_FIFO`, `SCHED_RR`, `SCHED_BATCH`, `SCHED_IDLE` or
+    /// `SCHED_DEADLINE`.
     pub policy: String,
     /// Nice value for `SCHED_OTHER` and `SCHED_BATCH`.
     pub nice: i32,

@@ -14,7 +14,7 @@ pub struct Resources {
     /// Memory and swap limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<Memory>,
-    /// CPU time and CPU sets.
+    /// CPU shares, quotas and cpuset restrictions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu: Option<Cpu>,
     /// Limit on the number of processes.
@@ -29,7 +29,7 @@ pub struct Resources {
     /// Network class and priorities (cgroup v1).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network: Option<NetworkLimits>,
-    /// RDMA handles and objects by device.
+    /// Limits on RDMA handles and objects, keyed by device name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub rdma: BTreeMap<String, Rdma>,
     /// Raw cgroup v2 settings, keyed by file name.
@@ -43,7 +43,7 @@ pub struct Resources {
 pub struct DeviceRule {
     /// Whether the rule allows access rather than denying it.
     pub allow: bool,
-    /// `a` (all), `c` or `b`; absent for all.
+    /// Device type: `a` (all), `c` (character) or `b` (block). If absent, the rule matches all types.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
     /// Major number. If absent, matches any.
@@ -79,7 +79,8 @@ pub struct Memory {
     /// Swappiness from 0 to 100 (cgroup v1 only).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub swappiness: Option<u64>,
-    /// Whether to pause processes instead of killing them when out of memory (cgroup v1 only).
+    /// Whether to disable the OOM killer (cgroup v1 only). If `true`, processes are paused rather than killed
+    /// when the cgroup runs out of memory.
     #[serde(rename = "disableOOMKiller", skip_serializing_if = "Option::is_none")]
     pub disable_oom_killer: Option<bool>,
     /// Whether to enable hierarchical accounting (cgroup v1 only).
@@ -94,7 +95,7 @@ pub struct Memory {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Cpu {
-    /// Relative weight, 2 to 262144.
+    /// CPU weight relative to sibling cgroups, from 2 to 262144.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shares: Option<u64>,
     /// CPU time per period in microseconds, or -1 for unlimited.
@@ -103,7 +104,7 @@ pub struct Cpu {
     /// Unused quota that may accumulate for bursts, in microseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub burst: Option<u64>,
-    /// Length of the period in microseconds.
+    /// Length of the period to which `quota` applies, in microseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub period: Option<u64>,
     /// Real-time CPU time per period, in microseconds.
@@ -135,7 +136,7 @@ pub struct Pids {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BlockIo {
-    /// Relative weight, 10 to 1000.
+    /// I/O weight relative to sibling cgroups, from 10 to 1000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub weight: Option<u16>,
     /// Weight of the cgroup's own tasks relative to its child cgroups (cgroup v1 only).
@@ -169,7 +170,8 @@ pub struct WeightDevice {
     /// Relative I/O weight on this device.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub weight: Option<u16>,
-    /// Leaf weight; cgroup v1 only.
+    /// I/O weight on this device for processes that are directly in the cgroup. The weight applies when those
+    /// processes compete with child cgroups (cgroup v1 only).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leaf_weight: Option<u16>,
 }
@@ -196,7 +198,7 @@ pub struct HugepageLimit {
     pub limit: u64,
 }
 
-/// Network class and priorities of cgroup v1.
+/// Settings for the `net_cls` and `net_prio` controllers (cgroup v1 only).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct NetworkLimits {
@@ -208,7 +210,7 @@ pub struct NetworkLimits {
     pub priorities: Vec<InterfacePriority>,
 }
 
-/// net_prio priority of one interface.
+/// The priority of the container's traffic on one network interface (`net_prio` controller).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct InterfacePriority {

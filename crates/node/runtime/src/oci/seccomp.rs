@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct Seccomp {
     /// Action for system calls that match no rule.
     pub default_action: SeccompAction,
-    /// Errno of the default action.
+    /// The errno that a system call returns when the default action applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default_errno_ret: Option<u32>,
     /// Architectures such as `SCMP_ARCH_X86_64`. The native one is always included.
@@ -63,7 +63,7 @@ pub enum SeccompAction {
     Notify,
 }
 
-/// One rule of a filter.
+/// A seccomp rule that applies an action to a set of system calls.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SyscallRule {
@@ -74,19 +74,19 @@ pub struct SyscallRule {
     /// The errno to return, or the value passed to the tracer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub errno_ret: Option<u32>,
-    /// Argument conditions. They are ANDed, unless an argument appears more than once, in which case they are
-    /// ORed.
+    /// Conditions on the system call's arguments. Normally all conditions must match. If several conditions
+    /// test the same argument, any single condition is enough.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub args: Vec<SyscallArg>,
 }
 
-/// One condition on an argument.
+/// A condition on one argument of a system call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SyscallArg {
     /// Argument index, from 0 to 5.
     pub index: u32,
-    /// Value to compare with; the mask of a masked comparison.
+    /// The value that the argument is compared with. For a masked comparison, this is the mask.
     pub value: u64,
     /// Expected result of a masked comparison.
     #[serde(default)]
@@ -116,7 +116,7 @@ pub enum SyscallOperator {
     /// Greater than.
     #[serde(rename = "SCMP_CMP_GT")]
     Greater,
-    /// `argument & value == value_two`.
+    /// Matches if `(argument & value) == value_two`.
     #[serde(rename = "SCMP_CMP_MASKED_EQ")]
     MaskedEqual,
 }

@@ -1,5 +1,6 @@
-//! PID 1 modes for functions (`gantry_model::function`): holding the listening socket, or waiting for an
-//! invocation's environment.
+//! The two PID 1 modes of serverless function containers (`gantry_model::function`). One keeps the function's
+//! listening socket open. The other waits for an invocation's environment variables before running the
+//! command.
 
 use gantry_linux::process::{self, SignalFd};
 use gantry_linux::socket;
@@ -16,8 +17,9 @@ use std::os::unix::ffi::OsStringExt;
 const BACKLOG: i32 = 4096;
 const BUFFER: usize = 16 << 10;
 
-/// Holds a listening socket on `port` until a termination signal arrives. The node's daemon accepts the
-/// connections. Stdin is copied to stderr so that it appears in the log.
+/// Keeps a listening socket open on `port` until a termination signal arrives. The node's daemon, not this
+/// process, accepts connections on the socket. Any data received on stdin is copied to stderr, so that the
+/// data appears in the container's log.
 pub fn hold(port: u16) -> io::Result<()> {
     // Create the socket first, while `LISTEN_FD` is still free.
     let _socket = listen(port)?;
@@ -54,8 +56,8 @@ fn listen(port: u16) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Reads an invocation's environment from stdin, leaving all later input for the command. Returns `None` if
-/// stdin is closed without an invocation.
+/// Reads the environment variables of a function invocation from stdin. Any input after the variables is left
+/// unread, so that the command can read it. Returns `None` if stdin is closed before an invocation arrives.
 pub fn variables() -> io::Result<Option<Vec<(OsString, OsString)>>> {
     let mut input = Unbuffered;
     let mut length = [0; 4];

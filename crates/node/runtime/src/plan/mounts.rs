@@ -1,5 +1,5 @@
-//! Plans the rootfs and mounts. Sources are opened before init is created, so they cannot be swapped
-//! afterward.
+//! Plans the rootfs and mounts. The runtime opens the mount sources before it creates the init process, so
+//! that replacing a source path later has no effect.
 
 use std::{
     os::fd::{AsFd, OwnedFd},
@@ -25,13 +25,13 @@ use crate::{
 /// An overlay file system.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Overlay {
-    /// Read-only layers, topmost first; at least one.
+    /// Read-only layer directories, topmost first. Must not be empty.
     pub lower: Vec<PathBuf>,
     /// The writable layer.
     pub upper: PathBuf,
     /// Empty work directory on the same file system as `upper`.
     pub work: PathBuf,
-    /// Whether to skip syncing to disk, for containers that are removed on exit.
+    /// Whether to skip syncing writes to disk. Used for containers that are removed when they exit.
     #[serde(default)]
     pub volatile: bool,
 }
@@ -43,7 +43,8 @@ pub enum RootSource {
     Tree(DetachedMount),
     /// An overlay for init to mount.
     Overlay(Overlay),
-    /// A directory for init to bind-mount, because a rootless runtime lacks the privileges.
+    /// A directory that the init process bind-mounts later. Used when the runtime is rootless and lacks the
+    /// privileges to create the mount itself.
     Later(PathBuf),
     /// A plain directory, for a container without a mount namespace.
     Dir(OwnedFd),
@@ -60,8 +61,8 @@ pub struct PlannedMount {
     pub source: String,
     /// Source of a bind mount on the host.
     pub path: PathBuf,
-    /// Source path relative to the rootfs, if it lies inside it. Resolved after the earlier mounts are
-    /// applied.
+    /// If the mount source is inside the rootfs, the source path relative to the rootfs. This path is
+    /// resolved only after the preceding mounts have been applied.
     pub inside: Option<PathBuf>,
     /// Parsed mount options.
     pub options: Options,
@@ -85,7 +86,8 @@ impl PlannedMount {
     }
 }
 
-/// Opens the root file system, or defers that to init.
+/// Prepares the container's root file system. If the runtime can open the file system now, returns the opened
+/// mount. If not, returns a description that the init process uses to mount the file system later.
 pub fn root_source(
     bundle: &Path,
     spec: &Spec,
@@ -145,7 +147,9 @@ fn check_dir(path: &Path, kind: FileType) -> Result<()> {
     Err(config("root.path", &format!("{} is not a directory", path.display())))
 }
 
-/// Returns whether a denied bind mount can be retried by init inside its user namespace.
+/// Returns whether the init process should retry a failed bind mount. A retry is useful if the runtime was
+/// denied permission and the container has a user namespace, because init may have the permission inside that
+/// namespace.
 fn is_for_later(error: &MountError, namespaces: &NamespacePlan) -> bool {
     let denied =
         matches!(error, MountError::Bind { source, .. } if source.raw_os_error() == Some(libc::EPERM));
@@ -171,8 +175,9 @@ pub fn plan(bundle: &Path, spec: &Spec, namespaces: &NamespacePlan) -> Result<Ve
     spec.mounts.iter().map(|mount| plan_one(bundle, spec, mount, namespaces, &mut maps)).collect()
 }
 
-/// Locks the mounts that the runtime opened for a container with a user namespace. Mounts that init opens
-/// inherit their locks from its mount namespace.
+/// Locks the flags of the mounts that the runtime opened, so that a container with a user namespace cannot
+/// change the flags. Mounts that the init process opens are already locked, because they inherit the locks
+/// from init's mount namespace.
 pub fn lock(root: &mut RootSource, mounts: &mut [PlannedMount]) -> Result<()> {
     let mut trees: Vec<_> = mounts.iter_mut().filter_map(|mount| Some(&mut mount.tree.as_mut()?.0)).collect();
     if let RootSource::Tree(tree) = root {
@@ -218,7 +223,7 @@ fn plan_one(
     Ok(planned)
 }
 
-/// Returns `path` relative to the rootfs, if it lies inside it.
+/// Returns `path` relative to the rootfs, or `None` if the path is outside the rootfs.
 fn path_inside(bundle: &Path, spec: &Spec, path: &Path) -> Option<PathBuf> {
     // A container that uses the host's root directory also shares the host's mounts.
     let root = rootfs_path(bundle, spec).ok().filter(|root| root != Path::new("/"))?;
@@ -266,6 +271,9 @@ fn map_ids(
     match (&namespaces.maps, namespaces.joined(Namespaces::USER)) {
         (Some(maps), _) => apply(cache.namespace_with(maps)?),
         (None, Some(joined)) => apply(&joined.fd),
-        (None, None) => Err(refuse("idmap requires explicit mappings or a user namespace")),
+        (None, None) => Err(refuse(
+            "the idmap option requires either explicit mappings on the mount or a user namespace for the \
+             container",
+        )),
     }
 }

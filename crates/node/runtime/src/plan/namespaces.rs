@@ -1,4 +1,5 @@
-//! Determines which namespaces to create and join, and whether init can be cloned into them directly.
+//! Determines which namespaces to create and which to join. Also determines whether the runtime can create
+//! the init process directly or needs an intermediate process.
 
 use std::{
     os::fd::OwnedFd,
@@ -31,7 +32,8 @@ pub struct JoinedNamespace {
 pub struct NamespacePlan {
     /// Namespaces to create when cloning init.
     pub new: Namespaces,
-    /// Whether to create a cgroup namespace, which happens after init has joined its cgroups.
+    /// Whether to create a cgroup namespace. The namespace is created after the init process has joined its
+    /// cgroups.
     pub new_cgroup: bool,
     /// Existing namespaces to join.
     pub join: Vec<JoinedNamespace>,
@@ -96,9 +98,9 @@ impl NamespacePlan {
         for (clock, offset) in &linux.time_offsets {
             if !self.new.contains(Namespaces::TIME) {
                 let problem = if listed.contains(Namespaces::TIME) {
-                    "cannot set offsets for an existing time namespace"
+                    "cannot set clock offsets for an existing time namespace"
                 } else {
-                    "offsets need a time namespace"
+                    "clock offsets need a time namespace"
                 };
                 return Err(config("linux.timeOffsets", problem));
             }
@@ -136,7 +138,11 @@ impl NamespacePlan {
                 ("root.readonly", !spec.root.as_ref().is_some_and(|root| root.readonly)),
             ];
             if let Some((field, _)) = fields.iter().find(|(_, empty)| !empty) {
-                return Err(config(field, "without a mount namespace this would change the host's mounts"));
+                return Err(config(
+                    field,
+                    "cannot be applied without a mount namespace, because the setting would change the \
+                     host's mounts",
+                ));
             }
         }
         if !linux.net_devices.is_empty() && !self.separate.contains(Namespaces::NETWORK) {
@@ -176,8 +182,9 @@ pub fn path_of(namespace: &Namespace) -> Option<&Path> {
     namespace.path.as_deref().filter(|path| !path.as_os_str().is_empty())
 }
 
-/// Opens the namespace to join. Returns `None` for a new namespace or one that the runtime is already in,
-/// since the kernel rejects rejoining the current user namespace.
+/// Opens the namespace to join. Returns `None` if the spec requests a new namespace. Also returns `None` if
+/// the runtime is already in the requested namespace, because the kernel does not let a process rejoin its
+/// current user namespace.
 ///
 /// # Errors
 ///

@@ -70,7 +70,7 @@ fn check(name: &str, path: &str, separate: Namespaces) -> Result<()> {
     } else if path.starts_with("user/") {
         (Namespaces::USER, "user")
     } else if path == "kernel/hostname" {
-        return Err(config("linux.sysctl", &format!("{name:?} conflicts with the field hostname")));
+        return Err(config("linux.sysctl", &format!("{name:?} conflicts with the `hostname` field")));
     } else {
         return Err(config("linux.sysctl", &format!("{name:?} is not in a separate kernel namespace")));
     };

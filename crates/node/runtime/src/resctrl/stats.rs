@@ -9,7 +9,8 @@ use serde::Serialize;
 
 use super::Group;
 
-/// The root and group schemata, and the counters for each cache.
+/// Intel RDT statistics: the allocation settings (schemata) of the root group and the container's group, and
+/// usage counters for each cache.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct RdtStats {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -128,7 +129,8 @@ fn text(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_default().trim_end().to_owned()
 }
 
-/// Reads a counter, treating `Unavailable` and `Error` as 0.
+/// Reads a resctrl counter file. Returns 0 if the kernel reports `Unavailable` or `Error` instead of a
+/// number.
 fn number(path: &Path) -> u64 {
     text(path).trim().parse().unwrap_or(0)
 }

@@ -8,7 +8,7 @@ use gantry_linux::{
 
 use crate::oci::{DeviceRule, Resources};
 
-/// A property and its value.
+/// A systemd unit property, as its name and D-Bus value.
 pub type Property = (&'static str, Value);
 
 /// Encodes properties as the D-Bus type `a(sv)`.
@@ -99,8 +99,8 @@ fn cpu(resources: &Resources, unified: bool, list: &mut Vec<Property>) {
     }
 }
 
-/// Converts device rules to `DevicePolicy` and `DeviceAllow`. Rules that systemd cannot express are applied
-/// only by the runtime.
+/// Converts device rules to the systemd properties `DevicePolicy` and `DeviceAllow`. If these properties
+/// cannot express a rule, only the runtime applies that rule.
 fn devices(rules: &[DeviceRule]) -> Vec<Property> {
     let everything = |rule: &&DeviceRule| {
         rule.kind.as_deref().is_none_or(|kind| kind.is_empty() || kind == "a")

@@ -122,7 +122,7 @@ fn what_cannot_be_limited_here_is_refused_with_a_reason_and_leaves_nothing_on_cg
     for (resources, words) in [
         (
             r#"{"unified":{"memory.max":"1"}}"#,
-            "memory.max requires the memory controller, which is not available on cgroup v2",
+            "memory.max requires the memory controller, which is not available in this host's cgroup v2",
         ),
         (r#"{"unified":{"../../x":"1"}}"#, "is not a valid cgroup file name"),
         (r#"{"hugepageLimits":[{"pageSize":"../x","limit":1}]}"#, "invalid page size"),

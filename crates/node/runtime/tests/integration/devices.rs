@@ -182,7 +182,7 @@ fn a_user_namespace_shows_the_hosts_devices_and_makes_fifos() {
     sandbox.linux().devices = vec![device("c", "/dev/full", Some((1, 5)))];
     assert!(
         failure(&sandbox)
-            .contains("/dev/full must be bind-mounted in a user namespace, but is a different device")
+            .contains("/dev/full is a different device on the host than in the container's configuration")
     );
 }
 

@@ -70,7 +70,7 @@ fn a_process_can_be_put_into_a_group_below_the_containers_on_cgroup_v1() {
     let out = text(&output.stdout);
     assert!(out.contains(":pids:/below\n") && out.contains(":memory:/\n"), "{out} {}", text(&output.stderr));
     let outside = sandbox.output(&["exec", "--cgroup", "pids:../x", &sandbox.id, "/bin/true"]);
-    assert!(text(&outside.stderr).contains("is not below"), "{}", text(&outside.stderr));
+    assert!(text(&outside.stderr).contains("is outside the container's cgroup"), "{}", text(&outside.stderr));
     assert!(sandbox.output(&["delete", "--force", &sandbox.id]).status.success());
     assert!(!Path::new(&group).exists());
 }

@@ -207,7 +207,7 @@ fn hooks_that_could_never_run_are_refused() {
     let hook = Hook { timeout: Some(0), ..shell("true") };
     sandbox.spec.hooks = Some(Hooks { prestart: vec![hook], ..Hooks::default() });
     let error = text(&sandbox.run().stderr);
-    assert!(error.contains("hooks.prestart: /bin/sh: the timeout must be greater than zero"), "{error}");
+    assert!(error.contains("hooks.prestart: hook /bin/sh: the timeout must be greater than zero"), "{error}");
     sandbox.spec.hooks =
         Some(Hooks { prestart: vec![Hook { path: "/nope".into(), ..Hook::default() }], ..Hooks::default() });
     let error = text(&sandbox.run().stderr);

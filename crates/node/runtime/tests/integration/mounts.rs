@@ -268,7 +268,11 @@ fn idmap_without_mappings_takes_those_of_the_container() {
     fs::write(sandbox.path("data/file"), "").unwrap();
     let source = sandbox.path("data");
     sandbox.spec.mounts.push(mount("none", source.to_str().unwrap(), "/t", "bind,idmap"));
-    assert!(failure(&sandbox).contains("/t: idmap requires explicit mappings or a user namespace"));
+    assert!(
+        failure(&sandbox).contains(
+            "/t: the idmap option requires either explicit mappings on the mount or a user namespace"
+        )
+    );
     add_user_namespace(&mut sandbox);
     // The file is owned by root on disk, and also appears owned by container root (host UID 100000).
     assert_eq!(sandbox.stdout(), "0\n");
@@ -484,9 +488,9 @@ fn options_that_nothing_would_look_at_are_refused() {
 fn only_a_proc_file_system_goes_to_proc() {
     let mut sandbox = Sandbox::script("true");
     sandbox.spec.mounts[0] = mount("tmpfs", "tmpfs", "/proc", "");
-    assert!(failure(&sandbox).contains("/proc can only be a proc file system"));
+    assert!(failure(&sandbox).contains("only a proc file system can be mounted on /proc"));
     sandbox.spec.mounts[0] = mount("bind", "/tmp", "/proc", "bind");
-    assert!(failure(&sandbox).contains("/proc can only be a proc file system"));
+    assert!(failure(&sandbox).contains("only a proc file system can be mounted on /proc"));
     // A bind mount of the host's procfs is accepted.
     sandbox.spec.mounts[0] = mount("bind", "/proc", "/proc", "rbind");
     assert!(sandbox.run().status.success());

@@ -182,7 +182,9 @@ fn without_a_mount_namespace_only_the_root_changes() {
     sandbox.linux().namespaces.retain(|namespace| namespace.kind != NamespaceKind::Mount);
     let error = text(&sandbox.run().stderr);
     assert!(
-        error.contains("mounts: without a mount namespace this would change the host's mounts"),
+        error.contains(
+            "mounts: cannot be applied without a mount namespace, because the setting would change the host's mounts"
+        ),
         "{error}"
     );
     sandbox.spec.mounts.clear();

@@ -171,7 +171,7 @@ fn what_only_root_may_have_is_refused_with_the_reason() {
     let memory = Memory { limit: Some(64 << 20), ..Memory::default() };
     rootless.sandbox.linux().resources = Some(oci::Resources { memory: Some(memory), ..Default::default() });
     let error = rootless.failure();
-    assert!(error.contains("limits need cgroups, which this user is not allowed to create"), "{error}");
+    assert!(error.contains("limits need cgroups, but this user is not allowed to create"), "{error}");
 
     let mut rootless = Rootless::new("true");
     rootless.sandbox.linux().net_devices.insert("eth0".into(), NetDevice::default());
@@ -211,7 +211,10 @@ fn further_ids_come_from_newuidmap() {
     // newuidmap is not in PATH.
     let output = rootless.command(&["run", &rootless.sandbox.id]).env("PATH", "/nowhere").output();
     let error = text(&output.unwrap().stderr);
-    assert!(error.contains("newuidmap is required") && error.contains("Debian package uidmap"), "{error}");
+    assert!(
+        error.contains("newuidmap is required") && error.contains("install the package uidmap"),
+        "{error}"
+    );
     // Use a temporary file so that the host's own files are not modified.
     let granted = rootless.sandbox.path("granted");
     fs::write(&granted, "nobody:700000:1000\n").unwrap();

@@ -1,5 +1,5 @@
-//! `GET /gantry/alerts` and `GET /gantry/status`: alerts and health of this node and, on managers, of the
-//! cluster.
+//! Handlers for `GET /gantry/alerts` and `GET /gantry/status`, which report this node's alerts and health. If
+//! this node is a manager, the responses also cover the cluster.
 
 use crate::daemon::Shared;
 use crate::routing::Routes;

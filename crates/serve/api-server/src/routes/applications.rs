@@ -23,7 +23,7 @@ pub(super) fn routes() -> Routes {
         .endpoint(refuse_old_client)
 }
 
-/// Returns the status of the recent deployments.
+/// Returns the status of an application's recent deployments.
 async fn inspect(
     daemon: Shared,
     principal: Principal,
@@ -59,10 +59,14 @@ async fn cancel(
     Ok(())
 }
 
-/// Rejects clients from cluster feature version 0. They deploy client-side and proceed without a lock after
-/// a 404. Because they cannot see server-side releases, they would remove secrets that those releases need.
+/// Rejects the lock request of an old client (cluster feature version 0). Such a client runs deployments
+/// itself and cannot see the releases that the server stores. The client would therefore remove secrets that
+/// those releases still need.
+///
+/// The endpoint must return an explicit error, because after a 404 the client would deploy without a lock.
 async fn refuse_old_client(LockApplication { name }: LockApplication) -> Result<(), ApiError> {
     Err(ApiError::bad_request(format!(
-        "cannot change application {name}: this client is older than the cluster's leader; upgrade the client"
+        "cannot change application {name} because this client is older than the Gantry version on the \
+         cluster's leader; upgrade the client"
     )))
 }

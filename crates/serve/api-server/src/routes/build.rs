@@ -94,12 +94,13 @@ async fn build(daemon: Shared, principal: Principal, call: RequestContext, reque
 async fn cancel(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
     let id = call.query.text("id").filter(|id| !id.is_empty());
     let id =
-        id.ok_or_else(|| ApiError::bad_request("cannot cancel the build: the parameter id is missing"))?;
+        id.ok_or_else(|| ApiError::bad_request("cannot cancel the build: the `id` parameter is missing"))?;
     daemon.builds.tenants.server(&daemon.builds, principal)?.cancel(id);
     Ok(Response::default())
 }
 
-/// Passes the uploaded context to the waiting build, and responds once the build has read it.
+/// Passes an uploaded build context to the build that is waiting for it. Sends the response after the build
+/// has read the context.
 async fn upload(server: &Server<Backend>, id: &str, body: Body) -> Reply {
     let read = CancellationToken::new();
     let reading = read.clone().drop_guard();
@@ -131,8 +132,8 @@ fn build_as_buildkit(
     if order.network.is_some() {
         let mode = text("networkmode").unwrap_or_default();
         return Err(ApiError::bad_request(format!(
-            "unsupported network mode {mode:?}: builder version 2 supports default, host and none; version \
-             1 supports any network"
+            "unsupported network mode {mode:?}: builder version 2 supports only default, host and none. To \
+             use another network, use builder version 1"
         )));
     }
     server.backend().log_in(order.logins);

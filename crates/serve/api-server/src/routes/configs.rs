@@ -40,7 +40,7 @@ fn matches(filters: &Filters, config: &Config) -> bool {
         && filters.labels(&config.spec.labels)
 }
 
-/// Returns a config's API representation, which includes its data because that is not secret.
+/// Returns a config's API representation. Unlike the representation of a secret, it includes the data.
 fn public(config: &Config) -> Config {
     config.clone()
 }

@@ -30,8 +30,8 @@ use std::collections::BTreeSet;
 pub(super) use lifecycle::size as lifecycle_size;
 pub(super) use view::{STORAGE_DRIVER, summary};
 
-/// The maximum stop timeout in seconds that the `operate` permission may set. A longer one could prevent
-/// other users from stopping the container.
+/// The maximum stop timeout, in seconds, that a caller with only the `operate` permission may set. A longer
+/// timeout could prevent other users from stopping the container.
 const MAX_OPERATOR_STOP_TIMEOUT: i64 = 600;
 
 pub(super) fn routes() -> Routes {
@@ -122,8 +122,9 @@ async fn inspect(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -
 
 /// Handles `docker inspect CONTAINER/ALIAS` by inspecting the linked container.
 ///
-/// Returns 404 unless the caller can see both containers. A 403 would make the client give up, because it
-/// tries this route before looking for an image such as `team/app`.
+/// If the caller may not see one of the two containers, returns 404 instead of 403. The client also tries
+/// this route for an image name such as `team/app`. After a 403, the client would give up without looking for
+/// the image.
 async fn inspect_link(
     daemon: Shared,
     principal: Principal,
@@ -179,8 +180,9 @@ async fn create(
     stream::with_status(StatusCode::CREATED, &answer)
 }
 
-/// Returns a warning for each requested volume that services use on another node. Without it, a backup script
-/// would silently archive an empty volume. Only managers have this information.
+/// Returns a warning for each requested volume whose data a service keeps on another node. The volume of the
+/// same name on this node would be empty, so a backup script, for example, would silently archive nothing.
+/// Only managers have the information needed for this check.
 fn volumes_elsewhere(daemon: &Daemon, principal: &Principal, request: &CreateRequest) -> Vec<String> {
     let names = request.spec.mounts.iter().filter_map(|mount| match &mount.source {
         MountSource::Volume { name, .. } => Some(name),
@@ -192,16 +194,17 @@ fn volumes_elsewhere(daemon: &Daemon, principal: &Principal, request: &CreateReq
         let node = state.node(&bound.spec.node_id).filter(|node| node.id != daemon.cluster.info().node_id)?;
         let host = &node.description.hostname;
         Some(format!(
-            "services use volume {name} on node {host}, but this container gets a separate local volume \
-             with the same name. To use the services' volume, run the container with `gantry --node \
-             {host}`"
+            "services use the volume {name} on node {host}, but this container is on another node and gets \
+             a separate local volume. To use the same volume as the services, run the container with \
+             `gantry --node {host}`"
         ))
     };
     names.filter_map(warning).collect()
 }
 
-/// Keeps a container off the default network if it specifies its networks only as endpoints and has no links.
-/// The default network would give it a route out of an internal network.
+/// If the request uses the default network mode and has no links, sets the network mode to the first network
+/// in `EndpointsConfig`. Without this step, the container would also join the default network. A container
+/// meant only for an internal network would then have a route to the outside.
 fn choose_network(body: &mut CreateBody) {
     let (mode, endpoints) = (&mut body.host_config.network_mode, &body.networking_config.endpoints_config);
     let is_mode =
@@ -294,8 +297,8 @@ async fn update(
         // Quotas are computed from the service spec, so a direct update would bypass them.
         if let Some(service) = container.spec.program.labels.get(gantry_executor::LABEL_SERVICE_NAME) {
             return Err(ApiError::denied(format!(
-                "cannot update the resources of container {}: it belongs to service {service}; use `gantry \
-                 service update {service}`",
+                "cannot update the resources of container {} because it belongs to service {service}. Use \
+                 `gantry service update {service}` instead",
                 container.name
             )));
         }

@@ -26,8 +26,9 @@ async fn link(
     Ok(DashboardLink { token: daemon.dashboard.access.link(&principal, &client)? })
 }
 
-/// Serves the dashboard over the hijacked connection. The connection grants no permissions, so each request
-/// needs a session. Failed logins count against the API client's rate limit.
+/// Serves the dashboard over a hijacked API connection. Dashboard requests do not inherit the permissions of
+/// the API client that opened the connection, so each request needs a login session. Failed logins count
+/// against that API client's rate limit.
 async fn connect(axum::extract::State(daemon): Shared, principal: Principal, hijack: Hijack) -> Reply {
     if matches!(principal.identity, Identity::Socket(_)) {
         return Err(gantry_dashboard::closed_to_sockets());

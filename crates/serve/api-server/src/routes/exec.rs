@@ -105,7 +105,9 @@ async fn terminal(
     let console_size = Some((h.unwrap_or(0), w.unwrap_or(0))).filter(|size| *size != (0, 0));
     let id = Processes::parse_id(&id)?;
     let started = daemon.engine.processes.start(&id, ExecStart::Attached { console_size }).await?;
-    let attachment = started.ok_or_else(|| ApiError::internal("the exec was started without its stdio"))?;
+    let attachment = started.ok_or_else(|| {
+        ApiError::internal("cannot attach to the exec process: it was started without stdio streams")
+    })?;
     // Closing the page terminates the shell and all its descendants.
     let hang_up = async move {
         if let Ok(exec) = daemon.engine.processes.get(&id)

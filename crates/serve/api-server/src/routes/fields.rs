@@ -1,5 +1,5 @@
-//! Tests that no request field is silently ignored. `tests/api/fields.txt` has a verdict for every key that a
-//! request type reads, and the parsers must agree with it.
+//! Tests that no request field is silently ignored. `tests/api/fields.txt` lists how each key of each request
+//! type is handled, and the parsers must match that list.
 
 #[path = "../../tests/api/list.rs"]
 mod list;
@@ -25,8 +25,8 @@ use serde::{Deserialize, Serialize};
 
 const DOCUMENT: &str = include_str!("../../../../../docs/reference/docker-compatibility.md");
 
-/// Checks the field list's rows for `request` against the body type, and checks that every key of the type is
-/// listed.
+/// Checks that the body type `T` handles each field of `request` as `tests/api/fields.txt` describes. Also
+/// checks that the file lists every field of `T`.
 fn check<T: DeserializeOwned + Serialize>(request: &str, keys: Vec<String>) {
     let rows = list::about(request);
     for row in &rows {

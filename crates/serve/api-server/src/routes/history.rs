@@ -1,6 +1,8 @@
-//! `GET /gantry/history`: resource usage history of this node, a container, or a service's local containers.
+//! `GET /gantry/history`: the resource usage history of this node.
 //!
-//! The parameters are `container`, `service` or `volume` (for its size), and `span=hour|day|now`.
+//! The `container` parameter selects one container instead. The `service` parameter selects a service's
+//! containers on this node. The `volume` parameter selects the size history of a volume. The `span` parameter
+//! is `hour`, `day` or `now`.
 
 use crate::daemon::Shared;
 use crate::routing::Routes;

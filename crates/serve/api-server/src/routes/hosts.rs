@@ -17,7 +17,7 @@ pub(super) fn routes() -> Routes {
     Routes::default().endpoint(list)
 }
 
-/// Returns the latest task error of a service that has no running tasks.
+/// If the service has no running tasks, returns the most recent task error as the explanation.
 fn why_no_task(state: &State, service: &HttpIngressService) -> Option<String> {
     let all = state.tasks_of_service(&service.id).filter(|task| !task.status.err.is_empty());
     let last = all.max_by_key(|task| task.created_at).filter(|_| service.tasks.is_empty())?;

@@ -199,8 +199,8 @@ fn view(image: &Image, call: &RequestContext) -> ImageInspect {
     }
 }
 
-/// Returns the image's run configuration, with defaults for the unset fields that clients expect. Before API
-/// 1.50, that includes all container config fields.
+/// Returns the image's run configuration. Fields that clients expect are filled with defaults if they are
+/// unset. Before API 1.50, clients expect all container config fields.
 fn whole_config(image: &Image, portable: bool) -> serde_json::Value {
     // Start from the raw document to preserve unknown fields, then overwrite the known ones.
     let document: serde_json::Value = serde_json::from_slice(&image.config_raw).unwrap_or_default();
@@ -290,8 +290,8 @@ async fn remove(daemon: &Daemon, principal: &Principal, name: &str, call: &Reque
     stream::json(&removed.into_iter().map(deleted).collect::<Vec<_>>())
 }
 
-/// Rejects the removal of a tag that a service references, or of the last name of an image that a service
-/// needs.
+/// Rejects an image removal that would break a service. This happens if a service references the tag being
+/// removed, or if the removal would delete an image that a service needs.
 async fn check_unneeded(daemon: &Daemon, principal: &Principal, name: &str) -> Result<(), ApiError> {
     let Ok(image) = daemon.images.get(name) else { return Ok(()) };
     let tag = Reference::parse(name).ok().map(|name| name.with_default_tag().familiar());
@@ -365,7 +365,8 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
     })
 }
 
-/// Removes redundant tags from images that are in use, keeping the tags that containers were created from.
+/// Removes extra tags from images that containers are using. If a container was created from a tag, that tag
+/// is kept.
 fn untag_spare(
     images: &Arc<Store>,
     engine: &gantry_engine::Engine,
@@ -389,8 +390,8 @@ fn untag_spare(
     Ok(removed)
 }
 
-/// Returns the tags that no container needs. If all containers were created by image ID, the last tag is kept
-/// so that one always remains.
+/// Returns the tags in `names` that can be removed because no container was created from them. Always leaves
+/// the image at least one tag.
 fn spare(mut names: Vec<String>, needed: &BTreeSet<String>) -> Vec<String> {
     names.sort_unstable();
     let last = names.last().cloned();
@@ -399,8 +400,8 @@ fn spare(mut names: Vec<String>, needed: &BTreeSet<String>) -> Vec<String> {
     names
 }
 
-/// Image IDs and names captured before a removal. Events need the image ID, which cannot be looked up
-/// afterward. Removed layers produce no events.
+/// Image IDs and names, recorded before images are removed. Each removal event needs the image ID, which
+/// cannot be looked up once the image is gone. No events are emitted for removed layers.
 struct ImageSnapshot {
     ids: BTreeSet<String>,
     names: BTreeMap<String, String>,

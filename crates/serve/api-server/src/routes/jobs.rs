@@ -97,7 +97,7 @@ async fn remove(
     if let Some(other) = job::followers(&state, name).first().filter(|_| !force) {
         let other = &other.spec.name;
         return Err(ApiError::conflict(format!(
-            "job {other} depends on job {name}: remove or update the dependent job first, or use --force"
+            "job {other} depends on job {name}. Either remove or update job {other} first, or use --force"
         )));
     }
     daemon.cluster.remove_service(service.id.as_str()).await?;
@@ -138,8 +138,8 @@ async fn apply_action(
     Ok(shown(&state, runs.iter().filter_map(|id| state.run(id)).filter(is_shown)))
 }
 
-/// Requires `operate` on each job whose failed run would be retried, and returns the job IDs. Dependent jobs
-/// may belong to other teams.
+/// Checks that the caller has the `operate` permission on every job that a retry would run again. Returns the
+/// IDs of those jobs. A retry also reruns dependent jobs, which may belong to other teams.
 fn admit_repeat(
     principal: &Principal,
     state: &State,
@@ -223,7 +223,7 @@ async fn history(
     Ok(runs.take(limit.unwrap_or(usize::MAX)).collect())
 }
 
-/// Looks up a job's run by number, or the latest run for `last`.
+/// Looks up a job's run. `run` is a run number, or `last` for the most recent run.
 fn find_run(state: &State, id: &str, run: &str) -> Result<(Arc<Service>, Arc<Run>), ApiError> {
     let number = (run != "last").then(|| run.parse()).transpose();
     let number = number
@@ -278,7 +278,8 @@ async fn logs(
     Ok(shape.respond(messages, &call))
 }
 
-/// Prefixes each log line with its shard, attempt and node, unless the run has a single attempt.
+/// If the run has more than one attempt, prefixes each log line with the shard, attempt and node that
+/// produced the line.
 fn named(messages: LogMessages, cluster: Cluster, run: RunId) -> LogMessages {
     // The stream state caches each task's prefix and tracks which task has an unterminated line.
     let start = (messages, cluster, run, HashMap::new(), None);

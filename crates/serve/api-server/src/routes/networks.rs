@@ -163,7 +163,11 @@ async fn create(
     let warnings: Vec<String> = gantry_network::drivers::ignored(&spec).into_iter().chain(ignored).collect();
     for warning in &warnings {
         // Log the warning, because the Docker CLI does not display it.
-        tracing::warn!(network = spec.name, warning, "ignoring a setting of the new network");
+        tracing::warn!(
+            network = spec.name,
+            warning,
+            "ignoring an unsupported setting while creating the network"
+        );
     }
     let id = if spec.driver == "overlay" || spec.scope == "swarm" {
         if daemon.networks.inspect(&spec.name).is_ok_and(|network| network.spec.name == spec.name) {
@@ -196,7 +200,8 @@ fn add_default_options(spec: &mut NetworkSpec, defaults: &BTreeMap<String, BTree
     }
 }
 
-/// Returns the attachment target by which services reference a node-local network.
+/// Returns the value that a service spec uses to reference a node-local network: the network's name with the
+/// node-local prefix.
 fn service_target(network: &Network) -> String {
     format!("{}{}", NetworkAttachmentConfig::NODE_LOCAL_PREFIX, network.spec.name)
 }
@@ -279,7 +284,8 @@ async fn disconnect(
     stream::empty(StatusCode::OK)
 }
 
-/// Requires permission to update the container, and returns a reference to the container that was checked.
+/// Checks that the caller may update the container, and returns the container's ID. If the caller is
+/// unrestricted, skips the check and returns `container` unchanged.
 fn changed(daemon: &Daemon, principal: &Principal, container: String) -> Result<String, ApiError> {
     if principal.is_unlimited() {
         return Ok(container);

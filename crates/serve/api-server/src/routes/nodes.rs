@@ -55,8 +55,9 @@ fn matches(filters: &Filters, node: &Node) -> bool {
         && labels("node.label", &node.spec.labels)
 }
 
-/// Prepares a node for the API. Maintenance and broken network paths are copied to the status message,
-/// because the Docker CLI does not display unknown fields.
+/// Prepares a node for an API response. If the node's status message is empty, fills it with the maintenance
+/// state and any broken network paths. The Docker CLI displays the status message but not Gantry's additional
+/// fields.
 fn shown(mut node: Node) -> Node {
     // Hide volume IDs, because knowing an ID is enough to claim possession of the volume.
     node.volumes = None;

@@ -89,8 +89,8 @@ fn check_unused(daemon: &Daemon, reference: &str, call: &RequestContext) -> Resu
     let name = daemon.engine.plugins.get(reference)?.name;
     if daemon.authorizer.node.plugins.iter().any(|it| gantry_plugin::full_name(it) == name) {
         return Err(ApiError::conflict(format!(
-            "plugin {name} is in use: every request would be denied without it; remove it from \
-             authorization-plugins and restart the daemon"
+            "plugin {name} is in use for authorization. First remove the plugin from authorization-plugins \
+             and restart the daemon"
         )));
     }
     let users = daemon.engine.plugin_users(&name);

@@ -63,7 +63,7 @@ async fn update(
 async fn remove(daemon: Shared, RemoveQosClass { name }: RemoveQosClass) -> Result<(), ApiError> {
     if find(&daemon, &name).await?.is_built_in {
         return Err(ApiError::forbidden(format!(
-            "QoS class {name} is built in: it can be updated but not removed"
+            "QoS class {name} is built in, so it can be updated but not removed"
         )));
     }
     settings::remove::<Class>(&daemon, &name).await

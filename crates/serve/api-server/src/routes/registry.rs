@@ -41,7 +41,7 @@ async fn ask<T: Send + 'static>(
     work: impl FnOnce(&Registry) -> Result<T, gantry_registry::problem::Problem> + Send + 'static,
 ) -> Result<T, ApiError> {
     let registry = daemon.registry.clone().ok_or_else(|| {
-        ApiError::not_found("this node has no registry: `gantry daemon --registry-listen ADDRESS` starts one")
+        ApiError::not_found("this node has no registry. To enable the registry, start the daemon with `gantry daemon --registry-listen ADDRESS`")
     })?;
     let done = gantry_task::spawn_blocking(move || work(&registry)).await;
     let done = done.map_err(|error| ApiError::internal(format!("{operation}: {error}")))?;

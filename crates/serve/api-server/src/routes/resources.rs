@@ -1,4 +1,4 @@
-//! The `/gantry/resources` endpoints, which serve every registered kind.
+//! The `/gantry/resources` endpoints: a generic API for all registered resource kinds.
 
 use super::jobs::refused;
 use super::settings::state;
@@ -36,7 +36,8 @@ async fn list_kinds(_: ListKinds) -> Result<Vec<KindInfo>, ApiError> {
     Ok(KINDS.iter().map(info).collect())
 }
 
-/// Selects the resources of one kind that match a request's filters and that the caller may read.
+/// A filter that selects resources of one kind, based on the request's filters and the caller's read
+/// permissions.
 struct Selection {
     kind: &'static Kind,
     filters: gantry_api::filters::Filters,
@@ -72,8 +73,9 @@ async fn list(daemon: Shared, principal: Principal, Params(request): Params<List
     stream::json(&all.iter().filter_map(|stored| selection.view(&principal, &stored.raw)).collect::<Vec<_>>())
 }
 
-/// Streams the current resources, followed by their changes. Changes are coalesced while the client is not
-/// reading, so no backlog builds up. The stream ends when this manager stops or the client loses access.
+/// Streams the current resources, and then streams each change to them. If the client falls behind, pending
+/// changes are merged, so that no backlog builds up. The stream ends when this manager stops or the client
+/// loses access.
 fn watch(
     daemon: Arc<Daemon>,
     principal: Principal,
@@ -153,7 +155,8 @@ async fn put(
     }
     daemon.cluster.put_resource(resource, mode).await.map_err(|error| match error.kind {
         ErrorKind::OutOfSequence => ApiError::conflict(format!(
-            "cannot write {key}: it has changed since Metadata.Version; read it again and retry"
+            "cannot write {key} because the resource has changed since the version given in \
+             Metadata.Version. Read the resource again and retry"
         )),
         _ => error.into(),
     })?;

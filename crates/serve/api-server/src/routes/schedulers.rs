@@ -62,8 +62,8 @@ async fn accept(
     launched
 }
 
-/// Queues tasks without an offer. A full cluster makes no offers, so this is how a scheduler claims its
-/// owner's share.
+/// Queues an external scheduler's tasks without waiting for a resource offer. A full cluster makes no offers.
+/// By queuing tasks, the scheduler can still claim the fair share that the tasks' owner is entitled to.
 async fn queue(
     daemon: Shared,
     Path(scheduler): Path<String>,
@@ -127,7 +127,7 @@ async fn acknowledge(
         offer::find_task(&*daemon.cluster.state().await?, &scheduler, &task).map_err(refused)?;
     if !report.state.has_ended() {
         return Err(ApiError::conflict(format!(
-            "task {task} of scheduler {scheduler} has not finished: kill it first"
+            "task {task} of scheduler {scheduler} has not finished. Kill the task before you acknowledge it"
         )));
     }
     daemon.cluster.remove_service(job.id.as_str()).await?;

@@ -64,7 +64,7 @@ async fn create(daemon: Shared, principal: Principal, Json(mut spec): Json<DataS
     stream::with_status(StatusCode::CREATED, &json!({ "ID": id }))
 }
 
-/// Rejects a secret that is labeled as a certificate but does not contain a valid one.
+/// Rejects a secret that is labeled as a certificate but does not contain a valid certificate.
 pub(super) fn check_certificate(spec: &DataSpec) -> Result<(), ApiError> {
     if spec.labels.contains_key(CERTIFICATE_LABEL) {
         let pem = STANDARD.decode(&spec.data).unwrap_or_default();
@@ -102,8 +102,8 @@ async fn remove(daemon: Shared, principal: Principal, PinnedId(id): PinnedId) ->
             usage::certificate(&state, &secret.spec.name, &certificates(&state), secure_hosts, now)
     {
         return Err(ApiError::bad_request(format!(
-            "secret '{}' is in use by {}: it is the only certificate for {host}. Add another one first, or \
-             remove the route",
+            "secret '{}' is in use by {} and is the only certificate for {host}. First add another \
+             certificate for that host, or remove the route",
             secret.spec.name,
             shown_user(&principal, user.to_string())
         )));

@@ -152,7 +152,7 @@ fn without_effect(spec: &ServiceSpec) -> Vec<String> {
         ),
     ];
     let given =
-        given.iter().filter(|(_, given)| *given).map(|(name, _)| format!("{name} has no effect here"));
+        given.iter().filter(|(_, given)| *given).map(|(name, _)| format!("{name} has no effect on Linux"));
     given.collect()
 }
 
@@ -198,7 +198,8 @@ pub(super) fn made_up_name(attempt: u32) -> Result<String, ApiError> {
     Ok(gantry_model::names::pick(random, attempt))
 }
 
-/// Validates the host and log options up front. Otherwise the user would only see a task that never starts.
+/// Validates a service's host and log options up front, so that invalid options produce an error instead of a
+/// task that never starts.
 fn check_host(daemon: &Daemon, spec: &ServiceSpec) -> Result<(), ApiError> {
     let container = spec.task_template.container_spec.as_ref();
     container.and_then(|container| container.host.as_deref()).map(host_options).transpose()?;

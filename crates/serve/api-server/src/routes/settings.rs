@@ -23,8 +23,8 @@ pub(super) async fn create<R: Resource>(daemon: &Daemon, wanted: NamedSettings) 
     Ok(())
 }
 
-/// Extracts the settings from an update body. They are required, so that omitting them cannot remove all
-/// limits.
+/// Extracts the settings from the body of an update request. Fails if the `Settings` field is missing.
+/// Treating a missing field as empty would let a client remove all limits by accident.
 pub(super) fn required<R: Resource>(name: &str, body: NamedSettings) -> Result<Settings, ApiError> {
     body.settings.ok_or_else(|| {
         ApiError::bad_request(format!("cannot update {} {name}: Settings: the field is missing", R::NOUN))

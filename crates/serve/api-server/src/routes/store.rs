@@ -40,7 +40,8 @@ async fn inspect(daemon: Shared, _: InspectStore) -> Result<StoreInfo, ApiError>
     Ok(daemon.cluster.store().await?)
 }
 
-/// Returns the store key as plain text, a content type that is not forwarded to authorization plugins.
+/// Returns the store key. The response is plain text because plain text bodies are not forwarded to
+/// authorization plugins.
 async fn key(daemon: Shared) -> Reply {
     Ok(daemon.cluster.store_key()?.into_response())
 }

@@ -101,7 +101,9 @@ pub(super) fn resolve(text: &str) -> Result<String, ApiError> {
         return Ok(text.to_owned());
     }
     let address = gantry_linux::host::interface_address(name).ok_or_else(|| {
-        ApiError::bad_request(format!("{text:?} is neither an IP address nor an interface with one"))
+        ApiError::bad_request(format!(
+            "{text:?} is neither an IP address nor an interface with an IP address"
+        ))
     })?;
     Ok(port.map_or_else(|| address.to_string(), |port| SocketAddr::new(address, port).to_string()))
 }
@@ -117,7 +119,7 @@ pub(super) fn advertised(daemon: &Daemon, text: &str) -> Result<String, ApiError
 /// Rejects multi-node operations on a rootless daemon, which cannot receive overlay traffic. `operation` is
 /// the prefix for the error message.
 pub(super) fn need_root(daemon: &Daemon, operation: &str) -> Result<(), ApiError> {
-    let reason = "overlay networks between nodes need root, but this daemon is rootless; `gantry up` still works on a single node";
+    let reason = "overlay networks between nodes need root, but this daemon is rootless. You can still use `gantry up` on a single node";
     if daemon.settings.is_rootless {
         Err(ApiError::bad_request(format!("{operation}: {reason}")))
     } else {

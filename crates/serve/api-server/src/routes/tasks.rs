@@ -96,7 +96,8 @@ fn shown(task: &Task, networks: &[Network]) -> Result<Value, ApiError> {
         .map_err(|error| ApiError::internal(format!("failed to serialize task {}: {error}", task.id)))
 }
 
-/// Extends a filter with the full IDs of the names and ID prefixes that it contains.
+/// Extends the filter `name` with full IDs. If a filter value is the name or an ID prefix of an object in
+/// `known`, adds that object's full ID to the filter.
 fn widen<'a>(filters: &mut Filters, name: &str, known: impl Iterator<Item = (&'a str, &'a str)>) {
     let wanted: Vec<String> = filters.values(name).map(str::to_owned).collect();
     for (id, called) in known {

@@ -85,7 +85,8 @@ async fn remove(
                 let remedy = if force {
                     "Remove that first"
                 } else {
-                    "Remove that first. If this is a spare copy, or only a rollback needs it, use --force"
+                    "First remove the object that uses the volume. If this volume is a spare copy, or is \
+                     needed only for a rollback, you can use --force instead"
                 };
                 return Err(ApiError::conflict(format!(
                     "remove {name}: volume is in use by {user}. {remedy}"
@@ -148,7 +149,8 @@ async fn restore(daemon: Shared, Params(request): Params<RestoreVolume>, backup:
     stream::json(&info(&restored))
 }
 
-/// Redacts the name of a dependent service unless the caller may read all services.
+/// Formats the name of a dependent service for an "in use" error message. If the caller is not allowed to
+/// read all services, returns a generic description instead of the name.
 pub(super) fn shown_user(principal: &Principal, user: String) -> String {
     if principal.may(&Operation::on_all(Verb::Read, Kind::Service)) {
         user
@@ -157,7 +159,7 @@ pub(super) fn shown_user(principal: &Principal, user: String) -> String {
     }
 }
 
-/// Builds the error for a removal that could not be checked with the managers.
+/// Builds the error returned when the managers cannot be asked whether a resource is still in use.
 pub(super) fn unknown_users(operation: &str, error: &gantry_cluster::Error) -> ApiError {
     let message = format!(
         "cannot {operation}: failed to check for dependent services: {}. Try again when this node can \

@@ -10,8 +10,11 @@ use gantry_resources::Metadata;
 use gantry_resources::application::Application;
 use std::sync::Arc;
 
-/// Requires `verb` on every service of an application. If it has no services, its own labels are checked, so
-/// that no one can take over another team's releases and secret key.
+/// Requires the `verb` permission on every service of an application.
+///
+/// If the application has no services, the permission is checked against the application's own labels.
+/// Without this check, anyone could take over the releases and secret key of another team's empty
+/// application.
 ///
 /// # Errors
 ///
@@ -31,8 +34,9 @@ pub fn require(principal: &Principal, state: &State, name: &str, verb: Verb) -> 
     })
 }
 
-/// Checks that the creator can read a new application before any of its services exist, as at the start of
-/// the first deployment. `service` is one of the admitted services.
+/// Checks that the principal will be able to read a new application. This access must also work during the
+/// first deployment, when the application has no services yet. The check uses the labels of `service`, which
+/// is one of the admitted services.
 ///
 /// # Errors
 ///
@@ -71,8 +75,8 @@ pub fn require_to_join(principal: &Principal, state: &State, name: &str) -> Resu
     require(principal, state, name, Verb::Update)
 }
 
-/// Requires permission to read every service of a release. A client receives only the services that it may
-/// read, so its rollback would omit the others.
+/// Requires permission to read every service of a release. The API hides services that a client may not read.
+/// If such a client rolled back to the release, the rollback would leave out the hidden services.
 ///
 /// # Errors
 ///

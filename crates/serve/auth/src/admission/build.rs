@@ -1,5 +1,5 @@
-//! Build admission. A Dockerfile's requirements become known only during the build, so the builder checks
-//! each step against the client's current permissions.
+//! Admission control for builds. The permissions that a Dockerfile needs are not known until the build runs.
+//! The builder therefore checks each step against the client's current permissions.
 
 use super::host::HostAdmission;
 use super::{container, image, network};
@@ -21,8 +21,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Returns the principal's build tenant. Only principals that always have identical permissions share a
-/// tenant and its cached state.
+/// Returns the principal's build tenant. A tenant is a namespace that isolates builds and their cached state
+/// from other tenants. Two principals share a tenant only if their permissions can never differ.
 pub fn tenant(principal: &Principal) -> Tenant {
     let (name, entry) = match (&principal.identity, &principal.permissions.user) {
         _ if principal.is_unlimited() => return Tenant::default(),
@@ -61,8 +61,8 @@ pub struct AdmittedBuild {
     tenant: Tenant,
     /// The labels that the client requested, which also apply to the build's containers.
     labels: Labels,
-    /// The audit events for each tag that the build creates and each image that it uses, or `None` if the
-    /// build is not audited.
+    /// If the build is audited, the build's audit events. There is one event for each tag that the build
+    /// creates and one for each image that the build uses.
     visits: Option<Mutex<BTreeMap<(&'static str, String), AuditEvent>>>,
     is_refused: AtomicBool,
 }
@@ -84,7 +84,9 @@ impl AdmittedBuild {
         let (labels, is_noted) = decide(authorizer, client, |principal| {
             // The client's build sessions belong to the tenant that it had when it connected.
             if tenant(principal) != tenant(client) {
-                return Err(ApiError::denied("the client's permissions have changed; run the build again"));
+                return Err(ApiError::denied(
+                    "the client's permissions have changed since the client connected; run the build again",
+                ));
             }
             let labels = match own(authorizer, principal, names, labels.clone()) {
                 // An untagged build may not produce an image at all.
@@ -130,7 +132,8 @@ impl AdmittedBuild {
         }
     }
 
-    /// Admits a finished image under `names`, and returns it with the client's ownership labels.
+    /// Checks that the client may store the built image under `names`. Returns the image with the client's
+    /// ownership labels added.
     ///
     /// # Errors
     ///
@@ -258,7 +261,7 @@ impl BuildPolicy for AdmittedBuild {
             let host = HostAdmission { authorizer: &self.authorizer, principal, labels: &self.labels };
             host.part(Kind::HostNetwork, "download").map_err(|mut refusal| {
                 refusal.message +=
-                    &format!(". The daemon would fetch from {what} using the host's network access");
+                    &format!(". You need this permission because the daemon would fetch from {what} using the host's network");
                 refusal
             })
         })

@@ -86,12 +86,15 @@ async fn admit(
 /// Returns 403 if any label is reserved for task containers.
 pub fn check_labels(labels: &Labels) -> Result<(), ApiError> {
     match labels.keys().find(|key| gantry_engine::is_own_label(key)) {
-        Some(key) => Err(ApiError::denied(format!("the label {key} is reserved for task containers"))),
+        Some(key) => Err(ApiError::denied(format!(
+            "the label {key} is reserved for containers that run a service's tasks"
+        ))),
         None => Ok(()),
     }
 }
 
-/// Requires access to the containers that the new one links to or shares namespaces or volumes with.
+/// Requires access to every container that the new container references through links, shared namespaces or
+/// shared volumes.
 fn neighbours(authorizer: &Authorizer, principal: &Principal, spec: &mut Spec) -> Result<(), ApiError> {
     // Avoid a 404, which would make clients pull the image.
     let invalid = |error: ApiError| {
@@ -124,8 +127,8 @@ fn neighbours(authorizer: &Authorizer, principal: &Principal, spec: &mut Spec) -
     Ok(())
 }
 
-/// Requires permission to exec into a container. A process in the container inherits its host access, so the
-/// principal needs those permissions too.
+/// Requires permission to exec into a container. A process in the container inherits the container's access
+/// to the host, so the principal also needs permission for that host access.
 ///
 /// # Errors
 ///
@@ -143,8 +146,10 @@ pub fn enter(
     }
     let host = HostAdmission { authorizer, principal, labels: &view.spec.program.labels };
     let inherits = |mut refusal: ApiError| {
-        refusal.message +=
-            &format!(". Container {} has this access, and anyone who enters it would gain it too", view.name);
+        refusal.message += &format!(
+            ". You need this permission to access container {} because the container uses it",
+            view.name
+        );
         refusal
     };
     host.confinement(&view.spec).map_err(inherits)?;

@@ -1,5 +1,5 @@
-//! Admission of host access. Each host feature needs its own permission, because most of them grant root on
-//! the host.
+//! Admission control for host access. Most host features effectively give a container root access to the
+//! host, so each feature requires a separate permission.
 
 use crate::Authorizer;
 use crate::Principal;
@@ -127,8 +127,8 @@ impl HostAdmission<'_> {
         }
     }
 
-    /// Checks log driver options. The daemon ships logs from the host's network and reads any files that the
-    /// options name.
+    /// Checks that the principal may use the log driver options. These options can give access to the host,
+    /// because the daemon sends logs from the host's network and reads any files named in the options.
     ///
     /// # Errors
     ///
@@ -152,8 +152,8 @@ impl HostAdmission<'_> {
         self.path(path, mount.rw)?;
         match self.authorizer.sockets.at(path) {
             Some((name, SocketPathKind::Dir)) if mount.rw => Err(ApiError::forbidden(format!(
-                "the directory of socket {name} must be mounted read-only, or the container could replace \
-                 the socket"
+                "the directory of socket {name} must be mounted read-only. A writable mount would let the \
+                 container replace the socket"
             ))),
             _ => Ok(()),
         }
@@ -184,10 +184,14 @@ impl HostAdmission<'_> {
             refusal.message += &match &self.principal.identity {
                 _ if !path.ends_with(".sock") => String::new(),
                 Identity::Socket(name) => format!(
-                    ". A container may mount this client's own socket: {}",
+                    ". To let a container access the API, mount {}, which is the socket that this client \
+                     is connected to",
                     self.authorizer.sockets.path(name).display()
                 ),
-                _ => ". To give a container API access, use a scoped socket: gantry socket create".to_owned(),
+                _ => {
+                    ". To let a container access the API, create a scoped socket with `gantry socket create`"
+                        .to_owned()
+                }
             };
             refusal
         })

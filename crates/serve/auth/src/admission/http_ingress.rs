@@ -1,5 +1,5 @@
-//! HTTP ingress admission, which prevents a service from capturing another team's traffic or controlling its
-//! authentication.
+//! HTTP ingress admission, which prevents a service from capturing another team's traffic or controlling how
+//! that traffic is authenticated.
 
 use super::host::HostAdmission;
 use crate::Principal;
@@ -37,8 +37,8 @@ fn hosts_of(spec: &ServiceSpec) -> BTreeSet<String> {
     options.routes.iter().flat_map(of_route).chain(tcp_names(&options)).collect()
 }
 
-/// Returns whether a service's routes claim `host`. Catch-all routes do not count, because they only receive
-/// unclaimed traffic.
+/// Returns whether one of a service's routes names `host`, either exactly or with a wildcard. Catch-all
+/// routes are ignored, because they only receive traffic for hosts that no other route names.
 fn has(options: &ServiceRoutes, host: &str) -> bool {
     let is_below =
         |own: &str| own.strip_prefix('*').is_some_and(|end| !end.is_empty() && host.ends_with(end));
@@ -46,7 +46,7 @@ fn has(options: &ServiceRoutes, host: &str) -> bool {
         || tcp_names(options).any(|own| own == host || is_below(&own))
 }
 
-/// Admits the hostnames and middlewares that `spec` adds relative to `old`.
+/// Checks that the principal may use the hostnames and middleware names that are in `spec` but not in `old`.
 ///
 /// # Errors
 ///
@@ -63,13 +63,15 @@ pub fn admit(
     admit_links(host, state, spec, old, on_overlap)
 }
 
-/// Admits a rollback's hostnames and middlewares. The submitter did not write the spec, so permission to
-/// update both services does not justify an overlap.
+/// Checks the hostnames and middleware names that a rollback would restore.
+///
+/// If a name overlaps with another owner's service, the rollback is rejected. This applies even if the user
+/// who requested the rollback may update both services, because that user did not write the restored spec.
 ///
 /// # Errors
 ///
-/// Returns 409 on an overlap with another owner's service, and 403 if the principal may not use a wildcard
-/// hostname or have the proxy call an external URL.
+/// Returns 409 on an overlap with another owner's service. Returns 403 if the principal may not use a
+/// wildcard hostname or may not have the proxy call an external URL.
 pub fn admit_rollback(
     host: HostAdmission<'_>,
     state: &State,
@@ -124,8 +126,9 @@ fn admit_links(
     Ok(())
 }
 
-/// Iterates over all other services with their current spec and, during an update, the spec that a rollback
-/// would restore.
+/// Iterates over the services other than the one that `spec` describes. Yields each service with its current
+/// spec. If a service is being updated, yields the service again with its previous spec, because a rollback
+/// could restore that spec.
 fn others<'s>(
     state: &'s State,
     spec: &'s ServiceSpec,

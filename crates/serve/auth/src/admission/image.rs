@@ -31,8 +31,11 @@ pub fn may_remove(principal: &Principal, image: &Image, labels: &Labels) -> bool
     if image.repo_tags.is_empty() { may(&image.id.to_string()) } else { image.repo_tags.iter().all(may) }
 }
 
-/// Requires `verb` on an image, treating a missing image as unlabeled. Returns a reference that cannot later
-/// match another image by ID prefix.
+/// Checks that the principal may perform `verb` on an image. If the image does not exist, the check treats it
+/// as having no labels.
+///
+/// Returns an unambiguous reference to the checked image. A later lookup with the original reference could
+/// match the ID prefix of a different image.
 ///
 /// # Errors
 ///
@@ -167,7 +170,7 @@ fn take_name(authorizer: &Authorizer, principal: &Principal, verb: Verb, name: &
         && !principal.is_unlimited()
     {
         return Err(ApiError::denied(format!(
-            "the name {digits} looks like an image ID and would shadow that image"
+            "the name {digits} looks like an image ID and would take precedence over any image with that ID"
         )));
     }
     let holder = (!principal.is_unlimited() && !name.is_empty()).then(|| labels(authorizer, name)).flatten();

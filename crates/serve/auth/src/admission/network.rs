@@ -60,8 +60,8 @@ pub fn create(
     reaching.iter().filter(|(_, is)| *is).try_for_each(|(name, _)| host.part(Kind::HostNetwork, name))
 }
 
-/// Requires permission to connect a container to a network. Returns a reference that cannot later match
-/// another network by ID prefix.
+/// Checks that the principal may connect a container to a network. Returns an unambiguous reference, so that
+/// a later lookup cannot select a different network by ID prefix.
 ///
 /// # Errors
 ///

@@ -1,5 +1,5 @@
-//! Service and job admission. Tasks run later on other nodes without a client, so all permissions are checked
-//! up front.
+//! Admission control for services and jobs. All permissions are checked when the spec is submitted, because
+//! the tasks start later on other nodes, where the client's identity is not available.
 
 use super::host::HostAdmission;
 use super::{application, container, http_ingress, image, volume};
@@ -107,7 +107,7 @@ fn contents(
     {
         application::require_to_join(principal, state, name).map_err(|mut refusal| {
             refusal.message +=
-                &format!(". The label {LABEL_STACK} would add this service to the application {name}");
+                &format!(". You need this permission because the label {LABEL_STACK} would add this service to the application {name}");
             refusal
         })?;
     }
@@ -117,7 +117,8 @@ fn contents(
     template(authorizer, principal, state, spec)
 }
 
-/// Checks the service and container labels that trigger manager behavior.
+/// Checks permissions for the service and container labels that the managers act on, such as the scheduler,
+/// owner and job labels.
 fn admit_directives(
     host: HostAdmission<'_>,
     state: &State,
@@ -200,8 +201,8 @@ pub async fn roll_back(
         return Ok(());
     }
     Err(ApiError::denied(format!(
-        "the previous spec of {} has volumes without the labels of {}: update the service instead of \
-         rolling it back",
+        "cannot roll back: the previous spec of {} has volumes without the labels that {} is required to \
+         set. Update the service instead of rolling it back",
         resource.name,
         principal.name()
     )))
@@ -221,8 +222,9 @@ pub fn is_only_operated(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     new == old
 }
 
-/// Copies the service labels that grants select to the container spec, because access to a task's container
-/// depends on the container's own labels.
+/// Copies a service label to the container spec if an RBAC grant uses that label in its selector. The copy is
+/// needed because access to a task's container depends on the container's labels, not on the service's
+/// labels.
 fn propagate_labels(principal: &Principal, spec: &mut ServiceSpec, before: Option<&Labels>) {
     let Some(container) = &mut spec.task_template.container_spec else { return };
     let own = principal.permissions.deciding_keys();
@@ -291,8 +293,8 @@ pub fn template(
     Ok(())
 }
 
-/// Adds labels that make the task's node reject other teams' images and containers. Only that node can
-/// resolve their names.
+/// Adds labels that make the task's node reject other teams' images and containers. The check runs on the
+/// node because only the node can resolve image and container names.
 fn add_label_guards(principal: &Principal, container: &mut ContainerSpec) -> Result<(), ApiError> {
     let keys: Vec<&str> = principal
         .permissions
@@ -385,7 +387,8 @@ fn join(
     }
 }
 
-/// Requires permission to use the referenced secrets and configs, and pins them by ID.
+/// Requires permission to use each secret and config that the container references. Stores each object's ID
+/// in the reference, so that the task gets exactly the object that was checked.
 fn data(principal: &Principal, state: &State, container: &mut ContainerSpec) -> Result<(), ApiError> {
     for reference in &mut container.secrets {
         let secret = find::referenced_secret(state, reference).map_err(refused)?;

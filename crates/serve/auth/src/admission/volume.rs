@@ -1,5 +1,6 @@
-//! Volume admission. Volumes are node-local and created on first use, so the engine makes the final check:
-//! [`LABEL_SAME`] lists the labels that an existing volume must match.
+//! Admission control for volumes. A volume is local to a node and is created on first use, so the engine on
+//! that node has to make the final ownership check. Admission passes the label keys to compare in
+//! [`LABEL_SAME`]. If the volume already exists, its values for those keys must match the request.
 
 use super::container::check_labels;
 use super::host::HostAdmission;
@@ -66,7 +67,8 @@ pub fn mount(
     Ok(())
 }
 
-/// Adds a label that makes the engine reject an existing volume without the labels that the grant selects.
+/// Adds a label that tells the engine to verify ownership if the volume already exists. The engine then
+/// rejects the volume unless it has the labels that the principal's grant requires.
 fn add_label_guard(principal: &Principal, verb: Verb, name: &str, labels: &mut Labels) {
     let keys: Vec<&str> =
         principal.permissions.deciding_keys().into_iter().filter(|key| labels.contains_key(*key)).collect();

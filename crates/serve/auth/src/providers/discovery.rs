@@ -8,8 +8,8 @@ use gantry_rbac::record::Provider;
 use http::StatusCode;
 use serde::Deserialize;
 
-/// The scopes that provide names and groups. Only the first two are standard, and providers reject unknown
-/// scopes.
+/// The OAuth scopes that make a provider return a user's name and groups. `profile` and `email` are standard
+/// scopes. `groups` is not standard, so a provider that does not know it rejects the request.
 const SCOPES: [&str; 3] = ["profile", "email", "groups"];
 
 /// The subset of the provider metadata that Gantry uses.
@@ -83,7 +83,7 @@ pub async fn settle(authorizer: &Authorizer, provider: &mut Provider) -> Result<
     let metadata = Metadata::fetch(&web).await?;
     let keys: Keys = web.ask("fetch the signing keys", &metadata.jwks_uri, None, String::new()).await?;
     if keys.keys.is_empty() {
-        return Err(invalid("it publishes no public keys, so its ID tokens cannot be verified"));
+        return Err(invalid("the provider publishes no public keys, so its ID tokens cannot be verified"));
     }
     if provider.scopes.is_empty() {
         let is_known = |scope: &&str| match &metadata.scopes_supported {

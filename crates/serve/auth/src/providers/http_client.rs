@@ -20,9 +20,10 @@ use tokio::sync::Semaphore;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum response size in bytes.
 const MAX_RESPONSE_SIZE: usize = 1 << 20;
-/// The maximum number of concurrent requests per provider. Unauthenticated clients can trigger them.
+/// The maximum number of concurrent requests per provider. The limit is needed because unauthenticated
+/// clients can trigger these requests.
 const CONCURRENCY: usize = 8;
-/// All but the unreserved characters of RFC 3986.
+/// The characters to percent-encode: everything except the unreserved characters of RFC 3986.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// A failure to get a response from a provider.
@@ -113,7 +114,8 @@ impl HttpClient {
     }
 }
 
-/// Returns whether secrets may be sent to a URL, which must use HTTPS or a loopback host.
+/// Returns whether it is safe to send secrets to a URL. A URL is safe if it uses HTTPS, or if it uses HTTP
+/// with a loopback host.
 pub fn is_safe(address: &str) -> bool {
     let Ok(uri) = address.parse::<Uri>() else { return false };
     let host = uri.authority().map(|host| host.as_str()).filter(|host| !host.contains('@'));

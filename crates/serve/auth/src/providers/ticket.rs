@@ -19,8 +19,8 @@ pub struct Ticket {
     pub until: i64,
     pub state: String,
     pub nonce: String,
-    /// The PKCE verifier. Only managers can derive it, so only they can redeem the code, even for a public
-    /// client.
+    /// The PKCE code verifier, which is needed to redeem the authorization code. Only managers can derive the
+    /// verifier. No one else can therefore redeem the code, even if the OAuth client has no secret.
     pub verifier: String,
 }
 

@@ -7,23 +7,24 @@ use gantry_rbac::record::{Group, Origin, Provider, RecordType, User};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// The maximum number of groups per user, and the maximum bytes per group name. Groups are replicated to
-/// every node.
+/// The maximum number of groups per user, and the maximum length of a group name in bytes. These limits exist
+/// because each user's groups are replicated to every node.
 const GROUP_LIMITS: (usize, usize) = (100, 256);
-/// The maximum number of users without any permissions per provider, since some providers allow anyone to
-/// sign up.
+/// The maximum number of users without any permissions that one provider can create. Some providers let
+/// anyone sign up, so the number of such users would otherwise be unbounded.
 const MAX_UNPRIVILEGED_USERS: usize = 1000;
 
 /// The reason that a user who authenticated with a provider cannot log in.
 #[derive(Debug, thiserror::Error)]
 pub enum LoginError {
     #[error(
-        "the provider {provider} did not return the claim {claim}. An administrator can choose another \
-         one: gantry provider update {provider} --name-claim email"
+        "the provider {provider} did not return the claim {claim}, which is used as the user name. An \
+         administrator can choose another claim: gantry provider update {provider} --name-claim email"
     )]
     NoNameClaim { provider: String, claim: String },
     #[error(
-        "the provider {provider} has not verified your email address, so it cannot be used as your user name"
+        "the provider {provider} has not verified your email address, so the address cannot be used as \
+         your user name"
     )]
     UnverifiedEmail { provider: String },
     #[error("the user {0} is disabled")]
@@ -36,8 +37,8 @@ pub enum LoginError {
     )]
     NameTaken(String),
     #[error(
-        "this provider has reached the limit of {} users without permissions. An administrator can remove \
-         some",
+        "cannot create your account because this provider has reached its limit of {} users without \
+         permissions. Ask an administrator to remove some of those users",
         MAX_UNPRIVILEGED_USERS
     )]
     TooManyUsers,
@@ -45,7 +46,7 @@ pub enum LoginError {
 
 /// A user as described by a provider's claims.
 pub struct OidcUser {
-    /// The name for a new user, or the reason that the claims provide none.
+    /// The name to give a new user, or an error that explains why the claims contain no usable name.
     name: Result<String, LoginError>,
     origin: Origin,
 }
@@ -61,7 +62,8 @@ pub fn claim<'c>(claims: &'c Claims, name: &str) -> Option<&'c Value> {
 }
 
 impl OidcUser {
-    /// Builds the user, taking each claim from the first of `sources` that has it.
+    /// Builds the user from the claim sets in `sources`. If a claim appears in several sets, the value from
+    /// the earliest set is used.
     pub fn from_claims(provider: &Provider, sources: &[Claims]) -> Self {
         let first = |name: &str| sources.iter().find_map(|claims| claim(claims, name));
         let groups = match first(&provider.groups_claim) {
@@ -95,8 +97,8 @@ impl OidcUser {
         Self { name, origin }
     }
 
-    /// Returns the cluster user's name and the step that creates or updates the user. Users are matched by
-    /// subject, because names can change.
+    /// Returns the cluster username and the RBAC edit that creates or updates that user. Existing users are
+    /// matched by the OIDC `sub` claim, because names can change.
     pub fn admit(mut self, policy: &Policy) -> Result<(String, Step), LoginError> {
         self.keep_few_groups(policy);
         let Self { name, origin } = self;

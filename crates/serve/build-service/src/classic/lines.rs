@@ -61,7 +61,8 @@ impl LineWriter {
         }
     }
 
-    /// Prints a step's heading unless it is already current. Stages run concurrently, so headings may repeat.
+    /// Prints a step's heading if the most recent heading belongs to a different step. Stages run
+    /// concurrently and their output interleaves, so the same heading may be printed several times.
     fn turn_to(&self, step: Digest, headings: &mut Headings) {
         if let Some(heading) = headings.all.get(&step)
             && headings.last.replace(step) != Some(step)

@@ -1,4 +1,5 @@
-//! Translates the parameters of `POST /build`, in both its versions, to BuildKit frontend attributes.
+//! Translates the query parameters of `POST /build` to BuildKit frontend attributes. Used for both classic
+//! builds and BuildKit builds (`version=2`).
 
 use base64::Engine as _;
 use gantry_api::auth::AuthConfig;
@@ -49,8 +50,8 @@ const FORWARDED_PARAMS: [(&str, &str); 5] = [
     ("shmsize", "shm-size"),
 ];
 
-/// Parameters forwarded under the same name. Unlike the others, they keep the value `0`, which is a valid CPU
-/// number.
+/// Query parameters that are forwarded as frontend attributes of the same name. Unlike other parameters,
+/// these are forwarded even if the value is `0`, because 0 is a valid CPU number.
 const RESOURCE_PARAMS: [&str; 7] =
     ["memory", "memswap", "cpushares", "cpuperiod", "cpuquota", "cpusetcpus", "cpusetmems"];
 
@@ -78,12 +79,14 @@ impl BuildParams {
     }
 }
 
-/// Rejects unsupported options that would produce an unexpected image if ignored.
+/// Rejects `squash` and non-default `isolation`. Neither is supported, and ignoring them would produce an
+/// unexpected image.
 fn refuse_impossible(call: &RequestContext) -> Result<(), ApiError> {
     if call.query.flag("squash") {
         return Err(ApiError::bad_request(
-            "squash is not supported: add a final stage `FROM scratch` with `COPY --from=STAGE / /`, and \
-             repeat instructions such as ENV, USER and CMD there",
+            "squash is not supported. To get a single layer, (1) add a final stage `FROM scratch`, (2) add \
+             `COPY --from=STAGE / /` to that stage, (3) repeat instructions such as ENV, USER and CMD in \
+             that stage",
         ));
     }
     match call.query.text("isolation") {
@@ -94,8 +97,8 @@ fn refuse_impossible(call: &RequestContext) -> Result<(), ApiError> {
     }
 }
 
-/// Converts `cachefrom` to a `cache-imports` attribute. Skips image IDs: registries cannot resolve them, and
-/// the local cache is always used.
+/// Converts the `cachefrom` parameter to a `cache-imports` attribute. Image IDs in the list are skipped,
+/// because a registry cannot resolve an ID and the builder always uses the local cache anyway.
 fn cache_imports(call: &RequestContext) -> Result<Option<String>, ApiError> {
     let images: Option<Vec<String>> = call.query.json("cachefrom")?;
     let is_name = |image: &String| Digest::parse(image).is_err() && Reference::parse(image).is_ok();

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use tokio::sync::Mutex;
 
-/// The forwarded SSH agents of one build. Dropping it removes the sockets.
+/// The forwarded SSH agents of one build. Dropping this value removes the sockets.
 #[derive(Default)]
 pub(super) struct Agents(Mutex<BTreeMap<String, Relay>>);
 

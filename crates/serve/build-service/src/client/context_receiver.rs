@@ -23,7 +23,9 @@ impl ContextReceiver {
         ContextReceiver { incoming, meter }
     }
 
-    /// Completes the transfer. Returns `None` if it must be repeated; see [`Incoming::is_misled`].
+    /// Completes the transfer and returns the build context. If the cached context turns out to come from a
+    /// different client directory, returns `None`, and the caller must repeat the transfer (see
+    /// [`Incoming::is_misled`]).
     pub fn done(self) -> Result<Option<Arc<Context>>> {
         self.meter.report(true);
         if self.incoming.is_misled() {

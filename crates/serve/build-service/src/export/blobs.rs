@@ -1,5 +1,5 @@
-//! Exports an OCI layout by streaming blobs out of the image archive, so that both formats have identical
-//! content.
+//! Exports an image as an OCI layout. The exporter generates the image archive and sends each blob in that
+//! archive to the client. A layout export and an archive export therefore have identical content.
 
 use crate::failure::of_session;
 use bytes::Bytes;

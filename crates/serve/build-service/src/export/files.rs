@@ -20,7 +20,8 @@ pub(super) struct Listing {
     entries: std::vec::IntoIter<(Entry, Option<Content>)>,
 }
 
-/// The location of a file: an image index and a path within that image.
+/// The location of an exported file. The first field is the image's position in the list of built images. The
+/// second field is the file's path within that image.
 pub(super) struct Content(usize, PathBuf);
 
 impl Listing {
@@ -59,7 +60,8 @@ pub(super) fn share_a_dir(images: &[(PathBuf, Arc<BuiltImage>)]) -> bool {
     matches!(images, [(one, _), (other, _), ..] if one == other)
 }
 
-/// Merges the listings of several platforms. Fails if they share a path that is not a directory.
+/// Merges the file listings of several platforms into one listing. Fails if two platforms contain the same
+/// path, unless that path is a directory in both.
 fn merge(entries: &mut Vec<(Entry, Option<Content>)>) -> Result<()> {
     entries.sort_by(|(one, _), (other, _)| one.path.cmp(&other.path));
     entries.dedup_by(|(one, _), (other, _)| {
@@ -67,8 +69,10 @@ fn merge(entries: &mut Vec<(Entry, Option<Content>)>) -> Result<()> {
     });
     let Some(pair) = entries.windows(2).find(|pair| pair[0].0.path == pair[1].0.path) else { return Ok(()) };
     let path = pair[0].0.path.display();
-    Err(Cause::Client(format!("cannot export with platform-split=false: multiple platforms contain /{path}"))
-        .into())
+    Err(Cause::Client(format!(
+        "cannot export with platform-split=false because the outputs for multiple platforms contain /{path}"
+    ))
+    .into())
 }
 
 /// Pairs each image with its output directory. Multi-platform builds use subdirectories such as

@@ -13,7 +13,8 @@ const BLOBS: &str = "blobs/sha256";
 /// Counter for unique temporary file names.
 static NEXT_TEMP_ID: AtomicU64 = AtomicU64::new(0);
 
-/// A directory opened by the client. All access is confined to it, even through symlinks.
+/// A directory opened by the client. All file access is confined to this directory, and symlinks cannot
+/// escape it.
 pub struct HostDir(pub Root);
 
 impl HostDir {

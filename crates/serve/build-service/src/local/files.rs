@@ -29,19 +29,22 @@ const MAX_REQUEST_SIZE: u64 = 8 << 20;
 
 type Archives = Box<dyn AsyncRead + Send + Unpin>;
 
-/// The location of a native build's files.
+/// The location of the input files for `gantry build`.
 pub enum Source {
-    /// Directories held open by the client process, whose PID is given if known.
+    /// The build reads directories that the client process holds open. The value is the client's PID, if
+    /// known.
     Dirs(Option<PeerPid>),
     /// Archives in the remainder of the request body.
     Archives(Archives),
 }
 
-/// Reads the JSON line of an upload and returns it with the unread archives.
+/// Reads the build request from the first line of an upload. Returns the request and the rest of the upload,
+/// which contains the context archives.
 ///
 /// # Errors
 ///
-/// Returns 400 if the line is unreadable or invalid, or if it specifies SSH agents or cache directories.
+/// Returns 400 if the line is unreadable or invalid, or if the request specifies SSH agents or cache
+/// directories.
 pub async fn read_request(request: axum::body::Body) -> Result<(BuildBody, Source), ApiError> {
     let (mut request, mut line) = (BufReader::new(body::reader(request)), Vec::new());
     let read = (&mut request).take(MAX_REQUEST_SIZE).read_until(b'\n', &mut line).await;
@@ -64,7 +67,8 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// Opens the client's directories. Fails with status 415 to make the client upload them instead.
+    /// Opens the client's directories. If the directories cannot be read in place, fails with status 415,
+    /// which tells the client to upload them instead.
     pub fn open(
         principal: &Principal,
         caller: Option<PeerPid>,
@@ -77,10 +81,13 @@ impl Files {
         // The daemon reads files and connects to agent sockets as root, bypassing the client's own
         // permissions.
         if !principal.is_unlimited() {
-            return Err(send("the daemon reads host directories only for administrators"));
+            return Err(send(
+                "the build context must be uploaded, because only administrators may build directly from a \
+                 directory on the daemon's host",
+            ));
         }
         let caller = caller
-            .ok_or_else(|| send("the daemon reads host directories only for clients on its Unix socket"))?;
+            .ok_or_else(|| send("the build context must be uploaded, because only clients on the daemon's Unix socket may build directly from a directory on the daemon's host"))?;
         let context = |dir, ignored| Ok(Context::of_host(open(caller, dir)?, ignored));
         let named = order.contexts.iter().map(|(name, dir)| {
             let whole: Arc<Context> = context(dir, Patterns::default())?;
@@ -120,7 +127,8 @@ impl Files {
             Ok(Files { context: unpack(&builder, archives)?, contexts, caches: BTreeMap::new() })
         };
         let received = gantry_task::spawn_blocking(receive).await;
-        let received = received.map_err(|_| ApiError::internal("unpacking the context was interrupted"))?;
+        let received =
+            received.map_err(|_| ApiError::internal("extraction of the build context was interrupted"))?;
         received.map_err(|error: Error| ApiError::bad_request(error.whole()))
     }
 }

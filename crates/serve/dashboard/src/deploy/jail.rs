@@ -1,8 +1,9 @@
-//! A chroot jail whose only file is an API socket that is authenticated as one principal.
+//! A chroot jail in which the dashboard runs the CLI for a restricted user. The jail contains only an API
+//! socket, which authenticates every connection as that user.
 //!
-//! Compose files can reference files, executables and repositories in many places, and each Compose release
-//! adds more. Instead of maintaining a denylist, a restricted user's CLI runs in an otherwise empty root
-//! directory.
+//! Many Compose fields can reference host files, executables or repositories, and each Compose release adds
+//! more such fields. Running the CLI in an empty root directory avoids having to maintain a denylist of these
+//! fields.
 
 use crate::Dashboard;
 use crate::api;

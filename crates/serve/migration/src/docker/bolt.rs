@@ -13,7 +13,7 @@ const MAGIC: u32 = 0xED0C_DAED;
 const HEADER_LEN: usize = 16;
 const BRANCH: u16 = 1;
 const LEAF: u16 = 2;
-/// Bytes of a meta page that its checksum covers.
+/// Number of bytes in a meta page that are covered by the checksum.
 const META_LEN: usize = 56;
 /// Maximum nesting depth of trees and buckets. Only a corrupt file exceeds it.
 const MAX_DEPTH: usize = 64;
@@ -38,10 +38,11 @@ impl Bucket {
     }
 }
 
-/// Reads a whole database, retrying if a transaction commits during the read.
+/// Reads a whole database. If another process commits a transaction during the read, reads the database
+/// again.
 ///
-/// This is safe with a concurrent writer because bbolt reuses a transaction's pages only after a later
-/// commit.
+/// bbolt overwrites the pages of a transaction only after a later transaction has committed. If no commit
+/// happened during the read, the data is therefore consistent.
 pub fn read(path: &Path) -> Result<Bucket> {
     let mut bytes = crate::files::read(path)?;
     for _ in 0..MAX_READ_ATTEMPTS {
@@ -108,13 +109,14 @@ fn parse(file: &[u8]) -> Option<Bucket> {
 struct Pages<'f> {
     file: &'f [u8],
     page_size: usize,
-    /// Remaining element budget, derived from the file size. Bounds the traversal if pages form a cycle.
+    /// The number of elements that the parser may still visit. The initial value is derived from the file
+    /// size. If the pages of a corrupt file form a cycle, this limit ends the traversal.
     elements: usize,
 }
 
 impl<'f> Pages<'f> {
-    /// Returns the file contents from the start of a page onward, since large values overflow into the
-    /// following pages.
+    /// Returns the bytes from the start of page `number` to the end of the file. The result is not cut at the
+    /// page boundary, because a large value continues on the following pages.
     fn page(&self, number: u64) -> Option<&'f [u8]> {
         self.file.get(usize::try_from(number).ok()?.checked_mul(self.page_size)?..)
     }

@@ -1,8 +1,8 @@
 //! Docker's classic (graph driver) image store, with metadata in `image/DRIVER` and layer contents in
 //! `DRIVER`.
 //!
-//! Layers are stored unpacked, with the remaining bytes of each tarball in tar-split format. Combining the
-//! two reproduces the original tarball and its digest.
+//! Docker stores each layer's files unpacked and keeps the tar headers and padding separately, in tar-split
+//! format. Combining the two reproduces the original tarball and its digest.
 
 use super::data_root::DataRoot;
 use super::store::{Content, Image, Layer, configuration};
@@ -137,7 +137,8 @@ pub fn assemble(headers: &Path, files: &Path) -> Result<(u64, Box<dyn Read>)> {
 
 struct Tar<P> {
     pieces: P,
-    /// Layer directory. Paths come from an untrusted image and must not escape it.
+    /// The directory that holds the layer's files. File paths come from an untrusted image, so they must be
+    /// resolved without leaving this directory.
     root: Root,
     piece: Box<dyn Read>,
 }
@@ -157,7 +158,7 @@ impl<P: Iterator<Item = io::Result<TarSegment>>> Read for Tar<P> {
                     let file = self.root.open_regular(&path, Links::Keep).map_err(io::Error::other)?;
                     if file.metadata()?.len() != size {
                         return Err(io::Error::other(format!(
-                            "{} was changed in Docker's store",
+                            "the size of {} in Docker's image store does not match the layer metadata",
                             path.display()
                         )));
                     }

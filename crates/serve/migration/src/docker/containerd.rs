@@ -39,7 +39,8 @@ fn system_root() -> PathBuf {
 }
 
 impl Containerd {
-    /// Opens the store at `given` or, by default, that of the Docker-managed or system-wide containerd.
+    /// Opens the containerd store at `given`. If `given` is `None`, tries the containerd that Docker manages,
+    /// and then the system-wide containerd.
     pub fn open(dir: &DataRoot, snapshotter: &str, given: Option<PathBuf>) -> Result<Self> {
         let places =
             given.map_or_else(|| vec![dir.root.join("containerd/daemon"), system_root()], |root| vec![root]);
@@ -51,8 +52,8 @@ impl Containerd {
         let Some((root, records)) = found.into_iter().next() else {
             let places: Vec<String> = places.iter().map(|place| place.display().to_string()).collect();
             return Err(Error::Refused(format!(
-                "cannot find Docker's containerd image store in {}; specify its directory with \
-                 --containerd-root",
+                "cannot find Docker's containerd image store in {}. Specify containerd's data directory \
+                 with --containerd-root",
                 places.join(" or ")
             )));
         };
@@ -89,7 +90,10 @@ impl Containerd {
             match platforms.first_mut() {
                 Some((_, best)) => best.names = names,
                 None => {
-                    let lacks = || "some of its layers are missing from containerd; pull it again".to_owned();
+                    let lacks = || {
+                        "some of the image's layers are missing from containerd; pull the image again"
+                            .to_owned()
+                    };
                     let reason = read.map_or_else(|error| gantry_model::error::chain(&error), |()| lacks());
                     unreadable.extend(names.first().map(|name| (name.familiar(), reason)));
                 }
@@ -104,8 +108,9 @@ impl Containerd {
         labels.is_some_and(|labels| labels.values.keys().any(|key| key.starts_with(SOURCE_LABEL_PREFIX)))
     }
 
-    /// Collects the complete images under a manifest or index, ranked by how well they match the host
-    /// platform.
+    /// Walks the manifest or index `at` and adds each image that it contains to `found`. Each image gets a
+    /// rank that indicates how well the image matches the host platform. If any of an image's blobs is
+    /// missing, that image is skipped.
     fn add_platforms(
         &self,
         at: &Descriptor,

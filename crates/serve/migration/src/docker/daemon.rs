@@ -1,9 +1,11 @@
-//! Stopping, blocking and restarting dockerd.
+//! Stops dockerd, prevents it from starting, and restarts it.
 //!
 //! Docker and Gantry must never run the same container, because both copies would write to the same volumes.
-//! To block dockerd however it is launched, a regular file (the start blocker) is placed where it expects a
-//! directory, which makes it exit before it loads any container. Under systemd, Docker's units also get a
-//! condition so that they are skipped instead of failing.
+//!
+//! To prevent dockerd from starting, the migration creates a regular file, called the start blocker, at a
+//! path where dockerd expects a directory. No matter how dockerd is launched, it then exits before loading
+//! any container. If systemd manages Docker, the migration also adds a condition to Docker's units, so that
+//! systemd skips the units instead of marking them as failed.
 
 use super::api::Api;
 use super::data_root::DataRoot;
@@ -21,7 +23,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Path of the start blocker, normally Docker's staging directory for plugin installations.
+/// Path of the regular file that prevents dockerd from starting. dockerd expects its plugin staging directory
+/// at this path.
 const START_BLOCKER: &str = "plugins/tmp";
 const START_BLOCKER_TEXT: &str = "Gantry runs this Docker's containers, and this file keeps Docker from starting.\n\
     `gantry migrate --back` gives them back.\n";
@@ -37,11 +40,12 @@ const MAX_START_ATTEMPTS: usize = 3;
 pub struct Daemon {
     /// Path of the API socket.
     pub socket: Option<PathBuf>,
-    /// The dockerd process at the start of the migration, or `None` if it was stopped.
+    /// If dockerd was running when the migration began, the dockerd process.
     process: Option<Process>,
     /// systemd socket units, followed by the service unit. Empty if systemd does not manage dockerd.
     units: Vec<String>,
-    /// Subset of `units` that was active. A socket unit can be active while dockerd is stopped.
+    /// The entries of `units` that were active before the migration. A socket unit can be active even while
+    /// dockerd is stopped.
     active: Vec<String>,
     /// Active units that systemd would stop along with Docker.
     #[serde(skip)]
@@ -62,13 +66,15 @@ struct Process {
 }
 
 impl Daemon {
-    /// Finds the daemon that owns a data root. Performs blocking I/O.
+    /// Finds the dockerd instance that owns the data root `dir`. Performs blocking I/O.
     ///
-    /// A stopped daemon is associated with systemd units only if `dir` is the system's default data root.
+    /// If dockerd is stopped, it is assumed to belong to Docker's systemd units only when `dir` is the
+    /// system's default data root.
     pub fn find(dir: &DataRoot, socket: Option<PathBuf>, runs: bool, is_usual: bool) -> Result<Self> {
         let unseen = || {
             Error::Refused(format!(
-                "cannot find the dockerd process: Docker responds, but no visible process has {} open",
+                "cannot find the dockerd process. Docker responds to requests, but none of the processes \
+                 that Gantry can see has opened Docker's lock file {}",
                 dir.lock().display()
             ))
         };
@@ -162,8 +168,8 @@ impl Daemon {
             .map_or(Ok(()), |name| Err(failed("stop Docker")(format!("container {name} is still running"))))
     }
 
-    /// Relaunches dockerd with its original parameters, unless systemd manages it, and waits until it
-    /// responds.
+    /// Relaunches dockerd with its original parameters and waits until it responds. If systemd manages
+    /// dockerd, this function only waits.
     pub async fn start(&self, dir: &DataRoot, api: &Api) -> Result<()> {
         let Some(process) = &self.process else { return Ok(()) };
 
@@ -206,7 +212,8 @@ pub fn is_start_blocked(dir: &DataRoot) -> bool {
     dir.root.join(START_BLOCKER).is_file()
 }
 
-/// Removes the start blocker. Docker recreates the directory on its next start.
+/// Removes the file that prevents dockerd from starting. On its next start, Docker recreates the directory
+/// that the file replaced.
 pub fn unblock_start(dir: &DataRoot) -> Result<()> {
     if is_start_blocked(dir) { files::remove(&dir.root.join(START_BLOCKER)) } else { Ok(()) }
 }
@@ -232,7 +239,7 @@ fn property(unit: &str, names: &str) -> Vec<String> {
 }
 
 impl Process {
-    /// Finds a process other than this one that has `file` open.
+    /// Finds a process that has `file` open, ignoring the current process.
     fn holding(file: &Path) -> Option<Self> {
         let identity = |path: &Path| rustix::fs::stat(path).ok().map(|stat| (stat.st_dev, stat.st_ino));
         let wanted = identity(file)?;
@@ -264,14 +271,16 @@ impl Process {
         })
     }
 
-    /// Returns whether the process is still running. Zombies are detected by their missing `exe` symlink.
+    /// Returns whether the process is still running. A zombie process counts as exited. It is recognized
+    /// because its `/proc/PID/exe` symlink cannot be read.
     fn is_alive(&self) -> bool {
         process::start_time(self.pid) == self.started
             && std::fs::read_link(format!("/proc/{}/exe", self.pid)).is_ok()
     }
 
-    /// Returns the systemd service that has this process as its `MainPID`. The cgroup alone is not enough,
-    /// because a manually started daemon can be in any service's cgroup.
+    /// Returns the systemd service whose `MainPID` is this process. Being in a service's cgroup does not
+    /// prove that the service manages the process, because a manually started daemon can be in the cgroup of
+    /// an unrelated service.
     fn unit(&self) -> Option<String> {
         let cgroups = std::fs::read_to_string(format!("/proc/{}/cgroup", self.pid)).ok()?;
         let mut units =

@@ -50,7 +50,8 @@ impl DataRoot {
         Self { root: std::fs::canonicalize(&root).unwrap_or_else(|_| root.as_ref().to_owned()) }
     }
 
-    /// Returns the path of the volume database, which always exists and is locked while dockerd runs.
+    /// Returns the path of Docker's volume database. This file always exists. dockerd keeps the file locked
+    /// while it runs, so the file identifies the running dockerd process.
     pub fn lock(&self) -> PathBuf {
         self.root.join("volumes/metadata.db")
     }
@@ -85,8 +86,8 @@ impl DataRoot {
         }
     }
 
-    /// Returns the name of any container that is still running, as happens with `live-restore`. Performs
-    /// blocking I/O.
+    /// If any Docker container is still running, returns the name of one such container. Containers can keep
+    /// running after dockerd stops if `live-restore` is enabled. Performs blocking I/O.
     pub fn running_container(&self) -> Result<Option<String>> {
         let runs = |dir: &PathBuf| {
             let filed: Value = files::json(&dir.join("config.v2.json")).ok()?;
@@ -109,7 +110,7 @@ impl DataRoot {
         if let Some(name) = self.running_container()? {
             return Err(Error::Refused(format!(
                 "container {name} is still running although Docker is stopped; start Docker so that the \
-                 container can be stopped"
+                 migration can stop the container"
             )));
         }
         // Docker ignores containers that were created with a different storage driver.
@@ -117,8 +118,10 @@ impl DataRoot {
         docker.driver = newest.map_or_else(|| self.driver(), |container| container.driver.clone());
         docker.containers.retain(|container| container.driver == docker.driver);
         if self.root.join("swarm/raft").exists() {
-            docker.swarm =
-                Swarm::Closed("services are encrypted while Docker is stopped; start Docker first");
+            docker.swarm = Swarm::Closed(
+                "Docker encrypts service definitions on disk, so they cannot be read while Docker is \
+                 stopped; start Docker first",
+            );
         } else if self.root.join("swarm/docker-state.json").exists() {
             docker.swarm = Swarm::Worker;
         }
@@ -129,8 +132,8 @@ impl DataRoot {
         Ok(Inventory { dir: self, ..docker })
     }
 
-    /// Guesses the storage driver when there are no containers, preferring a classic store with images over
-    /// containerd.
+    /// Guesses the storage driver of an installation that has no containers. A classic store that contains
+    /// images takes precedence over the containerd store.
     fn driver(&self) -> String {
         let has_images = |store: &&PathBuf| {
             files::list(&store.join("imagedb/content/sha256")).is_ok_and(|all| !all.is_empty())
@@ -184,7 +187,8 @@ fn owner(file: &std::fs::Metadata) -> u32 {
     std::os::unix::fs::MetadataExt::uid(file)
 }
 
-/// Returns whether `pid` belongs to the container. The PID may have been reused after a host crash.
+/// Returns whether the process `pid` is in the container's cgroup. It is not enough that the process exists,
+/// because an unrelated process may have the same PID after a host crash.
 fn is_alive(pid: i64, container: &str) -> bool {
     std::fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|cgroups| cgroups.contains(container))
 }

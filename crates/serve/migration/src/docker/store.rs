@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 /// An image for one platform.
 #[derive(Debug, Clone)]
 pub struct Image {
-    /// Image ID in Docker. In the containerd store, all platforms of an image share one ID, and the best
-    /// match for this host is listed first.
+    /// The ID that Docker uses for the image. In the containerd store, all platform variants of an image have
+    /// the same ID. The inventory lists the variant that best matches this host first.
     pub docker_id: String,
     /// Image ID in Gantry, which is the config digest.
     pub id: ImageId,
@@ -69,7 +69,7 @@ impl Content {
             }
             Self::Split { headers, files } => classic::assemble(headers, files),
             Self::Hidden => Err(crate::error::failed("read a layer")(
-                "this storage driver is only readable through the Docker API",
+                "layers stored by this storage driver can only be read through the Docker API",
             )),
         }
     }
@@ -90,7 +90,8 @@ impl Store {
         }
     }
 
-    /// Returns all complete images, and adds the others to `unreadable` as `(name, reason)` pairs.
+    /// Returns all complete images. Images that cannot be read completely are added to `unreadable` as
+    /// `(name, reason)` pairs.
     pub fn images(&self, unreadable: &mut Vec<(String, String)>) -> Result<Vec<Image>> {
         let mut images = match self {
             Self::Classic(store) => store.images(unreadable)?,

@@ -83,7 +83,7 @@ pub struct Task {
     status: Value,
 }
 
-/// Adds the swarm to the inventory.
+/// Reads Docker's swarm state and stores it in the inventory `docker`.
 pub async fn read(api: &Api, info: SwarmInfo, docker: &mut Inventory) -> Result<()> {
     docker.swarm = match (info.local_node_state.as_str(), info.cluster) {
         ("" | "inactive", _) => Swarm::Outside,

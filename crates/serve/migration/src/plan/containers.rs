@@ -14,7 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-/// Docker Compose recreates a container if this label differs from its image ID.
+/// The label in which Docker Compose records a container's image ID. If the label differs from the current
+/// image ID, Compose recreates the container.
 const COMPOSE_IMAGE_LABEL: &str = "com.docker.compose.image";
 
 /// Estimated time for the containers and then dockerd to exit.
@@ -35,7 +36,8 @@ pub struct ContainerImport {
     pub image: ImageId,
     /// Status under Docker, which is restored after the import.
     pub status: ContainerStatus,
-    /// Time allowed to become healthy again, or `None` if the container is not expected to be healthy.
+    /// How long the container may take to become healthy after the import, or `None` if it is not expected to
+    /// be healthy.
     pub recovery: Option<Duration>,
     /// Containers that must be healthy before this one starts.
     pub awaits: Vec<ContainerId>,
@@ -82,7 +84,9 @@ impl<'p> Planner<'p> {
         }
     }
 
-    /// Handles a running `--rm` container, which can be neither migrated nor left with Docker.
+    /// Adds a running container that was started with `--rm` to the plan. Docker deletes such a container as
+    /// soon as the container stops. The migration may therefore proceed only if the user lists the container
+    /// in `--skip` and the container has no anonymous volumes.
     fn passing(&mut self, container: &Container) {
         let name = container.name();
         let is_anonymous = |volume: &str| ContainerId::parse(volume).is_ok();
@@ -97,12 +101,13 @@ impl<'p> Planner<'p> {
             (has_data, skipped) => {
                 self.skipped.extend(skipped.map(String::as_str));
                 let advice = if has_data {
-                    "this also deletes its anonymous volumes, so stop it manually".to_owned()
+                    "the removal would also delete the container's anonymous volumes, so you must stop the container yourself".to_owned()
                 } else {
-                    format!("use --skip {name} to allow this")
+                    format!("use --skip {name} to allow the removal")
                 };
                 self.obstacle(format!(
-                    "container {name}: it runs with --rm, so Docker removes it when it stops; {advice}"
+                    "container {name} runs with --rm, so Docker would remove the container when the \
+                     migration stops it; {advice}"
                 ));
                 "cannot be migrated"
             }
@@ -116,8 +121,9 @@ impl<'p> Planner<'p> {
         });
     }
 
-    /// Estimates Docker's shutdown time in seconds, including the grace period of tasks that ignore their
-    /// stop signal. Standalone containers that ignore it are stopped before the downtime begins.
+    /// Estimates how many seconds Docker needs to shut down. If any swarm tasks ignore their stop signal, the
+    /// estimate includes the longest of their grace periods. Standalone containers that ignore the signal add
+    /// no time, because the migration stops them before the downtime begins.
     pub(super) fn stopping(&self) -> f64 {
         let deaf =
             self.docker.containers.iter().filter(|container| container.is_task && container.state.is_deaf);
@@ -129,7 +135,7 @@ impl<'p> Planner<'p> {
                 .max(0) as f64
     }
 
-    /// Converts a Docker container to an import request, or returns the blocker.
+    /// Converts a Docker container to an import request, or returns the reason that it cannot be migrated.
     fn translate(&self, container: &Container, notes: &mut Vec<String>) -> Result<ContainerImport, Obstacle> {
         self.check_container(container)?;
         let image = self.image_of(container)?;
@@ -230,8 +236,9 @@ impl<'p> Planner<'p> {
         }
     }
 
-    /// Removes Docker-generated values that are invalid in a create request, and nonessential settings that
-    /// Gantry does not support.
+    /// Adapts the spec of an existing Docker container so that Gantry can create a container from it. Removes
+    /// values that Docker generated and that are invalid in a create request. Also removes nonessential
+    /// settings that Gantry does not support.
     fn adjust(&self, container: &Container, spec: &mut Spec, notes: &mut Vec<String>) {
         // An image committed from a task carries swarm labels, which would make the container look like a
         // task.
@@ -252,7 +259,7 @@ impl<'p> Planner<'p> {
         }
         if container.files.is_log_cut {
             notes.push(format!(
-                "only the last {} MiB of its log will be migrated",
+                "only the last {} MiB of the container's log will be migrated",
                 crate::docker::logs::MAX_IMPORT_BYTES >> 20
             ));
         }
@@ -270,14 +277,15 @@ impl<'p> Planner<'p> {
                 .is_ok_and(|rest| !rest.starts_with("volumes"))
         }) {
             notes.push(format!(
-                "it mounts {}, which is in Docker's data directory; that path will no longer be updated, \
-                 and --finish removes it",
+                "the container mounts {}, which is in Docker's data directory. After the migration, that \
+                 path will no longer be updated. `gantry migrate --finish` removes the path",
                 bind.source
             ));
         }
     }
 
-    /// Adds the container's networks to `request`, with both its requested and its current addresses.
+    /// Adds the container's networks to `request`. For each network, records both the addresses that the user
+    /// requested and the addresses that the container currently has.
     fn assign_networks(&self, container: &Container, request: &mut ImportRequest) -> Result<(), Obstacle> {
         let name_of = |reference: &str| {
             let is_it = |network: &&gantry_model::network::Network| network.spec.name == reference;
@@ -326,7 +334,8 @@ impl<'p> Planner<'p> {
     }
 }
 
-/// Rejects restrictions that would be silently dropped or would fail during the switchover.
+/// Rejects a container that has a disk quota or an AppArmor profile that Gantry cannot use. Without this
+/// check, the migration would either silently drop the setting or fail during the switchover.
 fn check_limits(spec: &Spec) -> Result<(), Obstacle> {
     if spec.disk_limit.is_some() {
         return Err(Obstacle::DiskQuota);
@@ -377,7 +386,8 @@ fn first_check(spec: &Spec) -> Duration {
         .map_or(Duration::ZERO, |check| given(check.interval, DEFAULT_HEALTH_INTERVAL))
 }
 
-/// Returns the longest time that health checks can take to reach a verdict, or `None` without a health check.
+/// Returns the maximum time until the container is reported as healthy or unhealthy, or `None` if it has no
+/// health check.
 fn recovery(spec: &Spec) -> Option<Duration> {
     let check = spec.program.health.as_ref()?;
     let round =
@@ -424,8 +434,8 @@ fn dependencies<'c>(
     })
 }
 
-/// Sorts standalone containers so that dependencies come first. Otherwise, running containers precede stopped
-/// ones and are ordered by start time.
+/// Sorts standalone containers so that each comes after its dependencies. Where dependencies do not decide
+/// the order, running containers come first, sorted by start time.
 fn in_order(all: &[Container]) -> Vec<&Container> {
     fn visit<'c>(
         container: &'c Container,

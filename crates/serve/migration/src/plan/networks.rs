@@ -74,7 +74,7 @@ impl Planner<'_> {
         };
         if ours.driver == "null" {
             return self.obstacle(
-                "Docker has a default network, but Gantry is configured with bridge=none; remove that setting".to_owned(),
+                "Docker has a default network, but Gantry's default network is disabled by bridge=none. Remove bridge=none from Gantry's configuration".to_owned(),
             );
         }
         for (option, usual, setting) in ISOLATION_OPTIONS {

@@ -8,12 +8,12 @@ use gantry_network::NetworkError;
 /// Reason why an image, volume, network, config, secret, service or container cannot be migrated.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Obstacle {
-    #[error("a {0} with this name already exists in Gantry; remove it with `gantry {0} rm`")]
+    #[error("a {0} with this name already exists in Gantry. Remove the existing {0} with `gantry {0} rm`")]
     NameInUse(Kind),
     #[error("it needs {0} {1}, which is not being migrated")]
     Needs(Kind, String),
 
-    #[error("{0} layers can only be read while Docker is running")]
+    #[error("layers stored by the {0} storage driver can only be read while Docker is running")]
     StorageDriver(String),
     #[error("it uses the volume plugin {0}, but only local volumes can be migrated")]
     VolumePlugin(String),
@@ -24,12 +24,12 @@ pub(super) enum Obstacle {
     SubnetOverlap(String),
     #[error("encrypted networks are not supported yet")]
     EncryptedNetwork,
-    #[error("it uses the network plugin {0}, and plugins are not migrated")]
+    #[error("the network uses the network plugin {0}, but plugins cannot be migrated")]
     NetworkPlugin(String),
     #[error(transparent)]
     Network(Box<NetworkError>),
 
-    #[error("it is a job and would run again")]
+    #[error("the service is a job, and migrating a job would run it again")]
     Job,
     #[error("it has no container spec")]
     NoContainerSpec,
@@ -38,13 +38,16 @@ pub(super) enum Obstacle {
     IdInUse,
     #[error("it is being removed")]
     Removing,
-    #[error("its writable layer uses overlayfs redirect_dir or metacopy; commit or recreate the container")]
+    #[error(
+        "the container's writable layer uses the overlayfs feature redirect_dir or metacopy, which cannot \
+         be migrated. Commit or recreate the container first"
+    )]
     OverlayRedirects,
-    #[error("its image {0} is missing from Docker's store")]
+    #[error("the container's image {0} is missing from Docker's store")]
     MissingImage(String),
     #[error("it needs container {0}, which is not being migrated")]
     NeedsContainer(String),
-    #[error("it uses --storage-opt size, and disk quotas cannot be migrated")]
+    #[error("the container has a disk quota (--storage-opt size), but disk quotas cannot be migrated")]
     DiskQuota,
     #[error(transparent)]
     Id(#[from] InvalidId),

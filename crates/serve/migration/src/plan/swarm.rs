@@ -16,14 +16,15 @@ use gantry_planner::state::State;
 
 /// Estimated time to initialize the cluster and schedule a task after Docker has stopped.
 const CLUSTER_INIT_ESTIMATE_SECS: f64 = 3.0;
-/// Option that holds an overlay network's VXLAN IDs. It is dropped because Gantry allocates its own.
+/// The driver option that holds an overlay network's VXLAN IDs. The migration drops this option, because
+/// Gantry allocates new VXLAN IDs.
 const VXLAN_IDS: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
 /// Objects to create in the cluster. Services refer to networks, secrets and configs by name, since IDs are
 /// not yet assigned.
 #[derive(Default)]
 pub struct SwarmPlan {
-    /// Request to initialize a cluster, or `None` if Gantry is already in one.
+    /// If this Gantry node is not in a cluster yet, the request that initializes a new cluster.
     pub init: Option<InitRequest>,
     /// The labels and the availability of this node.
     pub node: NodeSpec,
@@ -40,7 +41,7 @@ impl Planner<'_> {
         let cluster = match (&self.docker.swarm, self.request.services) {
             (Swarm::Outside, _) => return,
             (Swarm::Worker, _) => {
-                return self.note("This node is a swarm worker, so the swarm's managers will reschedule its tasks. Join it to Gantry's cluster afterward.");
+                return self.note("This node is a swarm worker, so the swarm's managers will reschedule the tasks that run on this node. After the migration, join this node to Gantry's cluster.");
             }
             (_, Some(false)) => {
                 self.work.leaves_some = true;
@@ -52,7 +53,7 @@ impl Planner<'_> {
                 ));
             }
             (Swarm::Manager(cluster), None) if cluster.nodes.len() > 1 => {
-                return self.obstacle("the swarm has other nodes; use --services on the first manager you migrate and --no-services on the others");
+                return self.obstacle("the swarm has other nodes. If this is the first manager that you migrate, use --services. On every other manager, use --no-services");
             }
             (Swarm::Manager(cluster), _) => cluster,
         };
@@ -68,10 +69,10 @@ impl Planner<'_> {
             }
         };
         if cluster.nodes.len() > 1 {
-            self.note("The other swarm nodes keep running their tasks until they are migrated and join Gantry's cluster.");
+            self.note("Each of the other swarm nodes keeps running its tasks until you migrate that node and join it to Gantry's cluster.");
         }
         if cluster.settings.spec.encryption_config.auto_lock_managers {
-            self.note("The swarm's autolock setting is not migrated. Run `gantry swarm update --autolock` to enable it with a new key.");
+            self.note("The swarm's autolock setting is not migrated. To enable autolock with a new unlock key, run `gantry swarm update --autolock`.");
         }
         let own = cluster.nodes.iter().find(|node| node.id.as_str() == cluster.node);
         let mut work = SwarmPlan {
@@ -173,7 +174,7 @@ impl Planner<'_> {
         {
             constraints.push(format!("node.hostname=={}", node.description.hostname));
             self.note(format!(
-                "Service {} will be constrained to node {}, which holds its data.",
+                "Service {} will be constrained to node {} because the service's data is on that node.",
                 spec.name, node.description.hostname
             ));
         }

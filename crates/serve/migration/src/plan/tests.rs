@@ -160,7 +160,13 @@ fn what_plug_ins_keep_is_in_the_way() {
 fn a_log_that_is_cut_is_told() {
     let mut chatty = container("chatty", 0, json!({}));
     chatty.files.is_log_cut = true;
-    assert!(plan(&docker(vec![chatty])).plan.notes.concat().contains("only the last 100 MiB of its log"));
+    assert!(
+        plan(&docker(vec![chatty]))
+            .plan
+            .notes
+            .concat()
+            .contains("only the last 100 MiB of the container's log")
+    );
 }
 
 #[test]
@@ -175,7 +181,7 @@ fn what_is_skipped_keeps_its_data() {
     };
     let work = skipping(false);
     assert!(work.plan.obstacles.is_empty() && work.volumes.is_empty() && work.leaves_some);
-    assert!(skipping(true).plan.obstacles[0].contains("also deletes its anonymous volumes"));
+    assert!(skipping(true).plan.obstacles[0].contains("also delete the container's anonymous volumes"));
 }
 
 #[test]

@@ -53,8 +53,8 @@ impl CertificateCache {
     }
 }
 
-/// Returns the severity and a phrase such as "expires in 5 days", if fewer than `limit` days are left.
-/// `until` is in seconds since the Unix epoch.
+/// If a certificate has fewer than `limit` days left, returns the alert severity and a phrase such as
+/// "expires in 5 days". `until` is the certificate's expiry time, in seconds since the Unix epoch.
 pub fn expiry(until: i64, now: Timestamp, limit: i64) -> Option<(Severity, String)> {
     Some(match (until - now.as_second()).div_euclid(86_400) {
         days if days >= limit => return None,
@@ -65,7 +65,8 @@ pub fn expiry(until: i64, now: Timestamp, limit: i64) -> Option<(Severity, Strin
     })
 }
 
-/// Returns the alerts for the certificates of the HTTP ingress. `services` has the hosts of each service.
+/// Returns alerts for HTTP ingress certificates that expire within `limit` days. `services` pairs each
+/// service name with its hostnames.
 pub fn sites(
     state: &State,
     stored: &[StoredCertificate],
@@ -96,8 +97,8 @@ pub fn sites(
             .summary(format!("The certificate for {} in secret {secret} {when}.{users}", hosts.join(", ")));
         let Some(renew_at) = certificate.renewed else {
             return Some(alert.advice(
-                "Add a new certificate with its chain and key: `gantry secret create --label \
-                 gantry.http.certificate= NAME FILE`",
+                "Put a new certificate, its chain and its private key into one file, then run `gantry \
+                 secret create --label gantry.http.certificate= NAME FILE`",
             ));
         };
         // A short-lived ACME certificate is always close to its expiry.
@@ -107,8 +108,10 @@ pub fn sites(
         // When no route uses a host anymore, its secret remains but has no resource and is not renewed.
         let resource = state.resources().all::<Certificate>().find(|it| it.status.secret == *secret)?;
         let host = &resource.metadata.name;
-        let advice =
-            format!("Its ACME renewal is overdue. See why: `gantry resource inspect certificate {host}`");
+        let advice = format!(
+            "The certificate's ACME renewal is overdue. To see why, run `gantry resource inspect \
+             certificate {host}`"
+        );
         Some(alert.advice(advice).after(RENEWAL_SECS))
     };
     stored.iter().filter_map(alert).collect()

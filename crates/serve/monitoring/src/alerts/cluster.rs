@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an automatic rollback is reported, in seconds.
+/// How long the alert for an automatic rollback stays active, in seconds.
 const ROLLBACK_WINDOW_SECS: i64 = 3600;
 /// The maximum number of job alerts. A cluster without free capacity may have thousands of late jobs.
 const MAX_JOB_ALERTS: usize = 100;
@@ -80,8 +80,9 @@ fn refused_certificates(state: &State) -> impl Iterator<Item = Alert> {
             let host = &certificate.metadata.name;
             let summary = format!("Failed to obtain a certificate for {host}: {}.", certificate.status.error);
             let advice = format!(
-                "{host} must resolve to a node of this cluster, and port 80 or 443 must be open. The request \
-             is retried automatically. To retry now: `gantry resource rm certificate {host}`"
+                "{host} must resolve to a node of this cluster, and port 80 or 443 must be open. Gantry \
+                 retries the certificate request automatically. To retry now, run `gantry resource rm \
+                 certificate {host}`"
             );
             Alert::new("CertificateOrderFailed", Severity::Warning, host).summary(summary).advice(advice)
         },
@@ -91,7 +92,8 @@ fn refused_certificates(state: &State) -> impl Iterator<Item = Alert> {
 fn invalid_resources(state: &State) -> impl Iterator<Item = Alert> {
     gantry_planner::kinds::invalid(state).map(|(key, error)| {
         let summary = format!("The stored {key} is invalid and has no effect: {error}.");
-        let advice = format!("Update or remove it. For details, run `gantry resource inspect {key}`");
+        let advice =
+            format!("Update or remove the resource. For details, run `gantry resource inspect {key}`");
         Alert::new("InvalidResource", Severity::Critical, key.to_string()).summary(summary).advice(advice)
     })
 }
@@ -137,19 +139,22 @@ fn managers(nodes: &[Node], majority: Option<usize>, trouble: &str) -> Vec<Alert
         let (reason, remedy) = match majority {
             Some(majority) => (
                 format!("quorum requires {majority} of {} managers", all.len()),
-                "Restart the other managers. If they are permanently lost: `gantry swarm repair`",
+                "Restart the other managers. If those managers are permanently lost, run `gantry swarm \
+                 repair`",
             ),
             None => (
                 format!(
                     "no manager holds the lease in etcd{}{trouble}",
                     if trouble.is_empty() { "" } else { ": " }
                 ),
-                "Check etcd, and the store status on each manager: `gantry swarm store inspect`",
+                "Check that etcd is healthy. To see the store status, run this command on each manager: \
+                 `gantry swarm store inspect`",
             ),
         };
         let reason = reason.trim_end_matches('.');
         let summary = format!(
-            "The managers have no leader: {reason}. Containers keep running, but nothing can be changed."
+            "The managers have no leader: {reason}. Containers keep running, but the cluster cannot accept \
+             changes."
         );
         return vec![
             Alert::new("NoLeader", Severity::Critical, "managers").summary(summary).advice(remedy).after(10),
@@ -160,11 +165,12 @@ fn managers(nodes: &[Node], majority: Option<usize>, trouble: &str) -> Vec<Alert
     }
     let left = all.len() - silent.len();
     let more = match left.saturating_sub(majority.unwrap_or(1)) {
-        0 => "If one more is lost, the cluster cannot accept changes".to_owned(),
-        more => format!("The cluster can tolerate losing {more} more"),
+        0 => "If one more manager is lost, the cluster cannot accept changes".to_owned(),
+        more => format!("The cluster can tolerate losing {more} more of its managers"),
     };
     let summary = format!("The other managers cannot reach {}. {more}.", silent.join(", "));
-    let advice = "Restart the manager, or promote another node: `gantry node promote NODE`";
+    let advice =
+        "Restart the unreachable manager, or make another node a manager with `gantry node promote NODE`";
     vec![
         Alert::new("ManagerLost", Severity::Critical, silent.join(", "))
             .summary(summary)
@@ -180,7 +186,7 @@ fn lost(node: &Node) -> Option<Alert> {
     let reason =
         if node.status.message.is_empty() { String::new() } else { format!(" ({})", node.status.message) };
     let summary = format!("Node {} is not responding{reason}.", name(node));
-    let advice = "Its tasks are rescheduled, except those with volumes. Check the machine and its daemon: `systemctl status gantry`";
+    let advice = "Gantry reschedules the node's tasks, except for tasks that use volumes. Check that the machine is up, then check its daemon with `systemctl status gantry`";
     Some(
         Alert::new("NodeDown", Severity::Critical, name(node))
             .summary(summary)
@@ -189,8 +195,8 @@ fn lost(node: &Node) -> Option<Alert> {
     )
 }
 
-/// Returns the alert for a drained node that still runs one-off tasks. A drain waits for them to finish,
-/// which a server with `restart: "no"` never does.
+/// Returns an alert if a draining node is still running one-off tasks. A drain waits for these tasks to
+/// finish. If such a task never exits, for example a server with `restart: "no"`, the drain never completes.
 fn incomplete_drain(state: &State, node: &Node) -> Option<Alert> {
     if node.availability() != Availability::Drain {
         return None;
@@ -206,7 +212,8 @@ fn incomplete_drain(state: &State, node: &Node) -> Option<Alert> {
                 "Node {node} is drained, but these one-off services still run there: {services}."
             ))
             .advice(
-                "Before you shut the node down, wait for them or stop them: `gantry compose stop SERVICE`",
+                "Before you shut the node down, wait for these services to finish, or stop them: `gantry \
+                 compose stop SERVICE`",
             )
     })
 }
@@ -214,7 +221,7 @@ fn incomplete_drain(state: &State, node: &Node) -> Option<Alert> {
 fn paths(node: &Node) -> impl Iterator<Item = Alert> {
     node.paths.iter().map(|path| {
         let about = format!("{} – {}", name(node), path.peer);
-        let advice = "Containers on these nodes cannot reach each other. Check the firewall and routes on both: `gantry doctor`";
+        let advice = "Containers on these nodes cannot reach each other. On both nodes, check the firewall and routes with `gantry doctor`";
         Alert::new("PathBroken", Severity::Critical, about).summary(&path.detail).advice(advice).after(10)
     })
 }
@@ -223,7 +230,7 @@ fn clock(node: &Node) -> Option<Alert> {
     let span = duration::format(Duration::from_secs((node.clock_skew.unsigned_abs() + 500) / 1000));
     let side = if node.clock_skew > 0 { "ahead of" } else { "behind" };
     let summary = format!("The clock of node {} is {span} {side} the cluster time.", name(node));
-    let advice = "Jobs still start on schedule, but logs and processes on the node have the wrong time. Enable time synchronization: `timedatectl set-ntp true`";
+    let advice = "Logs and processes on the node have the wrong time. Jobs still start on schedule. To enable time synchronization, run `timedatectl set-ntp true`";
     (node.clock_skew != 0).then(|| {
         Alert::new("ClockSkew", Severity::Warning, name(node)).summary(summary).advice(advice).after(10)
     })
@@ -235,11 +242,13 @@ fn jobs(state: &State, now: Timestamp) -> Vec<Alert> {
     let alert = |(name, JobProblem { kind, detail }): (String, JobProblem)| {
         let (rule, severity, advice) = match kind {
             JobProblemKind::Failing => ("JobFails", Severity::Critical, "Check its logs: `gantry job logs"),
-            JobProblemKind::Stuck => {
-                ("JobStuck", Severity::Warning, "Check its runs and settings: `gantry job inspect --pretty")
-            }
+            JobProblemKind::Stuck => (
+                "JobStuck",
+                Severity::Warning,
+                "To check the job's runs and settings, run `gantry job inspect --pretty",
+            ),
             JobProblemKind::Late => {
-                ("JobLate", Severity::Warning, "See why it is waiting: `gantry job history")
+                ("JobLate", Severity::Warning, "To see why the job is waiting, run `gantry job history")
             }
         };
         let since = if kind == JobProblemKind::Failing { failing_since(state, &name) } else { None };
@@ -252,7 +261,8 @@ fn jobs(state: &State, now: Timestamp) -> Vec<Alert> {
     found.into_iter().map(alert).chain(failed).take(MAX_JOB_ALERTS).collect()
 }
 
-/// Returns the end time of a job's earliest known failed run since its last success.
+/// Returns when a job started failing, which is the end time of its earliest known failed run since the last
+/// success.
 fn failing_since(state: &State, name: &str) -> Option<Timestamp> {
     let runs = state.runs_of(&state.service_named(name)?.id);
     let recent = runs.iter().rev().take_while(|run| run.state != RunState::Succeeded);
@@ -264,7 +274,8 @@ fn failed_run(run: &Run) -> Alert {
     Alert::new("JobRunFailed", Severity::Warning, job)
         .summary(format!("Run {number} of job {job} ended with status {}: {reason}.", state.as_str()))
         .advice(format!(
-            "The next successful run resolves this. Check the log: `gantry job logs {job} {number}`"
+            "This alert resolves after the next successful run. Check the log: `gantry job logs {job} \
+             {number}`"
         ))
         .since(run.ended_at)
 }
@@ -281,7 +292,7 @@ fn failed_job_service(state: &State, service: &Service) -> Option<Alert> {
     })?;
     let name = &service.spec.name;
     let summary = format!("Job {name} has failed: {}.", task.status.err.trim_end_matches('.'));
-    let advice = format!("Update or remove it. Check its logs: `gantry service logs --tail 50 {name}`");
+    let advice = format!("Update or remove the job. Check its logs: `gantry service logs --tail 50 {name}`");
     Some(
         Alert::new("JobRunFailed", Severity::Warning, name)
             .summary(summary)
@@ -290,8 +301,9 @@ fn failed_job_service(state: &State, service: &Service) -> Option<Alert> {
     )
 }
 
-/// Returns a service's most severe alert. A failed update is reported in addition, so that it cannot mask an
-/// outage, even when silenced.
+/// Returns the most severe alert about a service's tasks. If an update of the service failed, also returns an
+/// alert about the update. The two alerts are separate so that an outage is still reported when the update
+/// alert is silenced.
 fn service_alert(
     state: &State,
     service: &Service,
@@ -326,10 +338,11 @@ fn update(state: &State, service: &Service, reason: &str, now: Timestamp) -> Opt
         UpdateState::Paused | UpdateState::RollbackPaused => {
             let summary = format!("The update of {name} is paused: {}.{reason}", update.message);
             let advice = if service.lifecycle().is_compose() {
-                "Fix the cause and run `gantry up`. If the previous version can still use the data, you can restore that version with `gantry rollback`".to_owned()
+                "Fix the cause and run `gantry up`. Alternatively, if the application's data is still compatible with the previous version, run `gantry rollback`".to_owned()
             } else {
                 format!(
-                    "Update it again, or roll back to the previous version: `gantry service rollback {name}`"
+                    "Update the service again, or roll back to the previous version with `gantry service \
+                     rollback {name}`"
                 )
             };
             Some(
@@ -358,7 +371,7 @@ fn update(state: &State, service: &Service, reason: &str, now: Timestamp) -> Opt
     }
 }
 
-/// Returns whether a successful deployment that started after `time` has applied the service.
+/// Returns whether the service was part of a successful deployment that started after `time`.
 fn was_deployed_since(state: &State, service: &Service, time: Option<Time>) -> bool {
     let application =
         service.spec.labels.get(LABEL_STACK).and_then(|name| state.resources().get::<Application>(name));
@@ -379,10 +392,12 @@ fn runs_nowhere(state: &State, service: &Service, status: &ServiceStatus, timeou
     (is_nowhere && !has_finished()).then(|| {
         Alert::new("TasksMissing", Severity::Warning, name)
             .summary(format!(
-                "Global service {name} is not running on any node: no active node meets its constraints."
+                "Global service {name} is not running on any node, because no active node meets the \
+                 service's placement constraints."
             ))
             .advice(format!(
-                "Compare `gantry node ls` with its placement: `gantry service inspect --pretty {name}`"
+                "Compare the service's placement constraints with the nodes that `gantry node ls` lists. \
+                 To see the constraints, run `gantry service inspect --pretty {name}`"
             ))
             .after(timeout)
     })
@@ -404,25 +419,29 @@ fn missing(
     let latest = latest_tasks(state, service);
     let has_exited =
         latest.iter().any(|task| task.status.state == TaskState::Complete) && status.finished_tasks == 0;
-    let reason = if has_exited { " Reason: it exited with code 0 and is not restarted" } else { reason };
+    let reason =
+        if has_exited { " Reason: a container exited with code 0 and will not be restarted" } else { reason };
     let summary = format!("Service {name} has {running} of {replicas} containers ready.{reason}");
     // Skip the delay if the problem cannot resolve itself.
     let needs_user = latest.iter().any(|task| task.is_stopped_by_user() || task.is_paused());
     let timeout = if needs_user || has_exited { 0 } else { timeout };
     let advice = if latest.iter().any(|task| task.is_unhealthy()) {
         format!(
-            "An unhealthy container is not restarted. Check its log: `gantry service logs --tail 50 {name}`"
+            "A container is unhealthy and will not be restarted automatically. Check its log: `gantry \
+             service logs --tail 50 {name}`"
         )
     } else if latest.iter().any(|task| task.is_paused()) {
-        "Resume it from the application's directory: `gantry compose unpause`".to_owned()
+        "To resume the paused container, go to the application's directory and run `gantry compose unpause`"
+            .to_owned()
     } else if (has_exited || latest.iter().any(|task| task.status.state == TaskState::Failed))
         && service.lifecycle().is_compose()
     {
         format!(
-            "Check its log with `gantry service logs --tail 50 {name}`, fix the cause, and run `gantry up`"
+            "Check the service's log with `gantry service logs --tail 50 {name}`, fix the cause, and run \
+             `gantry up`"
         )
     } else if latest.iter().any(|task| task.is_stopped_by_user()) {
-        "Start it again in the application's directory: `gantry compose start`".to_owned()
+        "To start the service again, run `gantry compose start` in the application's directory".to_owned()
     } else {
         format!("See why the remaining tasks are not ready: `gantry service ps --no-trunc {name}`")
     };
@@ -439,7 +458,8 @@ fn missing(
     )
 }
 
-/// Formats the most recent task error as a summary suffix, or returns an empty string.
+/// Formats the most recent task error for appending to an alert summary. Returns an empty string if no task
+/// has an error.
 fn reason(tasks: &[&Arc<Task>]) -> String {
     let told = tasks.iter().filter(|task| !task.status.err.is_empty());
     let newest = told.max_by_key(|task| task.status.timestamp);

@@ -15,8 +15,8 @@ const WINDOW: SignedDuration = SignedDuration::from_mins(10);
 /// The minimum time that all tasks must stay up for a crash loop to be considered resolved.
 const MIN_STABLE_RUN: SignedDuration = SignedDuration::from_secs(30);
 
-/// The recent failures of each service. They are collected over several evaluations, because the store keeps
-/// only the last few tasks of a slot.
+/// The recent task failures of each service. The cluster store keeps only the last few tasks of each replica,
+/// so this type accumulates the failures across rule evaluations.
 #[derive(Debug, Default)]
 pub struct CrashLoops(HashMap<ServiceId, Failures>);
 
@@ -26,7 +26,7 @@ struct Failures {
     tasks: HashMap<TaskId, (Option<Timestamp>, Timestamp)>,
     /// The error of the most recently failed task.
     last_error: String,
-    /// Start of the failure streak in the most recently failed task's slot.
+    /// For the replica that failed most recently, the time at which its consecutive failures began.
     since: Option<Timestamp>,
     /// The first task in the failure streak, if it has a log.
     first_task: Option<TaskId>,
@@ -38,8 +38,12 @@ fn ended_at(task: &Task) -> Option<Timestamp> {
     task.ended_at.or(task.status.timestamp).map(Time::timestamp)
 }
 
-/// Returns whether a task failed. With the Compose lifecycle, this includes an always-restarted process that
-/// quickly exits with 0. In Swarm, that is a common way to repeat a command.
+/// Returns whether a task counts as a failure for crash loop detection. Failed and rejected tasks always
+/// count.
+///
+/// A task that exits quickly with status 0 counts only if it has the Compose lifecycle and the restart
+/// condition `any`. With the Swarm lifecycle, such an exit does not count, because users often rely on
+/// restarts to run a command repeatedly.
 fn is_failure(task: &Task) -> bool {
     if task.status.state != TaskState::Complete {
         return matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
@@ -53,7 +57,11 @@ fn is_failure(task: &Task) -> bool {
 }
 
 impl Failures {
-    /// Returns whether each replica has finished, or has run twice as long as any restarted task lasted.
+    /// Returns whether the service has recovered from its crash loop. The service has recovered if every
+    /// replica has either finished or stayed up long enough.
+    ///
+    /// The required uptime is based on the tasks that were restarted and then failed again. A replica must
+    /// stay up twice as long as the longest-lived of those tasks, and for at least `MIN_STABLE_RUN`.
     fn is_stable(&self, state: &State, service: &Service, now: Timestamp) -> bool {
         let earliest = self.tasks.values().map(|(_, ended)| *ended).min();
         let restarted = self.tasks.values().filter(|(started, _)| *started > earliest);
@@ -70,8 +78,9 @@ impl Failures {
 }
 
 impl CrashLoops {
-    /// Records the failed tasks found in `state`. Services with no recent failures under their current spec
-    /// are dropped, so deploying a fix resolves the alert. `now` is the cluster time.
+    /// Records the failed tasks found in `state`. If a service has had no recent failures with its current
+    /// spec, its failure history is discarded. Deploying a fixed spec therefore resolves the alert. `now` is
+    /// the cluster time.
     pub fn observe(&mut self, state: &State, now: Timestamp) {
         let is_recent = |time: Timestamp| now.duration_since(time) < WINDOW;
         let mut known = std::mem::take(&mut self.0);
@@ -128,10 +137,14 @@ impl CrashLoops {
         );
         let advice = match first_task {
             Some(task) => {
-                format!("Check the log of its first failure: `gantry service logs --tail 50 {task}`")
+                format!(
+                    "To see the log of the service's first failure, run `gantry service logs --tail 50 \
+                     {task}`"
+                )
             }
             None => format!(
-                "Check `gantry service logs {name}`, and its tasks: `gantry service ps --no-trunc {name}`"
+                "Check the service's logs with `gantry service logs {name}` and its tasks with `gantry \
+                 service ps --no-trunc {name}`"
             ),
         };
         Some(Alert::new("TaskFails", Severity::Critical, name).summary(summary).advice(advice).since(*since))

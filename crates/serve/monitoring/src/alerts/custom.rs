@@ -1,4 +1,5 @@
-//! Evaluates user-defined rules against node and container metrics and, on managers, service failure counts.
+//! Evaluates user-defined alert rules. Every node checks the rules against its node and container metrics.
+//! Managers also check the rules against the failure count of each service.
 
 use super::rules::{Metric, MetricScope, Rule, Rules};
 use super::{Alert, cluster};
@@ -94,7 +95,7 @@ fn metric_value(metric: Metric, values: Values) -> Option<f64> {
     }
 }
 
-/// Returns an alert if `amount` exceeds the rule's threshold. `whole` is the base for percentages.
+/// Returns an alert if `amount` exceeds the rule's threshold. A percentage threshold is relative to `whole`.
 fn check(rule: &Rule, about: &str, amount: f64, whole: f64) -> Option<Alert> {
     if !rule.above.is_passed(amount, whole) {
         return None;

@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 /// The number of evaluations in the sliding window, which spans one minute.
 const WINDOW_SAMPLES: usize = 12;
-/// Number of error-free evaluations with enough requests after which a service is considered recovered.
+/// The number of consecutive evaluations without HTTP errors after which a service counts as recovered. The
+/// service must also have handled at least `MIN_REQUESTS` requests during those evaluations.
 const RECOVERY_SAMPLES: usize = 3;
 /// The minimum number of requests for a meaningful error rate.
 const MIN_REQUESTS: u64 = 10;
@@ -28,9 +29,9 @@ struct Counts {
 
 #[derive(Debug)]
 struct Samples {
-    /// The router's counters at the last evaluation.
+    /// The reverse proxy's cumulative response counts at the last evaluation.
     total: Counts,
-    /// The counter increases per evaluation, newest first.
+    /// The response counts for each interval between evaluations, newest first.
     recent: VecDeque<Counts>,
 }
 
@@ -79,7 +80,7 @@ impl Samples {
         let severity = if percent >= CRITICAL_PERCENT { Severity::Critical } else { Severity::Warning };
         (percent >= limit).then(|| {
             let summary = format!("{errors} of {requests} requests to service {name} failed with a 5xx status in the last minute.");
-            let advice = format!("Check its logs: `gantry service logs --tail 50 {name}`");
+            let advice = format!("Check the service's logs: `gantry service logs --tail 50 {name}`");
             Alert::new("HttpErrors", severity, name).summary(summary).advice(advice)
         })
     }

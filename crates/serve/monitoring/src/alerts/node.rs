@@ -37,20 +37,20 @@ fn faults(monitor: &Monitor) -> impl Iterator<Item = Alert> {
     monitor.faults.injections.active().into_iter().map(|injection| {
         let (name, victim) = (injection.name, injection.victim.name);
         let summary = format!("Fault {name} is being injected into {victim}.");
-        let advice = format!("It stops automatically. To stop it now: `gantry fault stop {name}`");
+        let advice = format!("The fault stops automatically. To stop it now: `gantry fault stop {name}`");
         Alert::new("FaultInjected", Severity::Warning, victim).summary(summary).advice(advice)
     })
 }
 
 fn job_trace(monitor: &Monitor) -> Option<Alert> {
     let summary = format!("{} cannot write the job trace: {}.", monitor.name, monitor.job_trace.get()?);
-    let advice = "The write is retried, and missed events are backfilled from the retained job history.";
+    let advice = "The daemon keeps retrying. Once writing succeeds, the daemon adds the missed events that are still in the job history.";
     Some(Alert::new("JobTraceFails", Severity::Warning, &monitor.name).summary(summary).advice(advice))
 }
 
 fn filling(monitor: &Monitor) -> Option<Alert> {
     let summary = format!("{} on {}.", gantry_gc::warning(&monitor.collector)?, monitor.name);
-    let advice = "See what is being kept and why: `gantry system df`";
+    let advice = "To see which data garbage collection is keeping and why, run `gantry system df`";
     Some(Alert::new("DiskFilling", Severity::Warning, &monitor.name).summary(summary).advice(advice))
 }
 
@@ -81,7 +81,7 @@ fn certificate(monitor: &Monitor, of: &str, path: &Path, most: i64) -> Option<Al
     let (node, until) = (&monitor.name, monitor.alerts.certificates.lock().file_expiry(path)?);
     let (severity, when) = expiry(until, Timestamp::now(), most)?;
     let summary = format!("The certificate of {of} on {node} {when}: {}.", path.display());
-    let advice = "Replace the file. Registry and dashboard certificates are reloaded automatically, but the API certificate requires a daemon restart.";
+    let advice = "Replace the certificate file. The registry and the dashboard reload their certificates automatically. If you replace the API certificate, restart the daemon.";
     Some(
         Alert::new("CertificateExpires", severity, format!("{of} on {node}")).summary(summary).advice(advice),
     )
@@ -94,12 +94,12 @@ fn http_ingress(monitor: &Monitor) -> Option<Alert> {
         return None;
     }
     let summary = format!("HTTP ingress is unavailable on {}: {}.", monitor.name, reason.join("; "));
-    let advice = "Find the process that holds the port with `ss -ltnp` and stop it, or give the reverse proxy another address (--http-ingress-listen, --http-ingress-tls-listen)";
+    let advice = "Use `ss -ltnp` to find the process that holds the port, then stop that process. Alternatively, move the reverse proxy to another address with --http-ingress-listen or --http-ingress-tls-listen";
     Some(Alert::new("HttpIngressDown", Severity::Critical, &monitor.name).summary(summary).advice(advice))
 }
 
-/// Returns alerts for failing controllers. They fire after a minute, because occasional write conflicts are
-/// normal.
+/// Returns an alert for each failing controller. An alert fires only after the controller has been failing
+/// for a minute, because occasional write conflicts are normal.
 fn controllers(monitor: &Monitor) -> impl Iterator<Item = Alert> {
     monitor.cluster.controllers().failures().into_iter().map(|failure| {
         let summary = format!(
@@ -107,7 +107,7 @@ fn controllers(monitor: &Monitor) -> impl Iterator<Item = Alert> {
             failure.controller, monitor.name, failure.error
         );
         let alert = Alert::new("ControllerFails", Severity::Critical, failure.controller).summary(summary);
-        alert.advice("It keeps retrying. See the daemon's log: `journalctl -u gantry`").after(60)
+        alert.advice("The controller keeps retrying. See the daemon's log: `journalctl -u gantry`").after(60)
     })
 }
 
@@ -124,13 +124,15 @@ fn out_of_memory(view: &ContainerView) -> Option<Alert> {
                 kills.count
             ))
             .advice(format!(
-                "Give it more memory, or check its logs for the cause: `gantry logs --tail 50 {name}`"
+                "Give the container more memory, or check its logs for the cause: `gantry logs --tail 50 \
+                 {name}`"
             ))
             .since(Some(kills.last_at))
     })
 }
 
-/// Returns the alert for a crashing or unhealthy standalone container. Managers report on service containers.
+/// Returns an alert if a standalone container is crashing or unhealthy. Service containers are skipped,
+/// because the managers raise alerts for them.
 fn container(view: &ContainerView, limits: &Limits) -> Option<Alert> {
     if view.spec.program.labels.contains_key("com.docker.swarm.task.id") {
         return None;
@@ -146,7 +148,7 @@ fn container(view: &ContainerView, limits: &Limits) -> Option<Alert> {
             view.state.exit_code,
             oom.map(|reason| format!(": {reason}")).unwrap_or_default()
         );
-        let advice = format!("Check its logs: `gantry logs --tail 50 {name}`");
+        let advice = format!("Check the container's logs: `gantry logs --tail 50 {name}`");
         return Some(Alert::new("ContainerFails", Severity::Critical, name).summary(summary).advice(advice));
     }
     if !is_unhealthy(&view.state) {
@@ -158,8 +160,8 @@ fn container(view: &ContainerView, limits: &Limits) -> Option<Alert> {
     Some(Alert::new("ContainerUnhealthy", Severity::Warning, name).summary(summary).advice(advice))
 }
 
-/// Returns whether a container is running and unhealthy. As in Docker, exited containers also report as
-/// unhealthy, so they must be excluded.
+/// Returns whether a container is running and unhealthy. The health status alone is not enough, because an
+/// exited container also has the status `unhealthy`, as in Docker.
 fn is_unhealthy(state: &gantry_engine::StateView) -> bool {
     let health = state.health.as_ref().map(|health| health.status);
     state.status == ContainerStatus::Running && health == Some(HealthStatus::Unhealthy)

@@ -8,10 +8,12 @@ use std::fs;
 use std::path::Path;
 
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
-/// How long the alert lasts. A monitoring system that checks every five minutes must not miss it.
+/// How long the reboot alert stays active. A monitoring system that polls every five minutes will see the
+/// alert at least once.
 const WINDOW: SignedDuration = SignedDuration::from_mins(10);
 
-/// Returns when the last reboot was detected, or `None` if no daemon ran before the current boot.
+/// Returns the time at which the daemon detected the host's most recent reboot. If the daemon has never run
+/// during an earlier boot, it cannot detect a reboot and returns `None`.
 pub fn detect(monitor: &Monitor) -> Option<Timestamp> {
     let (boot_id, now) = (fs::read_to_string(BOOT_ID_PATH).ok()?, Timestamp::now());
     let rebooted_at = record(&monitor.settings.data_root.join("boot-id"), boot_id.trim(), now);
@@ -21,8 +23,8 @@ pub fn detect(monitor: &Monitor) -> Option<Timestamp> {
     rebooted_at
 }
 
-/// Updates the file that stores the boot ID and the time at which a reboot was detected, and returns that
-/// time.
+/// Stores the boot ID in `file`. If the ID has changed, also stores `now` as the time of the reboot. Returns
+/// the stored reboot time, if any.
 fn record(file: &Path, boot_id: &str, now: Timestamp) -> Option<Timestamp> {
     let stored = fs::read_to_string(file).unwrap_or_default();
     let mut words = stored.split_whitespace();
@@ -32,7 +34,7 @@ fn record(file: &Path, boot_id: &str, now: Timestamp) -> Option<Timestamp> {
         None => (format!("{boot_id}\n"), None),
     };
     if let Err(error) = fs::write(file, text) {
-        tracing::warn!(%error, "failed to write {}; the next reboot may not raise an alert", file.display());
+        tracing::warn!(%error, "failed to write {}, so the daemon may not detect the next reboot or raise an alert for it", file.display());
     }
     rebooted_at
 }
@@ -40,9 +42,10 @@ fn record(file: &Path, boot_id: &str, now: Timestamp) -> Option<Timestamp> {
 /// Returns the alert for a recent reboot.
 pub fn alert(node: &str, rebooted_at: Option<Timestamp>, now: Timestamp) -> Option<Alert> {
     let since = rebooted_at.filter(|time| now.duration_since(*time).abs() < WINDOW)?;
-    let summary = format!("Node {node} has rebooted, which stopped its containers.");
+    let summary = format!("Node {node} has rebooted. The reboot stopped the containers on the node.");
     let advice = format!(
-        "If that was not planned, read the end of the previous boot's log on {node}: `journalctl -b -1 -e`"
+        "If the reboot was not planned, check the last log entries before the reboot. On {node}, run \
+         `journalctl -b -1 -e`"
     );
     Some(
         Alert::new("NodeRebooted", Severity::Warning, node)

@@ -5,10 +5,11 @@ use gantry_model::http_ingress::{self, HttpIngressService};
 use gantry_planner::State;
 use gantry_router::labels::{self, NamedMiddlewares};
 
-/// The delay before firing, because a route may use a middleware that the same deployment creates later.
+/// The delay before the alert fires, in seconds. A deployment may create a route before it creates the
+/// middleware that the route uses. The route is then invalid for a short time.
 const PENDING_SECS: u64 = 30;
 
-/// Cached alerts for the most recently seen labels. Labels are reparsed only on change, because parsing
+/// A cache of alerts about invalid route labels. Labels are reparsed only when they change, because parsing
 /// compiles regular expressions.
 #[derive(Debug, Default)]
 pub struct InvalidRoutes {
@@ -48,7 +49,7 @@ fn alert(service: &HttpIngressService, named: &NamedMiddlewares) -> Option<Alert
         parsed.routes.into_iter().find_map(|route| route.closed)?
     };
     let name = &service.name;
-    let summary = format!("The reverse proxy does not serve a route of service {name}: {reason}.");
+    let summary = format!("The reverse proxy has disabled a route of service {name}: {reason}.");
     let advice = format!("Fix the service's labels. To view them, run `gantry service inspect {name}`");
     Some(
         Alert::new("InvalidRoute", Severity::Critical, name)

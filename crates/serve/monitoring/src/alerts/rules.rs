@@ -21,35 +21,35 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("ManagerLost", "A manager is unreachable"),
     ("NodeDown", "A node has stopped sending heartbeats"),
     ("NodeRebooted", "The node has rebooted in the last 10 minutes"),
-    ("DrainIncomplete", "A one-off task that writes to a volume is still running on a drained node"),
+    ("DrainIncomplete", "A node is drained but still runs a one-off task that writes to a volume"),
     ("PathBroken", "Two nodes cannot reach each other over the overlay network"),
-    ("TasksMissing", "A service has had fewer running replicas than desired for longer than the limit, in seconds"),
-    ("TaskFails", "A service is in a crash loop: its task failures in the last 10 minutes have reached the limit. Ends once all replicas have run for 30 seconds, and twice as long as any failed task did"),
+    ("TasksMissing", "A service has had fewer replicas than desired for longer than the configured number of seconds"),
+    ("TaskFails", "A service is in a crash loop. The alert fires when the number of task failures in the last 10 minutes reaches the limit. The alert resolves when every replica is stable. A replica is stable once it has run for at least 30 seconds and at least twice as long as any failed task ran"),
     ("UpdateFailed", "A service update has failed"),
-    ("UpdateRolledBack", "An update was rolled back automatically. Ends after one hour, or with the next update or successful `gantry up`"),
-    ("JobFails", "A job's runs fail repeatedly"),
-    ("JobRunFailed", "A job's run failed or was missed, and none has succeeded since"),
+    ("UpdateRolledBack", "An update was rolled back automatically. The alert resolves when one hour has passed, when the service is updated again, or when `gantry up` succeeds"),
+    ("JobFails", "A job fails repeatedly"),
+    ("JobRunFailed", "A job's run failed or was missed, and no later run has succeeded"),
     ("JobStuck", "A job's run is taking much longer than usual"),
     ("JobLate", "A job's run has not started on time"),
     ("JobTraceFails", "The daemon cannot write to the `job-trace` destination"),
     ("ClockSkew", "A node's clock differs from the cluster's by more than 5 seconds"),
-    ("ContainerFails", "A standalone container is in a crash loop: its restarts have reached the limit"),
+    ("ContainerFails", "A standalone container is in a crash loop. The alert fires when the container's restart count reaches the limit"),
     ("ContainerUnhealthy", "A standalone container is failing its health check"),
     ("OutOfMemory", "The OOM killer has killed a process in a running container in the last 10 minutes"),
     ("DiskFilling", "More than 75% of the data disk is used by data that garbage collection cannot remove"),
-    ("DiskFull", "Free space on the data disk is below the limit, in percent"),
-    ("CertificateExpires", "A TLS certificate expires within the limit, in days. An ACME certificate counts only if its renewal is overdue"),
+    ("DiskFull", "The percentage of free space on the data disk is below the configured limit"),
+    ("CertificateExpires", "A TLS certificate expires within the configured number of days. For ACME certificates, the alert fires only if renewal is overdue"),
     ("FaultInjected", "Fault injection is active on a container or node"),
     ("HttpIngressDown", "The reverse proxy cannot listen, usually because another process uses port 80 or 443"),
     ("CertificateOrderFailed", "The ACME server did not issue a certificate for a hostname"),
     ("ControllerFails", "A controller on the leader has been failing for one minute"),
     ("InvalidResource", "A stored resource or a service's labels cannot be parsed"),
     ("InvalidRoute", "A service's routing labels have been invalid for 30 seconds, so its route is disabled"),
-    ("HttpErrors", "The percentage of 5xx responses for a service has reached the limit, out of at least 10 requests in the last minute. Critical from 50%"),
+    ("HttpErrors", "In the last minute, the percentage of a service's requests that got a 5xx response reached the limit. The alert only fires if there were at least 10 requests. The alert is critical if 50% or more of the requests failed"),
     ("VolumeUnavailable", "A service cannot start because its volume is unavailable"),
-    ("VolumeDuplicated", "Another node has an unused volume with the same name as a service's volume"),
+    ("VolumeDuplicated", "A service uses a volume on one node, and a different node has an unused volume with the same name"),
     ("VolumeMoveFailed", "A volume move has failed in the last hour"),
-    (INVALID_RULES_ALERT, "The `alert-rules` file is invalid, so the last valid rules still apply"),
+    (INVALID_RULES_ALERT, "The `alert-rules` file is invalid, so the daemon keeps using the rules that it last loaded successfully"),
 ];
 
 /// Maps former rule names to current names, so existing rules files remain valid after an upgrade.
@@ -220,11 +220,11 @@ pub struct InvalidRule {
 enum RuleProblem {
     #[error("the name may contain only letters, digits and underscores")]
     Name,
-    #[error("a built-in rule has this name; set its threshold under \"limits\"")]
+    #[error("the name is reserved for a built-in rule. To change its threshold, set it under \"limits\"")]
     BuiltIn,
     #[error(transparent)]
     Pattern(InvalidPattern),
-    #[error("specify exactly one of node, container, service and label")]
+    #[error("specify exactly one of the fields node, container, service and label")]
     Scope,
     #[error("the metric {} is not available for this type of object", lowercase(*.0))]
     Metric(Metric),
@@ -404,8 +404,11 @@ mod tests {
             |rest: &str| parsed(&format!("{{\"rules\": [\n{{\"name\": \"A\", {rest}}}]}}")).unwrap_err();
         for (rest, words) in [
             (r#""metric": "heat", "above": 1, "node": "*""#, "unknown variant `heat`"),
-            (r#""metric": "cpu", "above": 1"#, "rule \"A\": specify exactly one of node"),
-            (r#""metric": "cpu", "above": 1, "node": "*", "container": "*""#, "specify exactly one of node"),
+            (r#""metric": "cpu", "above": 1"#, "rule \"A\": specify exactly one of the fields node"),
+            (
+                r#""metric": "cpu", "above": 1, "node": "*", "container": "*""#,
+                "specify exactly one of the fields node",
+            ),
             (r#""metric": "cpu", "above": "much", "node": "*""#, "\"much\" is not a valid threshold for cpu"),
             (
                 r#""metric": "processes", "above": "5%", "node": "*""#,

@@ -13,12 +13,14 @@ use gantry_resources::volume_move::VolumeMove;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// The delay before firing, which allows for nodes reporting volume changes once a second.
+/// The delay before a volume alert fires, in seconds. Nodes report volume changes only once per second, so
+/// the cluster state can briefly show a problem that no longer exists.
 const PENDING_SECS: u64 = 5;
-/// The delay before firing during a volume move, which stops services intentionally.
+/// The delay before a volume alert fires while the volume is being moved, in seconds. This delay is longer
+/// than `PENDING_SECS`, because a move stops the volume's services on purpose.
 const MOVE_PENDING_SECS: u64 = 60;
 
-const UNAVAILABLE_ADVICE: &str = "The service starts as soon as its data is available. If the node is up, you can move the volume. If the data is lost, restore a backup on another node and run `gantry volume bind`. To see where each volume is stored, run `gantry volume ls --cluster`";
+const UNAVAILABLE_ADVICE: &str = "The service starts as soon as its data is available. If the node that holds the volume is up, you can move the volume to another node. If the data is lost, restore a backup on another node and run `gantry volume bind`. To see where each volume is stored, run `gantry volume ls --cluster`";
 
 pub fn evaluate(state: &State) -> Vec<Alert> {
     let waiting = state.unplaced().filter(|task| task.status.pending_cause == Some(PendingCause::Volume));
@@ -37,8 +39,9 @@ pub fn evaluate(state: &State) -> Vec<Alert> {
     unavailable.chain(idle).chain(duplicates(state)).chain(failed_moves(state)).collect()
 }
 
-/// Returns an alert if a service that is scaled to zero cannot reach its data. It has no pending task, but
-/// its next request would fail.
+/// Returns an alert if a service is scaled to zero and its volume is unavailable. The service has no tasks,
+/// so no task reports the problem. However, the next request would fail, because the service could not scale
+/// up.
 fn cannot_scale_up(state: &State, service: &Service) -> Option<Alert> {
     if service.replicas() != Some(0) || service.spec.is_stopped() {
         return None;
@@ -50,7 +53,11 @@ fn cannot_scale_up(state: &State, service: &Service) -> Option<Alert> {
     };
     let name = &service.spec.name;
     let alert = Alert::new("VolumeUnavailable", Severity::Critical, name).advice(UNAVAILABLE_ADVICE);
-    Some(alert.summary(format!("Service {name} cannot scale up from zero: {reason}.")).after(PENDING_SECS))
+    Some(
+        alert
+            .summary(format!("Service {name} cannot scale up from zero replicas: {reason}."))
+            .after(PENDING_SECS),
+    )
 }
 
 fn failed_moves(state: &State) -> impl Iterator<Item = Alert> {
@@ -61,8 +68,8 @@ fn failed_moves(state: &State) -> impl Iterator<Item = Alert> {
             Alert::new("VolumeMoveFailed", Severity::Warning, name)
                 .summary(format!("The move of volume {name} has failed: {}.", item.status.message))
                 .advice(format!(
-                    "Fix the cause and retry the move, or dismiss this alert: `gantry volume move --cancel \
-                     {name}`"
+                    "Fix the cause and retry the move. To dismiss this alert without retrying, run `gantry \
+                     volume move --cancel {name}`"
                 ))
         },
     )
@@ -85,8 +92,8 @@ fn duplicates(state: &State) -> Vec<Alert> {
     }
     let alert = |(name, hostnames): (&str, Vec<&str>)| {
         Alert::new("VolumeDuplicated", Severity::Warning, name)
-            .summary(format!("Volume {name} also exists on {}, where no service uses it.", hostnames.join(", ")))
-            .advice(format!("Check that the copy contains no data that you need. Then remove the stopped containers listed by `gantry --node {0} ps -a --filter volume={name}`, and remove the copy: `gantry --node {0} volume rm --force {name}`", hostnames[0]))
+            .summary(format!("Volume {name} also exists on {}, but no service uses that copy.", hostnames.join(", ")))
+            .advice(format!("First check that the unused copy contains no data that you need. Next, remove the stopped containers listed by `gantry --node {0} ps -a --filter volume={name}`. Finally, remove the copy with `gantry --node {0} volume rm --force {name}`", hostnames[0]))
             .after(PENDING_SECS)
     };
     copies.into_iter().map(alert).collect()

@@ -18,7 +18,7 @@ pub fn read() -> Option<Reading> {
     })
 }
 
-/// Returns the non-idle clock ticks of all CPUs.
+/// Parses `/proc/stat` and returns the total non-idle CPU time, in clock ticks.
 fn cpu(stat: &str) -> Option<u64> {
     let words = stat.lines().next()?.split_whitespace().skip(1);
     let ticks: Vec<u64> = words.map_while(|word| word.parse().ok()).collect();
@@ -35,7 +35,8 @@ fn memory(meminfo: &str) -> Option<u64> {
     Some((field("MemTotal:")?.saturating_sub(field("MemAvailable:")?)).saturating_mul(1024))
 }
 
-/// Returns the bytes received and sent on the default route's interfaces, which also carry container traffic.
+/// Returns the total bytes received and sent on the interfaces that have a default route. The totals include
+/// the containers' external traffic, which passes through the same interfaces.
 fn network(dev: &str, route: &str) -> [u64; 2] {
     let uplinks: Vec<&str> = route
         .lines()

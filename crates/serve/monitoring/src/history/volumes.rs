@@ -1,4 +1,5 @@
-//! Measures the volumes of running containers. This walks every file, so it runs on its own schedule.
+//! Measures the size of volumes mounted by running containers. This requires visiting every file, so it is
+//! scheduled separately from other sampling.
 
 use super::SAMPLE_INTERVAL;
 use crate::Monitor;
@@ -8,7 +9,8 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Limits measuring to 1/N of wall-clock time. For example, a three-second scan runs every ten minutes.
+/// Limits the share of wall-clock time spent on volume scans. A value of 200 means that scans take at most
+/// 1/200 of the time. For example, a scan that takes three seconds runs every ten minutes.
 const DUTY_CYCLE_DIVISOR: u32 = 200;
 
 /// Measures volume sizes until `stop` is canceled. Newly mounted volumes are measured without waiting for the

@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 /// A sink that appends events to a file.
 pub(super) struct FileSink {
     path: PathBuf,
-    /// The file that persists `mark` across restarts. Losing it only causes duplicate events.
+    /// The path of the file that stores `mark` across daemon restarts. If this file is lost, some events are
+    /// written a second time, but no events are lost.
     mark_path: PathBuf,
     /// The cluster ID, and the store index up to which events have been written.
     mark: (ClusterId, u64),
@@ -56,7 +57,8 @@ fn cluster(state: &State) -> ClusterId {
     state.cluster().map(|record| record.cluster.id.clone()).unwrap_or_default()
 }
 
-/// Appends to the file, undoing a partial write so that a full disk leaves no incomplete line.
+/// Appends `text` to the file. If the write fails, for example because the disk is full, truncates the file
+/// to its previous length so that no incomplete line remains.
 fn append(path: &Path, text: &[u8]) -> io::Result<()> {
     let mut file = OpenOptions::new().append(true).create(true).mode(0o640).open(path)?;
     let length = file.metadata()?.len();

@@ -1,5 +1,5 @@
-//! Writes the job trace to PostgreSQL. The event ID is the primary key, so all managers can share one table
-//! without duplicates.
+//! Writes the job trace to PostgreSQL. All managers can write the same events to one table. The event ID is
+//! the primary key, so each event is stored only once.
 
 use super::Event;
 use std::io;
@@ -12,7 +12,8 @@ use tokio_util::task::AbortOnDropHandle;
 /// How long the database may take for one write.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Creates the table if it is missing. `CREATE TABLE IF NOT EXISTS` would fail for an insert-only user.
+/// SQL that creates the table if the table is missing. `CREATE TABLE IF NOT EXISTS` is not used, because that
+/// statement fails for a database user who has only the `INSERT` privilege, even if the table exists.
 const CREATE: &str = "DO $$ BEGIN IF to_regclass('gantry_job_events') IS NULL THEN
     CREATE TABLE gantry_job_events (
         id text PRIMARY KEY, time timestamptz NOT NULL, job text NOT NULL, run bigint NOT NULL, due timestamptz NOT NULL,
@@ -55,10 +56,11 @@ impl PostgresSink {
     }
 }
 
-/// Connects and ensures that the table exists.
+/// Connects to the database and ensures that the table exists.
 ///
-/// TLS is used only with `sslmode=require`, and verifies the server against the host's CAs. It is not
-/// attempted otherwise, because Debian's servers present a self-signed certificate.
+/// With `sslmode=require`, the connection uses TLS, and the server's certificate is verified against the
+/// host's CAs. With any other mode, the connection does not use TLS. Attempting TLS would fail with a default
+/// Debian installation of PostgreSQL, which presents a self-signed certificate.
 async fn connect(config: &Config) -> io::Result<Connection> {
     let opened = if config.get_ssl_mode() == SslMode::Require {
         config.connect(tls()?).await.map(|(client, connection)| (client, gantry_task::spawn(connection)))

@@ -15,13 +15,14 @@ pub struct Descriptor {
     pub help: &'static str,
 }
 
-/// Defines a constant for each metric and lists it in `GROUPS`, so that none is undocumented.
+/// Defines a constant for each metric and adds the metric to `GROUPS`. The metrics documentation is based on
+/// `GROUPS`, so every metric defined here is documented.
 macro_rules! catalog {
     ($($title:literal { $($id:ident: $kind:ident $name:literal $labels:tt $help:literal;)* })*) => {
         $($(pub(super) const $id: Descriptor =
             Descriptor { name: $name, kind: MetricType::$kind, labels: &$labels, help: $help };)*)*
 
-        /// All metrics, under their headings in the reference.
+        /// All metrics, grouped by their section heading in docs/reference/metrics.md.
         pub const GROUPS: &[(&str, &[Descriptor])] = &[$(($title, &[$($id),*])),*];
     };
 }
@@ -75,11 +76,11 @@ catalog! {
         CONTAINER_FS_WRITES: Counter "container_fs_writes" ["device"]
             "Total write operations on the block device";
         CONTAINERS_OMITTED: Gauge "gantry_containers_omitted" []
-            "Number of containers omitted from the metrics (at most 1000 are reported)";
+            "Number of containers omitted from the metrics because the limit of 1000 containers was exceeded";
     }
     "Node" {
         INFO: Gauge "gantry_info" ["version"]
-            "Daemon version information; the value is always 1";
+            "Reports the daemon version in a label. The value is always 1";
         CONTAINERS: Gauge "gantry_containers" ["state"]
             "Number of containers on this node, by state";
         IMAGES: Gauge "gantry_images" []
@@ -95,7 +96,7 @@ catalog! {
         DATA_FREE_BYTES: Gauge "gantry_data_free_bytes" []
             "Available space on the data directory's filesystem, in bytes";
         DATA_RECLAIMABLE_BYTES: Gauge "gantry_data_reclaimable_bytes" []
-            "Space still reclaimable after the last garbage collection, in bytes";
+            "Disk space that could still be freed after the last garbage collection, in bytes";
         GC_REMOVED: Counter "gantry_gc_removed" ["kind"]
             "Total objects removed by garbage collection, by kind";
         GC_REMOVED_BYTES: Counter "gantry_gc_removed_bytes" ["kind"]
@@ -117,7 +118,7 @@ catalog! {
     }
     "Networks" {
         NETWORK_INTERFACE_INFO: Gauge "gantry_network_interface_info" ["id", "interface", "network"]
-            "Mapping from a container interface to its network; the value is always 1";
+            "Reports in its labels which network a container interface is connected to. The value is always 1";
         NETWORK_CONTAINERS: Gauge "gantry_network_containers" ["network"]
             "Number of running containers on this node that are connected to the network";
         NETWORK_ADDRESSES: Gauge "gantry_network_addresses" ["network"]
@@ -125,13 +126,13 @@ catalog! {
         SWARM_NETWORK_ADDRESSES: Gauge "gantry_swarm_network_addresses" ["network"]
             "Number of IPv4 addresses in the cluster network's subnets";
         SWARM_NETWORK_USED_ADDRESSES: Gauge "gantry_swarm_network_used_addresses" ["network"]
-            "Number of the cluster network's IPv4 addresses allocated to tasks and services";
+            "Number of IPv4 addresses in the cluster network that are allocated to tasks and services";
         NETWORKS_OMITTED: Gauge "gantry_networks_omitted" []
-            "Number of networks omitted from the metrics (at most 1000 are reported)";
+            "Number of networks omitted from the metrics because the limit of 1000 networks was exceeded";
         NETWORK_INTERFACES_OMITTED: Gauge "gantry_network_interfaces_omitted" []
-            "Number of network interfaces omitted from the metrics (at most 1000 are reported)";
+            "Number of network interfaces omitted from the metrics because the limit of 1000 interfaces was exceeded";
         SWARM_NETWORKS_OMITTED: Gauge "gantry_swarm_networks_omitted" []
-            "Number of swarm networks omitted from the metrics (at most 1000 are reported)";
+            "Number of swarm networks omitted from the metrics because the limit of 1000 networks was exceeded";
     }
     "HTTP ingress" {
         HTTP_INGRESS_REQUESTS: Counter "gantry_http_ingress_requests" ["service", "code"]
@@ -147,9 +148,9 @@ catalog! {
         SWARM_SERVICES: Gauge "gantry_swarm_services" []
             "Number of services in the cluster";
         SWARM_TASKS: Gauge "gantry_swarm_tasks" ["state"]
-            "Number of tasks that are meant to run or have completed, by current state";
+            "Number of tasks, by current state. Counts only tasks that should be running and tasks that have completed";
         SWARM_BROKEN_PATHS: Gauge "gantry_swarm_broken_paths" ["node"]
-            "Number of broken network paths to other nodes, by node";
+            "For each node, the number of broken network paths between that node and other nodes";
         RAFT_IS_LEADER: Gauge "gantry_raft_is_leader" []
             "Whether this manager is the leader (1) or not (0)";
         RAFT_TERM: Gauge "gantry_raft_term" []
@@ -163,7 +164,7 @@ catalog! {
         SERVICE_TASKS_RUNNING: Gauge "gantry_service_tasks_running" ["service"]
             "Number of running tasks for the service";
         SERVICES_OMITTED: Gauge "gantry_services_omitted" []
-            "Number of services omitted from the metrics (at most 1000 are reported)";
+            "Number of services omitted from the metrics because the limit of 1000 services was exceeded";
     }
     "Jobs" {
         JOB_TROUBLE: Gauge "gantry_job_trouble" ["name", "trouble"]

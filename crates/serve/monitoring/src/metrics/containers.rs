@@ -36,8 +36,8 @@ fn parts<'a, I: Iterator<Item = (String, f64)>>(
     metric
 }
 
-/// Collects the container metrics. Above the cardinality limit, the oldest containers are kept so that series
-/// stay stable.
+/// Collects the container metrics. If there are more than `MAX_LABELED_OBJECTS` containers, only the oldest
+/// are reported, so that the set of series stays stable.
 pub async fn metrics(monitor: &Monitor) -> Vec<Metric> {
     let mut running = monitor.running(|view| view).await;
     running.sort_by_key(|(view, _)| view.created);

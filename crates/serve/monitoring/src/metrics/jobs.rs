@@ -1,11 +1,12 @@
-//! Job metrics. There may be 100,000 jobs, so only failing, stuck or late ones get their own series.
+//! Job metrics. A cluster may have 100,000 jobs, so per-job series are exported only for jobs that are
+//! failing, stuck or late.
 
 use super::{MAX_LABELED_OBJECTS, Metric, catalog, number};
 use crate::Monitor;
 use gantry_model::job::{JobProblemKind, RunState};
 use gantry_planner::job::problems;
 
-/// Collects the job metrics. Returns none on a worker.
+/// Collects the job metrics. Returns an empty list on a worker.
 pub fn metrics(monitor: &Monitor) -> Vec<Metric> {
     let Some(state) = monitor.cluster.known_state() else { return Vec::new() };
     let troubles = problems(&state, monitor.cluster.now());

@@ -1,5 +1,5 @@
-//! Metrics plugins. Each one is served the node's metrics at its `/run/docker/metrics.sock`, and then
-//! notified to start collecting.
+//! Support for metrics plugins. The daemon serves the node's metrics at `/run/docker/metrics.sock` inside
+//! each plugin, and then notifies the plugin to start collecting.
 
 use crate::Monitor;
 use gantry_model::error::chain;

@@ -9,7 +9,7 @@ use gantry_planner::assignment::serves;
 use gantry_planner::status::service_status;
 use std::collections::BTreeMap;
 
-/// Collects the swarm metrics. Returns none on a worker.
+/// Collects the swarm metrics. Returns an empty list on a worker.
 pub fn metrics(monitor: &Monitor) -> Vec<Metric> {
     let (Some(state), Some(raft)) = (monitor.cluster.known_state(), monitor.cluster.log_state()) else {
         return Vec::new();
@@ -41,8 +41,8 @@ pub fn metrics(monitor: &Monitor) -> Vec<Metric> {
     metrics
 }
 
-/// Collects per-service metrics. Above the cardinality limit, services with missing tasks take priority,
-/// because alerts depend on them.
+/// Collects per-service metrics. If there are more than `MAX_LABELED_OBJECTS` services, some are omitted.
+/// Services with missing tasks are included first, because alerting rules need their metrics.
 fn services(state: &State) -> [Metric; 3] {
     let wanted = |service: &Service| match service.spec.mode {
         ServiceMode::Replicated { .. } => {

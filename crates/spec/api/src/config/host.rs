@@ -1,4 +1,5 @@
-//! Conversion of a complete container configuration, including options that have no module of their own.
+//! Converts a complete container configuration between its API and internal forms. Also handles the options
+//! that no other submodule covers.
 
 use super::{
     ContainerConfig, HostConfig, Invalid, LogConfig, RestartPolicy, invalid, mounts, ports, program, security,
@@ -8,13 +9,17 @@ use gantry_model::container::{
     RawDockerConfig, ReadOnlyDepth, RestartPolicy as Policy, Security, Spec, UserNamespace,
 };
 
-/// Converts an API configuration to a container spec. `read_only` is the default recursion mode for read-only
-/// bind mounts.
+/// Converts an API configuration to a container spec. If a read-only bind mount does not specify whether its
+/// submounts are also read-only, `read_only` supplies the default.
 ///
 /// # Errors
 ///
-/// Fails if a namespace mode, restart policy, port, address, link, mount, health check, or security or
-/// storage option is invalid, if the isolation mode is unsupported, or if the SHM size is negative.
+/// Fails in these cases:
+///
+/// - A namespace mode, restart policy, port, address, link, mount, health check, security option or storage
+///   option is invalid.
+/// - The isolation mode is unsupported.
+/// - The SHM size is negative.
 pub fn spec(config: ContainerConfig, host: HostConfig, read_only: ReadOnlyDepth) -> Result<Spec, Invalid> {
     check(&host)?;
     let link = |text: &String| text.parse::<Link>().map_err(|error| invalid(error.to_string()));
@@ -233,9 +238,9 @@ fn disk_limit(host: &HostConfig) -> Result<Option<u64>, Invalid> {
     let mut limit = None;
     for (key, value) in &host.storage_opt {
         let size = gantry_model::size::parse(value).ok().filter(|_| key.eq_ignore_ascii_case("size"));
-        limit = Some(
-            size.ok_or_else(|| invalid(format!("invalid --storage-opt {key}={value}: expected size=10G")))?,
-        );
+        limit = Some(size.ok_or_else(|| {
+            invalid(format!("invalid --storage-opt {key}={value}: expected size=SIZE, such as size=10G"))
+        })?);
     }
     Ok(limit.filter(|bytes| *bytes > 0))
 }

@@ -27,7 +27,8 @@ enum InvalidOptions {
     UnknownTmpfsOption(Vec<String>),
 }
 
-/// Parses all of a container's mounts. `read_only` is the default recursion mode for read-only bind mounts.
+/// Parses all of a container's mounts. If a read-only bind mount does not specify whether its submounts are
+/// also read-only, `read_only` supplies the default.
 pub(super) fn mounts(host: &HostConfig, read_only: ReadOnlyDepth) -> Result<Vec<ContainerMount>, Invalid> {
     let binds = host.binds.iter().map(|text| bind(text, &host.volume_driver, read_only));
     let mounts = host.mounts.iter().map(|spec| mount(spec, read_only));
@@ -207,8 +208,8 @@ pub fn mount(spec: &Mount, read_only: ReadOnlyDepth) -> Result<ContainerMount, I
     })
 }
 
-/// Determines the read-only recursion mode of a `--mount`. Rejects conflicting options, as the Docker CLI
-/// does.
+/// Determines whether a read-only `--mount` also makes its submounts read-only. Rejects conflicting options,
+/// as the Docker CLI does.
 fn depth(
     is_read_only: bool,
     options: &BindOptions,
@@ -245,7 +246,8 @@ fn volume(spec: &Mount) -> Result<MountSource, Invalid> {
     })
 }
 
-/// Rejects subpaths that escape the mount source. Docker's message says "volume" even for image mounts.
+/// Rejects a subpath that points outside the mount source. The error message matches Docker's, so it says
+/// "volume" even if the source is an image.
 fn check_subpath(subpath: &str) -> Result<(), Invalid> {
     let depth = Path::new(subpath).components().try_fold(0usize, |depth, part| match part {
         Component::Normal(_) => Some(depth + 1),

@@ -4,13 +4,13 @@ use super::{ContainerConfig, HostConfig, Invalid, invalid, spec};
 use gantry_model::container::{ReadOnlyDepth, Spec};
 use gantry_model::service::HostOptions;
 
-/// Converts a service's host options to an otherwise empty container spec. `service:NAME` references are
-/// treated as container names.
+/// Converts a service's host options to a container spec in which only those options are set. `service:NAME`
+/// references are treated as container names.
 ///
 /// # Errors
 ///
-/// Fails if an option has an equivalent service field (networks, ulimits, and memory, CPU or PID limits), or
-/// if [`spec`] rejects it.
+/// Fails if an option must be set through a regular service field instead (networks, ulimits, and memory, CPU
+/// or PID limits), or if [`spec`] rejects the option.
 pub fn host_options(options: &HostOptions) -> Result<Spec, Invalid> {
     let options = options.with_containers(|service| Ok::<_, Invalid>(service.to_owned()))?;
     if !matches!(options.network_mode.split(':').next(), Some("" | "container") | None) {

@@ -137,8 +137,8 @@ fn ulimit(name: &str, limit: &crate::model::Ulimit) -> Ulimit {
     Ulimit { name: name.to_owned(), soft: limit.soft, hard: limit.hard }
 }
 
-/// Returns the node-side pull policy. Images are pulled before deployment, so nodes need not contact a
-/// registry on every start.
+/// Returns the pull policy that nodes apply when they start a task. Images are pulled before deployment, so
+/// nodes need not contact a registry on every start.
 fn pull_policy(service: &Service) -> PullPolicy {
     match service.pull_policy {
         Some(Policy::Never) => PullPolicy::Never,
@@ -157,15 +157,16 @@ fn container_name(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Stri
     }
     if !name.is_empty() && subject.service.replicas() > 1 {
         let reason = format!(
-            "multiple containers cannot share the name {name:?}; remove container_name or scale to 1"
+            "multiple containers cannot share the name {name:?}. Either remove container_name or scale the \
+             service to 1 replica"
         );
         notes.refuse(subject.path("container_name"), reason);
     }
     name.clone()
 }
 
-/// Returns the ports to probe for readiness. The image's exposed ports apply only if its command is not
-/// overridden.
+/// Returns the ports that the readiness check probes. If the service overrides the image's command, the ports
+/// that the image exposes are not included.
 fn ready_ports(subject: &ServiceContext<'_>, exposed: &[u16]) -> Vec<u16> {
     let service = subject.service;
     let shares = |other: &Service| matches!(&other.network_mode, Some(NetworkMode::Service(name)) if name == subject.key);

@@ -1,7 +1,8 @@
-//! Converts secrets and configs.
+//! Converts Compose secrets and configs to cluster objects.
 //!
-//! Both are immutable in a cluster, so their names include a content hash. Changing the content therefore
-//! triggers a rolling update that can be rolled back, like changing the image.
+//! A cluster's secrets and configs are immutable, so each object's name includes a hash of its content. New
+//! content produces a new name, which changes the spec of every service that uses the object. These services
+//! then get a rolling update that can be rolled back, just as for a new image.
 
 use super::{DIGEST_SUFFIX_LEN, Diagnostics, Facts, LABEL_STACK, MAX_DATA_NAME_LEN, ServiceContext};
 use crate::model::{Config, FileMount, Project, Secret};
@@ -77,7 +78,7 @@ pub fn configs(project: &Project, facts: &Facts, notes: &mut Diagnostics) -> Vec
 }
 
 impl Source<'_> {
-    /// Builds one spec, or one per file if the source is a directory.
+    /// Builds the spec of this secret or config. If the source is a directory, builds one spec per file.
     fn into_specs(self, project: &Project, facts: &Facts, notes: &mut Diagnostics) -> Vec<DataSpec> {
         let path = format!("{}.{}", self.kind, self.key);
         let files: Vec<(&str, &[u8])> = match (self.file, self.content) {
@@ -141,7 +142,8 @@ const EMPTY: &[u8] = b"{{\"\"}}";
 const MAX_SECRET_SIZE: usize = 500 * 1024;
 const MAX_CONFIG_SIZE: usize = 1000 * 1024;
 
-/// Returns the cluster object name and target file for a mount. A directory source yields several pairs.
+/// Returns one entry for each source file of a secret or config mount. An entry contains the name of the
+/// cluster object that holds the file, and the file's target in the container.
 fn files(
     subject: &ServiceContext<'_>,
     mount: &FileMount,
@@ -166,8 +168,9 @@ fn files(
     vec![(name.to_owned(), file_target(subject, mount, "", target))]
 }
 
-/// Builds the target file settings. Owner and mode default to those of the source file, as with a bind mount,
-/// so that keys stay private and scripts stay executable.
+/// Builds the path, owner and mode of a secret or config file in the container. If the mount does not set an
+/// owner or mode, the source file's values are used, as with a bind mount. A private key therefore stays
+/// private, and a script stays executable.
 fn file_target(subject: &ServiceContext<'_>, mount: &FileMount, path: &str, target: String) -> FileTarget {
     let found = subject.facts.files.get(path);
     let or = |given: &String, found: Option<u32>| {

@@ -9,13 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Placeholder for a value that may be a credential.
 const HIDDEN: &str = "(hidden)";
-/// Substrings that mark a setting as sensitive. Such values are hidden because dry-run output often ends up
-/// in CI logs.
+/// If a setting's key contains one of these strings, the diff hides the setting's value. The value may be a
+/// credential, and dry-run output often ends up in CI logs.
 const SENSITIVE_WORDS: [&str; 9] =
     ["pass", "pw", "secret", "token", "key", "credential", "auth", "salt", "dsn"];
 
-/// Maps field paths in `ContainerSpec`, `TaskSpec` and `ServiceSpec` to Compose keys. Unlisted paths are
-/// converted to snake case. An empty key hides an internal field.
+/// Maps field paths in `ContainerSpec`, `TaskSpec` and `ServiceSpec` to Compose keys. If a path is not
+/// listed, its Compose key is the path in snake case. If a path maps to an empty string, the field is
+/// internal and is left out of the diff.
 const KEYS: [(&str, &str); 47] = [
     ("Args", "command"),
     ("Command", "entrypoint"),
@@ -65,7 +66,8 @@ const KEYS: [(&str, &str); 47] = [
     ("ForceUpdate", ""),
     ("Runtime", ""),
 ];
-/// Final components of keys whose values are in nanoseconds.
+/// Names of the settings whose values are durations in nanoseconds. They are matched against the last
+/// component of a dotted key.
 const DURATIONS: [&str; 8] = [
     "stop_grace_period",
     "interval",
@@ -105,8 +107,8 @@ fn is_sensitive(key: &str, value: &str) -> bool {
     has_userinfo || (!is_name && has_word(key)) || (is_command && has_word(value))
 }
 
-/// Flattens a spec into key-value pairs. Named list elements get separate entries so that a diff shows only
-/// the changed element.
+/// Flattens a spec into key-value pairs. If the elements of a list have names, each element gets its own
+/// pair. A diff can then show the one element that changed instead of the whole list.
 fn settings(spec: &ServiceSpec, network_name: impl Fn(&str) -> String) -> Settings {
     let (mut spec, mut all) = (spec.clone(), Settings::new());
     all.insert("deploy.mode".to_owned(), spec.mode.as_str().to_owned());

@@ -32,7 +32,7 @@ pub fn labels(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTreeMap
                 .refuse(subject.path(&format!("{KEY}.{key}")), "expected a map, such as {max: 10, cpu: 0.5}"),
             _ if key.contains('.') => notes.refuse(
                 subject.path(&format!("{KEY}.{key}")),
-                "write a dotted key as a nested map, such as autoscale: {max: 10, cpu: 0.5}",
+                "keys cannot contain dots; use a nested map, such as autoscale: {max: 10, cpu: 0.5}",
             ),
             _ => add(&mut labels, node, subject, key, notes),
         }
@@ -46,7 +46,8 @@ pub fn labels(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTreeMap
     labels
 }
 
-/// Rejects invalid job and handover settings, and ingress keys without `host`.
+/// Rejects invalid job settings and invalid handover settings. Also rejects HTTP ingress settings if `host`
+/// is not set.
 pub fn check(subject: &ServiceContext<'_>, spec: &ServiceSpec, notes: &mut Diagnostics) {
     if let Err(reason) = job::JobSpec::from_service(spec) {
         notes.refuse(subject.path(KEY), reason.to_string());
@@ -64,8 +65,8 @@ pub fn check(subject: &ServiceContext<'_>, spec: &ServiceSpec, notes: &mut Diagn
     }
 }
 
-/// Suggests a correction for an unknown key: the same key nested in a section, a prefix of it, or a similarly
-/// spelled key.
+/// Suggests a correction for an unknown `x-gantry` key. First looks for known keys that end in `.{key}` or
+/// are a prefix of `key`. If there are none, suggests the closest spelling.
 fn suggest(key: &str) -> Hint {
     let known = || extension_keys().map(|(known, _)| known);
     let nested: Vec<_> = known()

@@ -1,6 +1,7 @@
 //! Converts `x-gantry.faults`, a map of named fault injection rules.
 //!
-//! A rule targets its own service by default, and `service=` selectors accept Compose service names.
+//! By default, a rule targets the service under which the rule is defined. A `service=` selector can refer to
+//! another service by its name in the Compose file.
 
 use super::extension::{KEY, text};
 use super::{Diagnostics, ServiceContext, service_name, shortened};

@@ -53,7 +53,8 @@ pub fn options(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Option<
     (options != HostOptions::default()).then_some(options)
 }
 
-/// Returns `security_opt` with seccomp profiles inlined, since other nodes cannot read the local files.
+/// Returns the service's `security_opt` values, with each seccomp profile path replaced by the file's
+/// contents. The contents are needed because the task may run on a node that does not have the file.
 fn security_options(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Vec<String> {
     let mut options = subject.service.security_opt.clone();
     for (index, option) in options.iter_mut().enumerate() {

@@ -53,7 +53,8 @@ fn inherited_targets<'a>(subject: &ServiceContext<'a>, image_volumes: &'a [Strin
     targets.into_iter().map(|target| target.trim_end_matches('/')).collect()
 }
 
-/// Standard Docker socket paths. Bind mounts of these are redirected to the API socket of the task's node.
+/// The standard paths of the Docker socket. If a service bind-mounts one of these paths, each task gets the
+/// API socket of the node that runs the task.
 const API_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 
 fn is_api_socket(mount: &Mount) -> bool {
@@ -143,8 +144,9 @@ pub fn is_nameless_volume(project: &str, service: &str, volume: &str) -> bool {
     rest.and_then(|rest| rest.split_once('_')).is_some_and(|(hash, slot)| is_digest(hash) && is_slot(slot))
 }
 
-/// Builds the mount for an anonymous volume. `docker compose` reuses such volumes when it recreates a
-/// container, so each slot gets a stable generated name.
+/// Builds the mount for an anonymous volume. When `docker compose` recreates a container, the new container
+/// keeps the anonymous volumes. To match that behavior, each replica's volume gets a generated name that
+/// stays the same across updates.
 fn nameless(subject: &ServiceContext<'_>, target: &str) -> Wanted {
     let hash: String =
         Digest::from_content(target.as_bytes()).hex().chars().take(DIGEST_SUFFIX_LEN).collect();
@@ -186,15 +188,16 @@ fn bind(
     });
 }
 
-/// Reports bind sources that may be missing on other nodes. Managers pin a replicated service to the node
-/// that has the path, so only global services can end up with an empty directory.
+/// Reports a bind mount whose source path may not exist on other nodes. This mainly affects global services,
+/// whose tasks on other nodes could mount an empty directory. Replicated services are less affected, because
+/// the managers pin them to the node that has the path.
 fn check_other_nodes(subject: &ServiceContext<'_>, mount: &Mount, path: &str, notes: &mut Diagnostics) {
     const PIN_HINT: &str = "add deploy.placement.constraints: [node.hostname == NAME]";
     let source = &crate::path::clean(&mount.source);
     let is_own = is_below(source, &subject.project.dir);
     if let Some(node) = pinned_to(subject) {
         if is_own && !subject.facts.this_node.iter().any(|name| name.eq_ignore_ascii_case(node)) {
-            notes.ignore(path, format!("{source} is on this machine, but the service runs on {node}: copy it there, or use configs for files"));
+            notes.ignore(path, format!("{source} is on this machine, but the service runs on {node}. Either copy the path to {node}, or provide the files as `configs`"));
         }
         return;
     }
@@ -205,15 +208,15 @@ fn check_other_nodes(subject: &ServiceContext<'_>, mount: &Mount, path: &str, no
     let is_global =
         deploy.is_some_and(|deploy| matches!(deploy.mode, Some(DeployMode::Global | DeployMode::GlobalJob)));
     if !mount.bind.clone().unwrap_or_default().create_host_path.is_on() {
-        notes.ignore(path, format!("the container will not start on nodes that lack {source}; create it on all nodes, or {PIN_HINT}"));
+        notes.ignore(path, format!("the container will not start on nodes that lack {source}. Either create the path on all nodes, or {PIN_HINT}"));
     } else if is_global && is_own {
-        notes.refuse(path, format!("{source} is on this machine, but the service runs on all nodes: use configs for files, or {PIN_HINT}. If all nodes have it, use the long syntax with bind.create_host_path: false"));
+        notes.refuse(path, format!("{source} is on this machine, but the service runs on all nodes. Either provide the files as `configs`, or {PIN_HINT}. If the path already exists on all nodes, write the mount in the long syntax and set bind.create_host_path: false"));
     } else if is_global {
-        notes.ignore(path, format!("{source} will be an empty directory on nodes that lack it; create it on each node that runs the service"));
+        notes.ignore(path, format!("{source} will be an empty directory on any node where the path does not exist. Create the path on each node that runs the service"));
     }
 }
 
-/// Returns the hostname or ID of the node that a constraint pins the service to.
+/// If a placement constraint pins the service to one node, returns that node's hostname or ID.
 fn pinned_to<'a>(subject: &ServiceContext<'a>) -> Option<&'a str> {
     let mut constraints = subject.service.deploy.iter().flat_map(|deploy| &deploy.placement.constraints);
     constraints.find_map(|constraint| {

@@ -49,7 +49,8 @@ fn one(
     if !addresses.is_empty() && has_several(subject) {
         notes.refuse(
             path("ipv4_address"),
-            "multiple containers cannot share a static address; remove it or scale to 1",
+            "multiple containers cannot share a static address. Either remove the address or scale the \
+             service to 1 replica",
         );
     }
     let mut driver_opts = attachment.driver_opts;
@@ -68,8 +69,8 @@ fn one(
         notes.ignore(
             subject.path(&format!("networks.{key}")),
             format!(
-                "network {} is local to this node; the service can only run on nodes that have a network \
-                 with this name",
+                "network {} is local to this node, so the service can only run on nodes that have a \
+                 network with the same name",
                 network.name
             ),
         );
@@ -110,7 +111,7 @@ fn link_options(
         "" | "bridge" | "overlay" => matches!(network.ipam.driver.as_str(), "" | "default"),
         _ => false,
     };
-    let several = "multiple containers cannot share a static address; remove it or scale to 1";
+    let several = "multiple containers cannot share a static address. Either remove the address or scale the service to 1 replica";
     let (path, mac) = match &attachment.mac_address {
         mac if mac.is_empty() && first.is_some_and(|first| first == key) => {
             (subject.path("mac_address"), &subject.service.mac_address)
@@ -121,7 +122,7 @@ fn link_options(
         () if mac.is_empty() => {}
         () if spans_nodes => notes.ignore(
             path,
-            format!("overlay networks derive the MAC address from the IP address; {DRIVER_HINT}"),
+            format!("overlay networks derive the MAC address from the IP address. To choose the MAC address, {DRIVER_HINT}"),
         ),
         () if !is_mac(mac) => notes.refuse(path, format!("{mac:?} is not a valid unicast MAC address")),
         () if has_several(subject) => notes.refuse(path, several),
@@ -168,8 +169,8 @@ pub fn has_link_address(networks: &[NetworkAttachmentConfig]) -> bool {
     options.any(|name| name == OPTION_MAC || name == OPTION_LINK_LOCAL)
 }
 
-/// Returns the aliases that other services' `links` define for this service. They resolve for the whole
-/// network.
+/// Returns the aliases that other services give this service in their `links`. Every container on the network
+/// can resolve these aliases, not only the linking service.
 fn linked_names<'a>(subject: &'a ServiceContext<'_>, network: &'a str) -> impl Iterator<Item = String> + 'a {
     let others = subject.project.everyone().filter(move |other| other.networks.contains_key(network));
     let links = others.flat_map(|other| &other.links).filter(|link| link.target == subject.key);
@@ -201,7 +202,7 @@ pub fn endpoint(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Endpoi
     let mode = mode.filter(|mode| {
         let is_possible = *mode != Resolves::RoundRobin || !is_meshed;
         if !is_possible {
-            let reason = "using vip instead, because ports published in ingress mode require a virtual IP";
+            let reason = "this setting is ignored because ports published in ingress mode require a virtual IP. The service uses endpoint mode vip instead";
             notes.ignore(subject.path("deploy.endpoint_mode"), reason);
         }
         is_possible

@@ -20,8 +20,8 @@ use std::time::Duration;
 /// Default restart delay. `docker compose` instead backs off exponentially from 100 ms.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
-/// Default time to monitor a new task during an update. It is shorter with a health check, which has already
-/// passed by then.
+/// Default time to monitor a new task during an update. Tasks with a health check use the shorter
+/// `MONITOR_HEALTHY`, because they have already passed the check when monitoring starts.
 const MONITOR: Duration = Duration::from_secs(2);
 const MONITOR_HEALTHY: Duration = Duration::from_millis(500);
 
@@ -73,7 +73,7 @@ fn lifecycle(
     // Nodes running the previous release would not restart a Compose-lifecycle container after a reboot.
     if subject.facts.is_upgrading && !is_asked {
         if writes {
-            let reason = "until you run `gantry swarm finalize-upgrade`, an unhealthy container is replaced, and a failed update is rolled back even if it has written data";
+            let reason = "until you run `gantry swarm finalize-upgrade`, this service uses the swarm lifecycle. In that lifecycle, Gantry replaces unhealthy containers. Gantry also rolls back a failed update, even if the new version has already written data";
             notes.ignore(subject.path("volumes"), reason);
         }
         return Lifecycle::Swarm;
@@ -92,7 +92,7 @@ fn lifecycle(
     }
     let action = deploy.update_config.as_ref().and_then(|update| update.failure_action);
     if writes && lifecycle.is_compose() && action == Some(OnFailure::Rollback) {
-        let reason = "automatic rollback is disabled because the new version may have modified the data; set x-gantry.lifecycle to swarm to allow it";
+        let reason = "automatic rollback is disabled because a failed update may already have modified the service's data. To allow automatic rollback anyway, set x-gantry.lifecycle to swarm";
         notes.ignore(subject.path("deploy.update_config.failure_action"), reason);
     }
     lifecycle
@@ -114,8 +114,9 @@ fn mode(subject: &ServiceContext<'_>, deploy: &Deploy, notes: &mut Diagnostics) 
     }
 }
 
-/// Returns whether the old and new containers can run concurrently during an update. Writable volumes, host
-/// ports, static addresses and reserved GPUs require exclusive access.
+/// Returns whether a service's old and new containers can run at the same time during an update. They cannot
+/// if the service uses something that needs exclusive access, such as a writable volume, a host port, a
+/// static address or a reserved GPU.
 fn may_overlap(subject: &ServiceContext<'_>) -> bool {
     let service = subject.service;
     let writes = service
@@ -135,7 +136,8 @@ fn may_overlap(subject: &ServiceContext<'_>) -> bool {
     !reserves && !writes && !wished && !takes_port && !has_address && service.network_mode.is_none()
 }
 
-/// Builds an update config that defaults to `order` and to rolling back on failure.
+/// Builds a service's update config. If the Compose file sets no update order, uses `order`. If the Compose
+/// file sets no failure action, a failed update is rolled back.
 fn update(subject: &ServiceContext<'_>, given: Option<&Update>, order: UpdateOrder) -> UpdateConfig {
     let given = given.cloned().unwrap_or_default();
     let order = match given.order {
@@ -163,7 +165,8 @@ fn update(subject: &ServiceContext<'_>, given: Option<&Update>, order: UpdateOrd
     }
 }
 
-/// Builds the restart policy from `deploy.restart_policy`, `restart` or `usual`, in that order of precedence.
+/// Builds the restart policy. The Compose key `deploy.restart_policy` takes precedence over `restart`, and
+/// `usual` is the default condition if neither is set.
 fn restart(
     subject: &ServiceContext<'_>,
     given: Option<&RestartPolicy>,
@@ -216,8 +219,10 @@ fn resources(subject: &ServiceContext<'_>, deploy: &Deploy, notes: &mut Diagnost
     let reserved = deploy.resources.reservations.as_ref();
     let wished = reserved.map(amounts).unwrap_or_default().generic_resources;
     if let Some(absent) = wished.iter().find(|one| !subject.facts.resource_kinds.contains(one.kind())) {
-        let reason =
-            format!("no node offers {:?}. See `gantry daemon --node-generic-resource`", absent.kind());
+        let reason = format!(
+            "no node offers the generic resource {:?}. See `gantry daemon --node-generic-resource`",
+            absent.kind()
+        );
         notes.refuse(subject.path("deploy.resources.reservations.generic_resources"), reason);
     }
     let service = subject.service;

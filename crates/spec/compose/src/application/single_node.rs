@@ -1,5 +1,6 @@
-//! Relaxes scheduling rules that would leave a task pending on a single node, with a warning for each. This
-//! matches `docker compose`, which starts every container regardless of scheduling rules.
+//! Adapts services to a single-node cluster. If a scheduling rule would leave a task pending, the rule is
+//! relaxed and a warning is reported. The result matches `docker compose`, which starts every container
+//! regardless of scheduling rules.
 
 use super::{Diagnostics, ServiceContext};
 use gantry_model::http_ingress::is_scaled;
@@ -20,8 +21,8 @@ pub fn apply(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut D
     }
 }
 
-/// Drops placement rules that the node cannot satisfy. The others are kept so that a pinned service stays
-/// with its data when nodes join.
+/// Drops the placement rules that the cluster's only node cannot satisfy. Rules that the node satisfies are
+/// kept. If more nodes join later, a service that is pinned to this node therefore stays with its data.
 fn relax_placement(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut Diagnostics) {
     let placement = &mut spec.task_template.placement;
     if let Some(node) = &subject.facts.only_node {
@@ -30,7 +31,8 @@ fn relax_placement(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: 
             let is_unmet =
                 Constraints::parse(std::slice::from_ref(text)).is_ok_and(|parsed| !parsed.met_by(node));
             if is_unmet {
-                let reason = format!("{text:?} is ignored, because the only node does not meet it");
+                let reason =
+                    format!("{text:?} is ignored, because the cluster has only one node and that node does not meet this constraint");
                 notes.ignore(subject.path("deploy.placement.constraints"), reason);
             }
             !is_unmet
@@ -40,12 +42,15 @@ fn relax_placement(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: 
         && (1..replicas).contains(&placement.max_replicas)
     {
         placement.max_replicas = 0;
-        let reason = format!("ignored, because the only node must run all {replicas} replicas");
+        let reason = format!(
+            "ignored, because the cluster has only one node and that node must run all {replicas} replicas"
+        );
         notes.ignore(subject.path("deploy.placement.max_replicas_per_node"), reason);
     }
 }
 
-/// Converts the memory reservation to a container soft limit, which the scheduler ignores.
+/// Replaces the service's memory reservation with a soft memory limit on the container. The scheduler ignores
+/// soft limits, so the task starts even if the node lacks that much free memory.
 fn relax_memory_reservation(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut Diagnostics) {
     let template = &mut spec.task_template;
     let reservations = &mut template.resources.reservations;
@@ -61,5 +66,8 @@ fn relax_memory_reservation(subject: &ServiceContext<'_>, spec: &mut ServiceSpec
     } else {
         "deploy.resources.reservations.memory"
     };
-    notes.ignore(subject.path(key), "on a single machine this is only a soft limit, and reserves no memory");
+    notes.ignore(
+        subject.path(key),
+        "on a single machine, this setting is only a soft limit and does not reserve memory",
+    );
 }

@@ -178,7 +178,7 @@ fn a_service_says_its_host_names_in_a_key_of_its_own() {
         ("autoscal: {max: 3}", "unknown key (did you mean autoscale?)"),
         ("hostname: a.example", "unknown key (did you mean host?)"),
         ("retries: 3", "unknown key (did you mean job.retries?)"),
-        ("autoscale.max: 3", "as a nested map"),
+        ("autoscale.max: 3", "use a nested map"),
         ("port: 80", "requires x-gantry.host"),
     ] {
         let error = made(&format!("x-gantry: {{{keys}}}")).unwrap_err();

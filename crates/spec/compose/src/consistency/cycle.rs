@@ -6,8 +6,10 @@ use crate::model::Project;
 use crate::tree::Node;
 use std::collections::BTreeMap;
 
-/// Reports a dependency cycle using Kahn's algorithm, which leaves only cycles and their dependents
-/// unprocessed.
+/// Fails if the service dependencies contain a cycle.
+///
+/// Uses Kahn's algorithm, which repeatedly removes the services that have no remaining dependencies. Any
+/// service that cannot be removed is part of a cycle or depends on a cycle.
 pub fn check(project: &Project, tree: &Node) -> Result<(), Fault> {
     let active = |name: &&String| project.services.contains_key(*name);
     let mut waiting: BTreeMap<&String, usize> = BTreeMap::new();

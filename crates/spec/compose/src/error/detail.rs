@@ -39,7 +39,7 @@ pub enum InvalidEnvLine {
     /// The variables in a value cannot be interpolated.
     #[error(transparent)]
     Template(#[from] TemplateError),
-    /// An inherited value is too large.
+    /// A value taken from the surrounding environment exceeds the size limit.
     #[error(transparent)]
     Limit(#[from] Limit),
 }
@@ -60,7 +60,7 @@ pub enum InvalidPort {
     #[error("has no valid host port")]
     Published,
     /// The host and container port ranges differ in length.
-    #[error("has ranges of different lengths")]
+    #[error("has host and container port ranges of different lengths")]
     Lengths,
 }
 
@@ -73,7 +73,7 @@ pub enum InvalidMount {
     /// A colon-separated section is empty.
     #[error("has an empty section between colons")]
     Part,
-    /// There are more sections than source, target and options.
+    /// The mount has too many colons to match `SOURCE:TARGET:OPTIONS`.
     #[error("has too many colons")]
     Colons,
 }

@@ -1,4 +1,5 @@
-//! Implements `extends`, which merges a service over a base service from the same or another file.
+//! Implements the `extends` key. The extending service's settings are merged on top of a base service. The
+//! base service can be defined in the same file or in another file.
 
 use super::{Group, Loader};
 use crate::error::{Cause, Fault, Limit, Within};
@@ -64,7 +65,7 @@ impl<'a> Bases<'a> {
         Ok(())
     }
 
-    /// Returns a service merged with all of its bases.
+    /// Returns a service's definition merged with every service in its `extends` chain.
     fn whole(
         &self,
         services: &Rc<RefCell<Services>>,
@@ -123,7 +124,8 @@ impl<'a> Bases<'a> {
         Ok((services, name.clone()))
     }
 
-    /// Loads a file referenced by `extends` and rebases its paths onto the group's directory.
+    /// Loads a file that an `extends` key references. Relative paths in that file are rewritten to be
+    /// relative to the base directory of the extending file's [`Group`].
     fn file(&self, file: &str, extends: &Node) -> Result<Rc<RefCell<Services>>, Fault> {
         let path = local(self.loader.host, self.group.dir, file).map_err(|cause| extends.fault(cause))?;
         if let Some(known) = self.files.borrow().get(&path) {

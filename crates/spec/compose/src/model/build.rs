@@ -63,7 +63,8 @@ record! {
     }
 }
 
-/// SSH socket or key paths by ID. `None` selects the client's SSH agent.
+/// The SSH agent sockets or key files that a build can use, keyed by ID. If an ID has no path (`None`), that
+/// ID refers to the client's default SSH agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ssh(pub BTreeMap<String, Option<String>>);
 

@@ -17,7 +17,7 @@ string_enum! {
         Global = "global",
         /// A fixed number of tasks that run to completion.
         ReplicatedJob = "replicated-job",
-        /// One task per node that runs to completion.
+        /// One task on each node. Each task runs to completion.
         GlobalJob = "global-job",
     }
 }
@@ -63,7 +63,8 @@ string_enum! {
         OnFailure = "on-failure",
         /// Never restart.
         None = "none",
-        /// Same as `any`. Docker also accepts this `restart` keyword here.
+        /// Same as `any`. The keyword belongs to the service-level `restart` key, but Docker also accepts it
+        /// here.
         Always = "always",
         /// Restart unless stopped by a user.
         UnlessStopped = "unless-stopped",
@@ -239,7 +240,7 @@ record! {
 record! {
     /// A best-effort placement preference.
     Preference {
-        /// The label used to spread tasks evenly.
+        /// The node label across whose values tasks are spread evenly.
         spread: String = "spread",
     }
 }

@@ -95,7 +95,8 @@ macro_rules! record {
                 $crate::output::Output::Map(entries)
             }
 
-            /// Docker omits empty maps from YAML but keeps some of them in JSON.
+            /// Returns whether to leave this map out of the output. An empty map is left out of YAML output.
+            /// It is kept in JSON output, because Docker Compose prints some empty maps in JSON.
             fn omits(&self, format: $crate::output::Format) -> bool {
                 format == $crate::output::Format::Yaml
                     $(&& self.$field.omits(format))*
@@ -205,7 +206,7 @@ impl Field for bool {
     }
 }
 
-/// Reads an integer from an integer, a string or a float (which is truncated).
+/// Converts a node to an integer. Strings are parsed, and floats are truncated.
 fn whole(node: &Node) -> Option<i64> {
     match &node.value {
         Value::Int(value) => Some(*value),

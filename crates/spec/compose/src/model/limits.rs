@@ -144,7 +144,8 @@ pub struct Throttle {
     pub rate: Size,
 }
 
-/// Serializes a per-device setting as Docker does, with all keys present and capitalized in JSON.
+/// Serializes a per-device I/O setting as Docker Compose does. No key is omitted, and JSON output capitalizes
+/// the keys.
 fn device(format: Format, path: &str, key: &str, value: Output) -> Output {
     let name = |key: &str| match format {
         Format::Yaml => key.to_owned(),

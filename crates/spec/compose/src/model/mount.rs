@@ -47,7 +47,8 @@ string_enum! {
 string_enum! {
     /// Handling of submounts in a bind mount.
     Recursive {
-        /// Submounts are included and, in a read-only mount, made read-only if the kernel supports it.
+        /// The bind mount includes submounts. If the bind mount is read-only and the kernel supports
+        /// recursive read-only mounts, the submounts are also read-only.
         Enabled = "enabled",
         /// Submounts are excluded.
         Disabled = "disabled",
@@ -73,7 +74,8 @@ record! {
     Mount {
         /// Mount type.
         kind: MountKind = "type",
-        /// The volume's key, the path on the host, or the image.
+        /// The mount source. For a volume, this is a key of the top-level `volumes` section. For a bind
+        /// mount, this is a host path. For an image mount, this is an image reference.
         source: String = "source",
         /// The path in the container.
         target: String = "target",

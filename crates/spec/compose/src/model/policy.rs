@@ -58,7 +58,7 @@ pub enum PullPolicy {
     Refresh {
         /// Maximum age before the image is pulled again.
         age: Duration,
-        /// Original spelling, such as `daily` or `every_12h`.
+        /// The policy as written in the Compose file, such as `daily` or `every_12h`.
         written: String,
     },
 }

@@ -8,7 +8,8 @@ use crate::tree::{Node, Value};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Override for the image's command or entrypoint. `None` inherits it, and an empty list clears it.
+/// An override for the image's command or entrypoint. `None` keeps the image's value. An empty list clears
+/// the image's value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Command(pub Option<Vec<String>>);
 
@@ -29,7 +30,7 @@ impl Field for Command {
         self.0.show(format)
     }
 
-    /// Docker's JSON output includes the key even if it is unset.
+    /// Keeps the key in JSON output even if it is unset, as Docker Compose does.
     fn omits(&self, format: Format) -> bool {
         format == Format::Yaml && self.0.is_none()
     }

@@ -27,7 +27,7 @@ pub struct Project {
     pub secrets: BTreeMap<String, Secret>,
     /// Top-level configs, by key.
     pub configs: BTreeMap<String, Config>,
-    /// Top-level language models, by key.
+    /// The language models defined in the top-level `models` section, by key.
     pub models: BTreeMap<String, Model>,
     /// Top-level extension fields (`x-*`).
     pub extensions: Extensions,
@@ -42,8 +42,8 @@ pub struct Project {
 }
 
 impl Project {
-    /// Returns all services, including disabled ones. Use this wherever a spec must not depend on which
-    /// services are selected.
+    /// Returns all services, including disabled ones. Use it to build specs that must be the same regardless
+    /// of which services the user selected.
     pub fn everyone(&self) -> impl Iterator<Item = &Service> {
         self.services.values().chain(self.disabled.values())
     }
@@ -108,7 +108,8 @@ impl Project {
         self.everyone().flat_map(|service| service.profiles.iter().map(String::as_str)).collect()
     }
 
-    /// Returns the image name of each active service, defaulting to `PROJECT-SERVICE` for built images.
+    /// Returns the image name of each active service. If a service has no `image` key, the name of its built
+    /// image is `PROJECT-SERVICE`.
     pub fn images(&self) -> impl Iterator<Item = String> + '_ {
         let compatible = self.variables.get("COMPOSE_COMPATIBILITY").and_then(|value| switch(value));
         let separator = if compatible == Some(true) { '_' } else { '-' };

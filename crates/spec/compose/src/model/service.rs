@@ -84,11 +84,13 @@ record! {
         domainname: String = "domainname",
         /// Override for the image's `ENTRYPOINT`.
         entrypoint: Command = "entrypoint",
-        /// External provider that manages the service instead of containers.
+        /// External provider that manages the service. If set, the service runs no containers.
         provider: Option<Provider> = "provider",
-        /// Environment variables. `None` marks a variable that is listed without a value and is not set.
+        /// Environment variables. The value is `None` if the Compose file lists only the name and the
+        /// project's environment does not set the variable.
         environment: BTreeMap<String, Option<String>> = "environment",
-        /// Environment files. Empty once they have been merged into `environment`.
+        /// Paths of environment files. The list is cleared once their contents have been merged into
+        /// `environment`.
         env_file: Vec<EnvFile> = "env_file",
         /// Ports exposed to other containers but not published.
         expose: Vec<String> = "expose",
@@ -114,7 +116,7 @@ record! {
         isolation: String = "isolation",
         /// Container labels.
         labels: BTreeMap<String, String> = "labels",
-        /// Label files. Empty once they have been merged into `labels`.
+        /// Paths of label files. The list is cleared once their contents have been merged into `labels`.
         label_file: Vec<String> = "label_file",
         /// Links to other services, with optional aliases.
         links: Vec<Link> = "links",

@@ -32,10 +32,10 @@ string_enum! {
 /// The `required` flag of a dependency or environment file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Requirement {
-    /// A missing item is an error.
+    /// The dependency or environment file must exist.
     #[default]
     Required,
-    /// A missing item is tolerated.
+    /// The dependency or environment file may be missing.
     Optional,
 }
 
@@ -72,7 +72,7 @@ pub struct EnvFile {
     pub path: String,
     /// Whether the file must exist.
     pub required: Requirement,
-    /// `raw`, or empty for dotenv syntax.
+    /// Format of the file: `raw`, or empty for dotenv syntax.
     pub format: String,
 }
 
@@ -82,7 +82,8 @@ impl Field for EnvFile {
         Ok(EnvFile { path: get(map, "path")?, required: get(map, "required")?, format: get(map, "format")? })
     }
 
-    /// Uses the long syntax only for optional files.
+    /// Serializes the `env_file` entry. A required file is written as a plain path. An optional file is
+    /// written in long syntax, with `required: false`.
     fn show(&self, format: Format) -> Output {
         let path = Output::text(self.path.as_str());
         if self.required == Requirement::Required {
@@ -137,13 +138,13 @@ record! {
 }
 
 record! {
-    /// Source of a Windows managed service account's credential spec.
+    /// Location of the credential spec for a Windows managed service account.
     CredentialSpec {
         /// Config that contains the credential spec.
         config: String = "config",
-        /// A file on the host.
+        /// File on the host that contains the credential spec.
         file: String = "file",
-        /// A Windows registry value on the host.
+        /// Windows registry value on the host that contains the credential spec.
         registry: String = "registry",
     }
 }

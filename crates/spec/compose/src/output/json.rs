@@ -1,5 +1,5 @@
-//! JSON serializer that matches Go's `encoding/json` byte for byte, because config hashes are computed from
-//! its output.
+//! A JSON serializer whose output matches Go's `encoding/json` byte for byte. Config hashes are computed from
+//! this output, so any difference would make the hashes differ from Docker Compose's.
 
 use super::Output;
 use crate::number;

@@ -137,7 +137,8 @@ fn literal(value: &str, level: usize, text: &mut String) {
 /// Plain scalars that YAML 1.1 treats as booleans or special keys.
 const OLD_BOOLEANS: [&str; 8] = ["y", "n", "yes", "no", "on", "off", "<<", "="];
 
-/// Writes a string, quoting it unless all YAML parsers would read it as a string.
+/// Writes a string as a YAML scalar. If some YAML parser could read the unquoted text as another type, such
+/// as a boolean or a number, the string is quoted.
 fn word(value: &str, text: &mut String) {
     let is_text = matches!(plain(value), Value::Text(_));
     let is_safe = |c: char| c.is_alphanumeric() || " ._/-+@$%^=(),;~".contains(c);

@@ -7,10 +7,11 @@ use crate::suggest::nearest;
 use crate::tree::{Map, Node, Value};
 use std::collections::HashSet;
 
-/// List length up to which pairwise comparison is faster than hashing.
+/// Maximum list length for which duplicates are found by pairwise comparison. Hashing is faster for longer
+/// lists.
 const MAX_LINEAR_SCAN: usize = 16;
 
-/// Validates a single or merged Compose document.
+/// Validates a Compose document, either one file or the merged result, against the schema.
 pub fn check(model: &Node) -> Result<(), Fault> {
     shape(model, &FILE)
 }
@@ -122,7 +123,8 @@ fn describe(shape: &Shape, words: &mut Vec<&'static str>) {
     }
 }
 
-/// Returns whether a value looks like a service. Version 1 files defined services at the top level.
+/// Returns whether a value looks like a service definition. Used to recognize files in the version 1 format,
+/// which defined services at the top level.
 fn is_service(node: &Node) -> bool {
     node.get("image").is_some() || node.get("build").is_some()
 }

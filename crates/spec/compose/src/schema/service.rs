@@ -105,7 +105,8 @@ pub const SERVICE_KEYS: Keys = Keys::new(&[
     ("working_dir", TEXT),
 ]);
 
-/// Checks a container name as Docker does, with an unanchored match.
+/// Returns whether `text` is an acceptable container name. As in Docker, the name pattern only has to match a
+/// substring.
 fn is_container_name(text: &str) -> bool {
     let is_next = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
     text.as_bytes().windows(2).any(|pair| pair[0].is_ascii_alphanumeric() && is_next(pair[1]))

@@ -235,7 +235,8 @@ fn scalar(text: &str, style: ScalarStyle, wish: TagAction) -> Result<Value, Caus
     }
 }
 
-/// Applies a `<<` merge key. Explicit keys take precedence, followed by the merged maps in order.
+/// Applies a `<<` merge key by copying entries from the referenced maps into `map`. A key that `map` already
+/// has is not overwritten. If several referenced maps have the same key, the first map wins.
 fn merge(map: &mut Map, node: Node) -> Result<(), Fault> {
     let at = node.at;
     let sources = match node.value {

@@ -5,7 +5,7 @@
 use crate::error::Cause;
 use crate::tree::Value;
 
-/// The types that a tag can force.
+/// The scalar types that an explicit YAML tag, such as `!!str`, can specify.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tag {
     Null,
@@ -131,8 +131,9 @@ fn is_time(text: &str) -> bool {
     is_year && number(month, 12) && number(day, 31) && (time.is_empty() || is_clock(time))
 }
 
-/// Returns whether `text` is a time such as `T15:4:5.999` with an offset (`Z`, `+01:00`). The offset is
-/// optional after a space separator.
+/// Returns whether `text` is the time part of a timestamp, such as `T15:4:5.999Z`. If `text` starts with `T`
+/// or `t`, it must end with a UTC offset such as `Z` or `+01:00`. If `text` starts with a space, the offset
+/// is optional.
 fn is_clock(text: &str) -> bool {
     let Some(clock) = text.strip_prefix(['T', 't', ' ']) else { return false };
     let end = clock.find(['Z', '+', '-']).unwrap_or(clock.len());

@@ -28,8 +28,8 @@ pub enum InvalidFile {
     Escape(String),
     /// `# syntax=` specifies an external frontend.
     #[error(
-        "frontend {0:?} is not supported: only docker/dockerfile is built in; remove the syntax directive \
-         or use # syntax=docker/dockerfile:1"
+        "frontend {0:?} is not supported. Gantry only supports the built-in docker/dockerfile frontend. \
+         Either remove the syntax directive or use # syntax=docker/dockerfile:1"
     )]
     FrontEnd(String),
     /// `# check=` has an invalid option.
@@ -97,11 +97,11 @@ pub enum InvalidPlan {
     /// There are lint warnings and `# check=error=true` is set.
     #[error("lint violation found for rules: {0}")]
     Warnings(String),
-    /// Evaluation exceeded its work budget.
+    /// Evaluating the Dockerfile exceeded the work limit that bounds time and memory use.
     #[error("the Dockerfile is too large after variable expansion")]
     TooLarge,
     /// A stage is evaluated before its base image is known.
-    #[error("the base image of stage {0:?} is not known yet")]
+    #[error("the base image of stage {0:?} has not been resolved yet")]
     UnknownBase(String),
 }
 
@@ -127,7 +127,7 @@ pub enum InvalidStep {
     #[error("checksum requires HTTP(S) or Git sources")]
     ChecksumLocal,
     /// `--checksum` is not a valid digest.
-    #[error("invalid checksum {0:?}: expected sha256 and 64 hexadecimal digits")]
+    #[error("invalid checksum {0:?}: expected sha256: followed by 64 hexadecimal digits")]
     Checksum(String),
     /// `--checksum` and the Git URL specify different commits.
     #[error("checksum mismatch {0:?} != {1:?}")]
@@ -163,7 +163,7 @@ pub enum InvalidGitQuery {
     /// The parameter is unknown.
     #[error("unexpected query {0:?}")]
     UnknownKey(String),
-    /// This parameter has no value.
+    /// The named query parameter has no value.
     #[error("query {0:?} has no value")]
     MissingValue(String),
     /// A parameter has an invalid value.

@@ -66,7 +66,7 @@ pub enum InvalidInstruction {
     /// An `ONBUILD` trigger is `FROM` or `MAINTAINER`.
     #[error("{0} isn't allowed as an ONBUILD trigger")]
     OnBuildTrigger(String),
-    /// A base image's trigger is not exactly one instruction.
+    /// An `ONBUILD` trigger in the base image does not parse as exactly one instruction.
     #[error("onbuild trigger should be a single expression")]
     OnBuildNotOne,
     /// `HEALTHCHECK NONE` has arguments.
@@ -129,7 +129,7 @@ pub enum InvalidFlag {
 /// Error in `RUN --mount` or `RUN --device`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidMount {
-    /// The CSV quoting is malformed.
+    /// The comma-separated option list has malformed quotes.
     #[error("failed to parse csv mounts: bare or open quote in {0:?}")]
     Quotes(String),
     /// A key that requires a value has none.

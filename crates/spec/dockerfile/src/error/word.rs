@@ -21,7 +21,7 @@ pub enum SubstitutionError {
     /// `${` is not closed.
     #[error("syntax error: missing '}}'")]
     OpenBrace,
-    /// `${V/` has no second slash.
+    /// A `${V/pattern/replacement}` expression is missing its second slash.
     #[error("syntax error: missing '/' in ${{}}")]
     OpenPattern,
     /// The variable name is missing, as in `${}`, `${:}` or `${{`.
@@ -47,7 +47,7 @@ pub enum SubstitutionError {
         escaped: char,
     },
     /// Pattern matching exceeded its step limit.
-    #[error("the substitution pattern is too expensive to match")]
+    #[error("the substitution pattern takes too many steps to match")]
     Costly,
     /// Substitutions exceed the nesting limit.
     #[error("substitutions are nested too deeply")]

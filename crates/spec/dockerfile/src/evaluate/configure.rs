@@ -130,7 +130,8 @@ impl Evaluator<'_> {
         Ok(joined("ENV", &pairs))
     }
 
-    /// Expands key-value pairs. All pairs see the variables as they were before the instruction.
+    /// Expands the variables in an instruction's key-value pairs. Every pair is expanded with the variable
+    /// values from before the instruction, so a pair cannot use a value that an earlier pair sets.
     fn pairs(&mut self, pairs: &Pairs, written: &SourceText) -> Result<Vec<(String, String)>, Error> {
         if pairs.is_legacy {
             let keyword = &written.keyword;
@@ -167,7 +168,8 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Warns about an earlier instruction of the same kind, which this one overrides.
+    /// Warns if the instruction `name` is repeated in this stage, because only its last occurrence takes
+    /// effect.
     fn once(&mut self, name: &'static str, written: &SourceText) {
         if let Some(before) = self.last.insert(name, written.lines) {
             self.linter.warn_at(Rule::MultipleInstructionsDisallowed, before, &written.comments, || {

@@ -105,8 +105,8 @@ impl Evaluator<'_> {
         Ok(Item::Files { from, selection, unpack })
     }
 
-    /// Warns if `.dockerignore` excludes a source. Skipped if there are `!` patterns, since the result then
-    /// depends on the actual files.
+    /// Warns if `.dockerignore` excludes a `COPY` or `ADD` source. The check is skipped if `.dockerignore`
+    /// has `!` patterns, because exclusion then depends on which files exist.
     fn ignored(&mut self, source: &str, operation: &str, written: &SourceText) {
         let ignored = &self.global_scope.options.ignored;
         if ignored.is_empty() || ignored.has_exceptions() {

@@ -1,4 +1,5 @@
-//! Evaluates `EXPOSE` ports and ranges. A legacy host address or port prefix is accepted but ignored.
+//! Evaluates the ports and port ranges of an `EXPOSE` instruction. The legacy syntax allows a host address or
+//! host port before the container port. That prefix is accepted but ignored.
 
 use super::{Evaluator, fail};
 use crate::error::{Error, InvalidStep, shown};
@@ -9,7 +10,8 @@ use gantry_model::overlay::Transport;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-/// Budget charged per port. This allows the full port range to be exposed 16 times.
+/// The amount deducted from the work budget for each exposed port. At this cost, a Dockerfile can expose all
+/// 65,535 ports 16 times before it exhausts the budget.
 const PORT_COST: usize = 250;
 
 impl Evaluator<'_> {

@@ -81,7 +81,8 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Builds the history entry, which lists all build arguments because the command may use any of them.
+    /// Builds the image history entry for a `RUN` instruction. The entry lists every build argument, because
+    /// there is no way to tell which arguments the command uses.
     fn created_by(&mut self, arguments: &[String]) -> Result<String, Error> {
         let mut text = "RUN".to_owned();
         let (known, variables) = (&self.state.arguments, &self.state.variables);
@@ -124,7 +125,7 @@ impl Evaluator<'_> {
         Ok(self.titles.next(&text, variables))
     }
 
-    /// Returns the proxy variables that `ENV` or `ARG` does not override.
+    /// Returns the proxy variables, except those that are overridden by `ENV` or `ARG`.
     fn proxies(&self) -> Arc<Vec<String>> {
         let all = &self.global_scope.proxies;
         let is_free = |line: &&String| {

@@ -11,18 +11,19 @@ const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 /// State carried from one instruction to the next.
 #[derive(Debug, Clone)]
 pub(super) struct State {
-    /// `ENV` and `ARG` values visible to expansion and `RUN`. The last assignment wins.
+    /// The variables set by `ENV` and `ARG`. They are used for variable expansion and as the environment of
+    /// `RUN` commands. If a variable is set more than once, the last value applies.
     pub variables: Variables,
     /// Declared `ARG`s and their values.
     pub arguments: Variables,
     /// `ENV` values, which persist in the image.
     pub env: Variables,
-    /// The rest of the image's configuration.
+    /// The image config, apart from the environment variables in `env`.
     pub program: ProcessConfig,
     pub author: Option<String>,
     /// Whether a `WORKDIR` instruction has been evaluated.
     pub has_work_dir: bool,
-    /// Whether this Dockerfile set the current `CMD`.
+    /// Whether the current `CMD` was set by this Dockerfile rather than inherited from the base image.
     pub has_cmd: bool,
     lines: Option<Arc<Vec<String>>>,
 }
@@ -50,7 +51,8 @@ impl State {
         }
     }
 
-    /// Returns the initial state of a child stage, which does not inherit `ONBUILD` triggers.
+    /// Returns the initial state for a stage that uses this stage as its base. The result is a copy of this
+    /// state without the `ONBUILD` triggers.
     pub fn next(&self) -> State {
         let mut next = self.clone();
         next.program.on_build = None;

@@ -72,7 +72,8 @@ impl Titles {
     }
 }
 
-/// Returns a suffix such as `->arm64` if the stage cross-compiles, or an empty string.
+/// If the stage cross-compiles, returns a title suffix that names the target platform, such as `->arm64`. If
+/// not, returns an empty string.
 fn cross(platform: &Platform, variables: &Variables) -> String {
     let target = variables.get("TARGETPLATFORM").and_then(|text| Platform::parse(text).ok()).or_else(|| {
         let [os, architecture, variant] =

@@ -6,7 +6,7 @@ use crate::error::{SubstitutionError, shown};
 /// Maximum number of matching steps. Typical inputs need a few hundred.
 const MAX_STEPS: usize = 10_000_000;
 
-/// The end of a value to trim.
+/// The side of a value to trim: its start or its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
     Front,
@@ -141,8 +141,11 @@ fn matched(
     Ok(best)
 }
 
-/// Adds an NFA state and, for `*`, its successor. States are added in ascending order, so checking the last
-/// one avoids duplicates.
+/// Adds the NFA state `place`, which is a position in the pattern, to `places`. If the pattern has a `*` at
+/// that position, also adds the next position, because `*` can match an empty string.
+///
+/// Callers add states in ascending order. To avoid duplicates, it is therefore enough to compare a new state
+/// with the last entry.
 fn add(places: &mut Vec<usize>, parts: &[Part], place: usize) {
     let behind = (parts.get(place) == Some(&Part::Any)).then_some(place + 1);
     for place in [Some(place), behind].into_iter().flatten() {

@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 
 const PROXIES: &[&str] = &["HTTP_PROXY", "HTTPS_PROXY", "FTP_PROXY", "NO_PROXY", "ALL_PROXY"];
 
-/// Evaluates the global arguments. The linter passes empty `build_args` to obtain their defaults.
+/// Evaluates the global build arguments. If `build_args` is empty, the result holds each argument's default
+/// value. The linter uses these default values.
 pub(super) fn arguments(
     file: &Dockerfile,
     options: &Options,
@@ -57,7 +58,8 @@ fn platforms(file: &Dockerfile, options: &Options) -> Variables {
     known
 }
 
-/// Returns the proxy build arguments as environment entries, in both uppercase and lowercase.
+/// Converts the proxy build arguments to `NAME=value` environment entries. Each argument produces two
+/// entries, one with an uppercase name and one with a lowercase name.
 pub(super) fn proxies(build_args: &BTreeMap<String, String>) -> Vec<String> {
     let mut found = Vec::new();
     for name in PROXIES {

@@ -47,8 +47,8 @@ impl Rules {
 }
 
 impl Checks {
-    /// Parses the value of `# check=` or of the `BUILDKIT_DOCKERFILE_CHECK` build argument, which overrides
-    /// it.
+    /// Parses the value of a `# check=` directive or of the `BUILDKIT_DOCKERFILE_CHECK` build argument. If
+    /// both are present, the build argument overrides the directive.
     ///
     /// # Errors
     ///

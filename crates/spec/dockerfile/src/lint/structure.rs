@@ -61,7 +61,7 @@ fn description(written: &SourceText, command: &Command, linter: &mut Linter) {
     }
 }
 
-/// Checks that the comment directly above a definition starts with the defined name.
+/// Checks that the comment directly above a `FROM` or `ARG` starts with the name of that stage or argument.
 fn describes(written: &SourceText, keyword: &str, names: &[&str], linter: &mut Linter) {
     let Some(comment) = written.comments.last() else { return };
     let first = comment.split(' ').next().unwrap_or_default();
@@ -86,7 +86,8 @@ fn case(word: &str) -> Option<Case> {
     }
 }
 
-/// Checks that all keywords use the predominant case.
+/// Checks that instruction keywords are either all uppercase or all lowercase. The expected case is the one
+/// that most keywords in the file use.
 fn casing(file: &Dockerfile, linter: &mut Linter) {
     let keywords = || {
         file.stages.iter().flat_map(|stage| {

@@ -13,8 +13,8 @@ pub(super) struct Directives {
     pub lines: u32,
 }
 
-/// Returns whether a frontend image is handled natively: any version of `docker/dockerfile` from any
-/// registry.
+/// Returns whether Gantry's built-in parser can replace the frontend image `front_end`. This is true for
+/// every version of `docker/dockerfile`, regardless of the registry.
 pub fn is_built_in(front_end: &str) -> bool {
     let image = front_end.split_whitespace().next().unwrap_or_default();
     let Ok(reference) = Reference::parse(image) else { return false };

@@ -3,8 +3,8 @@
 use super::{flags, json, statement::is_blank};
 use crate::instruction::Heredoc;
 
-/// Returns a statement's heredoc markers in order. Only shell-form `RUN`, `COPY` and `ADD` support them,
-/// including inside `ONBUILD`.
+/// Returns a statement's heredoc markers, in the order in which they appear. Heredocs are allowed only in the
+/// shell form of `RUN`, `COPY` and `ADD`. These instructions may also follow `ONBUILD`.
 pub(super) fn marks(statement: &str) -> Vec<Heredoc> {
     if !statement.contains("<<") {
         return Vec::new();

@@ -32,7 +32,8 @@ pub(super) fn run(mut flags: Flags, text: &str, heredocs: Vec<Heredoc>) -> Resul
     })
 }
 
-/// Splits a mount into fields for later expansion, rejecting variables in `from`.
+/// Splits a `--mount` value into its comma-separated fields without expanding variables. Fails if the `from`
+/// field contains a variable.
 fn mount(text: &str) -> Result<Vec<String>, InvalidMount> {
     let fields = fields(text)?;
     let has_variable = |field: &String| {

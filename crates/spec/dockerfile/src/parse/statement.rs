@@ -1,5 +1,5 @@
-//! Splits a Dockerfile into statements, joining continuation lines and dropping comments and blank lines
-//! within them.
+//! Splits a Dockerfile into statements. Continuation lines are joined into one statement. Comments and blank
+//! lines in the middle of a statement are dropped.
 
 use super::heredoc;
 use crate::error::{Error, InvalidFile};
@@ -14,7 +14,7 @@ const MAX_COMMENTS: usize = 200;
 pub(super) struct Statement {
     pub written: SourceText,
     pub heredocs: Vec<Heredoc>,
-    /// Last line of the statement, if it contains an empty continuation line.
+    /// If the statement contains an empty continuation line, the line number where the statement ends.
     pub blank_line: Option<u32>,
 }
 
@@ -129,8 +129,8 @@ impl<'a> Statements<'a> {
     }
 }
 
-/// Appends a line without its continuation character and returns whether it had one. A doubled escape
-/// character does not continue the line.
+/// Appends `line` to `text`, removing any trailing continuation character. Returns whether the statement
+/// continues on the next line. A doubled escape character is not a continuation.
 fn push(text: &mut String, line: &str, escape: char) -> bool {
     match line.trim_end_matches([' ', '\t']).strip_suffix(escape) {
         Some(before) if !before.ends_with(escape) => {

@@ -12,31 +12,33 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DeployRequest {
-    /// The generation that the client last read, or 0 for a new application. The request fails with 409 if
-    /// another deployment has been submitted since or is still running.
+    /// The number of the application's latest deployment, as last read by the client. Use 0 for a new
+    /// application. If a newer deployment has been submitted since, or a deployment is still running, the
+    /// request fails with 409.
     pub generation: u64,
     /// The services to create or update, by key.
     pub services: BTreeMap<String, Component>,
-    /// The names of services to remove first.
+    /// The names of services to remove before any service is created or updated.
     pub remove_first: Vec<String>,
     /// The names of services to remove once the deployment has succeeded.
     pub remove_last: Vec<String>,
     /// Whether to remove unused secrets and configs if the deployment changes a service.
     pub prune: bool,
-    /// If set, records `services` as a release. The value describes the source, such as a directory or a
-    /// commit.
+    /// If this field is set, the deployment records `services` as a new release. The value describes where
+    /// the release came from, such as a directory or a commit.
     pub release_source: Option<String>,
-    /// The release being rolled back to. Each network, secret and config that the services refer to must be
-    /// the one that the release used, or have the same owner.
+    /// For a rollback, the number of the release to restore. If a network, secret or config that the services
+    /// use has been recreated since that release, the new object must have the same owner as the original.
     pub rollback_to: Option<u64>,
-    /// Whether bind mount sources are paths on the manager that receives this request. If so, new bind mounts
-    /// are pinned to that node.
+    /// Whether the bind mount sources are paths on the manager that receives this request. If true, a service
+    /// with a new bind mount is pinned to that manager's node.
     pub has_local_paths: bool,
     /// Deployment timeout in seconds.
     pub timeout: Option<u64>,
-    /// Secret key to use if the application does not have one yet.
+    /// Salt for the content hash in secret names. Ignored if the application already has a salt.
     pub secret_key: SecretKey,
-    /// Networks that the client will create beforehand if they are missing (dry run only).
+    /// Used only in a dry run. Lists the networks that the client will create, if they are missing, before it
+    /// submits the real deployment.
     pub networks: Vec<NetworkSpec>,
     /// Secrets that the client will create beforehand (dry run only).
     pub secrets: Vec<DataSpec>,

@@ -5,16 +5,19 @@ use gantry_model::job::{JobSpec, ResidentTrigger};
 use gantry_model::service::{ServiceSpec, TaskResources, TaskSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns whether the modes differ, in which case the service must be recreated.
+/// Returns whether the two specs use different service modes, such as replicated and global. Changing the
+/// mode requires recreating the service.
 pub fn is_other_mode(stored: &ServiceSpec, wanted: &ServiceSpec) -> bool {
     std::mem::discriminant(&stored.mode) != std::mem::discriminant(&wanted.mode)
 }
 
 /// Returns whether the stored spec already matches `wanted`.
 ///
-/// The entire spec is compared, because `docker service update` does not change the hash label. `network_id`
-/// resolves a network name or ID to its ID, because stored specs contain IDs while `wanted` may contain
-/// names.
+/// Comparing only the spec hash label would miss changes made with `docker service update`, which leaves that
+/// label unchanged. This function therefore compares the entire spec.
+///
+/// A stored spec refers to networks by ID, but `wanted` may refer to them by name. `network_id` converts a
+/// name or an ID to the network's ID.
 pub fn is_unchanged(stored: &ServiceSpec, wanted: &ServiceSpec, network_id: impl Fn(&str) -> String) -> bool {
     if network_aliases(stored, &network_id) != network_aliases(wanted, &network_id) {
         return false;
@@ -30,8 +33,8 @@ pub fn is_unchanged(stored: &ServiceSpec, wanted: &ServiceSpec, network_id: impl
     stored == wanted
 }
 
-/// Returns the aliases by network ID. Validation merges duplicates, and Docker's client sorts networks and
-/// aliases.
+/// Returns the set of aliases for each network ID. Order and duplicates are ignored, because spec validation
+/// merges duplicates and Docker's client sorts networks and aliases.
 fn network_aliases(
     spec: &ServiceSpec,
     network_id: impl Fn(&str) -> String,
@@ -43,7 +46,8 @@ fn network_aliases(
     aliases
 }
 
-/// Returns a stored spec without the labels that admission has added for RBAC.
+/// Returns a copy of the stored spec without the labels that admission control added. Admission control adds
+/// labels so that a service matches the RBAC grants of the user who deploys it.
 pub fn without_added_labels(stored: &ServiceSpec, wanted: &ServiceSpec) -> ServiceSpec {
     const LABEL_SAME: &str = "gantry.same";
     type Labels = BTreeMap<String, String>;

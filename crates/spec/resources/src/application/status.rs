@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ApplicationStatus {
-    /// Recent deployments, oldest first. Several are retained so that a client can still find its result
-    /// after a newer one is submitted.
+    /// Recent deployments, oldest first. Several are retained so that a client can still find the result of
+    /// its deployment after a newer deployment is submitted.
     pub deployments: Vec<DeploymentStatus>,
 }
 
@@ -25,8 +25,9 @@ impl ApplicationStatus {
         self.deployments.last().filter(|deployment| deployment.state == DeploymentState::Running)
     }
 
-    /// Cancels the deployment in progress and returns whether there was one. No further services are written,
-    /// but service updates that have already started continue.
+    /// Cancels the running deployment. Returns `false` if no deployment is running.
+    ///
+    /// Service updates that have already started continue, but no other service is created or updated.
     pub fn cancel(&mut self, user: &str) -> bool {
         let running =
             self.deployments.last_mut().filter(|deployment| deployment.state == DeploymentState::Running);
@@ -67,7 +68,7 @@ impl DeploymentState {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
-    /// Services release the ports that are moving.
+    /// Published ports that are moving to another service are removed from their current service.
     #[default]
     ReleasePorts,
     /// The released ports are assigned to their new services, and obsolete services are removed.
@@ -99,7 +100,7 @@ pub struct DeploymentStatus {
     pub changed: BTreeSet<String>,
     /// Progress of each service. Persisted only after the deployment finishes.
     pub progress: BTreeMap<String, Progress>,
-    /// Hostnames of down nodes that leave a global service incomplete.
+    /// Hostnames of nodes that should run a task of a global service but are down.
     pub down_nodes: Vec<String>,
     /// The services that failed.
     pub failures: Vec<Failure>,
@@ -107,12 +108,13 @@ pub struct DeploymentStatus {
     pub not_started: Vec<String>,
     /// Services that keep their old version because a dependency failed.
     pub not_updated: Vec<String>,
-    /// Error message for a failure that no single service caused.
+    /// Error message, if the deployment failed for a reason that is not specific to one service.
     pub error: String,
 }
 
 impl DeploymentStatus {
-    /// Returns a one-line summary of why the deployment did not succeed, or an empty string.
+    /// If the deployment failed or was canceled, returns a one-line summary of the reasons. If there are no
+    /// errors, returns an empty string.
     pub fn reason(&self) -> String {
         let failures =
             self.failures.iter().map(|failure| format!("service {}: {}", failure.service, failure.reason));

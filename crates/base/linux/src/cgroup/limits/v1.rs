@@ -3,7 +3,7 @@
 use super::{IfMissing, Limits, Setting, SettingList, pids_text, set};
 
 impl Limits {
-    /// Returns the control file writes for cgroup v1.
+    /// Translates the limits to the values to write to cgroup v1 control files.
     pub fn v1(&self) -> Vec<Setting> {
         let mut list = SettingList::default();
         self.memory_v1(&mut list);

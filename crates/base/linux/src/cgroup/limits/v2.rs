@@ -1,9 +1,10 @@
-//! Translation of limits to cgroup v2 control files. Values on a v1 scale are converted as in runc.
+//! Translation of limits to cgroup v2 control files. Where v1 and v2 use different value ranges, values are
+//! converted in the same way as in runc.
 
 use super::{CurrentLimits, IfMissing, Limits, Setting, SettingList, pids_text, set};
 
 impl Limits {
-    /// Returns the control file writes for cgroup v2.
+    /// Translates the limits to the values to write to cgroup v2 control files.
     pub fn v2(&self, in_force: &CurrentLimits) -> Vec<Setting> {
         let mut list = SettingList::default();
         let memory = &self.memory;
@@ -23,7 +24,8 @@ impl Limits {
         list.0
     }
 
-    /// Returns the OCI spec names of the configured limits that have no cgroup v2 equivalent.
+    /// Returns the limits that are configured but have no cgroup v2 equivalent. Each limit is identified by
+    /// its name in the OCI spec.
     pub fn without_v2(&self) -> Vec<&'static str> {
         let (memory, cpu) = (&self.memory, &self.cpu);
         let given = [
@@ -39,7 +41,7 @@ impl Limits {
         given.into_iter().filter(|(_, given)| *given).map(|(name, _)| name).collect()
     }
 
-    /// Returns the control file writes for the raw `unified` values.
+    /// Converts each raw entry in `unified` to a [`Setting`].
     pub fn unified_settings(&self) -> Vec<Setting> {
         let setting = |(file, value): (&String, &str)| Setting {
             controller: file.split('.').next().unwrap_or_default().to_owned(),
@@ -54,7 +56,8 @@ impl Limits {
         lines.map(setting).collect()
     }
 
-    /// Computes `memory.swap.max`, which limits swap alone, from the OCI limit for memory plus swap.
+    /// Computes the value of `memory.swap.max`. A conversion is needed because this file limits only swap,
+    /// whereas the OCI limit covers memory plus swap.
     fn swap_v2(&self, in_force: &CurrentLimits) -> Option<String> {
         let limit = self.memory.limit.or(in_force.memory_max);
         match (self.memory.swap, limit) {
@@ -116,9 +119,11 @@ fn max_or(value: i64) -> String {
     if value < 0 { "max".to_owned() } else { value.to_string() }
 }
 
-/// Converts CPU shares (2..=262144) to a weight (1..=10000), mapping the default of 1024 to the default
-/// of 100. Uses the same formula as runc (since 1.3.2) and crun: log10(weight) is a quadratic function of
-/// log2(shares).
+/// Converts cgroup v1 CPU shares (2..=262144) to a cgroup v2 weight (1..=10000). The v1 default of 1024
+/// shares becomes the v2 default weight of 100.
+///
+/// The formula makes log10(weight) a quadratic function of log2(shares). crun and runc (since 1.3.2) use the
+/// same formula.
 pub fn weight_of_shares(shares: u64) -> u64 {
     match shares {
         0..=2 => 1,

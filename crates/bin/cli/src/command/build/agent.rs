@@ -10,8 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
-/// Shell script that adds the keys, prints `ready`, and kills the agent when stdin closes. The agent
-/// therefore cannot outlive this process, even after a crash.
+/// Shell script that manages the temporary SSH agent. The script adds the keys, prints `ready`, waits for its
+/// stdin to close, and then kills the agent. Its stdin closes when the CLI exits or crashes, so the agent
+/// cannot outlive the CLI.
 const AGENT_SCRIPT: &str = r#"trap 'kill $SSH_AGENT_PID' EXIT; trap exit HUP INT TERM; ssh-add -q "$@" </dev/null && echo ready && read -r _"#;
 
 /// The SSH agents exposed to a build.
@@ -31,7 +32,9 @@ impl Agents {
             let paths = match paths {
                 "" => {
                     vec![environment("SSH_AUTH_SOCK").filter(|path| !path.is_empty()).ok_or_else(|| {
-                        Error::invalid(format!("--ssh {text}: no SSH agent found: SSH_AUTH_SOCK is not set"))
+                        Error::invalid(format!(
+                            "--ssh {text}: no SSH agent found because SSH_AUTH_SOCK is not set"
+                        ))
                     })?]
                 }
                 paths => paths.split(',').map(str::to_owned).collect(),
@@ -51,7 +54,8 @@ impl Agents {
         match paths.as_slice() {
             [socket] if is_socket(socket) => Ok(socket.clone()),
             paths if paths.iter().any(is_socket) => Err(Error::invalid(format!(
-                "--ssh {text}: expected either a single agent socket or key files"
+                "--ssh {text}: an agent socket cannot be combined with other paths. Specify either a \
+                 single agent socket or key files"
             ))),
             keys => {
                 let own = SpawnedAgent::start(text, keys)?;
@@ -63,7 +67,7 @@ impl Agents {
     }
 }
 
-/// A temporary `ssh-agent` process. Key passphrases are prompted for on the terminal.
+/// A temporary `ssh-agent` process. If a key has a passphrase, the user is prompted for it on the terminal.
 struct SpawnedAgent {
     holder: Child,
     dir: TempDir,
@@ -71,7 +75,7 @@ struct SpawnedAgent {
 
 impl SpawnedAgent {
     fn start(text: &str, keys: &[PathBuf]) -> Result<SpawnedAgent> {
-        let operation = || Error::io(format!("run ssh-agent for the keys of --ssh {text}"));
+        let operation = || Error::io(format!("start ssh-agent to load the keys for --ssh {text}"));
         let dir = tempfile::tempdir().map_err(operation())?;
         let mut command = Command::new("ssh-agent");
         command.arg("-a").arg(dir.path().join("agent")).args(["sh", "-c", AGENT_SCRIPT, "sh"]).args(keys);

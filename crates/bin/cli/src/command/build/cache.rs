@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Adds cache imports and exports to the build request, opening local directories for the daemon.
+/// Adds cache imports and exports to the build request. For each local cache, also opens the cache directory
+/// so that the daemon can access it.
 pub fn add(from: &[String], to: &[String], dirs: &mut Dirs, order: &mut BuildBody) -> Result<()> {
     let mut imports = Vec::new();
     for text in from {
@@ -43,20 +44,20 @@ pub fn add(from: &[String], to: &[String], dirs: &mut Dirs, order: &mut BuildBod
     Ok(())
 }
 
-/// Records each exported local cache in its directory's `index.json`. `manifests` maps directory paths to
-/// manifest descriptors.
+/// Adds the manifest of each exported local cache to the `index.json` file in the cache directory.
+/// `manifests` maps each directory path to its manifest descriptor.
 pub fn finish(order: &[Cache], manifests: &BTreeMap<String, Value>) -> Result<()> {
     let listed = |cache: &Cache| Some((cache.clone(), manifests.get(cache.attributes.get("dest")?)?));
     for (cache, manifest) in order.iter().filter_map(listed) {
         let dir = cache.attributes.get("dest").map(PathBuf::from).unwrap_or_default();
         let tag = cache.attributes.get("tag").map_or(TAG, String::as_str);
         let added = layout::add(&dir, manifest, tag);
-        added.map_err(Error::io(format!("write the index of {}", dir.display())))?;
+        added.map_err(Error::io(format!("write the cache index in {}", dir.display())))?;
     }
     Ok(())
 }
 
-/// Parses `type=…,name=value,…` or a bare image reference.
+/// Parses a `--cache-from` or `--cache-to` value: either `type=TYPE,key=value,…` or an image reference.
 fn parse(flag: &str, text: &str) -> Result<Cache> {
     let fields = syntax::fields(text)?;
     if let [name] = fields.as_slice()

@@ -23,7 +23,7 @@ use std::io::{Cursor, Write, stderr};
 use std::path::Path;
 use tokio::io::AsyncReadExt;
 
-/// Name in the context archive for a Dockerfile that comes from outside the context.
+/// If the Dockerfile is outside the build context, it is added to the context archive under this file name.
 const DOCKERFILE: &str = ".dockerfile.gantry";
 /// Number of trailing output lines printed when a quiet build fails.
 const FAILURE_TAIL_LINES: usize = 100;
@@ -52,8 +52,8 @@ pub async fn build(order: &BuildBody, source: Source, mode: Mode, context: &Cont
         }
         Source::RemoteFiles { .. } => {
             return Err(Error::invalid(
-                "this daemon cannot use a local Dockerfile with a remote context: -f must be a path inside \
-                 the context",
+                "this daemon cannot use a local Dockerfile with a remote context. Set -f to the path of a \
+                 Dockerfile inside the context",
             ));
         }
         Source::Archive { beginning, dockerfile } => {
@@ -89,7 +89,7 @@ fn refuse_what_needs_gantry(order: &BuildBody) -> Result<()> {
     ] {
         if is_used {
             return Err(Error::invalid(format!(
-                "{flag} requires a Gantry daemon; use docker buildx build with this daemon"
+                "{flag} requires a Gantry daemon. To build with the current daemon, use docker buildx build"
             )));
         }
     }
@@ -138,7 +138,8 @@ fn ulimits(text: &str) -> String {
     Value::Array(text.split(',').filter_map(limit).collect()).to_string()
 }
 
-/// Returns the Dockerfile's path within the context archive and the selection of files to send.
+/// Selects the files to send in the context archive. Returns the Dockerfile's path within the archive,
+/// followed by the file selection.
 fn select(dir: Option<&Path>, recipe: &LocalDockerfile) -> Result<(String, Selection)> {
     let ignored = Patterns::read(recipe.ignored.as_bytes());
     let ignored = ignored.map_err(|e| Error::invalid(format!("failed to read .dockerignore: {e}")))?;

@@ -1,5 +1,5 @@
-//! Builds through `POST /gantry/build`, where a local daemon reads the context in place. If the daemon cannot
-//! access the files, the request is resent with the files as archives.
+//! Runs builds through `POST /gantry/build`. A local daemon reads the build context directly from disk. If
+//! the daemon cannot access the files, the client resends the request and uploads the files as archives.
 
 use super::BuildOutcome;
 use super::options::{NamedContext, named_context};
@@ -25,7 +25,8 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 /// Maximum size in bytes of a build request that the daemon accepts, including the Dockerfile.
 const MAX_REQUEST_SIZE: usize = 8 << 20;
 
-/// Directories held open for the daemon until the build finishes.
+/// Local directories that the daemon accesses during a build. The client keeps them open until the build
+/// finishes.
 #[derive(Default)]
 pub struct Dirs {
     open: Vec<OwnedFd>,
@@ -34,7 +35,8 @@ pub struct Dirs {
 }
 
 impl Dirs {
-    /// Opens a directory for reading, which also proves that the user has permission to list it.
+    /// Opens a directory for reading. A successful open also proves that the user has permission to list the
+    /// directory.
     pub fn open(&mut self, path: &Path) -> Result<Dir> {
         let failed = |errno: rustix::io::Errno| Error::Io {
             operation: format!("open the build context {}", path.display()),
@@ -103,8 +105,8 @@ impl Dirs {
     }
 }
 
-/// Sends the build request and displays progress until it completes. Returns `None` if the daemon lacks the
-/// endpoint, as Docker does.
+/// Sends the build request and displays progress until the build completes. Returns `None` if the daemon does
+/// not have Gantry's build endpoint, for example because it is dockerd.
 pub async fn build(
     order: &BuildBody,
     (source, dirs): (&Source, &Dirs),
@@ -150,9 +152,13 @@ pub async fn build(
     }
 }
 
-/// Streams the upload body: the request as a JSON line, each named context prefixed with its length, then the
-/// build context unless it is already an archive. `reason` is the daemon's explanation for requiring an
-/// upload.
+/// Returns a stream that uploads the build request and its files. The stream contains, in order:
+///
+/// 1. The request, as one line of JSON.
+/// 2. Each named context, prefixed with its length.
+/// 3. The main build context, unless it was supplied as an archive.
+///
+/// `reason` explains why the daemon requires an upload, and is used in error messages.
 fn archives(
     order: &BuildBody,
     source: &Source,
@@ -165,7 +171,7 @@ fn archives(
     ] {
         if is_used {
             return Err(Error::invalid(format!(
-                "{flag} is not available: {reason}; use docker buildx build instead"
+                "{flag} is not available: {reason}. Use docker buildx build instead"
             )));
         }
     }
@@ -196,7 +202,8 @@ fn send_with_length(file: &mut File, to: &mut dyn Write) -> io::Result<()> {
     io::copy(file, to).map(drop)
 }
 
-/// Displays progress events and returns the final message, or `None` if the stream ends without one.
+/// Displays progress events until the daemon sends the build result, then returns that message. If the stream
+/// ends without a result, returns `None`.
 async fn follow(mut news: Documents<BuildMessage>, progress: &mut Progress) -> Result<Option<BuildMessage>> {
     let mut ticks = tokio::time::interval(REDRAW_INTERVAL);
     loop {

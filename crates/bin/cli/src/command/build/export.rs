@@ -21,7 +21,7 @@ use tar::{Builder, Entry, EntryType, Header};
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
 
-/// Writes an image to one output.
+/// Exports the image to a single `--output` destination.
 pub async fn export(image: &BuiltImage, output: &Output, context: &Context) -> Result<()> {
     let mut query = Query::new().set("names", &image.id);
     if !image.others.is_empty() {
@@ -64,7 +64,8 @@ pub async fn export(image: &BuiltImage, output: &Output, context: &Context) -> R
     }
 }
 
-/// Spools an archive to an anonymous temporary file so that its layers can be read in reverse order.
+/// Copies an image archive to an anonymous temporary file. The image's layers must be read in reverse order,
+/// which is not possible with a stream.
 async fn keep(mut archive: impl AsyncRead + Unpin) -> Result<File> {
     let operation = "write the image archive to a temporary file";
     let file = tempfile::tempfile().map_err(Error::io(operation))?;
@@ -87,14 +88,15 @@ fn unpack(archive: &File, dir: &Path) -> Result<()> {
 struct TarWriter<'a>(Builder<&'a mut dyn Write>);
 
 impl TarWriter<'_> {
-    /// Writes the extended attributes that belong to the next entry.
+    /// Writes the extended attributes of `entry` as a PAX header. Call this before writing `entry` itself,
+    /// because a PAX header applies to the entry that follows it.
     fn put_attributes(&mut self, path: &Path, entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
         let Some(records) = entry.pax_extensions()? else { return Ok(()) };
         let records: Vec<_> = records.collect();
         if records.iter().any(io::Result::is_err) {
             // The `tar` crate splits PAX records at every line feed.
             eprintln!(
-                "WARNING: skipping an extended attribute of {}: it contains a line feed",
+                "WARNING: skipping an extended attribute of {} because the attribute contains a line feed",
                 path.display()
             );
         }
@@ -164,7 +166,8 @@ fn name_for_docker(manifest: &mut Value, names: &[String]) {
     }
 }
 
-/// Rewrites an OCI index to contain one entry per name.
+/// Adds the image's `names` to an OCI index. Each name gets its own index entry, and all entries refer to the
+/// same manifest. Does nothing if `names` is empty.
 pub fn name_for_oci(index: &mut Value, names: &[String]) {
     let Some(plain) = index.list("manifests").first().cloned().filter(|_| !names.is_empty()) else { return };
     let named = |name: &String| {
@@ -177,14 +180,15 @@ pub fn name_for_oci(index: &mut Value, names: &[String]) {
     index["manifests"] = names.iter().map(named).collect();
 }
 
-/// Returns the IDs of the daemon's existing images, which [`forget`] must not remove.
+/// Returns the IDs of the images that the daemon has before the build. Pass the result to [`forget`], so that
+/// those images are not removed after the export.
 pub async fn known(context: &Context) -> Result<Vec<String>> {
     let images: Value = context.client.get("/images/json").await?;
     Ok(images.list("").iter().map(|image| image.text("Id").to_owned()).collect())
 }
 
-/// Removes an image that was built only to be exported, unless it predates the build or is now tagged or in
-/// use.
+/// Removes an image that was built only to be exported. The image is kept if it existed before the build, has
+/// a tag or is in use.
 pub async fn forget(id: &str, known: &[String], context: &Context) {
     if known.iter().any(|image| image == id) {
         return;

@@ -41,7 +41,8 @@ pub struct IgnoredFlags {
 }
 
 impl IgnoredFlags {
-    /// Returns warnings for ignored flags that the user would expect to have an effect. Rejects `--squash`.
+    /// Returns warnings about flags that were given but are ignored. A flag gets a warning only if the user
+    /// would expect it to affect the build. If `--squash` was given, returns an error instead.
     pub fn warnings(&self) -> Result<Vec<String>> {
         if self.squash {
             return Err(Error::invalid(

@@ -13,7 +13,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Component, Path, PathBuf};
 use tar::{Entry, EntryType};
 
-/// Whiteout markers for deleted entries and opaque directories (OCI image specification, layer.md).
+/// File name prefix of a whiteout, which marks a path in a lower layer as deleted (OCI image specification,
+/// layer.md).
 const WHITEOUT: &str = ".wh.";
 const OPAQUE: &str = ".wh..wh..opq";
 
@@ -91,7 +92,8 @@ fn parts(mut file: &File) -> io::Result<HashMap<PathBuf, FileRange<'_>>> {
 enum PathKind {
     /// A directory that is merged with the same directory in lower layers.
     Dir,
-    /// A non-directory or whiteout, which hides the path and its descendants in lower layers.
+    /// A whiteout or a file that is not a directory. If a lower layer has the same path, that path and
+    /// everything under it are hidden.
     Other,
 }
 
@@ -164,7 +166,9 @@ impl<T: Target> Layer<'_, T> {
         true
     }
 
-    /// Writes the contents of hidden files to their surviving hard links.
+    /// Writes hard links whose target file was not written because an upper layer hides it. For each hidden
+    /// target, the first link becomes a regular file with the target's contents. The remaining links point to
+    /// that new file.
     fn adopt(&mut self, orphans: &HashMap<PathBuf, Vec<PathBuf>>) -> io::Result<()> {
         for entry in tar::Archive::new(plain(self.content)?).entries()? {
             let mut entry = entry?;
@@ -179,7 +183,8 @@ impl<T: Target> Layer<'_, T> {
     }
 }
 
-/// Normalizes `path` relative to the root, rejecting `..`. Returns `None` for the root itself.
+/// Converts `path` to a normalized path relative to the root. Returns `None` if `path` is the root itself.
+/// Fails if `path` contains `..`.
 fn clean(path: &Path) -> io::Result<Option<PathBuf>> {
     let mut clean = PathBuf::new();
     for part in path.components() {

@@ -41,7 +41,8 @@ fn replace(path: &Path, content: &mut dyn Read) -> io::Result<()> {
     written.and_then(|_| std::fs::rename(&part, path)).inspect_err(|_| drop(std::fs::remove_file(&part)))
 }
 
-/// Adds the image in `archive` to the layout at `dir`, using the tags of `names`.
+/// Adds the image in `archive` to the OCI layout at `dir`. For each image reference in `names`, the layout's
+/// index gets an entry with that reference's tag.
 pub fn write(archive: impl Read, names: &[String], dir: &Path) -> io::Result<()> {
     let blobs = dir.join("blobs/sha256");
     std::fs::create_dir_all(&blobs)?;
@@ -56,7 +57,7 @@ pub fn write(archive: impl Read, names: &[String], dir: &Path) -> io::Result<()>
         }
     }
     if index.list("manifests").is_empty() {
-        return Err(io::Error::other("the daemon's archive is not an OCI layout"));
+        return Err(io::Error::other("the archive received from the daemon is not an OCI layout"));
     }
     name_for_oci(&mut index, names);
     let add = |entry: &Value| add(dir, entry, entry["annotations"][NAME].as_str().unwrap_or(TAG));

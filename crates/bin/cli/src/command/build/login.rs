@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 /// Returns the stored credentials, keyed by registry.
 ///
-/// Credential helpers are slow, so they are queried only for Docker Hub and for registries that appear in
-/// `mentioned` (the Dockerfile, arguments and image names).
+/// `mentioned` holds the text of the Dockerfile, the arguments and the image names. Credential helpers are
+/// slow, so a helper is queried only if its registry is Docker Hub or appears in that text.
 pub fn logins(config: &ConfigFile, mentioned: &[&str]) -> BTreeMap<String, AuthConfig> {
     let mut logins = BTreeMap::new();
     for server in &config.servers() {

@@ -77,8 +77,9 @@ pub fn options(
     Ok(options)
 }
 
-/// Merges `SOURCE_DATE_EPOCH` and the `--build-arg` values into `arguments`. An argument without a value is
-/// read from the environment, and skipped if unset.
+/// Adds `SOURCE_DATE_EPOCH` and the `--build-arg` values to `arguments`. If a `--build-arg` has a name but no
+/// value, the value comes from the environment variable with that name. If the variable is unset, the
+/// argument is skipped.
 fn build_arguments(
     given: &[String],
     environment: Environment<'_>,
@@ -136,7 +137,7 @@ pub fn platforms(given: &[String], environment: Environment<'_>) -> Result<Vec<S
     names.map(platform).collect()
 }
 
-/// Normalizes `NAME:ADDRESS` or `NAME=ADDRESS` to the latter form.
+/// Normalizes an `--add-host` value to `NAME=ADDRESS`. The input may also be `NAME:ADDRESS`.
 fn extra_host(text: &str) -> Result<String> {
     let bad = || Error::invalid(format!("invalid --add-host {text:?}: expected NAME:ADDRESS"));
     let (name, address) = text.split_once('=').or_else(|| text.split_once(':')).ok_or_else(bad)?;

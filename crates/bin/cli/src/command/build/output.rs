@@ -16,7 +16,7 @@ pub struct Outputs {
     pub pushed: Vec<String>,
     /// Whether file timestamps are clamped to `SOURCE_DATE_EPOCH`.
     pub rewrites_times: bool,
-    /// Exports written on the client.
+    /// Outputs that the client writes to a local file, a directory or standard output.
     pub files: Vec<Output>,
 }
 
@@ -34,7 +34,7 @@ pub struct Output {
 /// The format of an exported image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExportFormat {
-    /// An image archive that `load` accepts and that is also an OCI layout.
+    /// An image archive that is valid both as input to `gantry load` and as an OCI layout.
     Image,
     /// An OCI layout directory.
     Layout,
@@ -52,8 +52,9 @@ impl ExportFormat {
 }
 
 impl Outputs {
-    /// Parses the output flags. By default the image is stored in the daemon. `tags` apply to every output,
-    /// in addition to its own names.
+    /// Parses `--output`, `--tag`, `--push` and `--load`. If no `--output` is given, the image is stored in
+    /// the daemon. Every output gets the image names from `--tag`. An `--output` value can specify additional
+    /// names for that output.
     pub fn parse(outputs: &[String], tags: &[String], push: bool, load: bool) -> Result<Outputs> {
         let tags = tags.iter().map(|tag| full_name(tag)).collect::<Result<Vec<_>>>()?;
         let mut all = Outputs::default();
@@ -93,8 +94,8 @@ impl Outputs {
         Ok(())
     }
 
-    /// Adds one `--output` value. As in buildx, `pushes_all` (`--push`) pushes every image stored in the
-    /// daemon.
+    /// Parses one `--output` value and adds the output. `pushes_all` is `true` if `--push` was given. In that
+    /// case, every output that stores the image in the daemon also pushes the image, as in buildx.
     fn add(&mut self, text: &str, mut names: Vec<String>, pushes_all: bool) -> Result<()> {
         let bad = |reason: &str| Error::invalid(format!("invalid output {text:?}: {reason}"));
         let fields = syntax::fields(text)?;
@@ -123,7 +124,7 @@ impl Outputs {
                 Some(("oci-mediatypes" | "unpack", _) | ("compression", "gzip")) => {}
                 Some(("compression" | "compression-level" | "force-compression", _)) => {
                     eprintln!(
-                        "WARNING: {field} has no effect: layers are compressed with gzip when they are pushed"
+                        "WARNING: {field} has no effect because pushed layers are always compressed with gzip"
                     );
                 }
                 _ => {
@@ -154,7 +155,10 @@ impl Outputs {
             _ => return Err(bad("the type must be image, registry, docker, oci, tar, local or cacheonly")),
         };
         if push {
-            return Err(bad("file outputs cannot be pushed: add an output of type=registry"));
+            return Err(bad(
+                "file outputs cannot be pushed. To push the image as well, add a separate --output \
+                 type=registry",
+            ));
         }
         let path = place.filter(|place| place != "-").map(PathBuf::from);
         self.files.push(Output { form, path, names });

@@ -45,7 +45,8 @@ struct Packer<'a> {
 }
 
 impl Packer<'_> {
-    /// Adds a directory's contents. `inside` is its context-relative path with a trailing slash.
+    /// Adds a directory's contents to the archive. `inside` is the directory's path relative to the build
+    /// context, with a trailing slash.
     fn dir(&mut self, inside: &str, patterns: &DirMatch) -> Result<()> {
         let path = self.root.join(inside);
         let failed = || Error::io(format!("list {}", path.display()));

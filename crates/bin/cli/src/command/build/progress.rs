@@ -19,8 +19,8 @@ use std::io::{IsTerminal, Write, stderr};
 
 /// Interval between redraws of the terminal view.
 pub const REDRAW_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
-/// Number of a failed step's lines that plain mode repeats. Other modes print all retained lines because the
-/// user has not seen them.
+/// When a step fails in plain mode, this many of its last output lines are printed again. The other modes
+/// print all of the step's retained lines, because the user has not seen those lines yet.
 const FAILURE_TAIL_LINES: usize = 10;
 /// Fallback size for a terminal that does not report one.
 const DEFAULT_SIZE: Size = Size { rows: 24, columns: 80 };
@@ -28,7 +28,7 @@ const DEFAULT_SIZE: Size = Size { rows: 24, columns: 80 };
 /// The progress output type selected by `--progress`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// The live view on a terminal, otherwise plain lines.
+    /// Use the live view if standard error is a terminal, and plain output if it is not.
     Auto,
     /// Plain lines.
     Plain,

@@ -13,8 +13,8 @@ const MAX_SECRET_SIZE: u64 = 500 << 10;
 /// A lookup function for the client's environment variables.
 pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Parses `id=ID[,src=FILE | ,env=VARIABLE]` and loads the secret. Without a source, the ID is tried as an
-/// environment variable, then as a file.
+/// Parses `id=ID[,src=FILE | ,env=VARIABLE]` and loads the secret. If neither `src` nor `env` is given, the
+/// secret is read from the environment variable named `ID`, falling back to the file named `ID`.
 pub fn secret(text: &str, environment: Environment<'_>) -> Result<(String, SecretValue)> {
     let (mut id, mut file, mut variable, mut is_variable) = (String::new(), None, None, false);
     for field in syntax::fields(text)? {
@@ -56,7 +56,7 @@ fn read(id: &str, path: &Path) -> Result<Vec<u8>> {
     let size = path.metadata().map_err(Error::io(operation()))?.len();
     if size > MAX_SECRET_SIZE {
         return Err(Error::invalid(format!(
-            "failed to {}: {size} bytes exceeds the limit of {MAX_SECRET_SIZE} bytes",
+            "failed to {}: the file is {size} bytes, which exceeds the limit of {MAX_SECRET_SIZE} bytes",
             operation()
         )));
     }

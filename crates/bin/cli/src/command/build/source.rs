@@ -82,7 +82,8 @@ impl Source {
     }
 }
 
-/// Reads standard input as either a context archive or a Dockerfile without a context.
+/// Reads the build source from standard input. If the input is an archive, it is the build context. Any other
+/// input is treated as a Dockerfile, and the build has no context.
 fn from_input(file: Option<&str>, input: &mut dyn Read) -> Result<Source> {
     if file == Some("-") {
         return Err(Error::invalid(
@@ -99,7 +100,9 @@ fn from_input(file: Option<&str>, input: &mut dyn Read) -> Result<Source> {
         return Ok(Source::Archive { beginning, dockerfile: file.map(str::to_owned) });
     }
     if file.is_some() {
-        return Err(Error::invalid("cannot use -f when standard input is a Dockerfile"));
+        return Err(Error::invalid(
+            "cannot use -f because the Dockerfile is already being read from standard input",
+        ));
     }
     input.read_to_end(&mut beginning).map_err(Error::io("read the Dockerfile from standard input"))?;
     let text = String::from_utf8_lossy(&beginning).into_owned();

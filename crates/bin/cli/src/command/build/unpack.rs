@@ -71,7 +71,7 @@ impl Target for Unpacker<'_> {
                 self.root.symlink(target.as_os_str(), path)?;
             }
             _ => {
-                eprintln!("WARNING: skipping {}: it is a device or a pipe", path.display());
+                eprintln!("WARNING: skipping {} because the file is a device or a pipe", path.display());
                 return Ok(());
             }
         }

@@ -7,8 +7,8 @@ use gantry_compose::model::{Build, FileMount};
 use std::io::Write;
 use tempfile::NamedTempFile;
 
-/// Returns the build arguments and, for `dockerfile_inline`, a temporary file that must be kept until the
-/// build starts.
+/// Returns the `gantry build` command-line arguments for a service. If the service uses `dockerfile_inline`,
+/// also returns a temporary Dockerfile, which the caller must keep until the build starts.
 pub fn words(project: &Project, key: &str, quiet: bool) -> Result<(Vec<String>, Option<NamedTempFile>)> {
     let service = project.services.get(key);
     let Some(build) = service.and_then(|service| service.build.as_ref()) else {

@@ -127,7 +127,8 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
 }
 
 impl List {
-    /// Renders the selected list, or the whole project if no list flag is set.
+    /// If a flag such as `--services` or `--images` is set, renders the corresponding list. Without such a
+    /// flag, renders the whole project.
     fn render(&self, project: &Project, format: Format) -> Result<String> {
         if let Some(services) = &self.hash {
             return hashes(project, services);

@@ -15,11 +15,11 @@ pub struct Container {
     pub id: String,
     /// Replica number within the service, or 0 for global services and one-off containers.
     pub number: i64,
-    /// Context that targets the container's node.
+    /// Command context whose API requests go to the container's node.
     pub node: Context,
 }
 
-/// Creates contexts that target individual cluster nodes.
+/// A factory that creates a [`Context`] for sending API requests to a specific cluster node.
 pub struct Nodes {
     here: String,
     context: Context,
@@ -33,7 +33,7 @@ impl Nodes {
         Ok(Nodes { here: info.text("Swarm.NodeID").to_owned(), context: context.clone() })
     }
 
-    /// Returns a context that targets node `id`.
+    /// Returns a command context whose API requests go to node `id`.
     pub fn at(&self, id: &str) -> Context {
         let is_here = self.here.is_empty() || id == self.here;
         if is_here { self.context.clone() } else { self.context.on_node(id) }
@@ -93,15 +93,15 @@ pub async fn warn_of_unreachable(services: &[Value], context: &Context) -> Resul
         for key in services.iter().filter(runs).map(project::key) {
             let host = node.text("Description.Hostname");
             eprintln!(
-                "WARNING: node {host} is down, so {key} may still be running there; it will be removed \
-                 when the node reconnects"
+                "WARNING: node {host} is down, so {key} may still be running on that node. The container \
+                 will be removed when the node reconnects"
             );
         }
     }
     Ok(())
 }
 
-/// Returns whether the task's container was running at its node's last report.
+/// Returns whether the task's last reported state is starting or running.
 pub fn is_alive(task: &Value) -> bool {
     matches!(task.text("Status.State"), "starting" | "running") && !is_stopped(task)
 }
@@ -136,8 +136,9 @@ pub async fn running(service: &str, context: &Context) -> Result<Vec<Container>>
     Ok(running.iter().map(container).collect())
 }
 
-/// Selects a container by replica number, or the first if `index` is `None`. Global services have no replica
-/// numbers, so `index` is then a 1-based position.
+/// Selects the container whose replica number is `index`. If `index` is `None`, selects the first container.
+/// The containers of a global service have no replica numbers, so for those containers `index` is a position
+/// in `running`, starting at 1.
 pub fn chosen(service: &str, mut running: Vec<Container>, index: Option<usize>) -> Result<Container> {
     let Some(index) = index else {
         let first = (!running.is_empty()).then(|| running.swap_remove(0));
@@ -161,8 +162,8 @@ pub fn chosen(service: &str, mut running: Vec<Container>, index: Option<usize>) 
     }
 }
 
-/// Returns the running containers of the `wanted` services (all if empty), with display names such as
-/// `web-1`.
+/// Returns the running containers of the services in `wanted`. If `wanted` is empty, includes all services.
+/// Each container is paired with a display name such as `web-1`.
 pub async fn of_services(
     files: Files,
     wanted: &[String],

@@ -6,12 +6,15 @@ use gantry_compose::application::LABEL_SCALE;
 use gantry_model::service::{ServiceMode, ServiceSpec};
 use std::collections::BTreeMap;
 
-/// Marks the service specs as stopped, saving each replica count in a label. Jobs are dropped.
+/// Changes the service specs so that creating the services starts no containers. Each service is marked as
+/// stopped, and its replica count is saved in a label. A job would run as soon as it is created, so jobs are
+/// removed from `services` with a warning.
 pub fn without_containers(services: &mut BTreeMap<String, ServiceSpec>) {
     services.retain(|key, spec| {
         if spec.mode.is_job() {
             eprintln!(
-                "skipping service {key}: jobs run as soon as they are created; use `gantry up` to create it"
+                "skipping service {key} because the service is a job, and a job would run as soon as it is \
+                 created. To create and run the job, use `gantry up`"
             );
             return false;
         }

@@ -28,7 +28,7 @@ const POLL_INTERVALS: [Duration; 2] = [Duration::from_millis(3), Duration::from_
 /// How long to keep polling while the managers are unavailable, for example during a leader election.
 const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Policy for when a deployment of the application is already in progress.
+/// Action to take if another deployment of the application is already in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IfRunning {
     /// Wait for the running deployment to finish.
@@ -46,12 +46,12 @@ pub struct Deployments<'a> {
     is_quiet: bool,
     /// Source locations in the Compose files. Empty if no files were loaded.
     locations: Locations,
-    /// Network names, keyed by their key in the Compose files.
+    /// Maps each network's key in the Compose files to its name in the cluster.
     networks: BTreeMap<String, String>,
 }
 
 impl<'a> Deployments<'a> {
-    /// Creates a client without Compose files.
+    /// Creates a deployment client for application `name`, with no Compose files attached.
     pub fn new(name: &'a str, is_quiet: bool, context: &'a Context) -> Self {
         Self { name, context, is_quiet, locations: Locations::default(), networks: BTreeMap::new() }
     }
@@ -63,7 +63,7 @@ impl<'a> Deployments<'a> {
         Self { locations: project.locations.clone(), networks, ..self }
     }
 
-    /// Returns the application's secret key, or an empty key if none exists yet.
+    /// Returns the application's secret key. If the application has no key yet, returns an empty key.
     pub async fn secret_key(&self) -> Result<SecretKey> {
         self.context.client.call(GetSecretKey { name: self.name.into() }).await
     }
@@ -75,7 +75,8 @@ impl<'a> Deployments<'a> {
         }
     }
 
-    /// Returns the status, retrying through a leader election or daemon restart.
+    /// Fetches the application's status. Retries while the managers are unavailable, for example during a
+    /// leader election or daemon restart.
     async fn poll(&self) -> Result<ApplicationStatus> {
         let begun = Instant::now();
         loop {
@@ -104,14 +105,18 @@ impl<'a> Deployments<'a> {
     pub async fn require_generation(&self, generation: u64) -> Result<()> {
         match self.status().await?.deployments.pop().filter(|last| last.generation > generation) {
             Some(last) => Err(Error::Stream(format!(
-                "{} deployed {} in the meantime; its remaining resources were not removed",
+                "{} deployed {} while this command was running. Because of that newer deployment, the \
+                 application's remaining resources were not removed",
                 last.user, self.name
             ))),
             None => Ok(()),
         }
     }
 
-    /// Returns the application's generation once no deployment is running.
+    /// Ensures that no deployment is in progress, then returns the application's generation (the number of
+    /// deployments submitted so far).
+    ///
+    /// If a deployment is running, `if_running` selects whether to wait for it, cancel it or return an error.
     pub async fn idle(&self, if_running: IfRunning) -> Result<u64> {
         let (name, mut status, mut has_said) = (self.name, self.status().await?, false);
         while let Some(running) = status.running() {
@@ -130,8 +135,8 @@ impl<'a> Deployments<'a> {
                 IfRunning::Wait => {
                     if !std::mem::replace(&mut has_said, true) {
                         eprintln!(
-                            "waiting for the deployment of {name} that {user} started {ago}; run `gantry \
-                             up --replace` to cancel it"
+                            "waiting for the deployment of {name} that {user} started {ago}. To cancel \
+                             that deployment instead of waiting, run `gantry up --replace`"
                         );
                     }
                     tokio::time::sleep(POLL_INTERVALS[1]).await;
@@ -188,7 +193,8 @@ impl<'a> Deployments<'a> {
             let error = self.explain(&ended).await;
             if submitted.moves_ports {
                 eprintln!(
-                    "Published ports were moved between services. Run `gantry rollback` to restore them."
+                    "Published ports were moved between services. Run `gantry rollback` to restore the \
+                     previous port assignments."
                 );
             }
             return Err(error);
@@ -205,12 +211,12 @@ impl<'a> Deployments<'a> {
             let found = self.poll().await?.deployments.into_iter().find(|it| it.generation == generation);
             let deployment = found.ok_or_else(|| {
                 Error::Stream(format!(
-                    "cannot follow the deployment of {}: it was removed or replaced",
+                    "cannot follow the deployment of {} because the deployment was removed or replaced",
                     self.name
                 ))
             })?;
             deployment.down_nodes.iter().for_each(|host| {
-                report.say(host, "is down: its containers will start when it reconnects", true)
+                report.say(host, "is down. The node's containers will start when the node reconnects", true)
             });
             deployment
                 .progress
@@ -246,21 +252,23 @@ impl<'a> Deployments<'a> {
         let new: Vec<&str> = new.map(String::as_str).collect();
         if !new.is_empty() && ended.failures.iter().any(|failure| failure.rolled_back) {
             lines.push(format!(
-                "already updated: {}; run `gantry rollback` to return all services to the last release",
+                "these services were already updated: {}. To return all services to the last release, run \
+                 `gantry rollback`",
                 new.join(", ")
             ));
         }
         lines.extend((!ended.error.is_empty()).then(|| {
             format!(
-                "failed to deploy {}: {}. Updates in progress will continue; run `gantry rollback` to \
-                 revert them",
+                "failed to deploy {}: {}. Updates in progress will continue. To revert those updates, run \
+                 `gantry rollback`",
                 self.name, ended.error
             )
         }));
         Error::Stream(lines.join("\n"))
     }
 
-    /// Replaces the name of a rejected service or network in an error with its Compose file location.
+    /// If `error` reports that the daemon rejected a service or network, rewrites the error to show where the
+    /// Compose file defines that object. The location replaces the object's name.
     fn locate(&self, error: Error, request: &DeployRequest) -> Error {
         let Error::Daemon { status, kind, object: Some(object), .. } = &error else { return error };
         let RefusedObject { name, reason, .. } = &**object;
@@ -300,7 +308,7 @@ impl<'a> Deployments<'a> {
 /// Summarizes the services that a deployment created, updated and removed. `before` holds the services that
 /// existed beforehand.
 pub fn summary(changed: &BTreeSet<String>, before: &[Value], removed: &[String]) -> String {
-    /// Longer lists are replaced by a count.
+    /// Maximum number of services listed by name. A longer list is replaced by a count.
     const MAX_LISTED_SERVICES: usize = 5;
     let was_there = |name: &&str| before.iter().any(|service| key(service) == *name);
     let (updated, created): (Vec<&str>, Vec<&str>) = changed.iter().map(String::as_str).partition(was_there);

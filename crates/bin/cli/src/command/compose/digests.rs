@@ -33,7 +33,7 @@ pub async fn pin(project: &mut Project, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Returns a project containing only each service's image.
+/// Returns a copy of `project` that contains only the services. Each service keeps only its `image` field.
 pub fn alone(project: &Project) -> Project {
     let only = |service: &Service| Service { image: service.image.clone(), ..Service::default() };
     let services = project.services.iter().map(|(key, service)| (key.clone(), only(service)));

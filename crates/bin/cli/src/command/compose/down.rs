@@ -152,15 +152,16 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     provider::remove(project, is_quiet).await
 }
 
-/// Fails early if a volume move in progress would block the volume's removal.
+/// Fails if a volume used by one of `services` is being moved to another node. A volume cannot be removed
+/// while it is being moved.
 async fn check_not_moving(services: &[&Value], context: &Context) -> Result<()> {
     let is_own = |name: &String| services.iter().any(|service| service.text("Spec.Name") == name);
     // The user may lack permission to list moves. Volumes being moved are protected regardless.
     let moves = mv::list(context).await.unwrap_or_default();
     match moves.iter().find(|(_, status)| status.phase.is_active() && status.services.iter().any(is_own)) {
         Some((name, _)) => Err(Error::invalid(format!(
-            "cannot remove volume {name}: it is moving to another node; wait for the move to finish or run \
-             `gantry volume move --cancel {name}`"
+            "cannot remove volume {name} because the volume is moving to another node. Wait for the move \
+             to finish, or run `gantry volume move --cancel {name}`"
         ))),
         None => Ok(()),
     }
@@ -220,8 +221,11 @@ async fn remove_singles(name: &str, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Removes one-off containers on all nodes, since they may have run where their service's data is. An
-/// unreachable node only causes a warning.
+/// Removes the application's one-off containers from every ready node. If removal fails on a node, prints a
+/// warning.
+///
+/// A one-off container may have run on whichever node holds its service's data, so checking only the
+/// connected node is not enough.
 async fn remove_singles_elsewhere(name: &str, context: &Context) {
     let nodes = Nodes::all(context).await.unwrap_or_default();
     let remove = |node: Context| async move {
@@ -232,8 +236,8 @@ async fn remove_singles_elsewhere(name: &str, context: &Context) {
     stream::iter(nodes).for_each_concurrent(NODE_CONCURRENCY, remove).await;
 }
 
-/// Waits until a node has removed the application's task containers, releasing their volumes. `more` holds
-/// additional container filters.
+/// Waits until `node` has removed the containers of the application's tasks, so that those containers no
+/// longer use any volumes. `more` holds additional filters that select which containers to wait for.
 pub async fn wait_gone(name: &str, more: &[String], node: &Context) -> Result<()> {
     let filters = [format!("label={LABEL_PROJECT}={name}"), format!("label={LABEL_SERVICE_ID}")];
     let filters = [filters.as_slice(), more].concat();
@@ -247,8 +251,8 @@ pub async fn wait_gone(name: &str, more: &[String], node: &Context) -> Result<()
     }
 }
 
-/// Removes the application's volumes from all reachable nodes, then fails if any node could not be cleaned
-/// up.
+/// Removes the application's volumes from all reachable nodes. If a node cannot be cleaned up, continues with
+/// the other nodes and returns an error at the end.
 async fn remove_volumes(
     name: &str,
     external: &BTreeSet<&str>,
@@ -279,7 +283,7 @@ async fn remove_volumes(
     Err(Error::invalid(format!("failed to remove the volumes of {name}: {}", left.join("; "))))
 }
 
-/// Removes the application's volumes on one node whose names satisfy `is_meant`.
+/// Removes the application's volumes from one node. Only volumes whose name satisfies `is_meant` are removed.
 pub async fn remove_volumes_of(
     name: &str,
     is_meant: impl Fn(&str) -> bool,

@@ -29,12 +29,14 @@ pub struct ExitCondition {
 }
 
 impl ExitCondition {
-    /// Returns whether no exit condition is set, so the application keeps running after the command.
+    /// Returns `true` if no exit condition is set. In that case the application keeps running after the
+    /// command exits.
     pub fn is_never(&self) -> bool {
         !self.abort_on_container_exit && !self.abort_on_container_failure && self.exit_code_from.is_none()
     }
 
-    /// Removes the services of a previous run so that their exited containers do not trigger the condition.
+    /// Removes the services left by a previous run, so that their exited containers do not trigger the exit
+    /// condition.
     pub async fn prepare(&self, project: &Project, context: &Context) -> Result<()> {
         if let Some(unknown) =
             self.exit_code_from.as_ref().filter(|name| !project.services.contains_key(*name))
@@ -49,8 +51,11 @@ impl ExitCondition {
         rm::run(parse(words)?, Files::named(project.name.clone()), context).await
     }
 
-    /// Streams logs until the exit condition is met. `outcome` is the deployment result: a failure may itself
-    /// be the awaited container exit.
+    /// Streams logs until the exit condition is met.
+    ///
+    /// `outcome` is the result of the deployment. A deployment can fail because a container exited with a
+    /// nonzero code. In that case, this function checks whether that container's exit meets the exit
+    /// condition.
     pub async fn run(
         self,
         project: &Project,

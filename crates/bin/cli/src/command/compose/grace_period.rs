@@ -6,7 +6,8 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use serde_json::json;
 
-/// Sets the stop timeout on a service's running containers, so that it applies however they are stopped.
+/// Sets the stop timeout on each of a service's running containers. The timeout is stored on the containers
+/// themselves, so every operation that later stops them uses the timeout.
 pub async fn give(service: &str, seconds: Option<i64>, context: &Context) -> Result<()> {
     let Some(seconds) = seconds else { return Ok(()) };
     for container in containers::running(service, context).await? {

@@ -62,7 +62,8 @@ pub fn policy(word: Option<&str>) -> Result<Option<PullPolicy>> {
     }))
 }
 
-/// Returns a service's image name, which is generated if the service has only a `build` section.
+/// Returns the name of a service's image. If the service has a `build` section but no `image`, the name is
+/// generated.
 pub fn name(project: &Project, service: &str) -> String {
     let names = project.services.keys().zip(project.images());
     names.filter(|(key, _)| *key == service).map(|(_, image)| image).next().unwrap_or_default()
@@ -98,7 +99,8 @@ pub async fn find(
     Ok(images)
 }
 
-/// Returns the images used as mounts, each mapped to one service that mounts it.
+/// Returns the images that services mount as filesystems. The map's key is the image name, and its value is a
+/// service that mounts the image.
 pub fn mounted(project: &Project) -> BTreeMap<&String, &String> {
     let services = project.services.iter();
     let mounts = services.flat_map(|(key, service)| service.volumes.iter().map(move |mount| (key, mount)));
@@ -108,8 +110,8 @@ pub fn mounted(project: &Project) -> BTreeMap<&String, &String> {
         .collect()
 }
 
-/// Resolves the mounted images, keyed by name. They are pulled only if missing, because another service may
-/// have built them.
+/// Resolves the images that services mount, and returns them keyed by image name. An image that exists
+/// locally is never pulled, because the local image may have been built for another service.
 pub async fn find_mounted(
     project: &Project,
     options: &ImageOptions,
@@ -125,8 +127,11 @@ pub async fn find_mounted(
     Ok(images)
 }
 
-/// Resolves a mounted image. A service carries credentials only for its own image, so a mounted image that
-/// may be private is pinned by ID and fetched from a manager.
+/// Resolves an image that a service mounts.
+///
+/// A service spec carries registry credentials only for the service's main image, so nodes cannot pull a
+/// private image for a mount. If the user has credentials for the mounted image's registry, the image is
+/// therefore pinned by ID. Nodes then fetch the image from a manager.
 fn to_mount(name: &str, found: &Value, context: &Context) -> Result<Image> {
     let mut image = image(name, found);
     if context.config()?.header_for(name)?.is_some() {
@@ -160,7 +165,8 @@ pub async fn present(
     Ok(missing)
 }
 
-/// Returns the service keys in build order: each service follows those whose images its build uses.
+/// Returns the service keys in build order. If one service's build uses another service's image, the service
+/// that provides the image comes first.
 pub fn order(project: &Project) -> Vec<String> {
     let uses = |service: &Service| -> Vec<String> {
         let contexts = service.build.iter().flat_map(|build| build.additional_contexts.values());
@@ -231,7 +237,7 @@ async fn one(
         let place = project.locations.prefix(&format!("services.{key}.image"));
         let key = format!("{place}services.{key}");
         if !is_due {
-            let reason = "is not present on this node and pull_policy is never";
+            let reason = "is not present on this node and cannot be pulled because pull_policy is never";
             return Err(Error::invalid(format!("{key}: image {name} {reason}")));
         }
         if policy != Some(PullPolicy::Always)
@@ -259,8 +265,8 @@ async fn others(context: &Context) -> Vec<Context> {
     managers.map(|id| context.on_node(id)).collect()
 }
 
-/// Fetches the image that another manager has under `name`, so that all managers resolve the name
-/// identically.
+/// Searches the other managers for the image `name`. If a manager has the image, pulls or copies that exact
+/// image to this node. As a result, `name` refers to the same image on both nodes.
 async fn fetch(name: &str, platform: &str, quiet: bool, context: &Context) -> Result<Option<Value>> {
     for there in others(context).await {
         // Skip unreachable managers.

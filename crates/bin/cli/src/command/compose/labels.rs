@@ -52,8 +52,8 @@ pub fn dependencies(service: &Service) -> Dependencies {
     service.depends_on.iter().map(|(name, on)| (name.clone(), dependency(on))).collect()
 }
 
-/// Returns a deployed service's dependencies. All are treated as required because the label does not record
-/// which are optional.
+/// Reads a deployed service's dependencies from its labels. The labels do not record whether a dependency is
+/// optional, so every dependency is treated as required.
 pub fn stored_dependencies(spec: &ServiceSpec) -> Dependencies {
     let dependency = |entry: &str| {
         let mut parts = entry.split(':');

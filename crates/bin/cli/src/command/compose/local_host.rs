@@ -17,7 +17,7 @@ fn input() -> std::io::Result<Vec<u8>> {
     Ok(known.insert(text).clone())
 }
 
-/// The machine on which the command runs.
+/// The [`Host`] implementation that reads files and environment variables from the local machine.
 #[derive(Default)]
 pub struct LocalHost {
     /// Local paths of downloaded remote files, keyed by URL.

@@ -1,5 +1,7 @@
-//! `gantry compose logs`: prints an application's logs, prefixed with container names. Logs from before a
-//! service's last update are omitted, as they are for recreated containers.
+//! `gantry compose logs`: prints an application's logs, prefixed with container names.
+//!
+//! Logs from before a service's last update are not shown. This matches Docker Compose, where an update
+//! recreates the container and discards its old logs.
 
 use super::containers::Nodes;
 use super::{Files, project};
@@ -76,15 +78,17 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     Ok(())
 }
 
-/// Returns the width of the log prefix column, and prints a hint for each selected job.
+/// Returns the width of the log prefix column. If any selected service is a job, also prints a hint to use
+/// `gantry job logs`.
 async fn width(name: &str, arguments: &Arguments, context: &Context) -> Result<usize> {
     let chosen = project::chosen(name, &arguments.services, context).await?;
     project::mention_jobs(&chosen, "logs");
     Ok(chosen.iter().map(|service| project::key(service).len() + 2).max().unwrap_or_default())
 }
 
-/// Follows the logs of current and new containers until `end` resolves and all streams have closed. Returns
-/// the value of `end`, or `None` if the application was removed first.
+/// Follows the logs of the application's containers, including containers that start later. After the future
+/// `end` completes and all log streams have closed, returns the result of `end`. If the application is
+/// removed before `end` completes, returns `None`.
 pub async fn until<T>(
     name: &str,
     arguments: &Arguments,

@@ -1,5 +1,6 @@
-//! Compose `models` support. The `docker model` CLI plugin pulls and runs the models and is invoked as Docker
-//! Compose invokes it. Services receive each model's endpoint and name as environment variables.
+//! Support for the Compose `models` section. The `docker model` CLI plugin pulls and runs the models. Gantry
+//! invokes the plugin in the same way as Docker Compose does. Services receive each model's endpoint and name
+//! as environment variables.
 
 use super::provider;
 use crate::error::{Error, Result};
@@ -25,7 +26,8 @@ struct LocalModel {
     tags: Vec<String>,
 }
 
-/// Pulls and configures the project's models, and sets the model variables on its services.
+/// Pulls and configures the project's models, then passes each model's endpoint and name to services as
+/// environment variables.
 pub async fn provide(project: &mut Project, is_quiet: bool) -> Result<()> {
     let Some(first) = project.models.keys().next() else { return Ok(()) };
     let program = provider::plugin("model").ok_or_else(|| {

@@ -1,7 +1,8 @@
 //! Reloads file-based secrets and configs on `start` and `restart`.
 //!
 //! Docker Compose bind-mounts these files, so a restarted container sees their current contents. Gantry
-//! stores them in the cluster and must re-read them to match.
+//! instead stores a copy of each file in the cluster. To behave like Docker Compose, Gantry must read the
+//! files again.
 
 use super::deployment::Deployments;
 use super::{project, resources};
@@ -13,8 +14,9 @@ use gantry_model::secret::DataSpec;
 use gantry_model::service::{ContainerSpec, FileTarget, ServiceSpec};
 use std::collections::BTreeMap;
 
-/// Stores new versions of changed secret and config files and updates the specs to reference them. Other
-/// project changes are not applied until `up`. On error, the specs are left unchanged.
+/// Stores a new version of each secret or config whose file has changed, and updates the service specs to use
+/// the new versions. Other changes to the project take effect only with `gantry up`. If an error occurs, the
+/// specs are left unchanged.
 pub async fn refresh(
     project: &Project,
     services: BTreeMap<&str, &mut ServiceSpec>,
@@ -54,8 +56,9 @@ pub async fn refresh(
     Ok(())
 }
 
-/// Returns `old` with its secrets and configs replaced by the versions `new` mounts at the same paths. Adds
-/// the replacements to `changed`.
+/// Updates the secrets and configs in the spec `old` and returns the result. If the spec `new` mounts a new
+/// version of a secret or config at the same path, the result uses that version. Each such version is also
+/// added to `changed`.
 fn with_contents(
     mut old: ContainerSpec,
     new: &ContainerSpec,
@@ -79,7 +82,8 @@ fn with_contents(
     old
 }
 
-/// Returns the new version of a mounted secret or config, whose name differs only in its hash suffix.
+/// If a mounted secret or config has a new version, returns that version. The new version is mounted at the
+/// same path, and its name differs from the old name only in the hash suffix.
 fn successor<'a>(
     (file, name): (Option<&FileTarget>, &str),
     mut mounts: impl Iterator<Item = (Option<&'a FileTarget>, &'a str)>,

@@ -1,5 +1,5 @@
-//! Log streaming after `gantry up` has deployed an application. Interrupting it leaves the application
-//! running.
+//! Streams logs after `gantry up` has deployed an application. If the user interrupts the log stream, the
+//! application keeps running.
 
 use super::logs;
 use crate::command::parse;
@@ -9,7 +9,7 @@ use clap::Args;
 use gantry_compose::Project;
 use std::collections::BTreeSet;
 
-/// Flags that select and format container logs. Any of them enables log streaming.
+/// Flags that select and format container logs. Setting any of these flags enables log streaming.
 #[derive(Debug, Default, Args)]
 #[group(skip)]
 pub struct Output {
@@ -72,7 +72,7 @@ impl Output {
         parse(std::iter::once("--follow".to_owned()).chain(words).chain(services).collect())
     }
 
-    /// Shows the output until the command is interrupted, or the application is removed.
+    /// Streams the logs of `services` until the command is interrupted or the application is removed.
     pub async fn follow(&self, name: &str, services: Vec<String>, context: &Context) -> Result<()> {
         logs::until(name, &self.lines(services)?, std::future::pending::<Result<()>>(), context)
             .await

@@ -28,7 +28,7 @@ use tokio::io::AsyncReadExt;
 
 /// Archive directory that holds the application's files.
 const DIR: &str = "application";
-/// File in that archive directory that holds the application name.
+/// Name of the file under [`DIR`] that stores the application name.
 const NAME: &str = ".gantry-name";
 
 /// Arguments of `export`.
@@ -132,7 +132,7 @@ fn pack(project: &Project, read: &BTreeSet<String>, to: &mut Vec<u8>) -> Result<
     let all: BTreeSet<String> = read.iter().cloned().chain(configs).chain(mounts).collect();
     for path in &all {
         let Ok(inside) = Path::new(path).strip_prefix(dir) else {
-            eprintln!("WARNING: skipping {path}: it is outside the application directory");
+            eprintln!("WARNING: skipping {path} because the path is outside the application directory");
             continue;
         };
         let added = add(&mut archive, Path::new(path), &Path::new(DIR).join(inside), &hidden);
@@ -145,8 +145,8 @@ fn pack(project: &Project, read: &BTreeSet<String>, to: &mut Vec<u8>) -> Result<
     Ok(())
 }
 
-/// Adds a file or directory recursively, skipping anything at or below a `hidden` path, even through a
-/// symlink.
+/// Adds a file or directory to the archive recursively. Files at or below the paths in `hidden` are skipped.
+/// A symlink that leads to such a file is skipped too.
 fn add(
     archive: &mut tar::Builder<impl Write>,
     source: &Path,
@@ -198,7 +198,7 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
     let (name, dir) = unpacked.keep()?;
     let advice = (!missing.is_empty()).then(|| {
         let (dir, missing) = (dir.display(), missing.join("\n  "));
-        format!("{name} is unpacked, but its secrets are missing. Create these files and their parent directories, then run `gantry up` in {dir}:\n  {missing}")
+        format!("{name} is unpacked, but its secrets are missing. Create these secret files, including their parent directories:\n  {missing}\nThen run `gantry up` in {dir}.")
     });
     if arguments.no_up {
         advice.iter().filter(|_| !arguments.quiet).for_each(|advice| eprintln!("{advice}"));
@@ -221,7 +221,8 @@ struct StagedPackage {
 }
 
 impl StagedPackage {
-    /// Returns the final path and key of each missing secret file.
+    /// Lists the missing secret files as `PATH (secret KEY)`, where `PATH` is the file's expected location
+    /// after installation.
     fn missing_secrets(&self, project: &Project) -> Vec<String> {
         let secrets =
             project.secrets.iter().filter(|(_, secret)| !secret.external && !secret.file.is_empty());
@@ -262,7 +263,7 @@ fn unpack(file: impl Read, dir: Option<&Path>, shown: &Path) -> Result<StagedPac
             }
             let place = std::path::absolute(dir.unwrap_or(Path::new(&name))).map_err(failed())?;
             if std::fs::read_dir(&place).is_ok_and(|mut entries| entries.next().is_some()) {
-                let advice = "run `gantry up` in it, or specify another directory";
+                let advice = "run `gantry up` in that directory, or specify another directory";
                 return Err(Error::invalid(format!("{} is not empty: {advice}", place.display())));
             }
             let parent = place.parent().unwrap_or(Path::new("/"));
@@ -312,7 +313,10 @@ fn remember(dir: &Path, application: &str, values: &[String]) -> Result<()> {
             .split_once('=')
             .ok_or_else(|| Error::invalid(format!("--set {value:?}: expected NAME=VALUE")))?;
         if name == "COMPOSE_PROJECT_NAME" {
-            return Err(Error::invalid(format!("--set {name}: cannot rename application {application}")));
+            return Err(Error::invalid(format!(
+                "--set {name}: cannot rename application {application}. This variable holds the \
+                 application's name, so you cannot override the variable"
+            )));
         }
         // Use double quotes, because a single-quoted value cannot end with a backslash.
         let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('$', "\\$");

@@ -24,7 +24,8 @@ pub struct Copy {
     /// Always follow symlinks in SRC_PATH
     #[arg(short = 'L', long)]
     follow_link: bool,
-    /// Index of the container if the service has multiple replicas [default: copy from the first, or to all]
+    /// Index of the container if the service has multiple replicas [default: the first container when copying
+    /// from the service, all containers when copying to it]
     #[arg(long)]
     index: Option<usize>,
     /// Include containers created by the run command
@@ -60,7 +61,7 @@ pub struct Stats {
 /// Arguments of `kill`.
 #[derive(Debug, Args)]
 pub struct Kill {
-    /// Signal to send (a container is not restarted after KILL or its stop signal)
+    /// Signal to send. If the signal is KILL or the container's stop signal, the container is not restarted
     #[arg(short, long, default_value = "KILL")]
     signal: String,
     /// Remove services not defined in the Compose file
@@ -129,7 +130,9 @@ pub async fn copy(arguments: Copy, files: Files, context: &Context) -> Result<()
                 (all, (None, Some(path)))
             }
             _ => {
-                return Err(Error::invalid("exactly one of the source and destination must be SERVICE:PATH"));
+                return Err(Error::invalid(
+                    "either the source or the destination must have the form SERVICE:PATH, but not both",
+                ));
             }
         };
     for container in containers {

@@ -15,7 +15,7 @@ fn read_all(ports: &[Value]) -> impl Iterator<Item = PortConfig> {
     ports.iter().filter_map(|port| serde_json::from_value(port.clone()).ok())
 }
 
-/// Returns the host at which the user can reach this node, formatted for use in a URL.
+/// Returns the hostname or IP address at which the user can reach this node, formatted for use in a URL.
 pub async fn host(context: &Context) -> Result<String> {
     let info: Value = context.client.get("/info").await?;
     // A user who pushes over SSH reaches this node at the connection's server address.
@@ -42,7 +42,7 @@ pub async fn report_addresses(name: &str, context: &Context) -> Result<()> {
 
 /// Summarizes the addresses of published ports, or returns `None` if there are none.
 fn addresses(ports: &[PortConfig], host: &str) -> Option<String> {
-    /// Keeps the summary short, since a service may publish thousands of ports.
+    /// Maximum number of ports in the summary. A service may publish thousands of ports.
     const MAX_LISTED_PORTS: usize = 4;
     let address = |port: &PortConfig| {
         let own = port.host_ip.filter(|address| !address.is_unspecified());

@@ -11,8 +11,10 @@ use gantry_resources::application::api::{DeployResponse, ServiceChange};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Prints the planned change for each service. `existing` holds the deployed services and `removed` the names
-/// of those to remove. `has_new_image` reports whether a service's image still needs to be built or pulled.
+/// Prints the planned change for each service.
+///
+/// `existing` holds the deployed services, and `removed` holds the names of the services to remove.
+/// `has_new_image` reports whether a service's image still needs to be built or pulled.
 pub fn print_services(
     plan: &DeployResponse,
     existing: &[Value],

@@ -42,8 +42,11 @@ pub async fn named(files: Files, context: &Context) -> Result<(String, Option<Pr
 /// Maximum number of entries in a directory used as a secret or config.
 const MAX_FILES: usize = 500;
 
-/// Reads the project's secret and config files, recursing into directories, and its seccomp profiles.
-/// Unreadable files are skipped here and reported later with their Compose key.
+/// Reads the project's secret files, config files and seccomp profiles. A directory used as a secret or
+/// config is read recursively.
+///
+/// If a file cannot be read, it is skipped here. A later step reports the error, because that step can name
+/// the Compose key that refers to the file.
 fn contents(project: &Project) -> Result<BTreeMap<String, HostFile>> {
     let secrets = project.secrets.values().filter(|secret| !secret.external).map(|secret| &secret.file);
     let configs = project.configs.values().filter(|config| !config.external).map(|config| &config.file);
@@ -70,7 +73,7 @@ fn contents(project: &Project) -> Result<BTreeMap<String, HostFile>> {
             seen += 1;
             if seen + waiting.len() > MAX_FILES {
                 return Err(Error::invalid(format!(
-                    "{file} has more than {MAX_FILES} files: mount it as a volume"
+                    "{file} has more than {MAX_FILES} files. Mount the directory as a volume instead"
                 )));
             }
         }
@@ -78,7 +81,8 @@ fn contents(project: &Project) -> Result<BTreeMap<String, HostFile>> {
     Ok(found)
 }
 
-/// Returns the bind mount sources that do not exist locally, which usually indicates a typo.
+/// Returns the bind mount sources that do not exist on this machine. A missing source usually means that the
+/// path contains a typo.
 fn missing(project: &Project) -> BTreeSet<String> {
     let mounts = project.services.values().flat_map(|service| &service.volumes);
     let dirs = mounts.filter(|mount| mount.kind == MountKind::Bind).map(|mount| &mount.source);
@@ -89,10 +93,12 @@ fn host_file(content: Vec<u8>, of: &Metadata) -> HostFile {
     HostFile { content, uid: of.uid(), gid: of.gid(), mode: of.mode() & 0o7777 }
 }
 
-/// Key and mount directory of the secret that holds the user's registry credentials.
+/// Identifies the secret that holds the user's registry credentials. The first value is the secret's key in
+/// the project. The second value is the directory in which the secret is mounted.
 const CREDENTIALS: (&str, &str) = ("docker-config", "/run/secrets/docker");
 
-/// Mounts the user's registry credentials into services with `use_api_socket` so that they can pull images.
+/// Mounts the user's registry credentials as a secret in each service that sets `use_api_socket`, so that the
+/// service can pull images.
 pub fn add_credentials(project: &mut Project, context: &Context) -> Result<()> {
     let (key, dir) = CREDENTIALS;
     let users: Vec<&mut Service> =
@@ -144,8 +150,10 @@ pub async fn facts(project: &Project, context: &Context) -> Result<Facts> {
     })
 }
 
-/// Returns the cluster's only node, or the node that [`ensure_cluster`] will create. Returns `None` if it
-/// cannot be determined.
+/// Returns the node of a single-node cluster. If no cluster exists yet, describes the node that
+/// [`ensure_cluster`] will create.
+///
+/// Returns `None` if the cluster has several nodes or the nodes cannot be listed.
 async fn only_node(info: &Value, context: &Context) -> Result<Option<Node>> {
     if info.text("Swarm.LocalNodeState") != "inactive" {
         return match context.client.get::<Vec<Node>>("/nodes").await {
@@ -167,7 +175,8 @@ async fn only_node(info: &Value, context: &Context) -> Result<Option<Node>> {
     Ok(Some(node))
 }
 
-/// Returns each node's devices and the generic resource kinds available in the cluster.
+/// Returns two things: the list of devices on each node, and the kinds of generic resource that exist
+/// anywhere in the cluster.
 async fn offers(
     info: &Value,
     has_other_nodes: bool,
@@ -190,9 +199,12 @@ fn texts<'a>(values: impl Iterator<Item = &'a Value>) -> Vec<String> {
     values.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// Rejects writable bind mounts inside a temporary directory. This covers the copy of a remote project, which
-/// the next version replaces, and the project directory when `GANTRY_TEMPORARY_PROJECT` is set, as it is by
-/// the dashboard.
+/// Rejects writable bind mounts whose source is in a temporary directory, because data written there would be
+/// lost.
+///
+/// If `GANTRY_TEMPORARY_PROJECT` is set, as it is by the dashboard, the project directory counts as
+/// temporary. Otherwise, the download directory for remote projects counts as temporary, because each
+/// download replaces the previous copy of a project.
 pub fn check_data_is_durable(project: &Project) -> Result<()> {
     let sources = crate::command::deploy::sources();
     let temporary = match std::env::var_os("GANTRY_TEMPORARY_PROJECT") {
@@ -208,8 +220,9 @@ pub fn check_data_is_durable(project: &Project) -> Result<()> {
         if let Some((index, mount)) = service.volumes.iter().enumerate().find(|(_, mount)| is_lost(mount)) {
             let key = format!("services.{key}.volumes[{index}]");
             return Err(Error::invalid(format!(
-                "{}{key}: data written to {} would be lost because {} is in a temporary copy of the \
-                 project; use a named volume or an absolute path, or add `:ro`",
+                "{}{key}: data written to {} would be lost because the mount source {} is in a temporary \
+                 copy of the project. To keep the data, use a named volume or an absolute path. If the \
+                 service only reads the data, add `:ro`",
                 project.locations.prefix(&key),
                 mount.target,
                 mount.source
@@ -219,8 +232,8 @@ pub fn check_data_is_durable(project: &Project) -> Result<()> {
     Ok(())
 }
 
-/// Rejects a project that has containers created by `docker compose`, which would keep running alongside the
-/// services.
+/// Fails if `docker compose` has created containers for this project, because those containers would keep
+/// running alongside the new services.
 pub async fn check_free(name: &str, context: &Context) -> Result<()> {
     let query = Query::new().flag("all", true).filters(&super::containers::filters(name))?;
     let containers: Value = context.client.json(Call::get("/containers/json").query(query)).await?;
@@ -230,14 +243,14 @@ pub async fn check_free(name: &str, context: &Context) -> Result<()> {
     match containers.list("").iter().find(|container| !is_ours(container)) {
         None => Ok(()),
         Some(other) => Err(Error::invalid(format!(
-            "application {name} is managed by docker compose on this machine (container {}): run `docker \
-             compose down` first; volumes are kept and reused",
+            "application {name} is managed by docker compose on this machine (container {}), so run \
+             `docker compose down` first. That command keeps the volumes, and Gantry will reuse them",
             other.list("Names").first().and_then(Value::as_str).unwrap_or_default().trim_start_matches('/')
         ))),
     }
 }
 
-/// Initializes a single-node cluster, without opening any ports, unless the node is already in a cluster.
+/// Initializes a single-node cluster if this node is not in a cluster yet. No ports are opened.
 pub async fn ensure_cluster(context: &Context) -> Result<()> {
     let call = Call::post("/swarm/init").json(&json!({"GantryAlone": true}));
     match context.client.execute(call).await {
@@ -274,8 +287,9 @@ pub async fn chosen(name: &str, wanted: &[String], context: &Context) -> Result<
     Ok(services)
 }
 
-/// Returns the volumes that the Compose files or deployed services declare as external. They are never
-/// removed, even if the application originally created and labeled them.
+/// Returns the volumes that are declared as external, either in the Compose files or in the deployed
+/// services. An external volume is never removed, even if the application created the volume and the volume
+/// still has the application's label.
 pub fn external_volumes<'a>(project: Option<&'a Project>, services: &'a [Value]) -> BTreeSet<&'a str> {
     let declared =
         project.into_iter().flat_map(|project| project.volumes.values()).filter(|volume| volume.external);
@@ -284,10 +298,11 @@ pub fn external_volumes<'a>(project: Option<&'a Project>, services: &'a [Value])
     declared.map(|volume| volume.name.as_str()).chain(mounted.map(|mount| mount.text("Source"))).collect()
 }
 
-/// Prints a `gantry job` hint for each job, since jobs have no long-running container to inspect.
+/// For each job in `services`, prints a hint to use `gantry job` instead. A job has no long-running container
+/// for the Compose command to inspect.
 pub fn mention_jobs(services: &[Value], command: &str) {
     for job in services.iter().filter(|service| crate::command::service::converge::is_transient(service)) {
-        eprintln!("{} is a job: see `gantry job {command} {}`", key(job), job.text("Spec.Name"));
+        eprintln!("{} is a job: use `gantry job {command} {}` instead", key(job), job.text("Spec.Name"));
     }
 }
 

@@ -1,5 +1,6 @@
-//! Provider services, which an external executable manages (a cloud database, for example). Providers are
-//! invoked using Docker Compose's protocol (<https://github.com/docker/compose/blob/main/docs/extension.md>).
+//! Compose provider services: services, such as a cloud database, that are managed by an external executable.
+//! Providers are invoked using Docker Compose's protocol
+//! (<https://github.com/docker/compose/blob/main/docs/extension.md>).
 
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
@@ -51,8 +52,9 @@ struct Parameter {
     required: bool,
 }
 
-/// Runs `up` for each provider service and passes the variables it returns to dependent services. Provider
-/// services are then removed from `project`.
+/// Runs the `up` command of each service's provider. The provider returns environment variables, which are
+/// added to the services that depend on the provider service. The provider service is then removed from
+/// `project`.
 pub async fn provide(project: &mut Project, is_quiet: bool) -> Result<()> {
     while let Some((name, provider)) = next(&project.services) {
         let variables = call(&name, &provider, project, "up", is_quiet).await?;
@@ -63,8 +65,8 @@ pub async fn provide(project: &mut Project, is_quiet: bool) -> Result<()> {
     Ok(())
 }
 
-/// Simulates [`provide`] without running any provider, reusing the variables of the deployed services in
-/// `known`.
+/// Applies the same changes to the project as [`provide`], but does not run any provider. The variables that
+/// the providers would return are instead copied from the deployed services in `known`.
 pub fn as_before<'p>(project: &'p Project, known: &[Value]) -> Result<Cow<'p, Project>> {
     let mut project = Cow::Borrowed(project);
     while let Some((name, provider)) = next(&project.services) {
@@ -80,8 +82,8 @@ pub fn as_before<'p>(project: &'p Project, known: &[Value]) -> Result<Cow<'p, Pr
     Ok(project)
 }
 
-/// Removes a provider service from the project and adds its variables to each dependent. `variables` receives
-/// the dependent's key and the variable name prefix.
+/// Removes a provider service from the project and adds the provider's variables to each service that depends
+/// on it. The `variables` callback receives the dependent service's key and the variable name prefix.
 fn hand_over(project: &mut Project, name: &str, variables: impl Fn(&str, &str) -> Vec<(String, String)>) {
     project.services.remove(name);
     let prefix = format!("{}_", name.to_uppercase());
@@ -104,7 +106,8 @@ pub async fn remove(project: &Project, is_quiet: bool) -> Result<()> {
     Ok(())
 }
 
-/// Returns a provider service that does not depend on any remaining provider service.
+/// Returns a provider service that can be started next. A provider service can start if it does not depend on
+/// any other provider service that is still in `services`.
 fn next(services: &BTreeMap<String, Service>) -> Option<(String, Provider)> {
     let is_provided = |name: &String| services.get(name).is_some_and(|service| service.provider.is_some());
     let mut provided = services.iter().filter(|(name, _)| is_provided(name));
@@ -177,7 +180,9 @@ fn program(name: &str, provider: &Provider, project: &Project) -> Result<PathBuf
     plugin(kind).or_else(programs).ok_or_else(|| {
         let key = format!("services.{name}.provider.type");
         let place = project.locations.prefix(&key);
-        Error::invalid(format!("{place}{key}: no executable {kind:?} or plugin docker-{kind} found"))
+        Error::invalid(format!(
+            "{place}{key}: provider not found: there is no executable {kind:?} or plugin docker-{kind}"
+        ))
     })
 }
 

@@ -164,7 +164,8 @@ impl Containers {
         Ok(Containers { by_id, down, hosts: known.list("").iter().map(host).collect() })
     }
 
-    /// Builds the table row for a task, using its state and error if it has no container.
+    /// Builds the table row for a task. If the task has no container, the row shows the task's own state and
+    /// error.
     fn row(&self, key: &str, project: &str, task: &Value, whole: bool) -> Row {
         let id = task.text("Status.ContainerStatus.ContainerID");
         let (state, error) = (task.text("Status.State"), task.text("Status.Err"));
@@ -215,8 +216,8 @@ fn is_restarting(task: &Value) -> bool {
         && task.text("Status.Err").is_empty()
 }
 
-/// Extracts the health from a status such as `Up 3 minutes (health: starting)`. Docker's container list has
-/// no separate field for it.
+/// Extracts the health state from a status string such as `Up 3 minutes (health: starting)`, because Docker's
+/// container list has no health field.
 fn health_in_status(status: &str) -> &'static str {
     let mut states = ["unhealthy", "healthy", "starting"].into_iter();
     states.find(|health| status.contains(&format!("{health})"))).unwrap_or_default()

@@ -79,7 +79,8 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     Ok(())
 }
 
-/// Rejects environment variables unless `--with-env` is given, because they often contain passwords.
+/// Fails if any service sets environment variables, because publishing the variables could leak passwords. If
+/// the user passed `--with-env`, `may_have` is `true` and the check is skipped.
 fn check_variables(project: &Project, may_have: bool) -> Result<()> {
     let has = |(_, service): &(&String, &gantry_compose::Service)| !service.environment.is_empty();
     let names: Vec<&str> = project.services.iter().filter(has).map(|(key, _)| key.as_str()).collect();
@@ -88,8 +89,8 @@ fn check_variables(project: &Project, may_have: bool) -> Result<()> {
     }
     let names = names.join(", ");
     Err(Error::invalid(format!(
-        "these services have environment variables that may contain secrets: {names}; use --with-env to \
-         publish them"
+        "these services have environment variables that may contain secrets: {names}. To publish the \
+         variables anyway, use --with-env"
     )))
 }
 

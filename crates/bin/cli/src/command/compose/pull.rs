@@ -115,7 +115,8 @@ pub async fn pull(arguments: Pull, files: Files, context: &Context) -> Result<()
     all(images, pull, arguments.ignore_pull_failures).await
 }
 
-/// Loads the project, limited to `services` (all if empty) and, if `with_needed` is set, their dependencies.
+/// Loads the project and keeps only the services listed in `services`. If the list is empty, all services are
+/// kept. If `with_needed` is set, the dependencies of the listed services are kept too.
 async fn chosen(
     files: Files,
     services: Vec<String>,
@@ -135,8 +136,8 @@ struct ImageError {
     error: Error,
 }
 
-/// Runs `operation` on every image and prints each failure. Returns an error at the end unless `may_fail` is
-/// set.
+/// Runs `operation` on every image. If the operation fails for an image, prints the error and continues with
+/// the next image. At the end, returns an error if there were failures and `may_fail` is `false`.
 async fn all<I>(
     images: impl Iterator<Item = I>,
     operation: impl AsyncFn(I) -> Result<(), ImageError>,
@@ -171,15 +172,14 @@ pub async fn push(arguments: Push, files: Files, context: &Context) -> Result<()
 
 /// Builds the image of every service with a `build` section.
 pub async fn build(arguments: Build, files: Files, context: &Context) -> Result<()> {
-    let builder =
-        "not supported: builds run on the daemon; use `gantry --host` or `--node` to select another daemon";
+    let builder = "not supported, because builds run on the daemon. To build on a different daemon, use `gantry --host` or `--node`";
     let print = "bake files are not supported; run `gantry compose config` to see the build configuration";
     refuse(&[
         (arguments.builder.is_some(), "--builder", builder),
         (
             arguments.memory.is_some(),
             "--memory",
-            "memory limits are not supported for builds, as in BuildKit",
+            "memory limits are not supported for builds (BuildKit does not support them either)",
         ),
         (arguments.print, "--print", print),
     ])?;

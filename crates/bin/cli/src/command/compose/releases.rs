@@ -130,13 +130,14 @@ pub struct RollbackArgs {
     /// Show what would change without applying it
     #[arg(long)]
     dry_run: bool,
-    /// Release to roll back to [default: the previous release, or the current one if services have changed
-    /// since]
+    /// Release to roll back to. Defaults to the previous release. If services were changed after the latest
+    /// release was deployed, defaults to the latest release
     #[arg(value_name = "NUMBER")]
     number: Option<u64>,
 }
 
-/// Returns whether `release` succeeded and the services still match it, with no update attempted since.
+/// Returns whether `release` succeeded, the deployed services still match it, and no update has been
+/// attempted since that release.
 async fn is_intact(
     release: &StoredRelease,
     services: &[Value],
@@ -158,7 +159,9 @@ async fn is_intact(
     Ok(plan.services.values().all(|change| matches!(change, ServiceChange::Keep | ServiceChange::Restart)))
 }
 
-/// Returns the release to roll back to. `is_current` means that the services match the latest release.
+/// Selects the release to roll back to. If `number` is given, selects that release. Otherwise, selects the
+/// latest successful release that is not already deployed. `is_current` is `true` if the latest successful
+/// release is the deployed release.
 fn choose<'r>(
     name: &str,
     number: Option<u64>,
@@ -178,8 +181,10 @@ fn choose<'r>(
     })
 }
 
-/// Builds the request that redeploys a release. Services absent from the release are removed last, or first
-/// if they hold one of its ports.
+/// Builds the request that redeploys a release.
+///
+/// Services that are not part of the release are normally removed at the end of the deployment. A service
+/// that publishes a port needed by the release is removed at the start instead.
 fn request(release: &Release, services: &[Value]) -> DeployRequest {
     let ports = release.services.values().flat_map(ServiceSpec::ports);
     let ports: BTreeSet<i64> =

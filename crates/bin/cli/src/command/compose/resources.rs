@@ -1,5 +1,5 @@
-//! An application's networks, secrets and configs, which are created before its services and removed once
-//! unused.
+//! Manages an application's networks, secrets and configs. They are created before the services and removed
+//! when no longer in use.
 
 use super::deployment::Deployments;
 use super::project::{self, of_application};
@@ -60,7 +60,7 @@ pub async fn check_external(project: &Project, context: &Context) -> Result<()> 
     Ok(())
 }
 
-/// Returns whether any ready node has the volume at the API path `path`.
+/// Returns whether a volume exists on any ready node. `path` is the API path for inspecting the volume.
 async fn is_elsewhere(path: &str, context: &Context) -> bool {
     let nodes: Value = context.client.get("/nodes").await.unwrap_or_default();
     let ready = nodes.list("").iter().filter(|node| node.text("Status.State") == "ready");
@@ -72,7 +72,7 @@ async fn is_elsewhere(path: &str, context: &Context) -> bool {
     false
 }
 
-/// Rejects a network whose subnet overlaps an existing network, which would misroute packets.
+/// Rejects a network whose subnet overlaps that of an existing network, because packets would be misrouted.
 fn check_subnets(network: &NetworkSpec, known: &Value) -> Result<()> {
     let own: Vec<Subnet> =
         network.ipam.config.iter().filter_map(|pool| Subnet::parse(&pool.subnet).ok()).collect();
@@ -85,7 +85,9 @@ fn check_subnets(network: &NetworkSpec, known: &Value) -> Result<()> {
             };
             if let Some(own) = own.iter().find(meets) {
                 let other = other.text("Name");
-                return Err(Error::invalid(format!("{own} overlaps with {pool} of network {other}")));
+                return Err(Error::invalid(format!(
+                    "subnet {own} overlaps with {pool}, which is a subnet of network {other}"
+                )));
             }
         }
     }
@@ -100,7 +102,8 @@ pub fn new_secret_key() -> Result<SecretKey> {
     Ok(SecretKey(DataSpec::encoded(&random)))
 }
 
-/// Rejects networks that already exist with a different configuration or whose subnets are in use.
+/// Fails if one of the application's networks already exists with a different configuration, or requests a
+/// subnet that is already in use.
 pub async fn check_networks(
     application: &Application,
     deployments: &Deployments<'_>,
@@ -124,15 +127,15 @@ fn check_same(network: &NetworkSpec, old: &Value) -> Result<()> {
     let name = &network.name;
     if old.text("Scope") == "local" {
         return Err(Error::invalid(format!(
-            "network {name} already exists with local scope; run `docker compose down` first if docker \
-             compose created it, or add `external: true` to use it as is"
+            "network {name} already exists with local scope. If docker compose created it, run `docker \
+             compose down` first. To use the existing network, add `external: true`"
         )));
     }
     let hash = old.at("Labels").get(LABEL_HASH).and_then(Value::as_str);
     if hash.is_some() && hash != network.labels.get(LABEL_HASH).map(String::as_str) {
         return Err(Error::invalid(format!(
-            "cannot change the configuration of network {name} while containers use it: run `gantry down` \
-             first; volumes are kept"
+            "cannot change the configuration of network {name} while containers use the network. Run \
+             `gantry down` first, which keeps your volumes"
         )));
     }
     Ok(())
@@ -161,7 +164,8 @@ pub async fn make(application: &Application, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Creates an object, ignoring a conflict with a concurrent `gantry up`.
+/// Creates a network, secret or config. An "already exists" conflict is ignored, because a concurrent
+/// `gantry up` may have created the object.
 async fn create(kind: &str, spec: &impl serde::Serialize, context: &Context) -> Result<()> {
     match context.client.execute(Call::post(format!("/{kind}/create")).json(spec)).await {
         Err(Error::Daemon { status: 409, .. }) => Ok(()),
@@ -169,8 +173,11 @@ async fn create(kind: &str, spec: &impl serde::Serialize, context: &Context) -> 
     }
 }
 
-/// Returns the orphaned services to remove if `remove` or `COMPOSE_REMOVE_ORPHANS` is set. Otherwise warns
-/// about them, unless `COMPOSE_IGNORE_ORPHANS` is set.
+/// Returns the names of the orphaned services to remove. A service is orphaned if it is deployed but no
+/// longer defined in the Compose files.
+///
+/// If `remove` or `COMPOSE_REMOVE_ORPHANS` is set, returns all orphaned services. Otherwise, prints a warning
+/// about them and returns an empty list. Setting `COMPOSE_IGNORE_ORPHANS` suppresses the warning.
 pub fn lost(project: &Project, services: &[Value], remove: bool) -> Vec<String> {
     let is_on = |name: &str| {
         let value = project.variables.get(name).map(String::as_str);
@@ -233,8 +240,8 @@ pub async fn forget_data(name: &str, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Removes an application's networks, retrying while its containers detach. Networks in use elsewhere are
-/// kept.
+/// Removes an application's networks. If the application's containers are still detaching from a network,
+/// retries the removal. If something outside the application uses a network, that network is kept.
 pub async fn remove_networks(name: &str, context: &Context) -> Result<()> {
     let networks: Value = context.client.json(Call::get("/networks").query(of_application(name)?)).await?;
     let begun = Instant::now();

@@ -1,5 +1,5 @@
-//! `gantry compose rm`: removes stopped or completed services, which `gantry up` can recreate. Named volumes
-//! and networks are kept.
+//! `gantry compose rm`: removes stopped or completed services. Named volumes and networks are kept. A later
+//! `gantry up` recreates the services.
 
 use super::containers::{Nodes, is_stopped};
 use super::deployment::{Deployments, IfRunning};
@@ -77,7 +77,8 @@ pub enum Volumes {
     Keep,
     /// Remove anonymous volumes.
     Nameless,
-    /// Remove anonymous volumes, and named volumes that no other service in the application uses.
+    /// Remove anonymous volumes and named volumes. A named volume is kept if another service in the
+    /// application uses it.
     All,
 }
 
@@ -121,14 +122,16 @@ pub async fn remove(
     Ok(())
 }
 
-/// Returns a service's mount sources, excluding anonymous volumes, whose sources are templates.
+/// Returns the sources of a service's mounts, excluding anonymous volumes. An anonymous volume is recognized
+/// by the `{{...}}` template in its source.
 fn named_volumes(service: &Value) -> impl Iterator<Item = &str> {
     let mounts = service.list("Spec.TaskTemplate.ContainerSpec.Mounts").iter();
     mounts.map(|mount| mount.text("Source")).filter(|source| !source.contains("{{"))
 }
 
-/// Implements `--renew-anon-volumes`: removes the anonymous volumes, the services that own them, and services
-/// that mount them through `volumes_from`. The deployment then recreates them.
+/// Implements `--renew-anon-volumes`. Removes every service that mounts an anonymous volume, either directly
+/// or through `volumes_from`, and removes those volumes. The deployment that follows recreates both the
+/// services and the volumes.
 pub async fn remove_nameless(
     name: &str,
     request: &DeployRequest,
@@ -151,8 +154,9 @@ pub async fn remove_nameless(
             && !request.remove_first.iter().any(|orphan| orphan == other.text("Spec.Name"))
         {
             return Err(Error::invalid(format!(
-                "cannot renew the anonymous volumes of {name}: service {} mounts them through volumes_from \
-                 but is not selected; include it or remove it first",
+                "cannot renew the anonymous volumes of {name} because service {} also mounts those volumes \
+                 through volumes_from. Either add that service to this command, or remove that service \
+                 first",
                 project::key(&other)
             )));
         }

@@ -151,8 +151,9 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let names_host = !arguments.volume.is_empty() || !arguments.publish.is_empty() || arguments.service_ports;
     if elsewhere.is_some() && names_host {
         eprintln!(
-            "WARNING: the container runs on the node that stores the data for {service}, so --volume and \
-             published ports refer to that node"
+            "WARNING: the container runs on the node that stores the data for {service}, which is not the \
+             node that you are connected to. Paths given with --volume and published ports refer to the \
+             node that runs the container"
         );
     }
     let context = elsewhere.as_ref().unwrap_or(context);

@@ -1,5 +1,5 @@
-//! `gantry compose attach`, `commit` and `export SERVICE`: container commands applied to one service
-//! container on any node.
+//! `gantry compose attach`, `commit` and `export SERVICE`. Each command acts on one container of a service.
+//! The container can be on any node.
 
 use super::containers::{self, Container};
 use super::{Files, project};

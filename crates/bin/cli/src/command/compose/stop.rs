@@ -64,7 +64,8 @@ pub async fn start(arguments: ServiceSelection, files: Files, context: &Context)
     let (name, project) = project::named(files, context).await?;
     let services = async || match project::chosen(&name, &arguments.services, context).await? {
         none if none.is_empty() => Err(Error::invalid(format!(
-            "cannot start application {name}: it has no services; run `gantry up` first"
+            "cannot start application {name} because the application has no services. To create the \
+             services, run `gantry up` first"
         ))),
         chosen => without_jobs(Ok(chosen)),
     };
@@ -84,15 +85,17 @@ pub async fn start(arguments: ServiceSelection, files: Files, context: &Context)
     .await
 }
 
-/// Returns a deployed service's dependencies for start ordering only, with `restart` disabled.
+/// Returns a deployed service's dependencies, for ordering service starts. The `restart` option of each
+/// dependency is cleared, so that the dependencies do not cause restarts.
 pub fn start_order(spec: &ServiceSpec) -> Dependencies {
     let mut dependencies = stored_dependencies(spec);
     dependencies.values_mut().for_each(|dependency| dependency.restart = false);
     dependencies
 }
 
-/// Marks a spec as stopped by scaling it to 0 or, for global and autoscaled services, by adding a placement
-/// constraint.
+/// Changes a service spec so that the service runs no containers. If the service is replicated and not
+/// autoscaled, sets its replica count to 0. For any other service, adds `STOPPED_CONSTRAINT`, a placement
+/// constraint that no node satisfies.
 pub fn take_containers(spec: &mut ServiceSpec) {
     let (is_stopped, is_autoscaled) = (spec.is_stopped(), is_scaled(spec));
     match &mut spec.mode {
@@ -121,14 +124,17 @@ fn without_jobs(services: Result<Vec<Value>>) -> Result<Vec<Value>> {
     let (jobs, others): (Vec<Value>, _) = services?.into_iter().partition(is_job);
     for key in jobs.iter().map(project::key) {
         eprintln!(
-            "skipping service {key}: it runs to completion; run `gantry compose rm --stop {key}` to remove it"
+            "skipping service {key} because the service is a job that runs to completion. To remove the \
+             job, run `gantry compose rm --stop {key}`"
         );
     }
     Ok(others)
 }
 
-/// Applies `change` to deployed services and waits for the rollout. `timeout` overrides the stop grace
-/// period, in seconds. Services being started reload their secret and config files from `project`.
+/// Applies `change` to deployed services and waits for the rollout.
+///
+/// `timeout` overrides the stop grace period, in seconds. For each service that is started or restarted, the
+/// secret and config files are re-read from `project`.
 pub async fn redeploy(
     deployments: &Deployments<'_>,
     if_running: IfRunning,
@@ -161,7 +167,8 @@ pub async fn redeploy(
             && let Err(error) = mounted_files::refresh(project, specs, deployments, context).await
         {
             eprintln!(
-                "WARNING: failed to reload secrets and configs, using their stored contents: {}",
+                "WARNING: failed to reload secrets and configs: {}. The services will use the previously \
+                 stored contents",
                 error.sentence()
             );
         }

@@ -30,8 +30,8 @@ use gantry_resources::application::{Component, Recreate, SecretKey};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Maximum bytes of secret and config data sent for validation, which is half the daemon's request size
-/// limit.
+/// Maximum number of bytes of secret and config data sent for validation. This is half of the daemon's
+/// request size limit.
 const MAX_DATA_SIZE: usize = 4 << 20;
 
 /// Arguments of `gantry up`.
@@ -67,8 +67,8 @@ pub struct Arguments {
     /// Shutdown timeout in seconds for replaced containers [default: each service's stop_grace_period]
     #[arg(short, long, value_name = "SECONDS", allow_hyphen_values = true)]
     timeout: Option<i64>,
-    /// Maximum duration in seconds to wait for all services to be running [default: fail once a service has
-    /// been unhealthy or restarting for 60 seconds]
+    /// Maximum duration in seconds to wait for all services to be running. Without this flag, the command
+    /// fails after a service has been unhealthy or restarting for 60 seconds
     #[arg(long, value_name = "SECONDS")]
     wait_timeout: Option<u64>,
     /// Fail if a deployment of the application is running, instead of waiting for it
@@ -123,7 +123,7 @@ pub struct Arguments {
 
 /// Deploys or updates an application.
 pub async fn run(mut arguments: Arguments, files: Files, context: &Context) -> Result<()> {
-    let menu = "not supported; use --watch to sync file changes, or `gantry dashboard` for a web UI";
+    let menu = "not supported. To sync file changes, use --watch. To open a web UI, run `gantry dashboard`";
     refuse(&[(arguments.menu, "--menu", menu)])?;
     arguments.quiet |= files.is_quiet();
     let project = project::read(files.clone(), arguments.services.clone(), context).await?;
@@ -329,8 +329,10 @@ async fn gather_facts(project: &mut Project, options: &ImageOptions, context: &C
     Ok(facts)
 }
 
-/// Loads or generates the application's secret key into `facts`, if the project needs one. Returns the key if
-/// it was newly generated, otherwise an empty key.
+/// Sets `facts.key` to the application's secret key. If no key is stored yet, generates a new key. If the
+/// project has only external secrets, does nothing.
+///
+/// Returns the key only if it was newly generated. In all other cases, returns an empty key.
 async fn load_secret_key(
     project: &Project,
     facts: &mut Facts,
@@ -383,7 +385,8 @@ pub async fn prepare(
 }
 
 impl Arguments {
-    /// Converts a project to its cluster objects and the deployment request for its services.
+    /// Converts a project into two values. The [`Application`] holds the project's networks, secrets and
+    /// configs. The [`DeployRequest`] deploys the project's services.
     fn request(
         &self,
         project: &Project,

@@ -25,7 +25,7 @@ pub struct Arguments {
     services: Vec<String>,
 }
 
-/// Waits for the newest container in each slot. Completed jobs are reported immediately.
+/// Waits for the newest container of each replica to exit. Completed jobs are reported immediately.
 pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let name = project::name(files.clone(), context).await?;
     let mut status = 0;
@@ -49,12 +49,12 @@ pub struct ContainerExit {
     pub id: String,
     /// Exit code, meaningful only after the container has exited.
     pub code: i64,
-    /// Whether the managers last saw the container running.
+    /// Whether the container was running according to the managers' latest task status.
     pub is_running: bool,
     node: Context,
 }
 
-/// Returns the newest container in each slot of the given services.
+/// Returns the newest container of each replica of the given services.
 pub async fn newest(name: &str, services: &[String], context: &Context) -> Result<Vec<ContainerExit>> {
     let chosen = project::chosen(name, services, context).await?;
     let tasks: Value = context.client.json(Call::get("/tasks").query(project::of_application(name)?)).await?;

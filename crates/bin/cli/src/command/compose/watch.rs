@@ -22,7 +22,8 @@ use std::time::{Duration, Instant};
 
 /// Minimum delay between scans.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Limits scanning overhead: the delay after a scan is at least this multiple of its duration.
+/// After each scan, the watcher waits at least this many times as long as the scan took. This limits the
+/// fraction of time spent scanning.
 const SCAN_TIME_DIVISOR: u32 = 10;
 
 /// Arguments of `gantry compose watch`.
@@ -31,7 +32,7 @@ pub struct Arguments {
     /// Do not build and start services before watching
     #[arg(long)]
     no_up: bool,
-    /// Remove images from earlier rebuilds once they are replaced
+    /// Remove the previously rebuilt image after each rebuild
     #[arg(long, action = ArgAction::Set, default_value = "true", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     prune: bool,
     /// Hide the initial build output (rebuilds are always quiet)
@@ -62,7 +63,8 @@ async fn watch(arguments: Arguments, files: Files, context: &Context) -> Result<
     let mut rules = rule::rules(&project)?;
     if rules.is_empty() {
         return Err(Error::invalid(
-            "no service is configured for watch: add develop.watch with a path and an action",
+            "no service is configured for watch. In the Compose file, give a service a develop.watch rule \
+             with a path and an action",
         ));
     }
     if !arguments.no_up {
@@ -118,8 +120,9 @@ async fn watch(arguments: Arguments, files: Files, context: &Context) -> Result<
 struct BuiltImages(Option<BTreeMap<String, String>>);
 
 impl BuiltImages {
-    /// Records a rebuilt image and removes the previous rebuild. The initial image from `up` is kept because
-    /// a release may reference it.
+    /// Records the image that was just rebuilt for `service`, and removes the image from the previous
+    /// rebuild. The image that `gantry up` originally built is never removed, because a release may refer to
+    /// that image.
     async fn replace(&mut self, service: &str, image: &str, context: &Context) {
         let Some(built) = &mut self.0 else { return };
         let known = context.client.get::<Value>(format!("/images/{}/json", image_path(image))).await;

@@ -115,8 +115,9 @@ async fn copy_out(
     Ok(())
 }
 
-/// Extracts the archive entry `name` to `target`, or to `target/name` if `target` is a directory. The archive
-/// is untrusted, so every path is resolved beneath the destination.
+/// Extracts the archive entry `name`. If `target` is a directory, the entry is written to `target/name`.
+/// Otherwise, it is written to `target`. The archive is untrusted, so no path in it is allowed to escape the
+/// destination.
 fn unpack(
     archive: impl Read,
     name: &str,
@@ -304,7 +305,8 @@ async fn copy_in(
     Ok(())
 }
 
-/// Archives a host file or directory as `name` and returns the archive size in bytes.
+/// Writes the host file or directory `source` to a tar archive under the entry name `name`. Returns the
+/// archive size in bytes.
 fn pack(to: impl io::Write, source: &Path, name: &str, follow: bool) -> Result<u64> {
     let operation = || format!("pack {}", source.display());
     let mut builder = tar::Builder::new(CountingWriter(to, 0));

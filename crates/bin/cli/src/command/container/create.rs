@@ -72,7 +72,7 @@ pub async fn create(settings: &Settings, request: &CreateBody, context: &Context
     Ok(id)
 }
 
-/// Creates the `--cidfile`, failing if it exists because it may belong to another container.
+/// Creates the `--cidfile`. Fails if the file already exists, because it may belong to another container.
 fn reserve_id_file(path: &std::path::Path) -> Result<()> {
     std::fs::OpenOptions::new().write(true).create_new(true).open(path).map(drop).map_err(|source| {
         Error::Io {

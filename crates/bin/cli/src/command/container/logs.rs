@@ -51,7 +51,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     print(&context.client, call, container.config.tty).await
 }
 
-/// Sends a logs request and prints the response, demultiplexing it unless `tty` is set.
+/// Sends a logs request and prints the response. Unless `tty` is set, the stream is split into standard
+/// output and standard error.
 pub async fn print(client: &Client, call: Call, tty: bool) -> Result<()> {
     let response = client.send(call).await?;
     let reader = frames::reader(response);

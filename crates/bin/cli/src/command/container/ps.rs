@@ -129,8 +129,8 @@ pub fn row(container: &ContainerSummary, whole: bool, now: Timestamp) -> Vec<(&'
     ]
 }
 
-/// Formats ports, such as `0.0.0.0:80-81->80-81/tcp, 90-91/udp`. As in Docker, consecutive ports are
-/// collapsed into a range if they are unpublished or mapped to the same host port numbers.
+/// Formats ports, such as `0.0.0.0:80-81->80-81/tcp, 90-91/udp`. As in Docker, consecutive ports are shown as
+/// a range if they are unpublished, or if each port has the same number on the host as in the container.
 fn ports(ports: &[Port]) -> String {
     struct Range {
         ip: String,

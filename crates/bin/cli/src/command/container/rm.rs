@@ -24,7 +24,7 @@ pub struct Arguments {
     containers: Vec<String>,
 }
 
-/// Removes each container. With `--force`, a missing container is not a failure, as with `rm -f`.
+/// Removes the given containers. Like `rm -f`, `--force` ignores containers that do not exist.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     each(&arguments.containers, async |name| {
         let name = name.trim_matches('/');

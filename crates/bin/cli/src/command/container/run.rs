@@ -1,4 +1,4 @@
-//! `gantry run`: create, attach, start, wait.
+//! `gantry run`: creates a container, attaches to it, starts it and waits for it to exit.
 
 use crate::client::{Call, Hijacked, Query};
 use crate::command::container::settings::Settings;
@@ -87,7 +87,7 @@ pub async fn run_attached(id: &str, streams: Streams, is_removed: bool, context:
     Error::exit(status.status_code)
 }
 
-/// Attaches to a container. Call this before starting it so that no output is missed.
+/// Attaches to a container. Call this function before starting the container so that no output is missed.
 pub async fn attach(id: &str, streams: &Streams, context: &Context) -> Result<Hijacked> {
     let query = Query::new()
         .set("stream", 1)
@@ -97,8 +97,8 @@ pub async fn attach(id: &str, streams: &Streams, context: &Context) -> Result<Hi
     context.client.hijack(Call::post(path(id, "/attach")).query(query)).await
 }
 
-/// Starts waiting for a container's next exit or removal. Call this before starting it so that an immediate
-/// exit is not missed.
+/// Starts waiting for a container's next exit or removal. Call this function before starting the container so
+/// that an immediate exit is not missed.
 pub async fn wait(id: &str, removed: bool, context: &Context) -> Result<JoinHandle<Result<WaitResponse>>> {
     use http_body_util::BodyExt;
     let condition = if removed { "removed" } else { "next-exit" };

@@ -306,8 +306,8 @@ impl Settings {
         self.image_and_command.first().map(String::as_str).unwrap_or_default()
     }
 
-    /// Builds the create request. If `attached` is set, stdout and stderr are attached unless `--attach`
-    /// selects other streams.
+    /// Builds the request that creates the container. If `attached` is set, the request attaches the streams
+    /// that `--attach` selects. Without `--attach`, those streams are stdout and stderr.
     pub fn request(&self, attached: bool) -> Result<CreateBody> {
         if self.rm && !matches!(self.restart.as_str(), "no" | "") {
             return Err(Error::invalid("conflicting options: cannot specify both --restart and --rm"));
@@ -565,7 +565,8 @@ fn extra_host(text: &str) -> Result<String> {
     Ok(format!("{host}:{bare}"))
 }
 
-/// Replaces a seccomp profile path with the file's contents, since the file is on the client.
+/// Replaces the path in a `seccomp=PATH` option with the file's contents, because the daemon cannot read
+/// files on the client.
 fn security_option(text: &str) -> Result<String> {
     let Some(path) = text.strip_prefix("seccomp=").or_else(|| text.strip_prefix("seccomp:")) else {
         return Ok(text.to_owned());
@@ -579,7 +580,9 @@ fn security_option(text: &str) -> Result<String> {
     Ok(format!("seccomp={profile}"))
 }
 
-/// Returns an empty list of masked and read-only paths if `systempaths=unconfined` is set.
+/// Returns the value for the container's lists of masked paths and read-only paths. If `options` contains
+/// `systempaths=unconfined`, returns an empty list, so no paths are restricted. Otherwise, returns `None`,
+/// which selects the default lists.
 fn unconfined(options: &[String]) -> Option<Vec<String>> {
     options.iter().any(|o| o == "systempaths=unconfined").then(Vec::new)
 }

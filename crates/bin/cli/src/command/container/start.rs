@@ -26,7 +26,7 @@ pub struct Arguments {
     containers: Vec<String>,
 }
 
-/// Starts the containers, or starts and attaches to a single container.
+/// Starts one or more containers. Attaching is supported only when starting a single container.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if !arguments.attach && !arguments.interactive {
         return each(&arguments.containers, async |name| {

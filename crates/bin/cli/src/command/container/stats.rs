@@ -60,8 +60,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     show(&arguments.view, containers, is_named, context).await
 }
 
-/// Displays statistics for `containers`, each paired with its node's client. If `ends` is set, returns once
-/// all streams have closed.
+/// Displays statistics for `containers`. Each entry holds a client for the container's node and the
+/// container's name. If `ends` is set, the function returns after all statistics streams have closed.
 pub async fn show(
     view: &View,
     containers: Vec<(Arc<Client>, String)>,
@@ -109,7 +109,8 @@ async fn follow(client: Arc<Client>, name: String, latest: LatestSamples) -> Res
     Ok(())
 }
 
-/// Returns a container's usage relative to its QoS class, or `None` if it has no class.
+/// Extracts the QoS class usage from a container's statistics sample. Returns `None` if the container has no
+/// QoS class.
 pub fn qos_class_use(sample: &Value) -> Option<QosClassUsage> {
     QosClassUsage::deserialize(sample.get("gantry_class")?).ok()
 }

@@ -26,7 +26,7 @@ pub struct Update {
 /// Arguments of `create`.
 #[derive(Debug, Args)]
 pub struct Create {
-    /// Create the context from a named context [default without --docker: the current context]
+    /// Copy the settings of an existing context [default: the current context, unless --docker is given]
     #[arg(long, value_name = "CONTEXT", conflicts_with = "docker")]
     from: Option<String>,
     #[command(flatten)]
@@ -46,7 +46,7 @@ pub fn create(Create { from, settings }: &Create, choice: &EndpointOptions) -> R
     Ok(())
 }
 
-/// Updates a context. `--docker` replaces the entire endpoint configuration.
+/// Updates a context. If `--docker` is given, it replaces the entire endpoint configuration.
 pub fn update(settings: &Update, choice: &EndpointOptions) -> Result<()> {
     let mut entry = choice.store().read(&settings.context)?;
     settings.apply(&mut entry, choice)?;
@@ -79,7 +79,7 @@ impl Update {
         };
         let file = |key: &str| given.get(key).map(PathBuf::from);
         if file("cert").is_some() != file("key").is_some() {
-            return Err(Error::invalid("--docker needs both cert=FILE and key=FILE, or neither"));
+            return Err(Error::invalid("--docker: cert=FILE and key=FILE must be specified together"));
         }
         entry.point_at(address, skips, &TlsFiles { ca: file("ca"), identity: file("cert").zip(file("key")) })
     }
@@ -89,6 +89,9 @@ fn pairs(words: &[String]) -> Result<BTreeMap<&str, &str>> {
     let known =
         words.iter().map(|word| word.split_once('=').filter(|(key, _)| KEYS.contains(key)).ok_or(word));
     known.collect::<Result<_, _>>().map_err(|word| {
-        Error::invalid(format!("--docker {word}: expected KEY=VALUE with one of {}", KEYS.join(", ")))
+        Error::invalid(format!(
+            "--docker {word}: expected KEY=VALUE, where KEY is one of {}",
+            KEYS.join(", ")
+        ))
     })
 }

@@ -1,8 +1,11 @@
-//! Dashboard failover across user-specified and discovered managers.
+//! Fails the dashboard over to another manager. The candidates are managers that the user specified and
+//! managers that were discovered automatically.
 //!
-//! Sessions and tokens are sent to the manager that takes over, so a discovered manager must be
-//! authenticated. It needs either a certificate that passes the same verification as the primary's, or a
-//! local socket with the same owner.
+//! After a failover, the new manager receives the user's sessions and tokens. A discovered manager must
+//! therefore be authenticated first, in one of two ways:
+//!
+//! - Its TLS certificate passes the same verification as the primary manager's certificate.
+//! - Its Unix socket has the same owner as the primary manager's socket.
 
 use crate::client::{Client, Hijacked};
 use crate::error::{Error, Result};
@@ -21,7 +24,8 @@ use tokio::time::timeout;
 
 /// Interval between refreshes of the manager list.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
-/// Timeout before trying the next manager. Connections to a powered-off host hang instead of being refused.
+/// How long to wait for a connection before trying the next manager. Without a timeout, connecting to a
+/// powered-off host would hang.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The managers that can serve the dashboard.
@@ -74,7 +78,8 @@ impl Managers {
         Ok(())
     }
 
-    /// Returns a client for a node's advertised address, if the address can be trusted.
+    /// Returns a client for a discovered manager's `address`, or `None` if the manager cannot be
+    /// authenticated by TLS certificate or by socket ownership.
     async fn client(&self, node: &Node, address: &str) -> Option<Arc<Client>> {
         let host = self.own.host().another(address).ok()?;
         let client = Client::new(host).with_token(self.own.token().map(str::to_owned));
@@ -136,8 +141,9 @@ async fn connect(manager: &Client, time_limit: Duration) -> Result<Hijacked> {
     timeout(time_limit, manager.hijack(ConnectToDashboard {}.into())).await.map_err(silent)?
 }
 
-/// Returns whether the socket `other` and its directory have the same owner as `own`. The directory must not
-/// be writable by others, who could otherwise substitute their own socket.
+/// Returns whether the owner of the socket `own` also owns the socket `other` and the directory that contains
+/// `other`. If any other user can write to that directory, returns `false`, because that user could replace
+/// the socket.
 fn has_same_owner(own: &Path, other: &Path) -> bool {
     let look = |path: &Path| std::fs::metadata(path).ok();
     let (Some(own), Some(socket), Some(dir)) = (look(own), look(other), other.parent().and_then(look)) else {

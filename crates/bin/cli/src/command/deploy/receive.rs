@@ -34,8 +34,10 @@ pub fn prepare(dir: &str, arguments: &Arguments, context: &Context) -> Result<()
     Ok(())
 }
 
-/// Returns the `post-receive` hook script. The first branch pushed becomes the deployment branch, and Git
-/// relays the script's output to the user.
+/// Returns the `post-receive` hook script that deploys on push. The first branch ever pushed becomes the
+/// deployment branch.
+///
+/// Git shows the script's output to the user who pushes.
 fn script(program: &Path, host: &str, words: &[String], repository: &Path) -> String {
     let quoted = |text: &str| format!("'{}'", text.replace('\'', "'\\''"));
     let words: Vec<String> = words.iter().map(|word| quoted(word)).collect();

@@ -74,8 +74,9 @@ impl Recipe {
         languages::recognise(&tree).ok_or_else(|| Error::Stream(unknown(dir)))
     }
 
-    /// Returns which of `.env` and `.git` would end up in the image because the source's Dockerfile copies
-    /// the whole context.
+    /// Returns the sensitive paths (`.env`, `.git`) that would be copied into the image. A path is copied if
+    /// the project's own Dockerfile copies the whole build context and `.dockerignore` does not exclude the
+    /// path.
     pub fn copied_secrets(&self, dir: &Path) -> Vec<&'static str> {
         let tree = Tree(dir);
         let list = ["Dockerfile.dockerignore", ".dockerignore"].into_iter().find(|name| tree.has(name));
@@ -119,8 +120,8 @@ const SCRIPTS: [(&str, &str, &str); 5] = [
     (".sh", "bash", "bash"),
 ];
 
-/// Builds the error message for an unrecognized source: the files searched for, and a sample Dockerfile that
-/// runs the source's script if it has one.
+/// Builds the error message for a source tree whose language was not detected. The message lists the expected
+/// marker files and shows a sample Dockerfile. If the tree contains a script, the sample runs that script.
 fn unknown(dir: &Path) -> String {
     let tree = Tree(dir);
     let files = tree.list(".");

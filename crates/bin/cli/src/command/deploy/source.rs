@@ -16,7 +16,8 @@ pub struct Source {
     pub dir: PathBuf,
     /// Name of the application.
     pub name: String,
-    /// Path or URL, with the commit if known, shown in the release history.
+    /// The source's path or URL, as shown in the release history. If the Git commit is known, the text
+    /// includes the commit.
     pub origin: String,
 }
 
@@ -70,16 +71,18 @@ fn inside(dir: &Path, below: &str) -> Result<PathBuf> {
     }
 }
 
-/// Returns the directory that holds downloaded sources. They are kept because a Compose file may bind-mount
-/// parts of them.
+/// Returns the directory that holds downloaded sources. Downloads are kept after deployment because a Compose
+/// file may bind-mount files from them.
 pub fn sources() -> PathBuf {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let home = || variable("HOME").unwrap_or_else(|| PathBuf::from("/root")).join(".local/share");
     variable("XDG_DATA_HOME").unwrap_or_else(home).join("gantry/sources")
 }
 
-/// Clones a repository into a temporary directory, then replaces the previous checkout unless it was
-/// modified.
+/// Clones a repository and returns the path of the checkout.
+///
+/// If the previous checkout is unmodified, the new clone replaces it. A modified checkout is not replaced,
+/// because a service may be storing data there.
 fn clone(url: &str, branch: &str, name: &str) -> Result<PathBuf> {
     let all = sources();
     let operation = || format!("create a source directory in {}", all.display());
@@ -97,7 +100,11 @@ fn clone(url: &str, branch: &str, name: &str) -> Result<PathBuf> {
     let mut place = all.join(name);
     // A service may be storing data in the checkout.
     while has_changed(&place) {
-        eprintln!("WARNING: keeping the checkout in {} because it has been modified", place.display());
+        eprintln!(
+            "WARNING: keeping the checkout in {} instead of replacing it, because files in the checkout \
+             have been modified",
+            place.display()
+        );
         place.as_mut_os_string().push(".next");
     }
     let old = fresh.path().join("old");

@@ -30,7 +30,7 @@ pub struct Remove {
     names: Vec<String>,
 }
 
-/// Stops faults. Exits with an error unless every node confirms that they have stopped.
+/// Stops faults. Fails unless every node confirms that the faults have stopped.
 pub async fn stop(arguments: Stop, context: &Context) -> Result<()> {
     let names = if arguments.all { vec![gantry_endpoints::faults::ALL.to_owned()] } else { arguments.names };
     let is_unsure = Cell::new(false);

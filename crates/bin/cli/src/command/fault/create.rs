@@ -35,7 +35,7 @@ pub struct Arguments {
     flags: Flags,
 }
 
-/// Fault settings, with one generated flag per key.
+/// Fault settings parsed from the command line. One flag is generated for each setting key.
 #[derive(Debug)]
 struct Flags(Settings);
 
@@ -97,7 +97,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Prints a new fault's first targets, or the reason that nothing was injected.
+/// Prints the first containers or nodes that a new fault affects. If the fault could not be injected, prints
+/// the reason instead.
 async fn report_start(name: &str, context: &Context) -> Result<()> {
     loop {
         let Report { mut entries, .. } = context.client.call(GetFaultReport { name: name.into() }).await?;

@@ -1,5 +1,5 @@
-//! `gantry fault run`: runs a game day from a file. The managers execute the faults, so they still expire if
-//! this process is killed.
+//! `gantry fault run`: runs a game day, which is a set of faults defined in a file. The managers execute the
+//! faults, so each fault expires even if this process is killed.
 
 use super::{control, report};
 use crate::command::compose::project::ensure_cluster;
@@ -17,9 +17,11 @@ use std::time::{Duration, Instant};
 
 /// Polling interval for fault reports.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long to wait for the final probe results. If the leader dies, the report is never marked complete.
+/// How long to wait for the final probe results. A timeout is needed because the report is never marked
+/// complete if the cluster leader fails.
 const PROBE_DRAIN_TIMEOUT: Duration = Duration::from_secs(35);
-/// How long to keep retrying after the last fault ends, since a fault may partition the connected manager.
+/// How long to keep retrying requests after the last fault ends. Retries are needed because a fault can make
+/// this client's manager unreachable.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Arguments of `gantry fault run`.
@@ -47,7 +49,7 @@ struct GameDay {
     faults: BTreeMap<String, Settings>,
 }
 
-/// Runs the faults in a file. Fails if an expectation was not met.
+/// Runs the faults defined in a file. Fails if any fault's expectations were not met.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let faults = read(&arguments.file)?;
     ensure_cluster(context).await?;
@@ -83,7 +85,8 @@ fn read(file: &Path) -> Result<Vec<FaultSpec>> {
     Ok(faults.into_iter().map(|(_, spec)| spec).collect())
 }
 
-/// Creates the faults, streams their events and prints their reports. Stops the faults on interrupt or error.
+/// Creates the faults, streams their events and prints their reports. If the user interrupts the command or
+/// an error occurs, stops the faults.
 pub async fn play(
     faults: &[FaultSpec],
     replace: bool,

@@ -103,7 +103,8 @@ pub fn effect(settings: &Settings) -> String {
     Policy::from_settings(settings).map(|policy| policy.effect.to_string()).unwrap_or_default()
 }
 
-/// Describes a fault's target and, if set, its network peer.
+/// Formats a fault's target for display. If the fault has a network peer, the format is `TARGET ↔ PEER`.
+/// Otherwise, the format is `TARGET`.
 pub fn target(settings: &Settings) -> String {
     let terms = |key: &str| settings.0.get(key).map(|terms| terms.join(","));
     [terms("target"), terms("peer")].into_iter().flatten().collect::<Vec<_>>().join(" ↔ ")

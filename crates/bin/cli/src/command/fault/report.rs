@@ -22,7 +22,7 @@ pub struct Arguments {
     names: Vec<String>,
 }
 
-/// Prints reports. Fails if an expectation was not met.
+/// Prints fault reports. Fails if any fault's expectations were not met.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let reports = fetch(&arguments.names, context).await?;
     finish(&reports, arguments.format.as_deref(), |report| report.entries.iter().filter_map(line).collect())
@@ -36,7 +36,8 @@ pub async fn fetch(names: &[String], context: &Context) -> Result<Vec<Report>> {
     .await
 }
 
-/// Prints the reports with the event rows produced by `lines`. Fails if an expectation was not met.
+/// Prints the reports, calling `lines` to get the rows of each report's event table. Fails if any report has
+/// an unmet expectation.
 pub fn finish(
     reports: &[Report],
     format: Option<&str>,
@@ -65,7 +66,7 @@ fn text(report: &Report, lines: &[Vec<String>]) -> String {
     let verdict = match report.unmet.as_slice() {
         [] if state.is_over() && spec.policy().is_ok_and(|policy| policy.expects()) => "PASSED\n".to_owned(),
         [] if state.is_over() => {
-            "DONE: no expectations are set (max-failed, max-answer-time, recovery)\n".to_owned()
+            "DONE: no expectations are set, so there is no pass or fail result. To get a result, set max-failed, max-answer-time or recovery\n".to_owned()
         }
         unmet => unmet.iter().map(|reason| format!("FAILED: {reason}\n")).collect(),
     };
@@ -108,7 +109,8 @@ fn requests(subject: &str, when: &str, tally: &RequestCounts) -> Vec<String> {
     ]
 }
 
-/// Formats seconds, rounded to 0.1 ms below one second and to 1 ms otherwise.
+/// Formats a duration that is given in seconds. Durations below one second are rounded to the nearest 0.1 ms.
+/// Longer durations are rounded to the nearest millisecond.
 fn seconds(seconds: f64) -> String {
     let step = if seconds < 1.0 { 100 } else { 1000 };
     duration::format(Duration::from_micros(
@@ -116,7 +118,8 @@ fn seconds(seconds: f64) -> String {
     ))
 }
 
-/// Returns the time, node and description of an entry, or `None` for bookkeeping entries.
+/// Returns the table row for a report entry. The row holds the time, the node and a description. If the entry
+/// is internal and is not shown to the user, returns `None`.
 pub fn line(entry: &Entry) -> Option<Vec<String>> {
     let sentence = match &entry.what {
         FaultEvent::Began { round, victim, detail } => {

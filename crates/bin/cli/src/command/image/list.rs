@@ -92,7 +92,8 @@ fn list(images: &[ImageSummary], arguments: &Arguments, now: Timestamp) -> List 
     list
 }
 
-/// Builds the `--tree` table: one row per image name, followed by one row per platform.
+/// Builds the table for `--tree`. Each image name gets a row. Below that row, each of the image's platforms
+/// gets its own row.
 fn tree(images: &[ImageSummary], whole_ids: bool) -> List {
     let mut list = List::new(
         &[

@@ -31,7 +31,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     to_file_or_stdout(context, Call::get("/images/get").query(query), arguments.output.as_deref()).await
 }
 
-/// Sends a request and writes the response body to a file or stdout. Fails if that would write to a terminal.
+/// Sends a request and writes the response body to a file or stdout. Fails if no file is given and stdout is
+/// a terminal.
 pub async fn to_file_or_stdout(context: &Context, call: Call, output: Option<&Path>) -> Result<()> {
     if output.is_none() && crate::terminal::stdout_is_terminal() {
         return Err(Error::invalid("cowardly refusing to save to a terminal. Use the -o flag or redirect"));

@@ -38,7 +38,8 @@ pub struct Stop {
     run: Option<u64>,
 }
 
-/// Removes the jobs in repeated passes, so that dependents are removed before the jobs that they depend on.
+/// Removes the given jobs. A job cannot be removed while another job depends on it, so failed removals are
+/// retried after the other jobs have been removed.
 pub async fn remove(arguments: Remove, context: &Context) -> Result<()> {
     let remove = async |name: &str| {
         context.client.call(RemoveJob { id: name.into(), force: arguments.force }).await?;
@@ -59,7 +60,7 @@ pub async fn remove(arguments: Remove, context: &Context) -> Result<()> {
     }
 }
 
-/// Stops runs, and prints their numbers.
+/// Stops a job's active runs and prints their run numbers.
 pub async fn stop(arguments: Stop, context: &Context) -> Result<()> {
     let runs = context.client.call(StopJob { id: arguments.job.clone(), run: arguments.run }).await?;
     if runs.is_empty() {

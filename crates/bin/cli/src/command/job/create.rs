@@ -32,14 +32,18 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     arguments.settings.apply(&mut spec, context).await.map_err(with_flags)?;
     if is_transient(&spec) && spec.task_template.restart_policy.is_some() {
         return Err(Error::invalid(
-            "the --restart-* flags have no effect on a job: use --retries and --backoff",
+            "the --restart-* flags have no effect on a job. To retry after a failure, use --retries and \
+             --backoff",
         ));
     }
     let job = JobSpec::from_service(&spec).map_err(|error| Error::invalid(error.to_string()))?;
     create::create(spec, &arguments.service, context).await.map_err(with_flags)?;
     // Catch the common mistake of putting --schedule after the image, where it becomes a container argument.
     if job.is_some_and(|job| job.schedule.is_empty() && job.after.is_empty()) {
-        eprintln!("The job has neither --schedule nor --after, so only `gantry job run` starts it.");
+        eprintln!(
+            "The job has neither --schedule nor --after, so it runs only when you start it with `gantry \
+             job run`."
+        );
     }
     Ok(())
 }

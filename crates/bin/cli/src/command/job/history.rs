@@ -54,7 +54,7 @@ pub struct Arguments {
     quiet: bool,
     /// Job name or ID
     job: String,
-    /// Run whose attempts to list: a number or "last"
+    /// List the attempts of this run (a run number or "last")
     run: Option<String>,
 }
 

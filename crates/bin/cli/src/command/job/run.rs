@@ -35,7 +35,8 @@ pub struct Arguments {
     run: Option<u64>,
 }
 
-/// Starts a run and follows it and its downstream runs. Exits with the code of the first failed run.
+/// Starts a job run and streams its logs. Then streams the logs of the runs that depend on it. If any of
+/// these runs fails, the command exits with the exit code of the first failed run.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let request = RunJob {
         id: arguments.job.clone(),
@@ -57,7 +58,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
 }
 
-/// Follows runs one at a time. Concurrent runs keep executing and are displayed afterward.
+/// Streams the logs of the given runs and their downstream runs. Runs that execute concurrently are displayed
+/// one after another.
 async fn follow_all(mut left: Vec<Run>, quiet: bool, context: &Context) -> Result<()> {
     let mut seen: BTreeSet<RunId> = left.iter().map(|run| run.id.clone()).collect();
     let (mut code, mut blocked) = (0, Vec::new());
@@ -89,7 +91,8 @@ async fn follow_all(mut left: Vec<Run>, quiet: bool, context: &Context) -> Resul
     Error::exit(code)
 }
 
-/// Returns the direct downstream runs of a finished run, after waiting for the managers to evaluate them.
+/// Returns the runs that directly depend on `run`, which must have finished. Before returning, waits until
+/// the managers have decided whether each dependent run can start.
 async fn followers(run: &Run, context: &Context) -> Result<Vec<Run>> {
     loop {
         let mut runs = graph(run, context).await?;

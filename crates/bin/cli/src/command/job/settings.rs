@@ -21,13 +21,14 @@ pub struct JobSettings {
     /// Run after all of these jobs have finished (repeatable)
     #[arg(long, value_name = "JOB[:success|failure|always]")]
     after: Vec<String>,
-    /// Policy for a run that is due while another is active [default: skip]
+    /// What to do if a run is due while another run is still active [default: skip]
     #[arg(long, value_name = "allow|skip|queue|replace")]
     overlap: Option<String>,
     /// Which missed runs to catch up on [default: last]
     #[arg(long, value_name = "all|last|drop")]
     missed: Option<String>,
-    /// How late a run may start [default: 24h; 10s with --missed drop]
+    /// Maximum delay between a run's scheduled time and its start. Defaults to 24h, or to 10s if --missed is
+    /// "drop"
     #[arg(long, value_name = "DURATION")]
     deadline: Option<String>,
     /// Number of times to retry a failed shard [default: 0]
@@ -39,7 +40,8 @@ pub struct JobSettings {
     /// Timeout for each attempt
     #[arg(long, value_name = "DURATION")]
     timeout: Option<String>,
-    /// Priority (-1000 to 1000); a job preempts the reserved resources of lower-priority jobs [default: 0]
+    /// Priority, from -1000 to 1000. If the resources that this job reserves are not available, the job can
+    /// preempt jobs with a lower priority [default: 0]
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     priority: Option<String>,
     /// Split each run into shards: a count, or names with parameters ("north=db1,south=db2")
@@ -54,7 +56,8 @@ pub struct JobSettings {
     /// Never run two instances of a shard at once, even during a network partition
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     singleton: Option<String>,
-    /// Keep --replicas containers warm and trigger runs over stdin or HTTP
+    /// Keep the job's containers running between runs, and trigger each run through stdin or an HTTP request.
+    /// Use --replicas to set the number of containers
     #[arg(long, value_name = "stdin|http:PORT/PATH")]
     resident: Option<String>,
     /// Number of runs to retain, with their logs [default: 20]
@@ -120,7 +123,7 @@ impl JobSettings {
     }
 }
 
-/// Rewrites job label names in an error message as the corresponding flags.
+/// Replaces job label names in an error message with the corresponding command-line flags.
 pub fn with_flags(error: Error) -> Error {
     let (sentence, label) = (error.sentence(), format!("label {PREFIX}"));
     if sentence.contains(&label) { Error::invalid(sentence.replace(&label, "--")) } else { error }
@@ -133,7 +136,7 @@ pub fn for_jobs(flag: Arg) -> Arg {
         name if of_services.iter().any(|begin| name.starts_with(begin)) => flag.hide(true),
         "name" => flag.help("Name of the job").hide_default_value(true).help_heading(None),
         "replicas" => {
-            flag.help("Number of warm containers of a resident job, and of shards unless --shards is given")
+            flag.help("Number of shards to use if --shards is not given. For a resident job, this flag also sets the number of containers that are kept running")
         }
         "service" => flag.help("Job").value_name("JOB").help_heading("Arguments"),
         "image_and_command" => flag.help_heading("Arguments"),

@@ -105,7 +105,8 @@ fn spec(arguments: &Arguments) -> Result<NetworkSpec> {
     })
 }
 
-/// Assigns gateways, ranges and auxiliary addresses to their subnets.
+/// Builds one IPAM pool per `--subnet`, assigning each gateway, IP range and auxiliary address to the subnet
+/// that contains it.
 fn pools(arguments: &Arguments) -> Result<Vec<IpamConfig>> {
     let mut pools = Vec::new();
     for subnet in &arguments.subnet {

@@ -22,7 +22,7 @@ pub struct Arguments {
     quiet: bool,
 }
 
-/// Lists nodes and warns about broken data paths between them.
+/// Lists nodes and warns about network connectivity problems between them.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let query = Query::new().filters(&arguments.filter)?;
     let nodes = context.client.json(Call::get("/nodes").query(query)).await?;

@@ -51,8 +51,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             .collect();
         if !pinned.is_empty() {
             return Err(Error::invalid(format!(
-                "node {} was not drained because these services use host paths, which cannot be moved: {}; \
-                 stop them with `gantry compose stop`, or copy the paths to another node and select it in \
+                "node {} was not drained because these services use host paths, which cannot be moved: {}. \
+                 You can stop the services with `gantry compose stop`. To keep the services running \
+                 instead: (1) copy the host paths to another node, (2) select that node in \
                  deploy.placement.constraints",
                 arguments.node,
                 Vec::from_iter(pinned).join(", ")
@@ -70,14 +71,16 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     table::line(&arguments.node);
     if !bound.is_empty() {
         eprintln!(
-            "WARNING: these services have volumes on {}. They will be stopped until the node is active \
-             again (jobs and services with `restart: no` run until they exit):",
+            "WARNING: these services have volumes on {}, so the services will be stopped until the node is \
+             active again. As an exception, jobs and services with `restart: no` keep running until they \
+             exit. Affected services:",
             arguments.node
         );
         bound.iter().for_each(|service| eprintln!("  {service}"));
         eprintln!(
-            "To run them elsewhere, repeat the command with --move-volumes, or use `gantry volume move \
-             VOLUME NODE`. Host paths must be copied by hand."
+            "To run these services on another node, move their volumes. Either repeat the command with \
+             --move-volumes, or run `gantry volume move VOLUME NODE`. Neither command moves host paths, so \
+             you must copy host paths by hand."
         );
     }
     Ok(())
@@ -88,8 +91,8 @@ async fn live_tasks(node: &str, context: &Context) -> Result<Vec<Value>> {
     context.client.json(Call::get("/tasks").query(query)).await
 }
 
-/// Returns the services and jobs pinned to `nodes`, each formatted with the volumes and host paths that pin
-/// it.
+/// Lists the services and jobs whose data pins them to one of `nodes`. Each entry has the form
+/// `SERVICE (VOLUME, ...)`. The parentheses list the volumes and host paths that hold the data.
 pub async fn bound_services(nodes: &[String], context: &Context) -> Result<BTreeSet<String>> {
     let mut ids = BTreeSet::new();
     for node in nodes {

@@ -49,7 +49,7 @@ fn parse(name: &str) -> Result<Reference> {
     Reference::parse(name).map_err(|error| Error::invalid(error.to_string()))
 }
 
-/// Installs a plugin, removing it again if it cannot be configured or enabled.
+/// Installs a plugin. If the plugin cannot be configured or enabled, the installation is rolled back.
 pub async fn install(arguments: Install, context: &Context) -> Result<()> {
     let remote = parse(&arguments.plugin)?;
     let own = || format!("{}:{}", remote.familiar_name(), remote.tag().unwrap_or("latest"));
@@ -89,7 +89,7 @@ pub async fn upgrade(arguments: Upgrade, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Prompts the user to grant the plugin's privileges, then has the daemon pull it.
+/// Prompts the user to grant the plugin's privileges, then asks the daemon to pull the plugin.
 async fn download(path: &str, query: Query, remote: &str, grant_all: bool, context: &Context) -> Result<()> {
     let ask = Call::get("/plugins/privileges").query(Query::new().set("remote", remote));
     let privileges: Vec<Value> = context.client.json(signed_in(ask, remote, context)?).await?;

@@ -15,8 +15,10 @@ use std::time::Duration;
 
 /// Interval between polls with `--follow`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How far back each poll reaches. Entries can appear late because they carry the request's start time on the
-/// logging node's clock.
+/// How far each poll reaches back into the time range of the previous poll.
+///
+/// The overlap is needed because a newly logged entry can have an old timestamp. The timestamp is the time at
+/// which the request started, and it comes from the clock of the node that logged the entry.
 const OVERLAP: SignedDuration = SignedDuration::from_secs(60);
 /// Maximum number of entries requested per poll.
 const MAX_LINES: usize = 100_000;

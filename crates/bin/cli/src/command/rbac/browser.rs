@@ -1,8 +1,8 @@
-//! `gantry login --cluster --provider NAME`: browser login at an identity provider with a loopback redirect
-//! (RFC 8252).
+//! `gantry login --cluster --provider NAME`: logs in through an identity provider in the browser.
 //!
-//! A browser on another machine cannot reach the loopback port, so the user can paste the redirect URL
-//! instead.
+//! After the login, the provider redirects the browser to a loopback port on which this command listens (RFC
+//! 8252). If the browser runs on another machine, it cannot reach that port. The user can then paste the
+//! redirect URL into the terminal instead.
 
 use super::login::{check_host, keep};
 use crate::command::dashboard;
@@ -20,8 +20,8 @@ use tokio::sync::mpsc;
 const PORT: u16 = gantry_model::ports::OIDC_REDIRECT;
 /// How long the managers wait for a login to complete.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// Maximum size in bytes of the callback's request headers, which include the cookies of every local web
-/// application.
+/// Maximum size in bytes of the callback's request headers. The limit is generous because the browser also
+/// sends the cookies of every other web application on localhost.
 const MAX_HEAD_SIZE: u64 = 64 << 10;
 
 /// Query parameters of the callback URL.
@@ -41,7 +41,8 @@ pub async fn log_in(provider: &str, context: &Context) -> Result<()> {
     let (url, state) = (begun.url.as_str(), begun.state.as_str());
     println!("Open this URL to log in:\n\n    {url}\n");
     println!(
-        "If your browser is on another machine, the final page will fail to load. Paste that page's URL here."
+        "If your browser is on another machine, the page that opens after you log in will fail to load. In \
+         that case, copy the URL from the address bar and paste the URL here."
     );
     let _page = dashboard::open(url);
     let (found, mut returns) = mpsc::channel(1);
@@ -66,8 +67,9 @@ pub async fn log_in(provider: &str, context: &Context) -> Result<()> {
     keep(&context.client.call(FinishLogin { body }).await?, context)
 }
 
-/// Parses a callback URL's parameters if its `state` matches. The check is needed because any web page or
-/// local user can reach the port.
+/// Returns the query parameters of a callback URL. Returns `None` if the URL does not contain the expected
+/// `state` value. Any web page or local user can send requests to the callback port, so this check ensures
+/// that the callback belongs to the current login.
 fn parameters(address: &str, state: &str) -> Option<Parameters> {
     let query = address.trim().split_once('?')?.1.split('#').next()?;
     let decoded = |value: &str| percent_decode_str(&value.replace('+', " ")).decode_utf8_lossy().into_owned();
@@ -108,8 +110,8 @@ fn read_pasted(state: String, found: mpsc::Sender<Parameters>) {
             match parameters(&line, &state) {
                 Some(back) => return drop(found.blocking_send(back)),
                 None => eprintln!(
-                    "That URL does not match this login. Expected one that starts with http://127.0.0.1 \
-                     and contains state="
+                    "That URL does not match this login. Expected a URL that starts with http://127.0.0.1 \
+                     and has a state= parameter."
                 ),
             }
         }

@@ -14,7 +14,8 @@ pub struct Arguments {
     verb: Verb,
     /// Object kind, such as container, service, volume or privileged (see `gantry role table`)
     kind: Kind,
-    /// Object name (omit to check all objects of the kind, or listing and creating them)
+    /// Object name. Omit the name to check access to all objects of this kind, or to check the list or create
+    /// permission
     name: Option<String>,
     /// Check against a hypothetical object with this label
     #[arg(short, long, value_name = "KEY=VALUE")]
@@ -30,7 +31,8 @@ pub struct Arguments {
     quiet: bool,
 }
 
-/// Prints `yes`, or `no` and the reason. The exit status is 1 for no.
+/// Prints `yes` if the action is allowed. If it is denied, prints `no` with the reason and exits with
+/// status 1.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let review = ReviewAccess {
         verb: arguments.verb.to_string(),

@@ -23,12 +23,13 @@ pub fn password(question: &str, from_stdin: bool) -> Result<String> {
     if password.is_empty() { Err(Error::invalid("the password must not be empty")) } else { Ok(password) }
 }
 
-/// Rejects TCP connections that do not verify the daemon's certificate.
+/// Fails if the client connects over TCP without verifying the daemon's certificate.
 pub fn check_host(context: &Context) -> Result<()> {
     match context.client.host() {
         host @ Host::Tcp { tls, .. } if !tls.as_ref().is_some_and(|tls| tls.verify) => {
             Err(Error::invalid(format!(
-                "refusing to send credentials to unverified host {host}: use --tlsverify and --tlscacert"
+                "refusing to send credentials to unverified host {host}. To verify the host's TLS \
+                 certificate, use --tlsverify and --tlscacert"
             )))
         }
         _ => Ok(()),
@@ -56,7 +57,11 @@ pub fn keep(issued: &IssuedToken, context: &Context) -> Result<()> {
     sessions::set(&context.config_dir, context.client.host(), Some(&issued.token))?;
     table::line(&format!("Logged in as {} until {:.0}", issued.record.user, issued.record.expires_at));
     if sessions::of_variable().is_some() {
-        eprintln!("WARNING: {} is set and takes precedence over this session", sessions::TOKEN_VARIABLE);
+        eprintln!(
+            "WARNING: {} is set, so the token in that variable takes precedence over the session that you \
+             just started",
+            sessions::TOKEN_VARIABLE
+        );
     }
     Ok(())
 }
@@ -75,8 +80,10 @@ pub async fn out(context: &Context) -> Result<()> {
         // 401 means that the session has already expired or been revoked.
         Ok(()) | Err(Error::Daemon { status: 401, .. }) => table::line(&format!("Logged out of {host}")),
         Err(error) => {
-            return Err(error
-                .about(&format!("session {} was removed locally but could not be revoked", id_of(&token))));
+            return Err(error.about(&format!(
+                "session {} was removed locally but could not be revoked on the cluster",
+                id_of(&token)
+            )));
         }
     }
     Ok(())

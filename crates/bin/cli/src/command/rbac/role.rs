@@ -20,7 +20,7 @@ pub enum Roles {
     Create {
         /// Role name
         name: String,
-        /// Add a grant (must use verbs, not other roles)
+        /// Add a grant to the role (the grant must list verbs and cannot refer to another role)
         #[arg(long, value_name = "GRANT", required = true)]
         grant: Vec<Grant>,
         /// Role description

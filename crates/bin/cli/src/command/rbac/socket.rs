@@ -18,12 +18,12 @@ use std::path::Path;
 /// Subcommands of `gantry socket`.
 #[derive(Debug, Subcommand)]
 pub enum Sockets {
-    /// Create an API socket with restricted permissions on every node and print its path
+    /// Create a restricted API socket on every node and print its path
     #[command(after_help = GRANTS_HELP)]
     Create {
         /// Socket name [default: random]
         name: Option<String>,
-        /// Restrict the socket's clients to this grant
+        /// Limit the socket's clients to the permissions in this grant
         #[arg(long, value_name = "GRANT", required = true)]
         only: Vec<Grant>,
     },
@@ -83,7 +83,7 @@ async fn create(socket: Socket, context: &Context) -> Result<()> {
     table::line(&path);
     if let Some(dir) = Path::new(&path).parent().filter(|_| std::io::stdout().is_terminal()) {
         eprintln!(
-            "\nTo use the socket in a container, mount its directory, which persists across daemon restarts:\n  -v {}:/run/api:ro -e DOCKER_HOST=unix:///run/api/docker.sock",
+            "\nTo use the socket in a container, mount the directory that contains the socket, because the directory persists across daemon restarts:\n  -v {}:/run/api:ro -e DOCKER_HOST=unix:///run/api/docker.sock",
             dir.display()
         );
     }

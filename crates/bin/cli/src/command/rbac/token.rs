@@ -26,7 +26,7 @@ pub enum Tokens {
         /// Token lifetime (e.g. 15m, 12h, 90d)
         #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = lifetime, visible_alias = "ttl")]
         expires: u64,
-        /// Restrict the token to this grant, within the user's own permissions
+        /// Restrict the token to this grant (a token never has more permissions than its user)
         #[arg(long, value_name = "GRANT")]
         only: Vec<Grant>,
         /// Token description
@@ -89,7 +89,9 @@ impl Tokens {
                     .map(|shown| shown.record.name)
                     .collect();
                 if ids.is_empty() {
-                    return Err(Error::invalid(format!("{user} has no tokens or sessions visible to you")));
+                    return Err(Error::invalid(format!(
+                        "{user} has no tokens or sessions that you have permission to see"
+                    )));
                 }
                 // Revoke the current token last, since it authenticates the other requests.
                 let (own, others): (Vec<_>, Vec<_>) =
@@ -104,7 +106,8 @@ impl Tokens {
     }
 }
 
-/// Extracts the ID from a token. The secret part must stay out of request paths, which are logged.
+/// Returns the ID part of a token. Request paths are logged, so they must not contain the token's secret
+/// part.
 pub fn id_of(text: &str) -> &str {
     text.strip_prefix(TOKEN_PREFIX).and_then(|rest| rest.split('_').next()).unwrap_or(text)
 }

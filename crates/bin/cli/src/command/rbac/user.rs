@@ -18,7 +18,7 @@ use gantry_rbac::record::User;
 /// Subcommands of `gantry user`.
 #[derive(Debug, Subcommand)]
 pub enum Users {
-    /// Create a user (the first user must be an administrator, and turns on authentication)
+    /// Create a user. The first user enables authentication and must be an admin
     #[command(after_help = GRANTS_HELP)]
     Create(Create),
     /// Display detailed information on one or more users
@@ -32,7 +32,7 @@ pub enum Users {
     /// Remove one or more users, with their tokens and sockets
     #[command(visible_alias = "remove")]
     Rm {
-        /// Allow removing the last user, which gives every API client root access again
+        /// Allow removing the last user. When no users exist, every API client has root access
         #[arg(short, long)]
         force: bool,
         /// Usernames
@@ -47,7 +47,8 @@ pub enum Users {
 /// Arguments of `create`.
 #[derive(Debug, Args)]
 pub struct Create {
-    /// Username, also matched against certificate common names and Unix accounts on the nodes
+    /// Username. A client certificate with this common name, or a node's Unix account with this name, also
+    /// identifies the user
     name: String,
     /// Grant permissions to the user
     #[arg(long, value_name = "GRANT", visible_alias = "role")]
@@ -89,7 +90,8 @@ pub struct Update {
 pub struct Passwd {
     /// Username [default: the current user]
     name: Option<String>,
-    /// Read the password from stdin (to change your own, give the current password on the first line)
+    /// Read the password from stdin (when changing your own password, put the current password on the first
+    /// line)
     #[arg(long)]
     password_stdin: bool,
     /// Remove the password
@@ -145,16 +147,14 @@ impl Create {
         super::create(&self.name, CreateUser { body: NewUser { user, password } }, context).await?;
         if !has_password && !self.no_password {
             eprintln!(
-                "{0} has no password because stdin is not a terminal. To set one, run: gantry user passwd \
-                 {0} --password-stdin",
+                "{0} has no password. The password prompt was skipped because stdin is not a terminal. To \
+                 set a password, run: gantry user passwd {0} --password-stdin",
                 self.name
             );
         }
         if !before.has_users {
             eprintln!(
-                "This is the first user, so access control is now enabled. Only root on a node's local \
-                 socket keeps root access. Client certificates and other Unix accounts need a user of the \
-                 same name, and a daemon's open registry now requires a login, even for pulls."
+                "This is the first user, so access control is now enabled.\n  - The root account keeps full access, but only through a node's local socket.\n  - Every other Unix account now needs a Gantry user with the account's name.\n  - Every client certificate now needs a Gantry user with the name in the certificate.\n  - If a daemon has been serving a registry without authentication, that registry now requires a login, even for pulls."
             );
         }
         Ok(())

@@ -17,7 +17,7 @@ pub struct Arguments {
     format: Option<String>,
 }
 
-/// Prints the identity that the daemon has authenticated this client as.
+/// Prints this client's identity, as authenticated by the daemon.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let own = context.client.call(GetIdentity {}).await?;
     if let Some(format) = arguments.format {

@@ -14,7 +14,8 @@ use std::time::{Duration, Instant};
 
 /// Interval between service status polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long tasks must stay running when the service has no monitor period.
+/// How long tasks must stay running before the service counts as converged. Used if the service does not set
+/// its own monitor period.
 const DEFAULT_MONITOR: Duration = Duration::from_secs(5);
 /// Maximum number of per-task progress bars. Larger services show only the overall count.
 const MAX_BARS: usize = 20;
@@ -27,7 +28,8 @@ const STATES: [&str; 8] =
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Progress {
     wanted: usize,
-    /// Task state and error, keyed by slot (by node ID for a global service).
+    /// The state and error message of each task. For a replicated service, the key is the slot number. For a
+    /// global service, the key is the node ID.
     slots: BTreeMap<String, (String, String)>,
     job: bool,
 }
@@ -55,7 +57,8 @@ pub async fn wait(id: &str, quiet: bool, context: &Context) -> Result<()> {
     }
 }
 
-/// Waits until published ports and names route to the currently running tasks.
+/// Waits until routing is up to date, so that published ports and service names lead to the tasks that are
+/// currently running.
 pub async fn settled(context: &Context) -> Result<()> {
     match context.client.call(WaitUntilSettled {}).await {
         // Other engines do not have this endpoint.
@@ -95,8 +98,9 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
     }
 }
 
-/// Returns whether a task that is shutting down still uses a volume. Users rely on scaling to zero before
-/// copying a volume.
+/// Returns whether the service has a task that mounts a volume and is still shutting down. Such a task may
+/// still write to the volume. The command waits for the task because users often scale a service to zero and
+/// then immediately copy its volume.
 async fn is_stopping_writer(service: &Value, context: &Context) -> Result<bool> {
     let query = Query::new().filters(&[format!("service={}", service.text("ID"))])?;
     let tasks: Value = context.client.json(Call::get("/tasks").query(query)).await?;
@@ -116,8 +120,10 @@ async fn is_stopping_writer(service: &Value, context: &Context) -> Result<bool> 
     Ok(false)
 }
 
-/// Returns how long tasks must stay running. No wait is needed for jobs, or after an update, which has its
-/// own monitor period.
+/// Returns how long tasks must stay running before the service counts as converged.
+///
+/// Returns zero for a job. Also returns zero after an update, because the update itself has already monitored
+/// the tasks.
 fn monitor(service: &Value, update: &Update, progress: &Progress) -> Duration {
     if progress.job || progress.wanted == 0 || matches!(update, Update::Ended { .. }) {
         return Duration::ZERO;
@@ -184,13 +190,15 @@ async fn read(service: &Value, context: &Context) -> Result<Progress> {
     Ok(progress(service, tasks.list(""), &up))
 }
 
-/// Returns whether a service is a job with no containers between runs, and thus nothing to wait for.
+/// Returns whether the service is a job that has no containers between runs, and so does not need to
+/// converge.
 pub fn is_transient(service: &Value) -> bool {
     super::update::read_spec(service).is_ok_and(|spec| gantry_model::job::is_transient(&spec))
 }
 
-/// Returns whether a task matches its service's current spec. Tasks keep an older spec version if an update
-/// leaves the task template unchanged.
+/// Returns whether a task matches its service's current spec. A task matches if it has the same spec version
+/// or the same task template as the service. The second check is needed because an update that leaves the
+/// template unchanged does not update the task's version.
 pub fn is_current(task: &Value, service: &Value) -> bool {
     task.int("GantrySpecVersion") == service.int("GantrySpecVersion")
         || (!task.at("Spec").is_null() && task.at("Spec") == service.at("Spec.TaskTemplate"))
@@ -249,7 +257,8 @@ fn progress(service: &Value, tasks: &[Value], up: &[String]) -> Progress {
     Progress { wanted, slots: newest.into_iter().map(state).collect(), job }
 }
 
-/// Progress display: bars on a terminal, otherwise one line per change.
+/// The progress display. Draws progress bars on a terminal, and prints one line per change when output is
+/// redirected.
 struct View {
     quiet: bool,
     bars: Option<MultiProgress>,

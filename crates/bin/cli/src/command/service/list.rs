@@ -98,7 +98,8 @@ pub fn ports(ports: &[Value]) -> String {
     published.map(port).collect::<Vec<_>>().join(", ")
 }
 
-/// Formats a port as `*:8080->80/tcp`, with the host IP in place of `*` if one is set.
+/// Formats a port as `*:8080->80/tcp`. If the port is restricted to a host IP address, that address replaces
+/// the `*`.
 pub fn port(port: &Value) -> String {
     let at = match port.text("GantryHostIP") {
         "" => "*".to_owned(),

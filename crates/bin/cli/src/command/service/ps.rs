@@ -18,7 +18,7 @@ pub struct Arguments {
     services: Vec<String>,
 }
 
-/// Explains the replica count of an autoscaled service.
+/// Returns the autoscaler's reason for a service's current replica count, if any.
 fn why_scaled(service: &Value) -> Option<String> {
     let scale = service.get("GantryScale")?;
     let name = service["Spec"].text("Name");

@@ -12,11 +12,14 @@ use gantry_model::reference::Reference;
 use gantry_model::service::ServiceSpec;
 use serde_json::Value;
 
-/// Queries the registry through the daemon and records the digest and platforms in the task template.
+/// Pins the service's image by recording its registry digest and platforms in the task template. The daemon
+/// performs the registry lookup.
 ///
-/// An unreachable registry is not an error, because the nodes may already have the image or be able to reach
-/// the registry. In that case a job, which may not run until much later, is pinned to the manager's local
-/// image, which the nodes can fetch.
+/// If the daemon cannot reach the registry, the function still succeeds. The nodes may already have the
+/// image, or they may be able to reach the registry themselves.
+///
+/// A job may not run until much later, so a job's image is pinned even if the registry is unreachable. The
+/// job is then pinned to the manager's local image, which nodes can fetch from the manager.
 pub async fn pin(spec: &mut ServiceSpec, context: &Context) -> Result<()> {
     let (is_job, template) = (is_job(spec), &mut spec.task_template);
     let Some(container) = template.container_spec.as_mut() else { return Ok(()) };

@@ -45,7 +45,7 @@ pub struct View {
 pub struct Names {
     services: HashMap<String, String>,
     nodes: HashMap<String, String>,
-    /// Formatted routing mesh ports by service ID. Empty if they are not displayed.
+    /// Routing mesh ports formatted for display, keyed by service ID. Empty unless `with_mesh` was called.
     meshed: HashMap<String, Vec<String>>,
 }
 
@@ -80,7 +80,8 @@ impl Names {
         self
     }
 
-    /// Returns a task's name, such as `web.3`. Global services use the node ID instead of the slot.
+    /// Returns a task's name, such as `web.3`. For a global service, the suffix is the node ID instead of the
+    /// slot number.
     pub fn task(&self, task: &Value) -> String {
         let service = task.text("ServiceID");
         let service = self.services.get(service).map_or(service, String::as_str);
@@ -190,8 +191,9 @@ fn list(
     list
 }
 
-/// Returns the node ID by which a global task is grouped, or an empty string for replicated tasks, whose
-/// slots can move between nodes.
+/// Returns the node ID to use when grouping tasks by replica. A global service has no slot numbers, so its
+/// tasks are grouped by node ID. For a replicated service, returns an empty string, because tasks in the same
+/// slot can run on different nodes.
 fn slot_node(task: &Value) -> String {
     if task.int("Slot") == 0 { task.text("NodeID").to_owned() } else { String::new() }
 }

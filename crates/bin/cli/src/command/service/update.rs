@@ -219,7 +219,8 @@ pub async fn send(
     Ok(())
 }
 
-/// Removes `remove` from a list and appends `add`, dropping existing copies of the added items.
+/// Deletes the items in `remove` from `list` and appends the items in `add`. An added item that is already in
+/// the list moves to the end.
 fn change(list: &mut Vec<String>, add: &[String], remove: &[String]) {
     list.retain(|item| !remove.contains(item) && !add.contains(item));
     list.extend_from_slice(add);

@@ -34,8 +34,10 @@ pub struct Confirmation {
 }
 
 impl Confirmation {
-    /// Prints a repair or restore plan, prompts for confirmation and executes it. `call` builds the request
-    /// and receives `true` for the dry run.
+    /// Prints a repair or restore plan, prompts for confirmation and executes the plan.
+    ///
+    /// `call` builds the API requests. `call(true)` must return a dry-run request, which only produces the
+    /// plan. `call(false)` must return the request that executes the plan.
     pub async fn carry_out(&self, context: &Context, done: &str, call: impl Fn(bool) -> Call) -> Result<()> {
         let plan: Recovery = context.client.json(call(true)).await?;
         plan.notes.iter().for_each(|note| table::line(note));
@@ -44,7 +46,7 @@ impl Confirmation {
             return Ok(());
         }
         if !self.force && !prompt::confirmed("Are you sure you want to continue?")? {
-            return Err(Error::invalid("nothing was changed; use --force to skip the confirmation prompt"));
+            return Err(Error::invalid("nothing was changed. To skip the confirmation prompt, use --force"));
         }
         context.client.execute(call(false)).await.map_err(in_doubt)?;
         table::line(&format!("\nThe swarm is {done}. This manager is now the leader."));

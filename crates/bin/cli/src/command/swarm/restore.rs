@@ -17,8 +17,8 @@ use tokio::io::AsyncReadExt;
 /// Arguments of `gantry swarm restore`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Backup to restore (a file, "-" for STDIN, or s3://BUCKET/KEY), or the etcd:// URL of a swarm that has
-    /// lost all managers
+    /// Backup to restore: a file, "-" for STDIN, or s3://BUCKET/KEY. If the swarm keeps its state in etcd and
+    /// has lost all managers, you can give its etcd:// URL instead
     source: String,
     /// File containing the output of `gantry swarm store key` (not needed on a manager of the same swarm)
     #[arg(long, value_name = "FILE")]
@@ -74,7 +74,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     arguments.consent.carry_out(context, "restored", call).await
 }
 
-/// Reads the whole backup into memory, because it is sent twice: for the dry run and for the restore.
+/// Reads the whole backup into memory so that it can be sent twice. The backup is sent once for the dry run
+/// and again for the actual restore.
 async fn read(source: &str) -> Result<Vec<u8>> {
     let (place, mut backup) = (BackupLocation::parse(source)?, Vec::new());
     place

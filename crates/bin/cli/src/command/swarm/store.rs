@@ -20,7 +20,7 @@ pub enum Store {
         #[arg(short, long)]
         format: Option<String>,
     },
-    /// Print the key that decrypts backups and the state in etcd
+    /// Print the key that decrypts swarm backups and the swarm state stored in etcd
     Key,
     /// Move the swarm state to another store without stopping services
     Move {
@@ -35,7 +35,8 @@ pub enum Store {
     },
 }
 
-/// Credentials that managers use for etcd. The client reads the files, and the managers store their contents.
+/// Credentials that the managers use to connect to etcd. The CLI reads the credential files and sends their
+/// contents to the managers, which store them.
 #[derive(Debug, Args)]
 pub struct Access {
     /// Trust only etcd certificates signed by this CA
@@ -74,27 +75,29 @@ impl Access {
         })
     }
 
-    /// Builds the store spec for an optional `--store` value. Credentials without a store are an error.
+    /// Builds the store spec if `--store` was given. Fails if credential flags were given without `--store`.
     pub fn to_option(&self, url: Option<&str>) -> Result<Option<StoreSpec>> {
         let is_given = self.store_cacert.is_some() || self.store_cert.is_some() || self.store_user.is_some();
         match url {
             Some(url) => self.to(url).map(Some),
             None if is_given => {
-                Err(Error::invalid("etcd credentials require an etcd URL: specify it with --store"))
+                Err(Error::invalid("etcd credentials require an etcd URL. Specify the URL with --store"))
             }
             None => Ok(None),
         }
     }
 }
 
-/// Annotates a connection error to say that the store may or may not have been changed.
+/// If `error` is a connection error, adds a note that the outcome is unknown. The daemon may have changed the
+/// store before the connection failed.
 pub fn in_doubt(error: Error) -> Error {
     let Error::Http { source, .. } = error else { return error };
-    let operation = "the outcome is unknown (run `gantry swarm store inspect` to see which store is in use): the daemon did not respond";
+    let operation = "the outcome is unknown because the daemon did not respond. To see which store is now in use, run `gantry swarm store inspect`. Connection error";
     Error::Http { operation: operation.into(), source }
 }
 
-/// Reminder to save the store key. Callers complete the sentence with the data that the key decrypts.
+/// Text that reminds the user to save the store key. The text ends in the middle of a sentence. The caller
+/// completes the sentence by naming the data that the key decrypts.
 pub const STORE_KEY_HINT: &str = "Keep the output of `gantry swarm store key` in a password manager. If all managers are lost,\nthis key is the only way to decrypt";
 
 impl Store {
@@ -119,10 +122,15 @@ impl Store {
                 let now =
                     client.call(MoveStore { dry_run, body: access.to(&store)? }).await.map_err(in_doubt)?;
                 if dry_run {
-                    table::line(&format!("Every manager can use {store}. Nothing was moved."));
+                    table::line(&format!(
+                        "Every manager can use {store}. This was a dry run, so the cluster state was not \
+                         moved."
+                    ));
                     return Ok(());
                 }
-                table::line("The state was moved and verified by every manager.\n");
+                table::line(
+                    "The state was moved to the new store. Every manager has verified the moved state.\n",
+                );
                 show(&now);
                 if !now.prefix.is_empty() {
                     table::line(&format!("\n{STORE_KEY_HINT} the state in etcd."));

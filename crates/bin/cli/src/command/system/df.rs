@@ -41,7 +41,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     if arguments.format.is_none() { print_gc_plan(context).await } else { Ok(()) }
 }
 
-/// Prints a garbage collection preview. Prints nothing if the daemon, like dockerd, does not provide one.
+/// Prints a garbage collection preview. Prints nothing if the daemon does not support previews, as is the
+/// case for dockerd.
 async fn print_gc_plan(context: &Context) -> Result<()> {
     let Ok(report) = context.client.call(PreviewGc { all: false }).await else { return Ok(()) };
     table::line(&format!("\n{}", gc::disk(&report)));

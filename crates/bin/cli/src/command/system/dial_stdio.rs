@@ -7,7 +7,7 @@ use crate::error::{Error, Result};
 use std::os::fd::AsFd;
 use tokio::io::{AsyncWriteExt, copy, split, stdin};
 
-/// Copies in both directions until the daemon closes the connection.
+/// Copies data between stdio and the daemon connection until the daemon closes the connection.
 pub async fn run(context: &Context) -> Result<()> {
     let (mut from_daemon, mut to_daemon) = split(connect(context.client.host()).await?);
     gantry_task::spawn(async move {

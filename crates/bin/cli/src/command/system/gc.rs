@@ -56,7 +56,8 @@ fn bytes(report: &GcReport, fate: GcDecision) -> i64 {
     report.things.iter().filter(|thing| thing.fate == fate).map(|thing| thing.size.cast_signed()).sum()
 }
 
-/// Builds a table with one row per object. `going` is the label for objects selected for removal.
+/// Builds a table with one row per object. If an object is selected for removal, its DECISION column shows
+/// the text `going`.
 fn each<'a>(things: impl Iterator<Item = &'a GcEntry>, going: &str) -> List {
     let columns = [
         ("TYPE", "Type"),
@@ -82,7 +83,8 @@ fn each<'a>(things: impl Iterator<Item = &'a GcEntry>, going: &str) -> List {
     list
 }
 
-/// Builds a table with one row per decision, kind and reason, sorted by decision and then by descending size.
+/// Builds a summary table that groups objects by decision (keep or remove), kind and reason. Rows are sorted
+/// by decision, then by descending size.
 pub fn summary(report: &GcReport) -> List {
     let mut groups: BTreeMap<(GcDecision, &str, &str), (usize, i64)> = BTreeMap::new();
     for thing in &report.things {
@@ -111,7 +113,10 @@ pub fn disk(report: &GcReport) -> String {
     let (used, size) = (report.disk_used.cast_signed(), report.disk_size.cast_signed());
     let rule = match report.enabled {
         true => {
-            format!("Garbage collection starts above {}% and stops at {}%.", report.high, report.low)
+            format!(
+                "Garbage collection starts when disk usage exceeds {}% and stops when usage falls to {}%.",
+                report.high, report.low
+            )
         }
         false => "Automatic garbage collection is disabled.".to_owned(),
     };

@@ -54,7 +54,7 @@ fn arch() -> &'static str {
     }
 }
 
-/// Returns the display label for a component detail key.
+/// Returns the display label for a key in the `Details` map of a server component.
 fn words(key: &str) -> &str {
     match key {
         "ApiVersion" => "API version",

@@ -23,8 +23,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let (name, place) = (&arguments.volume, BackupLocation::parse(&arguments.destination)?);
     if let Some(node) = super::bound_elsewhere(name, context).await {
         eprintln!(
-            "WARNING: services use the volume {name} on {node}. To back it up, run `gantry --node {node} \
-             volume backup`."
+            "WARNING: services use the volume {name} on {node}, but this command backs up the copy on this \
+             node. To back up the copy that the services use, run `gantry --node {node} volume backup`."
         );
     }
     let filters = Query::new().filters(&[format!("volume={name}"), "status=running".to_owned()])?;
@@ -32,7 +32,10 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         context.client.json(Call::get("/containers/json").query(filters)).await?;
     let backup = context.client.send(BackUpVolume { name: name.clone() }.into()).await?;
     if !running.is_empty() {
-        eprintln!("WARNING: running containers use {name}. Stop or pause them for a consistent backup.");
+        eprintln!(
+            "WARNING: running containers use {name}, so the backup may be inconsistent. For a consistent \
+             backup, stop or pause the containers first."
+        );
     }
     place.write(frames::reader(backup)).await
 }

@@ -31,7 +31,11 @@ pub async fn run(Arguments { force, volume, node }: Arguments, context: &Context
     let (id, name) = (found.text("ID"), Volume::name_of(&volume));
     let content = match Volume::host_path(&volume) {
         Some(host) => {
-            format!("use {} on node {node}, or an EMPTY directory if it is missing there", host.path)
+            format!(
+                "use {} on node {node}. If that path does not exist on the node, the services will start \
+                 with an EMPTY directory",
+                host.path
+            )
         }
         None => match context.on_node(id).client.get::<Value>(format!("/volumes/{}", segment(name))).await {
             Ok(_) => format!("use the existing volume {name} on node {node}"),
@@ -40,7 +44,10 @@ pub async fn run(Arguments { force, volume, node }: Arguments, context: &Context
         },
     };
     if !force && !prompt::confirmed(&format!("Services will {content}. No data is copied. Continue?"))? {
-        return Err(Error::invalid(format!("volume {volume} was not bound: confirm, or use --force")));
+        return Err(Error::invalid(format!(
+            "volume {volume} was not bound because you did not confirm. To skip the confirmation prompt, \
+             use --force"
+        )));
     }
     let body = RawResource::new(Volume::KIND, &volume, &json!({"NodeID": id}));
     context.client.call(PutResource { kind: Volume::KIND.into(), name: volume.clone(), body }).await?;

@@ -38,7 +38,8 @@ pub struct Arguments {
     node: Option<String>,
 }
 
-/// Moves a volume and its services to another node, or cancels a move.
+/// Moves a volume to another node, together with the services that use the volume. With `--cancel`, cancels
+/// the move instead.
 pub async fn run(Arguments { cancel, detach, volume, node }: Arguments, context: &Context) -> Result<()> {
     if cancel {
         return cancel_move(&volume, context).await;
@@ -55,7 +56,7 @@ pub async fn run(Arguments { cancel, detach, volume, node }: Arguments, context:
     follow(&volume, context).await
 }
 
-/// Moves all volumes off a node, one group at a time. Fails if any volume remains.
+/// Moves all volumes off a node, running one move at a time. Fails if any volume remains on the node.
 pub async fn evacuate(node: &str, context: &Context) -> Result<()> {
     let found = object(Kind::Node, node, false, context).await?;
     let mut tried = BTreeSet::new();
@@ -70,9 +71,9 @@ pub async fn evacuate(node: &str, context: &Context) -> Result<()> {
         }
         let Some(volume) = left.iter().find(|volume| !tried.contains(*volume)) else {
             return Err(Error::invalid(format!(
-                "node {node} was not drained because these volumes are still on it: {}; if a volume's data \
-                 no longer exists, run `gantry resource rm volume NAME`; to drain anyway, omit \
-                 --move-volumes",
+                "node {node} was not drained because these volumes are still on the node: {}. If a \
+                 volume's data no longer exists, remove the volume's record with `gantry resource rm volume \
+                 NAME`. To drain the node without moving the volumes, omit --move-volumes",
                 left.join(", ")
             )));
         };
@@ -139,7 +140,7 @@ async fn follow(volume: &str, context: &Context) -> Result<()> {
     table::line(&format!("Moving {} from {source} to {target}", status.records.join(", ")));
     if !status.services.is_empty() {
         table::line(&format!(
-            "These services will move too, and restart if they are running: {}",
+            "These services will move too (running services will be restarted): {}",
             status.services.join(", ")
         ));
     }
@@ -186,8 +187,8 @@ async fn cancel_move(volume: &str, context: &Context) -> Result<()> {
     let was_active = phase.is_active();
     if matches!(phase, MovePhase::Starting | MovePhase::Cleaning) {
         return Err(Error::invalid(format!(
-            "cannot cancel the move of volume {volume}: its services already use the new node; move it \
-             back afterward"
+            "cannot cancel the move of volume {volume} because the volume's services already use the new \
+             node. Wait for the move to finish, then move the volume back"
         )));
     }
     context.client.call(RemoveResource { kind: VolumeMove::KIND.into(), name: name.to_owned() }).await?;
@@ -197,7 +198,7 @@ async fn cancel_move(volume: &str, context: &Context) -> Result<()> {
             Ok(status) if status.phase.is_active() => tokio::time::sleep(POLL_INTERVAL).await,
             Ok(status) if status.phase == MovePhase::Succeeded && was_active => {
                 return Err(Error::invalid(format!(
-                    "cannot cancel the move of volume {volume}: it has already succeeded"
+                    "cannot cancel the move of volume {volume} because the move has already succeeded"
                 )));
             }
             Err(error) if !error.is_not_found() => return Err(error),
@@ -208,7 +209,7 @@ async fn cancel_move(volume: &str, context: &Context) -> Result<()> {
         }
     }
     Err(Error::invalid(format!(
-        "the move of volume {volume} is still in progress and the new node may have the only copy; see \
-         `gantry volume ls --cluster`"
+        "the move of volume {volume} is still in progress. The new node may have the only copy of the \
+         data. To check the status of the move, run `gantry volume ls --cluster`"
     )))
 }

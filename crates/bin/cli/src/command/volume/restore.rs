@@ -33,8 +33,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let restored: VolumeInfo = context.client.json(call(false).stream(backup, "application/zstd")).await?;
     if let Some(node) = super::bound_elsewhere(&restored.name, context).await {
         eprintln!(
-            "WARNING: services still use the volume on {node}, not the restored copy. Switch with `gantry \
-             volume bind`, or restore with `gantry --node {node} volume restore`."
+            "WARNING: services still use the volume on {node}, not the restored copy. To switch the \
+             services to the restored copy, run `gantry volume bind`. To restore the backup on {node} \
+             instead, run `gantry --node {node} volume restore`."
         );
     }
     table::line(&restored.name);

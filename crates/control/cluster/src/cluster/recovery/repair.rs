@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use gantry_model::store::RepairRequest;
 use gantry_planner::State;
 
-/// The reachable managers, including this one, and the unreachable ones.
+/// The result of probing all managers: which are reachable (including this node) and which are not.
 struct ManagerProbe {
     present: Vec<(RemoteManager, StoreStatus)>,
     absent: Vec<RemoteManager>,
@@ -44,7 +44,8 @@ impl Cluster {
         };
         place.check().await.map_err(|error| {
             Error::precondition(format!(
-                "cannot repair the swarm: {error}; use --store to select another etcd cluster or \"embedded\""
+                "cannot repair the swarm: {error}. To repair the swarm with a different store, set --store \
+                 to another etcd cluster or to \"embedded\""
             ))
         })?;
         let from_etcd = newer_in_etcd(&manager, &place).await;
@@ -52,8 +53,8 @@ impl Cluster {
         state = from_etcd.unwrap_or(state);
         if state.node(manager.store.id()).is_none() {
             return Err(Error::precondition(
-                "this manager has no swarm state: run the repair on another manager, or run `gantry swarm \
-                 restore`",
+                "this manager has no swarm state to repair. Either run the repair on another manager, or \
+                 restore a backup with `gantry swarm restore`",
             ));
         }
         let recovery =
@@ -65,8 +66,8 @@ impl Cluster {
     }
 }
 
-/// Returns the state in etcd if it is newer than this manager's, as can happen when only the connection was
-/// lost.
+/// If etcd has newer state than this manager, returns the state from etcd. etcd can be ahead if its data is
+/// intact and this manager was merely disconnected.
 async fn newer_in_etcd(manager: &Manager, place: &Description) -> Option<State> {
     let tree = Tree::new(place.etcd.as_ref()?, manager.store.description().generation).ok()?;
     let replica = tree.load().await.ok()?;
@@ -93,15 +94,15 @@ impl ManagerProbe {
         let works = |it: &StoreStatus| it.leads && it.trouble.is_none() && it.store.generation >= generation;
         if let Some((leader, _)) = self.present.iter().find(|(_, it)| works(it)) {
             return Err(Error::precondition(format!(
-                "the swarm needs no repair: manager {} is the leader; run `gantry swarm store inspect` to \
-                 check each manager",
+                "the swarm needs no repair, because manager {} is the leader and is working. To check each \
+                 manager, run `gantry swarm store inspect`",
                 manager.name_of(leader)
             )));
         }
         if let Some(leader) = manager.store.leader().filter(|leader| self.absent.contains(leader)) {
             return Err(Error::precondition(format!(
-                "manager {} is the leader but is unreachable from this node: fix the network or stop that \
-                 manager first",
+                "manager {} is the leader but is unreachable from this node. Before you repair the swarm, \
+                 either fix the network or stop that manager",
                 manager.name_of(&leader)
             )));
         }
@@ -109,7 +110,8 @@ impl ManagerProbe {
         match self.present.iter().max_by_key(|(_, it)| rank(it)) {
             Some((other, best)) if rank(best) > rank(&manager.store_status()) => {
                 Err(Error::precondition(format!(
-                    "manager {} has newer state than this one: run the repair there",
+                    "manager {} has newer state than this manager. Run the repair on the manager that has \
+                     the newer state",
                     manager.name_of(other)
                 )))
             }
@@ -119,8 +121,11 @@ impl ManagerProbe {
 
     /// Returns whether the repair could lose acknowledged writes.
     ///
-    /// With Raft, each one is stored on a quorum, so any half of the voters includes a copy. With etcd, only
-    /// the leader at the time is guaranteed to have it.
+    /// With Raft, a majority of the voters stores every acknowledged write. If at least half of the voters
+    /// are reachable and have intact logs, at least one of those voters has each write.
+    ///
+    /// With etcd, only the leader that made a write is guaranteed to have a copy. The repair can therefore
+    /// lose writes unless every manager is reachable.
     fn may_lose(&self, manager: &Manager) -> bool {
         let voters = manager.store.voters();
         let sure =
@@ -132,10 +137,10 @@ impl ManagerProbe {
     }
 
     fn notes(&self, manager: &Manager, state: &State, may_lose: bool) -> Vec<String> {
-        let mut notes = vec![format!("State to continue from: {}.", summary(state))];
+        let mut notes = vec![format!("The swarm will continue from this state: {}.", summary(state))];
         notes.push(match may_lose {
             false => "No acknowledged changes are lost.".to_owned(),
-            true => "Later changes may be lost because the reachable managers may not have received them. Tasks created by those changes are stopped, and jobs may run again."
+            true => "Later changes may be lost, because the managers that are still reachable may not have received those changes. If a lost change created a task, the task will be stopped. Jobs that have already run may run again."
                 .to_owned(),
         });
         let others =

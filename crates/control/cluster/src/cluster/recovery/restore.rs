@@ -27,15 +27,16 @@ use jiff::Timestamp;
 /// Maximum number of names listed in one message.
 const MAX_LISTED_NAMES: usize = 10;
 const RBAC_RECORDS: &str = "Users, groups, roles, tokens and sockets";
-const ACCESS_CONTROL_OFF_WARNING: &str = "WARNING: the backup has no users, so this turns access control off. Anyone with access to a node's socket or with a client certificate will have full access.";
+const ACCESS_CONTROL_OFF_WARNING: &str = "WARNING: the backup has no users, so restoring the backup turns access control off. Anyone who can open a node's socket or who holds a client certificate will have full access.";
 const REVOKED_ACCESS_WARNING: &str =
     "WARNING: passwords, tokens and permissions that were revoked since the backup are valid again.";
-const DATA_LOSS_WARNING: &str =
-    "All later changes are lost, their tasks are stopped, and jobs may run again.";
+const DATA_LOSS_WARNING: &str = "All later changes are lost. If a lost change created a task, the task will be stopped. Jobs that have already run may run again.";
 
 impl Cluster {
-    /// Restores a backup. On a manager, this rolls the cluster back; a node outside any cluster becomes the
-    /// manager of the restored cluster.
+    /// Restores the cluster state from a backup.
+    ///
+    /// On a manager, this rolls the existing cluster back to the backup. On a node outside any cluster, it
+    /// recreates the cluster with this node as its manager.
     ///
     /// # Errors
     ///
@@ -59,8 +60,9 @@ impl Cluster {
         let key = StoreKey::parse(&self.store_key()?)?;
         if !request.key.is_empty() && StoreKey::parse(&request.key)? != key {
             return Err(Error::precondition(
-                "the store key belongs to a different swarm than this node: check the key, or restore on a \
-                 node outside any swarm",
+                "the store key belongs to a different swarm. To restore this node's swarm, use this \
+                 swarm's key. To restore the other swarm, run the command on a node that is not part of a \
+                 swarm",
             ));
         }
         let Source { mut state, name: source, .. } = read(&request, backup, &key).await?;
@@ -71,7 +73,8 @@ impl Cluster {
         keep_nodes(&mut state, &present)?;
         if state.node(manager.store.id()).is_none() {
             return Err(Error::precondition(
-                "this node is not in the backup: run `gantry swarm leave --force` first",
+                "this node is not in the backup. To restore the backup on this node, run `gantry swarm \
+                 leave --force` first",
             ));
         }
         let place = match &request.store {
@@ -84,11 +87,12 @@ impl Cluster {
         notes.extend(managers.map(|other| absent(&format!("{} ({})", other.hostname, other.addr))));
         if present.resources().all::<Volume>().next().is_some() {
             notes.push(
-                "Volumes keep their current data. A reverted service runs its old version on that data."
+                "Volumes keep their current data. If the restore returns a service to an older version, \
+                 the older version will run with the current data."
                     .into(),
             );
         }
-        notes.push("All later changes are lost, and jobs may run again. Nodes, join tokens and swarm settings are kept.".into());
+        notes.push("All later changes are lost. Jobs that have already run may run again. The current nodes, join tokens and swarm settings are kept.".into());
         let recovery = Recovery { url: place.url().to_owned(), may_lose: true, notes };
         if !request.dry_run {
             self.continue_with(&node, node.settings(), &state, place).await?;
@@ -99,7 +103,8 @@ impl Cluster {
     async fn restore_anew(&self, request: RestoreRequest, backup: Vec<u8>) -> Result<Recovery> {
         if request.key.is_empty() {
             return Err(Error::invalid(
-                "restoring on a node outside the swarm requires the key from `gantry swarm store key`",
+                "this node is outside the swarm, so the restore requires the key from `gantry swarm store \
+                 key`",
             ));
         }
         let key = StoreKey::parse(&request.key)?;
@@ -124,8 +129,7 @@ impl Cluster {
         notes.push(match (&request.from, is_outdated) {
             (None, _) => DATA_LOSS_WARNING.to_owned(),
             (_, true) => format!("The swarm has since moved to another store. {DATA_LOSS_WARNING}"),
-            _ => "Nothing is lost, unless the swarm was repaired into another store while this etcd cluster \
-                 was unavailable."
+            _ => "Nothing is lost if this etcd cluster was the swarm's last store. However, if `gantry swarm repair` moved the swarm to another store while this etcd cluster was unavailable, the changes made since that repair are lost."
                 .into(),
         });
         notes.extend((may_lose && !state.rbac().is_empty()).then(|| REVOKED_ACCESS_WARNING.to_owned()));
@@ -144,8 +148,8 @@ impl Cluster {
         Ok(recovery)
     }
 
-    /// Starts this node as the first manager of a new generation. Settings are written last, so a crash
-    /// leaves the node outside the cluster.
+    /// Starts this node as the first manager of a new store generation. The membership settings are written
+    /// last. If the daemon crashes before that write, the node remains outside the cluster.
     async fn enter_with(
         &self,
         state: &State,
@@ -201,12 +205,11 @@ async fn read(request: &RestoreRequest, backup: Vec<u8>, key: &StoreKey) -> Resu
             is_outdated: false,
         });
     };
-    let access = Description::asked(from, key)?
-        .etcd
-        .ok_or_else(|| Error::invalid("the store to restore from must be etcd"))?;
+    let access =
+        Description::asked(from, key)?.etcd.ok_or_else(|| Error::invalid("the source store must be etcd"))?;
     let tree = abandoned(&access).await?;
     let tree =
-        tree.ok_or_else(|| Error::invalid(format!("{} has no swarm with this store key", from.url)))?;
+        tree.ok_or_else(|| Error::invalid(format!("{} has no swarm that matches this store key", from.url)))?;
     let overview = tree.overview().await?;
     let state = State::clone(&tree.load_at(&overview).await?.state);
     // A generation number is greater than every index in earlier generations.
@@ -214,14 +217,15 @@ async fn read(request: &RestoreRequest, backup: Vec<u8>, key: &StoreKey) -> Resu
     Ok(Source { state, name: from.url.clone(), is_outdated })
 }
 
-/// Returns the swarm's latest generation in etcd, if any. Fails if it has a live manager, because restoring
-/// would then cause a split brain.
+/// Returns the swarm's latest store generation in etcd, if any. Fails if a running manager still uses that
+/// generation, because restoring would then cause a split brain.
 async fn abandoned(access: &Access) -> Result<Option<Tree>> {
     let Some(tree) = Tree::newest(access).await? else { return Ok(None) };
     match tree.overview().await?.present() {
         None => Ok(Some(tree)),
         Some(id) => Err(Error::precondition(format!(
-            "manager {id} is still using {}: restore or repair on that manager, or specify another store",
+            "manager {id} is still using {}. Either run the restore or the repair on that manager, or \
+             specify another store",
             access.spec.url
         ))),
     }
@@ -233,7 +237,8 @@ fn apply(state: &mut State, changes: &[Change]) -> Result<()> {
         .map_err(|e| Error::from_cause("prepare the restored state", &e))
 }
 
-/// Removes volume moves from a restored state. Resuming one could delete a copy that is back in use.
+/// Removes volume moves from a restored state. Resuming an old move could delete a copy of the volume that is
+/// now in use again.
 fn drop_volume_moves(old: &mut State) -> Result<()> {
     let moves = old.resources().of_kind(VolumeMove::KIND).iter();
     let changes: Vec<Change> =
@@ -241,8 +246,8 @@ fn drop_volume_moves(old: &mut State) -> Result<()> {
     apply(old, &changes)
 }
 
-/// Copies the current nodes, volume records, volume moves and cluster secrets into a restored state, so that
-/// removed nodes are not readmitted.
+/// Copies the current nodes, volume records, volume moves and cluster secrets from `present` into the
+/// restored state `old`. Without this step, a restore would readmit nodes that were removed after the backup.
 fn keep_nodes(old: &mut State, present: &State) -> Result<()> {
     let Some(record) = present.cluster() else { return Ok(()) };
     let gone = old.nodes().iter().filter(|node| present.node(&node.id).is_none());
@@ -287,8 +292,8 @@ fn differences(old: &State, present: &State) -> Vec<String> {
     sentences
 }
 
-/// Describes the removed, reverted and recreated objects of one kind. `describe` returns an object's name and
-/// content version.
+/// Describes which objects of one kind a restore removes, reverts and recreates. The `describe` callback
+/// returns an object's name and content version.
 fn compare<T: Keyed>(
     kind: &str,
     old: &Table<T>,
@@ -318,8 +323,11 @@ fn compare<T: Keyed>(
     sentences.into_iter().flatten().collect()
 }
 
-/// Chooses this node's ID in the restored state and returns it with notes on how other nodes are affected.
-/// Nodes only trust a manager whose ID matches the one they have for its address.
+/// Chooses this node's ID in the restored state. Returns the ID, plus notes that tell the user how other
+/// nodes are affected.
+///
+/// Nodes trust a manager only if the manager has the ID that they recorded for its address. If a former
+/// manager had this node's address, this node therefore takes over the former manager's ID.
 fn choose_node_id(state: &mut State, advertise: &str, hostname: &str) -> Result<(NodeId, Vec<String>)> {
     let managers = state.nodes().sorted().into_iter().filter(|node| node.spec.role == NodeRole::Manager);
     let managers: Vec<node::Node> = managers.map(|node| node::Node::clone(node)).collect();
@@ -329,19 +337,19 @@ fn choose_node_id(state: &mut State, advertise: &str, hostname: &str) -> Result<
         let place = format!("This node replaces manager {name}. The other nodes reconnect automatically.");
         let others = managers.iter().filter(|node| node.id != own.id).map(|node| {
             let name = &node.description.hostname;
-            format!("Manager {name} is not contacted. If it is running or comes back, {REJOIN_HINT}")
+            format!("Manager {name} is not contacted during the restore. If {name} is running or comes back, {REJOIN_HINT}")
         });
         return Ok((own.id.clone(), [place].into_iter().chain(others).collect()));
     }
     let known: Vec<String> = managers.iter().filter_map(addr).collect();
     let notes = vec![
         format!(
-            "The other nodes expect managers at {}, but this node is at {advertise}. They have to leave \
-             and join again.",
+            "The other nodes expect managers at {}, but this node is at {advertise}. Because the other \
+             nodes cannot find this node, they have to leave and join again.",
             known.join(", ")
         ),
-        "Managers at those addresses are not contacted and will not rejoin. If one is still running, there \
-         will be two swarms."
+        "The restore does not contact the managers at those addresses, and those managers will not rejoin. \
+         If any of those managers is still running, there will be two swarms."
             .into(),
     ];
     let namesake =

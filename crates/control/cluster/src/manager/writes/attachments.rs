@@ -1,5 +1,5 @@
-//! Attachments of standalone containers to cluster networks. Each is a task that is assigned to its node at
-//! creation.
+//! Attachments of standalone containers to cluster networks. Each attachment is stored as a task, which is
+//! assigned to the container's node from the start.
 
 use super::{commit, random};
 use crate::error::{Error, Result};
@@ -11,12 +11,12 @@ use gantry_planner::{Change, ClusterNetwork, Object, State, edit, find};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long to wait when no address is free. A removed container's address is only released once its node
-/// reports the task as stopped.
+/// How long to wait for an IP address to be released if the network has no free addresses. A removed
+/// container keeps its address until its node reports the task as stopped.
 const ADDRESS_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Attaches a container to a network and waits for its address. A repeated request returns the same
-/// attachment and updates its names.
+/// Attaches a container to a network and waits until an IP address is allocated. If the container is already
+/// attached, updates the attachment's DNS names and returns the existing attachment.
 pub async fn attach(manager: &Manager, request: AttachRequest) -> Result<Reply> {
     let fresh = TaskId::from_random(random()?);
     let (task, network) = commit(manager, |state| {
@@ -93,12 +93,13 @@ fn check(network: &ClusterNetwork) -> Result<()> {
     let name = &network.network.spec.name;
     if network.network.spec.ingress {
         return Err(Error::denied(format!(
-            "network {name} is reserved for the routing mesh; containers cannot join it"
+            "network {name} is reserved for the routing mesh, so containers cannot join this network"
         )));
     }
     if !network.network.spec.attachable {
         return Err(Error::denied(format!(
-            "network {name} not manually attachable: only services may use it; create it with --attachable"
+            "network {name} not manually attachable. Only services may use this network. To let standalone \
+             containers join, create the network with --attachable"
         )));
     }
     Ok(())
@@ -121,7 +122,7 @@ fn existing(state: &State, request: &AttachRequest, network: &Arc<ClusterNetwork
 async fn give_up(manager: &Manager, task: TaskId) {
     let change = Change::Desire { task: task.clone(), state: TaskState::Remove };
     if let Err(error) = manager.store.propose(vec![change]).await {
-        tracing::warn!(%task, %error, "failed to remove an attachment that has no address");
+        tracing::warn!(%task, %error, "failed to remove a network attachment that was never assigned an address");
     }
 }
 

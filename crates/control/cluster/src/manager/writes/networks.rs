@@ -9,8 +9,8 @@ use gantry_model::network::{Network, NetworkSpec};
 use gantry_planner::{Change, ClusterNetwork, Object, ObjectRef, find, validate};
 use std::time::Duration;
 
-/// How long to delay the reply so that the client sees the allocated subnet. Allocation continues after the
-/// timeout.
+/// How long a request to create a network waits for a subnet to be allocated. Waiting lets the client see the
+/// subnet as soon as the request returns. After a timeout, allocation continues in the background.
 const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Creates a network and waits briefly for its subnet to be allocated.

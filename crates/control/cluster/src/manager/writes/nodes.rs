@@ -14,8 +14,8 @@ use std::time::Duration;
 
 /// Updates a node's spec.
 ///
-/// `version` is only rejected as stale if the spec has changed since. Status updates by managers, such as
-/// reachability and broken data paths, do not conflict.
+/// `version` is rejected as stale only if the spec has changed since that version. Status updates by
+/// managers, such as reachability and broken data paths, do not cause a conflict.
 pub async fn update(manager: &Manager, id: &NodeId, version: Version, spec: NodeSpec) -> Result<Reply> {
     commit(manager, |state| {
         let node = find::node(state, id.as_str())?;

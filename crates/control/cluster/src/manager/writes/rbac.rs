@@ -1,5 +1,5 @@
-//! Write handlers for users, groups, roles, tokens and sockets. Edits are serialized, so two administrators
-//! cannot remove each other.
+//! Write handlers for users, groups, roles, tokens and sockets. Edits run one at a time, which prevents two
+//! administrators from removing each other simultaneously.
 
 use super::commit;
 use crate::error::{Error, Result};

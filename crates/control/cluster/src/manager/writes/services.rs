@@ -58,7 +58,7 @@ pub async fn update(
         warnings.extend(gantry_planner::volume::change::warnings(state, &service, &updated.spec));
         if is_job(&service.spec) && !is_job(&updated.spec) {
             warnings.push(format!(
-                "{} is no longer a job: its containers now run continuously, like those of any other service",
+                "{} is no longer a job. It is now a regular service, so its containers run continuously",
                 service.spec.name
             ));
         }

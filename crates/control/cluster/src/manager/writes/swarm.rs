@@ -11,7 +11,7 @@ use gantry_model::service::Version;
 use gantry_model::swarm::SwarmSpec;
 use gantry_planner::{Change, ClusterRecord, Object, validate};
 
-/// Rejects unsupported settings instead of silently ignoring them.
+/// Rejects a swarm spec update that requests CA rotation (a changed `force_rotate`), which is not supported.
 pub fn offered(old: &SwarmSpec, new: &SwarmSpec) -> Result<()> {
     if new.ca_config.force_rotate != old.ca_config.force_rotate {
         return Err(Error::unsupported(
@@ -21,8 +21,8 @@ pub fn offered(old: &SwarmSpec, new: &SwarmSpec) -> Result<()> {
     Ok(())
 }
 
-/// Returns the unlock key for `spec`: empty without autolock, otherwise `present`, or a new key if that is
-/// empty or `rotate` is set.
+/// Returns the unlock key to store with `spec`. If autolock is off, returns an empty string. If `rotate` is
+/// true or no key exists yet, generates a new key. In all other cases, returns the current key, `present`.
 pub fn unlock_key(spec: &SwarmSpec, present: &str, rotate: bool) -> Result<String> {
     match (spec.encryption_config.auto_lock_managers, present) {
         (false, _) => Ok(String::new()),

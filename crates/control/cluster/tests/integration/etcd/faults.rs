@@ -150,16 +150,16 @@ async fn an_etcd_from_yesterday_is_not_believed() {
         drop(std::fs::remove_file(machines[0].dir.path().join(name).join("copy")));
     }
     machines[0].start().await;
-    refuses(&machines[0], "may have been restored from a backup").await;
+    refuses(&machines[0], "etcd was restored from a backup").await;
     until("it halts the others", WAIT_TIMEOUT, || async {
         wait_for(|| etcd.keys()).iter().any(|key| key.ends_with("/halt"))
     })
     .await;
     machines[1].start().await;
     machines[2].start().await;
-    refuses(&machines[2], "etcd has lost changes that manager").await;
+    refuses(&machines[2], "etcd has lost changes, but manager").await;
     let error = machines[2].cluster.repair(RepairRequest::default()).await.expect_err("it knows less");
-    assert!(error.message.contains("has newer state than this one"), "{error}");
+    assert!(error.message.contains("has newer state than this manager"), "{error}");
     machines[1].cluster.repair(RepairRequest::default()).await.expect("repair");
     all_have(&machines, [today]).await;
     machines[2].cluster.service("new").await.expect("today's service");
@@ -191,7 +191,7 @@ async fn etcd_holds_nothing_readable_and_what_is_changed_there_is_noticed() {
     let last = wait_for(|| etcd.keys()).into_iter().rfind(|key| key.contains("/log/")).expect("a record");
     wait_for(|| etcd.ctl(&["put", &last, "\u{1}forged, and long enough for a nonce and a tag"]));
     one.start().await;
-    refuses(&one, "it is corrupt").await;
+    refuses(&one, "the data is corrupt").await;
     wait_for(|| etcd.ctl(&["del", "--prefix", ""]));
     refuses(&one, "etcd has lost the swarm").await;
 }
@@ -217,7 +217,7 @@ async fn a_store_that_can_not_be_used_makes_no_swarm() {
         assert_eq!(machine.cluster.info().local_node_state, LocalNodeState::Inactive);
     };
     let cases = [
-        (StoreSpec { url: good.url.clone(), ..StoreSpec::default() }, "does it expect TLS?"),
+        (StoreSpec { url: good.url.clone(), ..StoreSpec::default() }, "if etcd requires TLS"),
         (StoreSpec { ca_cert: other.ca_cert, ..good.clone() }, "invalid peer certificate"),
         (StoreSpec { key: other.key, ..good.clone() }, "--store-cert and --store-key pair"),
         (StoreSpec { url: other.url, ..good.clone() }, "Connection refused"),

@@ -25,7 +25,7 @@ async fn successor(lost: &Machine, key: &str) -> (Machine, RestoreRequest) {
 async fn a_lost_majority_is_repaired_and_follows_when_it_comes_back() {
     let mut machines = three_on(StoreSpec::default()).await;
     let error = machines[1].cluster.repair(RepairRequest::default()).await.expect_err("nothing is wrong");
-    assert!(error.message.contains("needs no repair: manager one"), "{error}");
+    assert!(error.message.contains("needs no repair, because manager one"), "{error}");
     let before = written(&machines[2]).await;
     machines[0].stop().await;
     machines[1].stop().await;
@@ -67,7 +67,7 @@ async fn a_lost_etcd_is_replaced_by_the_embedded_store() {
     (0..MEMBERS).for_each(|member| etcd.kill(member));
     refuses(&machines[0], "waiting for etcd").await;
     let error = machines[0].cluster.repair(RepairRequest::default()).await.expect_err("no etcd");
-    assert!(error.message.contains("use --store"), "{error}");
+    assert!(error.message.contains("set --store"), "{error}");
     let store = machines[0].cluster.store().await.expect("inspect");
     let best = store.managers.iter().max_by_key(|manager| manager.index).expect("a manager");
     let best = machines.iter().find(|machine| machine.id() == best.node_id).expect("its machine");
@@ -142,9 +142,9 @@ async fn a_new_machine_goes_on_from_a_backup_and_the_workers_find_it() {
             &backup[..],
             "backup: the store key belongs to a different swarm",
         ),
-        (&new, request.clone(), &backup[..backup.len() - 1], "it is corrupt"),
+        (&new, request.clone(), &backup[..backup.len() - 1], "the data is corrupt"),
         (&new, request.clone(), &backup[..22], "was not created by"),
-        (&other, request.clone(), &backup[..], "different swarm than this node"),
+        (&other, request.clone(), &backup[..], "different swarm. To restore this node's swarm"),
     ] {
         let error = machine.cluster.restore(request, backup.to_vec()).await.expect_err(words);
         assert!(error.message.contains(words), "{words}: {error}");
@@ -251,5 +251,5 @@ async fn an_etcd_that_the_swarm_has_left_is_known_to_be_outdated() {
     let plan = plan().await.expect("a plan");
     assert!(plan.may_lose);
     says(&plan, "has since moved to another store");
-    says(&plan, "If one is still running, there will be two swarms");
+    says(&plan, "If any of those managers is still running, there will be two swarms");
 }

@@ -70,7 +70,7 @@ async fn a_move_that_can_not_be_made_leaves_the_old_store() {
 
     machines[2].stop().await;
     let error = machines[1].cluster.move_store(spec_of(&etcd), false).await.expect_err("no move");
-    assert!(error.message.contains("demote any that are permanently lost"), "{error}");
+    assert!(error.message.contains("permanently lost, demote that manager"), "{error}");
     assert_eq!(machines[0].cluster.store().await.expect("inspect").generation, 0);
     set_role(&machines[0], &machines[2], NodeRole::Worker).await.expect("demote");
     until("the move is made without it", WAIT_TIMEOUT, || async {

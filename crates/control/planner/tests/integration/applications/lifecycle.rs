@@ -72,7 +72,7 @@ fn stop_by_hand(world: &mut World, service: &ServiceId) {
 fn an_old_version_is_not_started_on_data_that_a_new_one_has_written_to() {
     let (mut cluster, app) = deployed(1, stateful("db:1"));
     let ended = cluster.deploy(stateful("broken"));
-    assert!(ended.reason().contains("keeps restarting"), "{ended:?}");
+    assert!(ended.reason().contains("still restarting"), "{ended:?}");
     // The third version writes nothing, but the spec before this unfinished update is still the first.
     let ended = cluster.deploy(stateful("typo"));
     assert_eq!((ended.state, cluster.image("app")), (DeploymentState::Failed, "typo"));

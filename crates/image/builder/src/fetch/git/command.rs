@@ -28,8 +28,8 @@ const GIT_CONFIG: &[(&str, &str)] = &[
     ("protocol.ssh.allow", "always"),
     ("protocol.git.allow", "always"),
 ];
-/// The SSH command. Host keys cannot be confirmed interactively, so they are trusted on first use and
-/// rejected if they change.
+/// The SSH command that `git` runs. No user is available to confirm a host key, so SSH trusts a host's key on
+/// the first connection. If the key later changes, SSH rejects the host.
 const SSH: &str = "ssh -F /dev/null -o BatchMode=yes -o StrictHostKeyChecking=accept-new -o GlobalKnownHostsFile=/dev/null \
                    -o ConnectTimeout=60 -o ServerAliveInterval=60 -o UserKnownHostsFile=";
 /// Wrapper script that runs `git` with a fixed umask and kills its process group when stdin closes.
@@ -122,7 +122,8 @@ impl GitRunner {
         Err(self.failed(&told.trim().chars().take(MAX_ERROR_LEN).collect::<String>()))
     }
 
-    /// Returns the URL without credentials, which is safe to use on a command line.
+    /// Returns the repository URL with its credentials removed, so that the URL is safe to pass on a command
+    /// line.
     pub fn remote(&self) -> &str {
         &self.remote
     }
@@ -140,7 +141,8 @@ fn web_host(remote: &str) -> Option<(&str, &str)> {
     Some((scheme, rest.split('/').next().unwrap_or_default()))
 }
 
-/// Returns the `Authorization` header for `host` from the client's secrets, using BuildKit's secret IDs.
+/// Builds the `Authorization` header for `host` from a build secret that the client provides. The secret is
+/// looked up under the same IDs that BuildKit uses.
 async fn authorization(host: &str, inputs: &dyn Inputs) -> Result<Option<String>> {
     for name in ["GIT_AUTH_HEADER", "GIT_AUTH_TOKEN"] {
         for id in [format!("{name}.{host}"), name.to_owned()] {

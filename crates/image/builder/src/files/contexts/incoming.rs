@@ -1,8 +1,9 @@
 //! Incremental transfer of a build context.
 //!
-//! Nothing is written while the entries match the cached context. The first difference starts a new
-//! directory. Unchanged files are carried over only at the end, so a client disconnect leaves the cached
-//! context intact.
+//! As long as the incoming entries match the cached context, nothing is written to disk. When the first entry
+//! differs, a directory is created for the new version of the context. Unchanged files are carried over from
+//! the cached context only at the end of the transfer. If the client disconnects earlier, the cached context
+//! therefore stays intact.
 
 use super::writer::ContextWriter;
 use super::{Context, ContextDir, Contexts, name_of, open_context, read_index};
@@ -25,15 +26,17 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Files modified within this window before a transfer are requested again next time.
+/// If a file was modified less than this long before a transfer, its content is requested again in the next
+/// transfer.
 ///
 /// File system timestamps are coarse, so a different file, even from another project, could have the same
 /// size and mtime.
 const RACY_MTIME_WINDOW: SignedDuration = SignedDuration::from_secs(2);
-/// Maximum number of apparently unchanged files whose content is verified.
+/// Maximum number of files that are spot-checked in one transfer. A spot check compares a file's content with
+/// the cached copy even though the file's metadata is unchanged.
 ///
-/// Clients identify a directory only by its base name, so the cached files could belong to another project
-/// with the same sizes and mtimes.
+/// The checks are needed because clients identify a directory only by its base name. The cached files could
+/// therefore come from another project whose files have the same sizes and mtimes.
 const MAX_COMPARED_FILES: usize = 64;
 /// Maximum size in bytes of a file whose content is verified.
 const MAX_COMPARED_FILE_SIZE: u64 = 64 * 1024;
@@ -66,7 +69,7 @@ pub struct File {
     number: usize,
     attributes: Attributes,
     content: Option<Box<Content>>,
-    /// Digest of the cached file, if the content was requested only for verification.
+    /// If the file's content was requested only to verify the cached copy, the digest of the cached copy.
     known: Option<Digest>,
 }
 
@@ -82,7 +85,7 @@ impl File {
     }
 }
 
-/// Spot checks that cached files have the same content as the client's.
+/// State of the spot checks, which verify that cached files have the same content as the client's files.
 #[derive(Debug, Default)]
 struct ContentChecks {
     count: usize,
@@ -90,7 +93,8 @@ struct ContentChecks {
 }
 
 impl ContentChecks {
-    /// Selects an apparently unchanged entry for verification, within the size and count limits.
+    /// Requests the content of a file whose metadata is unchanged, to compare it with the cache. Returns
+    /// `None` if the file is too large or enough files have been checked.
     fn request_content(&mut self, entry: &Entry, known: Option<Digest>) -> Option<File> {
         let is_cheap = matches!(entry.kind, Sent::File(size) if size <= MAX_COMPARED_FILE_SIZE);
         if !is_cheap || self.count == MAX_COMPARED_FILES {
@@ -192,9 +196,11 @@ impl Incoming {
         self.fresh().and_then(|fresh| fresh.finish(file)).map_err(std_io::Error::other)
     }
 
-    /// Returns whether verification showed that the cached context belongs to a different directory.
+    /// Returns whether a spot check showed that the cached context came from a different directory than the
+    /// directory that the client is sending.
     ///
-    /// If so, call [`Incoming::done`] to evict it, then repeat the transfer.
+    /// If so, the caller must call [`Incoming::done`] to evict the cached context, and must then repeat the
+    /// transfer.
     pub fn is_misled(&self) -> bool {
         self.checks.have_failed
     }
@@ -228,7 +234,8 @@ impl Incoming {
         self.contexts.keep(&self.key, place, fresh.end(may_take)?)
     }
 
-    /// Returns the new context, creating it from the entries matched so far on first use.
+    /// Returns the new context. The first call creates it from the entries that have matched the cached
+    /// context so far.
     fn fresh(&mut self) -> Result<&mut NewContext> {
         if self.fresh.is_none() {
             let place = self.contexts.create_context_dir(&name_of(&self.key))?;
@@ -253,11 +260,12 @@ struct NewContext {
     files: ContextWriter,
     index: Index,
     old: Option<(PreviousContext, ContextWriter)>,
-    /// Position of the next candidate record in the old index.
+    /// Position in the old index from which to search for the next incoming entry.
     next: usize,
-    /// Unchanged entries, as positions in the new and the old index.
+    /// Unchanged entries, as `(position in the new index, position in the old index)`.
     repeated: Vec<(usize, usize)>,
-    /// Hard links and their targets, created at the end when the targets exist.
+    /// The hard links to create, each with its target path. The links are created at the end of the transfer,
+    /// when all targets exist.
     links: Vec<(usize, PathBuf)>,
     /// Directory mtimes, applied at the end because adding files changes them.
     times: Vec<(PathBuf, FileTime)>,
@@ -304,8 +312,8 @@ impl NewContext {
         Ok(())
     }
 
-    /// Hard links the unchanged files from the old context. If `may_take` is set, unchanged directories are
-    /// moved instead.
+    /// Carries the unchanged files over from the old context by creating hard links. If `may_take` is set, a
+    /// directory that is entirely unchanged is moved out of the old context instead.
     fn take_over(&mut self, may_take: bool) -> Result<()> {
         let Some((old, files)) = &mut self.old else { return Ok(()) };
         let mut rest = self.repeated.as_slice();
@@ -335,8 +343,8 @@ impl NewContext {
         Ok(())
     }
 
-    /// Returns the cached digest of an unchanged entry. Hard links never match, because their target may have
-    /// changed.
+    /// If an entry is unchanged, returns the entry's cached digest. A hard link never counts as unchanged,
+    /// because the link's target may have changed.
     fn known(&mut self, entry: &Entry, stamp: &Digest) -> Option<Digest> {
         let (old, _) = self.old.as_ref()?;
         let path = entry.path.as_os_str().as_bytes();
@@ -445,7 +453,8 @@ impl NewContext {
     }
 }
 
-/// Computes an entry's digest from its metadata. Files get a placeholder until their content arrives.
+/// Computes an entry's digest from its metadata. A regular file gets a placeholder digest, which is replaced
+/// when the file's content arrives.
 fn known_digest(kind: &Sent, attributes: &Attributes) -> Digest {
     let device = |major: &u32, minor: &u32| rustix::fs::makedev(*major, *minor).to_le_bytes();
     let of = |kind, content: &[u8]| digest::of_object(kind, attributes, content);

@@ -53,7 +53,8 @@ impl ContextWriter {
         Ok(time)
     }
 
-    /// Creates a directory like `make_dir`, with the metadata of the same path in `other`.
+    /// Creates the directory `path` in the same way as `make_dir`. The metadata is copied from the directory
+    /// at `path` in the context `other`.
     pub fn repeat_dir(&mut self, other: &mut ContextWriter, path: &Path) -> io::Result<FileTime> {
         let (from, name) = other.at(path)?;
         let dir = open_dir(from, name)?;

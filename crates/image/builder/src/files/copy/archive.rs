@@ -58,8 +58,8 @@ impl Copier<'_> {
     }
 }
 
-/// Unpacks an optionally compressed tar archive. `path` names it in errors, and `owner` overrides the
-/// ownership of its entries.
+/// Unpacks a tar archive, which may be compressed. Error messages refer to the archive as `path`. If `owner`
+/// is set, it replaces the owner of every entry.
 pub(crate) fn expand(archive: impl Read, path: &Path, into: Root, owner: Option<Owner>) -> Result<Unpacked> {
     let limits = Limits::default();
     let plain =

@@ -22,7 +22,8 @@ fn mark() -> &'static str {
 
 /// Number of files that a step copies before it switches to hard links.
 const LINK_COUNT_THRESHOLD: usize = 256;
-/// Size in bytes from which a file is hard linked regardless of the file count.
+/// A file of at least this many bytes is hard linked even if the step has not yet reached
+/// `LINK_COUNT_THRESHOLD` files.
 const LINK_SIZE_THRESHOLD: i64 = 16 << 20;
 
 /// Hard link bookkeeping for one copy step.
@@ -30,21 +31,23 @@ const LINK_SIZE_THRESHOLD: i64 = 16 << 20;
 pub(super) struct Links {
     /// Root directory of the new layer.
     layer: TreeDir,
-    /// Whether hard links are disabled, explicitly or because another layer already uses them.
+    /// Whether hard links are disabled for this layer. Either the caller disabled hard links, or another
+    /// layer of the image already uses hard links.
     is_taken: bool,
     is_marked: bool,
     /// Device and inode of each layer directory of the image.
     below: HashSet<(u64, u64)>,
-    /// For each source layer, whether it is also a layer of the image.
+    /// For each layer of the copy's source, whether that layer is also part of the image being built.
     shared: Vec<bool>,
     /// Device number of the source.
     device: u64,
     copied: usize,
-    /// Sequence number of the current source match.
+    /// Sequence number of the source match (a matched file or directory) that is being copied.
     turn: usize,
-    /// The match (`turn`) in which each inode was linked.
+    /// For each hard-linked inode, the sequence number (`turn`) of the source match that linked it.
     linked: HashMap<u64, usize>,
-    /// Path of the first copy of each source file with multiple links, by device and inode.
+    /// Maps a source file's device and inode numbers to the path of the file's first copy. Only source files
+    /// with multiple hard links are tracked.
     copies: HashMap<(u64, u64), PathBuf>,
 }
 
@@ -79,7 +82,8 @@ impl Links {
         Ok(())
     }
 
-    /// Starts the next match. Hard links between source files are preserved only within a match.
+    /// Advances to the next file or directory that the copy's sources matched. A hard link between two source
+    /// files is preserved only if both files are inside the same matched directory.
     pub fn next(&mut self) {
         self.turn += 1;
         self.copies.clear();
@@ -100,7 +104,8 @@ impl Links {
         self.copied >= LINK_COUNT_THRESHOLD
     }
 
-    /// Returns whether a file is large enough to hard link regardless of the file count.
+    /// Returns whether a file is large enough to be hard linked even if the step has copied only a few files
+    /// so far.
     pub fn is_large(size: i64) -> bool {
         size >= LINK_SIZE_THRESHOLD
     }
@@ -122,7 +127,8 @@ impl Links {
         self.copies.get(&file).map(PathBuf::as_path)
     }
 
-    /// Records a copy. `file` is the source's device and inode if it has multiple links.
+    /// Records that a file was copied. If the source file has multiple hard links, `file` holds the source
+    /// file's device and inode numbers.
     pub fn was_copied(&mut self, file: Option<(u64, u64)>, path: impl FnOnce() -> PathBuf) {
         self.copied += 1;
         if let Some(file) = file {

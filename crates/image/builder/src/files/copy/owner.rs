@@ -9,8 +9,9 @@ const MAX_PASSWD_SIZE: u64 = 10 << 20;
 
 /// Resolves `user[:group]` to a UID and GID.
 ///
-/// The group defaults to a named user's primary group, or to the UID for a numeric user. As in BuildKit, an
-/// unknown user and an empty group resolve to root.
+/// If the group is omitted and the user is a name, the GID is that user's primary group. If the group is
+/// omitted and the user is a number, the GID equals the UID. As in BuildKit, an unknown user name resolves to
+/// root, and so does an empty group name.
 pub(crate) fn resolve(image: &Tree, text: &str) -> Result<Owner, TreeError> {
     let (user, group) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
     let (uid, mut gid) = match user.parse() {
@@ -27,7 +28,8 @@ pub(crate) fn resolve(image: &Tree, text: &str) -> Result<Owner, TreeError> {
     Ok((uid, gid))
 }
 
-/// Returns the third and fourth fields of the passwd or group entry for `name`.
+/// Looks up `name` in the image's passwd or group file. Returns `[UID, GID]` for a user. For a group, the
+/// first element is the GID.
 fn line(image: &Tree, file: &str, name: &str) -> Result<Option<[u32; 2]>, TreeError> {
     let text = image.read(file, MAX_PASSWD_SIZE)?.unwrap_or_default();
     let text = String::from_utf8_lossy(&text);

@@ -1,4 +1,5 @@
-//! Destination directories of a copy, created in the new layer on first write.
+//! The destination directories of a copy. Each directory is created in the new layer when the copy first
+//! writes to that directory.
 
 use super::{CopyError, Result};
 use crate::files::attributes::{Attributes, modified, open_dir, times};
@@ -24,12 +25,13 @@ pub(super) struct Target {
     below: TreeDir,
     /// View of the directory once it exists in the new layer.
     made: OnceCell<TreeDir>,
-    /// Metadata to use if no layer has the directory.
+    /// Metadata with which to create the directory if it does not exist in any layer.
     new: Attributes,
 }
 
 impl Target {
-    /// Returns the target for a resolved path. Missing directories are later created with the metadata `new`.
+    /// Returns the destination directory for a resolved path. If directories along the path are missing, they
+    /// are created later and get their metadata from `new`.
     pub fn at(place: ResolvedPath, new: &Attributes) -> Result<Rc<Target>> {
         let ResolvedPath { dirs, end } = place;
         let mut target: Option<Rc<Target>> = None;
@@ -79,7 +81,8 @@ impl Target {
         self.made.get().unwrap_or(&self.below)
     }
 
-    /// Returns the directory's file descriptor if this copy created it, which rules out preexisting entries.
+    /// Returns the directory's file descriptor if this copy operation created the directory. Such a directory
+    /// cannot contain preexisting entries.
     pub fn fresh(&self) -> Option<&Arc<OwnedFd>> {
         self.made.get().filter(|_| !self.below.exists())?.only_top()
     }
@@ -102,7 +105,8 @@ impl Target {
         made.top().ok_or_else(|| self.failed("open", io::ErrorKind::NotFound.into()))
     }
 
-    /// Recreates a lower directory in the new layer with the same metadata, preserving the parent's mtime.
+    /// Recreates a directory from a lower layer in the new layer, with the same metadata. The parent
+    /// directory's mtime is left unchanged.
     fn copy_up(&self, parent: &TreeDir) -> io::Result<OwnedFd> {
         let Some(top) = parent.top() else { return Err(io::ErrorKind::NotFound.into()) };
         let before = rustix::fs::fstat(top)?;
@@ -134,7 +138,8 @@ impl Target {
         Ok(fd)
     }
 
-    /// Calls `create` to create `name` in the new layer, replacing any existing non-directory.
+    /// Calls `create` to create the entry `name` in the new layer. If an entry with that name exists and is
+    /// not a directory, the existing entry is replaced.
     pub fn put<T>(
         &self,
         name: &OsStr,
@@ -144,7 +149,8 @@ impl Target {
         self.try_put(name, create)?.map_err(CopyError::refused(operation, self.view().path_of(name)))
     }
 
-    /// Works like [`Target::put`], but returns the errno from `create` so that the caller can fall back.
+    /// Works like [`Target::put`], but returns the raw errno from `create` so that the caller can try another
+    /// method.
     pub fn try_put<T>(
         &self,
         name: &OsStr,

@@ -26,8 +26,8 @@ pub(super) struct Writer<'a> {
     pub links: Links,
     buffer: Vec<u8>,
     pool: CopyPool,
-    /// Directory mtimes to apply once the pool has finished. Stored by path to avoid exhausting file
-    /// descriptors.
+    /// The mtimes to set on directories after the copy pool has finished. Directories are identified by path,
+    /// because keeping them all open could exhaust the file descriptors.
     times: Vec<(PathBuf, FileTime)>,
 }
 
@@ -77,7 +77,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Applies a directory's metadata. Defers the mtime while the pool may still add files.
+    /// Applies a directory's metadata. If the copy pool is still busy, the mtime is set later, because adding
+    /// a file to the directory would change the mtime again.
     fn describe_dir(&mut self, dir: &Target, mut look: Attributes) -> Result<()> {
         if self.pool.is_busy() {
             let path = dir.view().path();
@@ -178,8 +179,9 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Queues a file whose metadata is unchanged for the copy pool. Returns `false` if it is ineligible, for
-    /// example because the destination directory already existed.
+    /// Submits a file to the copy pool. Call this only for files whose metadata needs no changes. Returns
+    /// `false` if the pool cannot handle the file, for example because the destination directory already
+    /// existed.
     fn submit_to_pool(
         &mut self,
         from: &TreeDir,

@@ -34,7 +34,8 @@ struct Inner {
     ignored: ignore::DirMatch,
 }
 
-/// The directory's instance in one layer. Parts are ordered from top to bottom.
+/// One layer's copy of a merged directory. A directory's parts are ordered from the top layer to the bottom
+/// layer.
 #[derive(Debug, Clone)]
 struct Part {
     layer: usize,
@@ -50,7 +51,7 @@ pub struct Entry {
     pub kind: FileType,
     /// Inode number.
     pub inode: u64,
-    /// Index of the part that contains the entry.
+    /// Index of the [`Part`] (per-layer directory) that contains the entry.
     part: usize,
 }
 
@@ -222,7 +223,8 @@ impl TreeDir {
         self.below(name, Vec::new())
     }
 
-    /// Returns this directory with `fd` as its newly created part in the top layer.
+    /// Returns a view of this directory with `fd` added as the top layer. `fd` is the copy of this directory
+    /// that was just created in the top layer.
     pub(crate) fn with_top(&self, fd: OwnedFd) -> TreeDir {
         let mut parts = vec![Part { layer: 0, fd: Arc::new(fd) }];
         parts.extend(self.0.parts.iter().filter(|part| part.layer != 0).cloned());
@@ -273,7 +275,8 @@ impl TreeDir {
         !self.0.parts.is_empty()
     }
 
-    /// Returns the underlying directory that contains `entry`. In a host tree, other processes may modify it.
+    /// Returns the file descriptor of the on-disk directory that contains `entry`. If the tree is a host
+    /// directory, other processes may modify the returned directory.
     pub(crate) fn holder(&self, entry: &Entry) -> BorrowedFd<'_> {
         self.0.parts[entry.part].fd.as_fd()
     }

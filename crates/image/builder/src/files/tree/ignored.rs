@@ -1,6 +1,6 @@
 //! Applies `.dockerignore` patterns to a tree.
 //!
-//! An ignored directory remains visible if an exception re-includes a file in it.
+//! If an exception pattern (`!`) includes a file inside an ignored directory, that directory remains visible.
 
 use super::dir::{Entry, TreeDir};
 use super::{Result, TreeError};

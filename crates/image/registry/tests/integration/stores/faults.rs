@@ -127,7 +127,7 @@ async fn a_removal_without_an_answer_cannot_take_a_later_push_along() {
     assert_eq!(server.collect(Duration::ZERO).await.expect("collect").blobs, 1);
     let again = server.send("POST", &format!("/v2/a/blobs/uploads/?digest={digest}"), &[], b"garbage").await;
     assert!(
-        again.status == 503 && again.message().contains("after that request has expired"),
+        again.status == 503 && again.message().contains("an earlier delete request got no response"),
         "{}",
         again.message()
     );
@@ -194,7 +194,10 @@ async fn late_lists_hide_nothing_from_clients_or_from_the_collector() {
         if line.contains("list-type") && !line.contains("/blobs/") { late() } else { Fault::None }
     });
     let refusal = server.collect(Duration::ZERO).await.expect_err("it waits").to_string();
-    assert!(refusal.starts_with("bucket listings are stale"), "{refusal}");
+    assert!(
+        refusal.starts_with("garbage collection is postponed because bucket listings are stale"),
+        "{refusal}"
+    );
     server.pull("team/a", "1", b"layer").await;
     bucket.proxy.heal();
     assert_eq!(server.collect(Duration::ZERO).await.expect("collect"), GcReport::default());

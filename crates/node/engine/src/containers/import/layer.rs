@@ -1,5 +1,6 @@
-//! Makes an exact copy of a writable layer. A tar archive would treat `.wh.*` files as whiteouts, expand
-//! sparse files and omit sockets. The layer is untrusted, so every path is resolved beneath its root.
+//! Makes an exact copy of a writable layer. Copying through a tar archive is avoided because it would treat
+//! `.wh.*` files as whiteouts, expand sparse files and omit sockets. The layer is untrusted, so every path is
+//! resolved beneath its root.
 
 use crate::error::{Result, io};
 use gantry_images::pack::{TreeEntry, walk};

@@ -19,12 +19,13 @@ use std::time::Duration;
 
 /// Interval between scans. Each scan costs one stat(2) per container.
 const SCAN_INTERVAL: Duration = Duration::from_secs(5);
-/// At this nice value the thread still gets about 10% of a busy CPU.
+/// Nice value of the compression thread. With this value, the thread gets about 10% of a CPU that is fully
+/// loaded.
 const NICE: i32 = 10;
 /// Temporary output file in the log directory.
 const TEMP_FILE: &str = "packing.gz";
-/// Attempts to take the rotation lock, 1 ms apart. A rotation takes microseconds unless the monitor is
-/// preempted.
+/// Maximum number of attempts to take the rotation lock, 1 ms apart. A rotation takes microseconds unless the
+/// monitor is preempted.
 const MAX_ROTATION_POLLS: usize = 200;
 
 /// Compresses the logs of all containers, until the engine closes.
@@ -58,8 +59,9 @@ pub(crate) async fn run(context: Arc<Context>, directory: Arc<ContainerIndex>) {
 }
 
 impl Log {
-    /// Compresses the rotated files. `path.1` is done last, so its presence indicates remaining work.
-    /// Blocking.
+    /// Compresses the rotated log files, oldest first. The newest rotated file, `path.1`, is therefore
+    /// compressed last. If no uncompressed `path.1` exists, there is nothing left to compress. Performs
+    /// blocking I/O.
     pub(super) fn compress(&self) -> Result<()> {
         if !name(&self.path, 1, Form::Plain).exists() {
             return Ok(());
@@ -107,8 +109,9 @@ impl Log {
         Ok(Outcome::Later)
     }
 
-    /// Replaces the plain file with the compressed one at its current rotation number. Does nothing if it has
-    /// been rotated away.
+    /// Replaces an uncompressed log file with its compressed copy. Rotation may have renamed the file during
+    /// compression, so the copy takes the file's current rotation number. If rotation has deleted the file,
+    /// does nothing.
     fn replace(&self, plain: &LogFile, packed: &Path, _turn: &RotationLock) -> std::io::Result<()> {
         let is_there = |number: &u32| {
             let found = name(&self.path, *number, Form::Plain).metadata();

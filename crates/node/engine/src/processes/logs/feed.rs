@@ -18,12 +18,13 @@ use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
-/// Maximum number of files queued for a reader. Beyond this, the monitor waits briefly.
+/// Maximum number of log files queued for a reader. When the queue is full, the monitor waits briefly for the
+/// reader to catch up.
 const MAX_PENDING_FILES: usize = 256;
-/// Maximum bytes queued for a reader. Most queued files are already unlinked by rotation but still use disk
-/// space.
+/// Maximum total size in bytes of the log files queued for one reader. Rotation has already deleted most of
+/// these files, but a deleted file uses disk space for as long as it is open.
 const MAX_PENDING_BYTES: u64 = 256 << 20;
-/// Timeout for the first file. Older monitors never send one.
+/// How long to wait for the monitor to send the current log file. Monitors from older versions never send it.
 const FIRST_FILE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Yields each new log file as the monitor creates it.
@@ -54,7 +55,7 @@ impl Feed {
         self.files.recv().await.transpose()
     }
 
-    /// Subtracts a fully read file from the backlog.
+    /// Subtracts the size of a fully read file from the number of bytes queued for this reader.
     pub fn left(&self, file: &LogFile) {
         let length = file.length().unwrap_or(0);
         // Saturate, because files that predate the feed were never counted.
@@ -80,7 +81,8 @@ async fn collect(
             Ok(Message::End) => return,
             Err(_) => {
                 let error = Error::Incomplete(
-                    "the container's monitor exited or disconnected this reader for being too slow",
+                    "the connection to the container's monitor was closed, either because the monitor \
+                     exited or because this log reader was too slow",
                 );
                 let _ = sender.send(Err(error)).await;
                 return;

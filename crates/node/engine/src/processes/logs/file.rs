@@ -1,7 +1,7 @@
-//! An open log file, plain or compressed.
+//! An open log file, which may be gzip-compressed.
 //!
-//! A reader may see both forms of a file that is being compressed. To detect such duplicates, the gzip header
-//! identifies the original plain file.
+//! While a file is being compressed, a reader may find both the original file and the compressed copy. The
+//! copy's gzip header identifies the original file, so the reader can recognize the duplicate.
 
 use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
@@ -14,13 +14,15 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 /// Read size in bytes.
 pub(super) const CHUNK_SIZE: usize = 64 * 1024;
 
-/// Inode number and mtime of a plain file. The inode number alone could be reused by a later file.
+/// Identifies an uncompressed log file by its inode number and mtime. The inode number alone is not enough,
+/// because a later file could reuse the number.
 type Stamp = [u8; 24];
 /// ID and length of the gzip extra subfield that holds the stamp (RFC 1952, section 2.3.1.1).
 const SUBFIELD: [u8; 4] = [b'G', b'y', 24, 0];
-/// The offset of the first subfield in a file.
+/// Byte offset of the first extra subfield in a gzip header.
 const SUBFIELD_OFFSET: u64 = 12;
-/// Level 1 uses only static Huffman tables, which makes logs about 50% larger.
+/// The gzip compression level. Level 1 is avoided because it uses only static Huffman tables, which makes
+/// logs about 50% larger.
 const LEVEL: Compression = Compression::new(2);
 
 /// A log file that is transparently decompressed when read.
@@ -45,13 +47,14 @@ impl LogFile {
         Ok(self.file.metadata()?.len())
     }
 
-    /// Returns whether both are the same log file, possibly in different forms.
+    /// Returns whether `self` and `other` are the same log file, even if only one of them is compressed.
     pub fn is(&self, other: &LogFile) -> bool {
         let is_packed = self.form == Form::Packed || other.form == Form::Packed;
         self.id == other.id || is_packed && self.stamp().is_some_and(|own| other.stamp() == Some(own))
     }
 
-    /// Returns the identity of the plain file, or `None` if it was compressed by another tool.
+    /// Returns the inode number and mtime of the original, uncompressed file. Returns `None` for a file that
+    /// another tool compressed.
     fn stamp(&self) -> Option<Stamp> {
         if self.form == Form::Plain {
             let data = self.file.metadata().ok()?;
@@ -79,8 +82,8 @@ impl LogFile {
         Ok(self.unpacked.insert(unpacked))
     }
 
-    /// Seeks to the start of the last `wanted` lines. Returns the number of lines that remain, which may be
-    /// fewer.
+    /// Seeks to the start of the last `wanted` lines. Returns the number of lines left to read, which is less
+    /// than `wanted` if the file is too short.
     pub fn keep_last(&mut self, wanted: usize) -> io::Result<usize> {
         if self.form == Form::Plain {
             let (offset, found) = backwards(&self.file, self.length()?, wanted)?;
@@ -109,7 +112,8 @@ impl Read for LogFile {
     }
 }
 
-/// Treats decompression errors as EOF, so that a corrupt file does not hide newer ones.
+/// Treats a decompression error as the end of the file, so that the reader continues with the newer log files
+/// after a corrupt file.
 fn end_at_damage(read: io::Result<usize>) -> io::Result<usize> {
     read.or_else(|error| if error.raw_os_error().is_none() { Ok(0) } else { Err(error) })
 }

@@ -1,7 +1,8 @@
-//! Parses log records, one JSON object per line.
+//! Parses log records. Each line of the log is one JSON object.
 //!
-//! The monitor always writes the same keys in the same order. A fast path handles that layout and shares one
-//! allocation among many messages. Other records fall back to the JSON parser.
+//! The monitor always writes the same keys in the same order. A fast path parses records with that layout and
+//! stores many messages in a single allocation. A record with any other layout is handled by the general JSON
+//! parser.
 
 use crate::request::{LogLine, StdStream};
 use bytes::{Bytes, BytesMut};

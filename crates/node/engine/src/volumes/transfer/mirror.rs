@@ -14,16 +14,18 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-/// Large enough for any set of labels that the API accepts.
+/// Maximum size of the transfer header in bytes. Large enough for any set of labels that the API accepts.
 const MAX_HEADER_BYTES: u64 = 16 << 20;
 /// Disk space kept free so that the node can still write its own records.
 const RESERVED_BYTES: u64 = 64 << 20;
 /// Bytes written between free space checks.
 const SPACE_CHECK_BYTES: u64 = 16 << 20;
-/// Bytes written to a file before writeback is started, which keeps the final sync short.
+/// Number of bytes to write to a file before starting writeback. Early writeback leaves less data for the
+/// final sync to flush.
 const WRITEBACK_BYTES: u64 = 512 << 10;
 
-/// A copy of the sender's tree and its sync state. Requires exclusive write access to its directories.
+/// The receiver's copy of the sender's directory tree, with a record of the data transferred so far. Nothing
+/// else may write to the mirror's directories.
 pub struct Mirror {
     data: Root,
     /// Temporary location for files that are being renamed.
@@ -31,13 +33,14 @@ pub struct Mirror {
     key: Key,
     /// The sender's last header.
     header: Vec<u8>,
-    /// The sender's last listing, which matches the paths in the copy.
+    /// The most recent file listing from the sender. The local copy contains exactly these paths.
     tree: Tree,
     /// File state keyed by the sender's file ID, so that renamed files are not copied again.
     contents: HashMap<FileId, Content>,
 }
 
-/// A file's ctime, mtime and size. A settled file is unchanged as long as these are.
+/// A file's ctime, mtime and size, used to detect changes without reading the file. Two writes in quick
+/// succession can produce the same ctime, so a version with a very recent ctime is not reliable.
 type Version = (FileTime, FileTime, u64);
 
 fn version(inode: &Inode) -> Version {
@@ -47,9 +50,10 @@ fn version(inode: &Inode) -> Version {
 /// Sync state of a regular file in the copy.
 #[derive(Default)]
 struct Content {
-    /// `None` if the file has to be read again.
+    /// Version of the sender's file that was last copied. `None` if the file has to be read again.
     version: Option<Version>,
-    /// Known segments in offset order, separated only by holes. Data after the last one is undefined.
+    /// The data ranges received so far, sorted by offset. A gap between two ranges is a hole in the file. The
+    /// file's content after the last range is undefined.
     segments: Vec<Segment>,
 }
 
@@ -240,7 +244,8 @@ enum Origin<'p> {
     Link(&'p [u8]),
 }
 
-/// Returns whether `tree` has this inode at `path`. Any two directories are considered equal.
+/// Returns whether `tree` contains `inode` at `path`. Directories are compared only by file type, while other
+/// entries must also have the same file ID.
 fn is_in(tree: &Tree, path: &[u8], inode: &Inode) -> bool {
     tree.get(path)
         .is_some_and(|it| it.kind == inode.kind && (it.kind == Kind::Directory || it.id == inode.id))
@@ -256,8 +261,8 @@ fn allocated(tree: &Tree) -> u64 {
     sum(tree.values().filter(|it| it.allocated > 0 && seen.insert(it.id)).map(|it| it.allocated))
 }
 
-/// Fails unless the disk has space for `bytes`. Queries the parent, because `data` would report only its
-/// quota.
+/// Fails unless the disk has space for `bytes`. Queries the parent of `data`, because querying `data` itself
+/// would return the volume's quota instead of the disk's free space.
 fn check_space(data: &Root, bytes: u64) -> Result<()> {
     let fs = rustix::fs::openat(data, "..", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
         .and_then(rustix::fs::fstatvfs);
@@ -270,14 +275,15 @@ struct Writer<'w> {
     data: &'w Root,
     hasher: Hasher,
     buffer: Vec<u8>,
-    /// Bytes written since the last space check. Rechecking is needed because other processes write too and
-    /// the listing is untrusted.
+    /// Bytes written since free space was last checked. The check is repeated during the transfer because
+    /// other processes also use the disk and the sender may have understated the file sizes.
     unchecked: u64,
     progress: &'w TransferProgress,
 }
 
 impl Writer<'_> {
-    /// Updates one file, keeping `content` accurate at every point where the stream can fail.
+    /// Receives the changes to one file. `content` is kept in step with the data on disk, so it remains
+    /// accurate if the stream fails midway.
     fn receive_file<S: Read + Write>(
         &mut self,
         path: &[u8],

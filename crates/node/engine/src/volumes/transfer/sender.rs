@@ -18,13 +18,15 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
-/// Window in which a further write may leave a file's ctime unchanged, because timestamps are coarse and are
-/// set before the data is written.
+/// Number of seconds that must pass after a file changes before the file's ctime is used to detect later
+/// writes. The delay is needed because timestamps are coarse and the kernel updates the ctime before writing
+/// the data.
 const SETTLE_SECS: i64 = 3;
-/// Magic numbers of ext4, XFS and Btrfs (linux/magic.h), which update the ctime when a clean page of a shared
-/// mapping is written. On others, such as tmpfs, every pass must read every file.
+/// Magic numbers of ext4, XFS and Btrfs (linux/magic.h). These file systems update a file's ctime even for
+/// writes through mmap(2). On other file systems, such as tmpfs, every pass must read every file.
 const RELIABLE_FILE_SYSTEMS: [FsWord; 3] = [0xEF53, 0x5846_5342, 0x9123_683E];
-/// Number of unchanged segments between flushes, so that the receiver can report progress.
+/// Number of unchanged segments after which the sender flushes the stream, so that the receiver can report
+/// progress.
 const SAME_PER_FLUSH: u64 = 256;
 
 /// Options for one transfer pass.
@@ -32,7 +34,8 @@ const SAME_PER_FLUSH: u64 = 256;
 pub struct Pass {
     /// Whether this is the final pass, during which the tree must not change.
     pub is_final: bool,
-    /// Unix time in seconds. The receiver may skip files with an earlier ctime in later passes.
+    /// Cutoff time in Unix seconds. If a file's ctime is before the cutoff, later passes may skip the file
+    /// until the file's metadata changes.
     pub settled_before: i64,
 }
 
@@ -99,8 +102,8 @@ fn send_tree<S: Read + Write>(root: &Root, header: &[u8], pass: Pass, wire: &mut
     }
 }
 
-/// Reads the requested files and the segments that the receiver already has, sorted by path, which is the
-/// transfer order.
+/// Reads the receiver's file requests. Each request contains a path and the segments of that file that the
+/// receiver already has. The result is sorted by path, because files are sent in path order.
 fn read_requests<S: Read + Write>(
     listed: &Tree,
     wire: &mut Wire<S>,

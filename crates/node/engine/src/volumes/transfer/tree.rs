@@ -15,7 +15,8 @@ use std::sync::Arc;
 
 /// Size limit of a listing, which both sides keep in memory. Enough for about five million files.
 pub(super) const MAX_LISTING_BYTES: u64 = 1 << 30;
-/// Not copied, because each node relabels the volume when a container starts.
+/// The extended attribute that holds the SELinux label. It is not copied, because each node relabels the
+/// volume when a container starts.
 const SELINUX_LABEL: &str = "security.selinux";
 
 /// Inodes by relative path. The root has the empty path, and directories sort before their contents.
@@ -55,7 +56,8 @@ pub(super) struct Inode {
     pub allocated: u64,
     /// The ctime, which unlike the mtime cannot be set by applications.
     pub changed: FileTime,
-    /// Whether the ctime is old enough that a subsequent write is guaranteed to change it.
+    /// Whether the file last changed long enough ago that any further write is guaranteed to produce a
+    /// different ctime.
     pub is_settled: bool,
 }
 
@@ -90,8 +92,8 @@ fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Lists a tree, possibly missing entries that change concurrently. Inodes whose ctime precedes
-/// `settled_before` (Unix seconds) are marked as settled.
+/// Lists a directory tree. Entries that change during the scan may be missed. If an inode's ctime is earlier
+/// than `settled_before` (Unix seconds), the inode is marked as settled.
 pub(super) fn scan(top: &Root, settled_before: i64) -> Result<Tree> {
     let own = open(top, b"", OFlags::PATH).and_then(|file| inspect(&file, settled_before));
     let mut tree = Tree::from([(Vec::new(), Arc::new(own.map_err(failed("inspect", b""))?))]);
@@ -160,7 +162,8 @@ pub(super) fn inspect(file: &File, settled_before: i64) -> io::Result<Inode> {
     })
 }
 
-/// Applies the attributes of `inode` to an `O_PATH` file descriptor of the same file type.
+/// Applies the attributes of `inode` to `file`, which is an `O_PATH` file descriptor. `file` must have the
+/// same file type as `inode`.
 pub(super) fn set_attributes(file: &File, inode: &Inode) -> io::Result<()> {
     let (fd, Attributes { mode, uid, gid, modified, xattrs }) = (file.as_fd(), &inode.attributes);
     // Set the owner first, because chown clears capabilities and setuid bits.
@@ -180,7 +183,8 @@ pub(super) fn set_attributes(file: &File, inode: &Inode) -> io::Result<()> {
     root::set_times(fd, *modified, *modified)
 }
 
-/// Returns the first path that is missing from either tree or whose inodes fail `is_alike`.
+/// Returns the first path at which two trees differ. The trees differ at a path if only one tree contains the
+/// path, or if `is_alike` returns `false` for the two inodes.
 pub(super) fn first_difference<'t>(
     one: &'t Tree,
     other: &'t Tree,

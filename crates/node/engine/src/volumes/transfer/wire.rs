@@ -15,7 +15,8 @@ pub(super) const SAME: u64 = 2;
 pub(super) const DATA: u64 = 3;
 pub(super) const SKIPPED: u64 = 4;
 pub(super) const END: u64 = 5;
-/// Followed by a message. The sender may send it in place of any other tag.
+/// Tag that reports a failure and is followed by an error message. The sender may send this tag in place of
+/// any other.
 pub(super) const ERROR: u64 = 6;
 
 /// Block size for comparing files. The receiver stores 32 bytes per block.
@@ -24,7 +25,7 @@ pub(super) const BLOCK_SIZE: u64 = 128 << 10;
 pub(super) const SECTOR_SIZE: u64 = 512;
 /// `PATH_MAX`, without the terminating zero.
 pub(super) const MAX_PATH_LEN: u64 = 4095;
-/// `XATTR_SIZE_MAX`. Also limits the length of error messages.
+/// Maximum size of an extended attribute value (`XATTR_SIZE_MAX`). Also limits the length of error messages.
 const MAX_VALUE_LEN: u64 = 64 << 10;
 const BUFFER_SIZE: usize = 64 << 10;
 
@@ -46,7 +47,7 @@ impl Hasher {
         Self { key: LessSafeKey::new(key), scratch: Vec::new() }
     }
 
-    /// Computes the segment, including its checksum, for `data` at `offset`.
+    /// Checksums `data` and returns the segment that describes it at file offset `offset`.
     pub fn segment(&mut self, offset: u64, data: &[u8]) -> Segment {
         self.scratch.clear();
         self.scratch.extend_from_slice(data);

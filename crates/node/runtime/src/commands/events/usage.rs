@@ -1,5 +1,6 @@
-//! Resource statistics in the JSON format of `runc events`. Zero values are omitted where runc omits them,
-//! and "unlimited" uses the kernel's value for the cgroup version in use.
+//! Resource statistics in the JSON format of `runc events`. If runc omits a field when its value is zero, the
+//! field is omitted here too. An unlimited resource is reported with the kernel's value for "no limit", which
+//! depends on the cgroup version.
 
 use gantry_linux::cgroup::{BlockStats, Cgroup, Counter, Details, Pressure, Stalls, Stats, V1_UNLIMITED};
 use serde_json::{Map, Value as Json, json};
@@ -35,7 +36,7 @@ fn sparse<const N: usize>(fields: [(&str, u64); N]) -> Map<String, Json> {
         .collect()
 }
 
-/// Adds a field unless it is empty.
+/// Adds `list` to `object` under `key`, unless the list is empty.
 fn put<T: serde::Serialize>(object: &mut Map<String, Json>, key: &str, list: &[T]) {
     if !list.is_empty() {
         object.insert(key.to_owned(), json!(list));

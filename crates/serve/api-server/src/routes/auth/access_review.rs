@@ -79,7 +79,8 @@ pub async fn can_i(
     }
 }
 
-/// Runs the same authorization check as a real request. An existing resource is checked with its own labels.
+/// Checks whether an action would be allowed, using the same authorization logic as a real request. If the
+/// named resource exists, its actual labels are used for the check.
 async fn attempt(
     daemon: &Daemon,
     principal: &Principal,

@@ -22,8 +22,8 @@ pub async fn create(
     edit(&daemon, vec![Step::Create(provider.into())]).await
 }
 
-/// Updates a provider. The issuer is immutable, because the same subjects would identify different users at
-/// another issuer.
+/// Updates a provider. The issuer is immutable, because the same subject ID could identify a different user
+/// at another issuer.
 pub async fn update(
     daemon: Shared,
     audit_event: AuditEvent,
@@ -34,8 +34,8 @@ pub async fn update(
     let (entry, old) = find::<Provider>(&policy, &name)?;
     if (&provider.name, &provider.issuer) != (&old.name, &old.issuer) {
         return Err(ApiError::bad_request(format!(
-            "cannot change the name or issuer of provider {name}: its users depend on them; create a new \
-             provider instead"
+            "cannot change the name or issuer of provider {name}, because the name and issuer identify the \
+             provider's users. Create a new provider instead"
         )));
     }
     provider.keep(old);

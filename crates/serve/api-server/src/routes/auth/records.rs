@@ -16,7 +16,8 @@ pub trait ApiRecord: RecordType + Default + Serialize + DeserializeOwned + Send 
     /// Redacts secrets and adds fields derived from other records.
     fn show(_shown: &mut RecordView<Self>, _: &Daemon, _: &Policy) {}
 
-    /// Copies the fields that clients cannot read or set from the stored record.
+    /// During an update, copies the fields that clients cannot read or set from the stored record into the
+    /// new record.
     fn keep(&mut self, _old: &Self) {}
 
     /// Returns the built-in records of this type.
@@ -54,8 +55,8 @@ impl ApiRecord for Provider {
         shown.record.client_secret.clear();
     }
 
-    /// Keeps the client secret only if the issuer and client ID are unchanged, so that it is never sent to
-    /// another issuer.
+    /// If the update omits the client secret, reuses the stored secret. The secret is not reused if the
+    /// issuer or client ID has changed, so that the secret is never sent to a different issuer.
     fn keep(&mut self, old: &Self) {
         if self.client_secret.is_empty() && (&self.issuer, &self.client_id) == (&old.issuer, &old.client_id) {
             self.client_secret.clone_from(&old.client_secret);
@@ -137,7 +138,7 @@ pub fn audit_result<S: RecordType>(audit_event: &AuditEvent, verb: Verb, record:
     audit_event.has_result(&record.clone().into().summary());
 }
 
-/// Sends an edit to the leader.
+/// Sends a list of RBAC policy changes to the cluster leader.
 pub async fn edit(daemon: &Daemon, steps: Vec<Step>) -> Result<(), ApiError> {
     daemon.cluster.edit_rbac(steps).await?;
     Ok(())

@@ -1,4 +1,5 @@
-//! Scoped sockets. A socket never has more permissions than the user who created it.
+//! Endpoints for scoped sockets, which are API sockets with limited permissions. A socket never has more
+//! permissions than the user who created it.
 
 use super::records::{self, audit_change, audit_result, current, edit, find, shown};
 use crate::daemon::Shared;
@@ -47,13 +48,15 @@ pub async fn inspect(
     Ok(shown(&daemon, &policy, found))
 }
 
-/// Rejects restricted callers that use a token or socket. A socket has its user's permissions and never
-/// expires, so it would escape the limits of those credentials.
+/// Rejects the request if the caller has restricted permissions and authenticated with an API token or a
+/// scoped socket. A new socket gets its user's permissions and never expires. By creating a socket, the
+/// caller could therefore bypass the limits of its current credentials.
 fn refuse_tokens(principal: &Principal) -> Result<(), ApiError> {
     if !principal.is_interactive() && !principal.is_unlimited() {
         let name = principal.name();
         return Err(ApiError::denied(format!(
-            "{name} may not create or update a socket with a token or through a socket; log in first"
+            "{name} may not create or update a socket while authenticated with a token or through a \
+             socket. To manage sockets, log in first"
         )));
     }
     Ok(())

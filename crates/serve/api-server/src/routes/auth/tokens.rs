@@ -1,5 +1,5 @@
-//! Tokens and sessions. Users manage their own. Managing those of other users requires permissions on the
-//! kind `rights`.
+//! Endpoints for tokens and sessions. Users can manage their own tokens and sessions. To manage the tokens or
+//! sessions of other users, the caller needs permissions on the RBAC resource kind `rights`.
 
 use super::records::{audit_change, current, edit, find, shown};
 use crate::daemon::Shared;
@@ -48,7 +48,8 @@ pub async fn create(
     audit_change::<Token>(&principal.audit_event, Verb::Create, user);
     if user.is_empty() {
         return Err(ApiError::bad_request(format!(
-            "a token must belong to a user, and {} is not a user; use --user",
+            "a token must belong to a user, but you are authenticated as {}, which is not a user. Specify \
+             the token's owner with --user",
             principal.name()
         )));
     }
@@ -57,7 +58,8 @@ pub async fn create(
         principal.require(&any)?;
     } else if !principal.is_interactive() && !principal.may(&any) {
         return Err(ApiError::denied(
-            "cannot create a token with a token or through a socket; log in first: gantry login --cluster",
+            "cannot create a token while authenticated with a token or through a socket. To create a \
+             token, log in first with `gantry login --cluster`",
         ));
     }
     // Providers do not notify us when they disable a user, so their users get a shorter maximum lifetime.
@@ -66,7 +68,7 @@ pub async fn create(
     let lifetime = if wanted.lifetime == 0 { TTL_LIMITS.0 } else { wanted.lifetime };
     if lifetime > most {
         return Err(ApiError::bad_request(format!(
-            "invalid lifetime: the maximum for user {user} is {} days",
+            "invalid lifetime: a token for user {user} can be valid for at most {} days",
             most / SECS_PER_DAY
         )));
     }

@@ -24,7 +24,7 @@ pub async fn create(
     edit(&daemon, steps.collect()).await
 }
 
-/// Removes a user. Removing the last one requires `force`.
+/// Removes a user. Removing the last user requires `force`.
 pub async fn remove(
     daemon: Shared,
     principal: Principal,

@@ -28,7 +28,8 @@ pub(super) async fn changes(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
 const MOUNT_POINTS: [&str; 8] =
     ["/.dockerenv", "/dev", "/etc/hostname", "/etc/hosts", "/etc/mtab", "/etc/resolv.conf", "/proc", "/sys"];
 
-/// Filters out the standard mount points, and directories that changed only because of them.
+/// Removes the standard mount points from a list of file changes. Also removes each directory that is listed
+/// only because it contains such a mount point.
 fn without_mount_points(changes: Vec<Change>) -> Vec<Change> {
     let ours = |path: &str| {
         MOUNT_POINTS.iter().any(|point| {

@@ -33,16 +33,17 @@ pub(super) async fn start(
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-/// Rejects a manual start of a task container that its node has not started yet. The node may be waiting for
-/// another writer of the same data to exit.
+/// Rejects a manual start if the container belongs to a service task and the node has not started the
+/// container yet. The node may be waiting on purpose, because another container that writes the same data has
+/// to exit first.
 fn check_not_prepared(daemon: &Daemon, id: &str) -> Result<(), ApiError> {
     let view = daemon.engine.containers.get(id)?;
     let labels = &view.spec.program.labels;
     let is_prepared = labels.contains_key(LABEL_TASK_ID) && view.state.status == ContainerStatus::Created;
     let Some(service) = labels.get(LABEL_SERVICE_NAME).filter(|_| is_prepared) else { return Ok(()) };
     Err(ApiError::conflict(format!(
-        "cannot start container {}: service {service} starts its own containers; run `gantry service ps \
-         {service}` to see why it is waiting",
+        "cannot start container {} manually because service {service} starts its own containers. To see \
+         why the container has not started yet, run `gantry service ps {service}`",
         view.name
     )))
 }
@@ -58,8 +59,9 @@ pub(super) async fn restart(daemon: Shared, PinnedId(id): PinnedId, call: Reques
     stream::empty(StatusCode::NO_CONTENT)
 }
 
-/// Returns whether the request has a body beyond `null` or `{}`. Old clients send a `HostConfig`, and
-/// ignoring it would start the container with the wrong settings.
+/// Returns whether the request body is longer than a placeholder such as `null` or `{}`. Old clients send a
+/// `HostConfig` in the body of a start request. If the daemon ignored that body, the container would start
+/// with the wrong settings.
 fn has_body(headers: &HeaderMap) -> bool {
     let length =
         headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
@@ -97,8 +99,8 @@ pub(crate) fn size(call: &RequestContext) -> Result<(u16, u16), ApiError> {
     Ok((side(call, "h", "height")?, side(call, "w", "width")?))
 }
 
-/// Parses a terminal dimension as a `u32`, with Docker's rules and error messages, and clamps it to the
-/// kernel's 16 bits.
+/// Parses a terminal's width or height as a `u32`, using Docker's rules and error messages. The result is
+/// capped at `u16::MAX`, because the kernel stores terminal sizes in 16 bits.
 fn side(call: &RequestContext, name: &str, means: &str) -> Result<u16, ApiError> {
     use std::num::IntErrorKind::{NegOverflow, PosOverflow};
     let text = call.query.get(name).unwrap_or_default();

@@ -68,8 +68,8 @@ fn options(call: &RequestContext) -> Result<LogOptions, ApiError> {
     }
 }
 
-/// Parses the `tail` line count. Returns `None`, meaning all lines, for any other value (`all`, empty,
-/// negative).
+/// Parses the `tail` parameter as a line count. Returns `None`, meaning all lines, if the value is not a
+/// non-negative number (for example `all` or an empty string).
 pub(crate) fn tail(text: &str) -> Option<usize> {
     text.parse().ok()
 }

@@ -1,5 +1,6 @@
-//! Adds this node's routing mesh ports to the API view of application containers. Docker shows no ports for
-//! service containers, but Compose users expect to find them there.
+//! Adds the ports that this node publishes through the routing mesh to API responses about application
+//! containers. Docker shows no ports for service containers, but Compose users expect each container to list
+//! its published ports.
 
 use crate::daemon::Daemon;
 use gantry_api::config::PortBinding;
@@ -42,7 +43,8 @@ pub fn add_to_summary(daemon: &Daemon, container: &ContainerView, to: &mut Conta
     }
 }
 
-/// Adds the routing mesh ports to an inspect response, as both requested and actual bindings.
+/// Adds the routing mesh ports to an inspect response. Each port appears both in the requested bindings
+/// (`HostConfig.PortBindings`) and in the actual bindings (`NetworkSettings.Ports`).
 pub fn add_to_inspection(daemon: &Daemon, container: &ContainerView, to: &mut ContainerInspect) {
     for port in ports(daemon, container) {
         let binding = PortBinding { host_ip: address(&port), host_port: port.published.to_string() };

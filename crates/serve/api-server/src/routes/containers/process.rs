@@ -1,4 +1,4 @@
-//! Processes and statistics of a container.
+//! Endpoints for a container's process list (`top`) and resource usage (`stats`).
 
 use crate::daemon::Shared;
 use futures_util::StreamExt;

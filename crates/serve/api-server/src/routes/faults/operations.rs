@@ -44,7 +44,7 @@ fn no_such(name: &str) -> ApiError {
 pub enum OnNameConflict {
     /// Keep the existing fault and reject the new one.
     Stays,
-    /// Remove the existing fault and its record, provided that it has finished.
+    /// If the existing fault with the same name has finished, replaces that fault and deletes its history.
     Goes,
 }
 
@@ -63,7 +63,8 @@ pub async fn check(
             format!("a fault named {} is running: stop it, or choose another name", spec.name),
         )),
         Some(_) if namesake == OnNameConflict::Stays => Err(ApiError::conflict(format!(
-            "a fault named {} already exists and has a record: remove it, or use --replace",
+            "a fault named {} already exists and holds the results of an earlier run. Either remove the \
+             existing fault or use --replace",
             spec.name
         ))),
         old => Ok(old),
@@ -83,8 +84,8 @@ pub async fn create(
     Ok(find(daemon, &spec.name).await?.1.id)
 }
 
-/// Stops the named fault, or all faults if `name` is `None`. Works on any node: local injections are stopped
-/// first, and other nodes are handled on a best-effort basis.
+/// Stops the named fault, or all faults if `name` is `None`. Can be called on any node. The node first stops
+/// its own injections and then tries to stop the injections on the other nodes.
 pub async fn stop(daemon: &Daemon, name: Option<&str>) -> Result<Outcome, ApiError> {
     let (known, now) = (daemon.cluster.known_state(), daemon.cluster.now());
     let stored = known.as_deref().map(fault::all).unwrap_or_default();
@@ -114,7 +115,7 @@ pub async fn stop(daemon: &Daemon, name: Option<&str>) -> Result<Outcome, ApiErr
     Ok(Outcome { faults: faults.into_values().collect(), warnings })
 }
 
-const OTHER_NODES_NOTICE: &str = "Faults on other nodes stop as soon as the leader is notified. Without a leader, container faults stop within 15 seconds, and node faults stop at the end of their round or when you run `gantry fault stop --all` on that node.";
+const OTHER_NODES_NOTICE: &str = "Faults on other nodes stop as soon as the leader is notified. If the cluster has no leader, container faults stop within 15 seconds, but node faults continue until their current round ends. To stop a node fault sooner, run `gantry fault stop --all` on the affected node.";
 
 async fn stop_elsewhere(
     daemon: &Daemon,
@@ -135,16 +136,16 @@ async fn stop_elsewhere(
     let question = NodeRequest { method: Method::POST, target: &target, timeout: NODE_TIMEOUT };
     match tokio::join!(stored, question.ask_all::<()>(&daemon.cluster, state)) {
         (Err(error), _) => {
-            vec![format!("the managers failed to record the stop: {error}. {OTHER_NODES_NOTICE}")]
+            vec![format!("the managers failed to record the stop request: {error}. {OTHER_NODES_NOTICE}")]
         }
         (Ok(()), (_, silent)) => {
-            let advice = "If a fault has isolated the node, it recovers at the end of the round or when you run `gantry fault stop --all` on it.";
+            let advice = "If a fault has isolated the node, the node recovers when the fault's current round ends. To recover sooner, run `gantry fault stop --all` on that node.";
             silent.into_iter().map(|reason| format!("{reason}. {advice}")).collect()
         }
     }
 }
 
-/// Removes a fault with its injections and its record.
+/// Removes a fault, along with its injections and history.
 pub async fn remove(daemon: &Daemon, name: &str) -> Result<Outcome, ApiError> {
     let (state, fault) = find(daemon, name).await?;
     daemon.cluster.remove_resource(fault::resource(&fault.spec).key()).await?;
@@ -154,7 +155,7 @@ pub async fn remove(daemon: &Daemon, name: &str) -> Result<Outcome, ApiError> {
     Ok(Outcome { faults: vec![fault.spec.name], warnings })
 }
 
-/// Gathers a fault's record from all nodes.
+/// Builds a fault's report by collecting its history from all nodes.
 pub async fn report(daemon: &Daemon, name: &str) -> Result<Report, ApiError> {
     let (state, fault) = find(daemon, name).await?;
     let target = format!("/gantry/injections/records/{}", fault.id);
@@ -162,20 +163,21 @@ pub async fn report(daemon: &Daemon, name: &str) -> Result<Report, ApiError> {
     let (parts, silent) = question.ask_all::<(Vec<Entry>, bool)>(&daemon.cluster, &state).await;
     let mut warnings: Vec<String> = silent
         .into_iter()
-        .map(|reason| format!("{reason}: that node's events are missing from the report"))
+        .map(|reason| format!("{reason}. As a result, that node's events are missing from the report"))
         .collect();
     if parts.values().any(|(_, is_cut_off)| *is_cut_off) {
-        warnings.push("the record reached its maximum size and was truncated".to_owned());
+        warnings.push("the fault's event record reached its maximum size and was truncated".to_owned());
     }
     let entries = parts.into_values().flat_map(|(entries, _)| entries).collect();
     Ok(Report { warnings, ..fault::report(&fault, entries, daemon.cluster.now()) })
 }
 
-/// Returns the active injections, and a warning for each unreachable node. Managers query all nodes, and
-/// workers return only their own.
+/// Returns the active injections, and a warning for each unreachable node. A manager queries all nodes. A
+/// worker returns only its local injections.
 pub async fn active_injections(daemon: &Daemon) -> (Vec<Injection>, Vec<String>) {
     let Some(state) = daemon.cluster.known_state() else {
-        let warning = format!("{} is not a manager and lists only its own injections", daemon.name);
+        let warning =
+            format!("{} is not a manager, so only faults injected on that node are listed", daemon.name);
         return (
             daemon.faults.injections.active(),
             Vec::from_iter((!daemon.cluster.is_inactive()).then_some(warning)),

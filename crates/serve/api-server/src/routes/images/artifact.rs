@@ -17,7 +17,7 @@ pub(super) async fn push(
 ) -> Result<artifact::Artifact, ApiError> {
     let document = |document: artifact::Document| {
         let content = STANDARD.decode(&document.data);
-        let bad = |error| ApiError::bad_request(format!("Data is not base64: {error}"));
+        let bad = |error| ApiError::bad_request(format!("the Data field is not base64: {error}"));
         let artifact::Document { media_type, annotations, .. } = document;
         Ok(Document { media_type, annotations, content: content.map_err(bad)? })
     };

@@ -45,10 +45,11 @@ pub(super) async fn create(
     }
 }
 
-/// A sink that converts the store's progress reports to Docker's JSON messages.
+/// Converts the image store's progress reports to Docker's JSON messages.
 ///
-/// The first report only announces the attempt, so it is buffered until the second arrives. An early registry
-/// error can then still set the HTTP status code.
+/// The HTTP status code cannot change once the first message is sent. The first report only announces the
+/// attempt, so that report is held back until a second report arrives. If the registry fails before then, the
+/// response can still have an error status.
 pub(in crate::routes) struct Lines {
     reports: ProgressSender,
     held: Mutex<HoldState>,
@@ -105,8 +106,8 @@ pub(super) fn platform(call: &RequestContext) -> Result<Option<Platform>, ApiErr
         .transpose()
 }
 
-/// Parses the `platform` parameter of a request for an existing image. Since API 1.48 it is JSON, as in OCI
-/// indexes.
+/// Parses the `platform` parameter of a request that operates on an existing image. Since API 1.48, the value
+/// is a JSON platform object in the format of an OCI index.
 pub(super) fn meant_platform(call: &RequestContext) -> Result<Option<Platform>, ApiError> {
     if call.query.all("platform").count() > 1 {
         return Err(ApiError::bad_request("multiple platform parameters not supported"));
@@ -124,7 +125,7 @@ pub(super) fn read_platform(text: &str) -> Result<Platform, ApiError> {
     Ok(parsed.normal())
 }
 
-/// Resolves `name` to the image ID for the requested platform, or returns it unchanged if no platform was
+/// Resolves `name` to the image ID for the requested platform, or returns `name` unchanged if no platform was
 /// requested.
 pub(super) async fn meant(daemon: &Daemon, name: &str, call: &RequestContext) -> Result<String, ApiError> {
     let name = name.to_owned();
@@ -173,7 +174,7 @@ async fn pull(daemon: &Arc<Daemon>, principal: &Principal, image: &str, call: &R
     .await
 }
 
-/// The parameters of `docker import` for the new image.
+/// Name and metadata of the image that `docker import` creates.
 struct Import {
     name: Option<Reference>,
     config: RunConfig,

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex as Lock;
 
-/// The interval at which the cluster state is polled. In a busy cluster it changes far more often.
+/// The interval at which the cluster state is polled. In a busy cluster the state changes far more often than
+/// this.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which the manager verifies that it can reach the leader and sends a heartbeat.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
@@ -42,7 +43,7 @@ pub(super) async fn open(daemon: Arc<Daemon>, wish: SubscribeRequest) -> Reply {
 /// The reason that a subscription was closed.
 #[derive(Debug, thiserror::Error)]
 enum SubscriptionError {
-    #[error("scheduler {0} opened a newer subscription on this manager")]
+    #[error("this subscription was closed because scheduler {0} opened a newer subscription on this manager")]
     Replaced(String),
     #[error(transparent)]
     Cluster(#[from] gantry_cluster::Error),

@@ -1,6 +1,7 @@
 //! Detects conflicts over exclusive resources: static IP addresses, container names and host ports.
 //!
-//! Managers accept a conflicting service, and its tasks then stay pending or fail. A dry run rejects it.
+//! The managers would accept a conflicting service, but its tasks would then stay pending or fail. The
+//! deployment dry run therefore rejects such a service.
 
 use gantry_compose::application::LABEL_STACK;
 use gantry_http_server::ApiError;
@@ -13,7 +14,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The hint for a resource that another service releases in the same deployment.
+/// Hint appended to the error when another service already uses the requested address or container name.
 const ADVICE: &str = "To reassign it, update that service first";
 
 /// A conflict that would prevent all of a service's tasks from running.
@@ -23,7 +24,10 @@ pub(super) enum Conflict {
     AddressInUse { address: IpAddr, service: String },
     #[error("container name {name} is already used by service {service}. {}", ADVICE)]
     NameInUse { name: String, service: String },
-    #[error("service {service} also publishes host port {port}, and there are too few nodes for both")]
+    #[error(
+        "service {service} also publishes host port {port}. The two services must therefore run on \
+         separate nodes, but there are too few nodes"
+    )]
     PortInUse { port: u16, service: String },
     #[error("{text:?} is not a valid address for network {network}")]
     InvalidAddress { text: String, network: String },
@@ -80,8 +84,8 @@ pub(super) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Conflict> {
     }
 }
 
-/// Rejects a host port that other services also publish if there are too few eligible nodes for all of them.
-/// `state` must include all of the deployment's writes.
+/// Checks that there are enough eligible nodes for all services that publish the same host port. Each of
+/// these services needs a separate node. `state` must already include all of the deployment's writes.
 pub(super) fn check_ports(state: &State, spec: &ServiceSpec) -> Result<(), Conflict> {
     let ports = |spec: &ServiceSpec| -> BTreeSet<_> {
         let own = spec

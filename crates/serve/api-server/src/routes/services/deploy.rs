@@ -1,7 +1,8 @@
-//! Admission of application deployments.
+//! Admission control for application deployments.
 //!
-//! The leader writes the services later, outside any client request. Everything is therefore admitted here
-//! with the submitter's permissions, and the stored deployment references existing objects by ID.
+//! The leader writes the services later, when the client's request is no longer available. This module
+//! therefore checks the whole deployment up front, using the permissions of the user who submitted it. The
+//! stored deployment refers to existing objects by ID.
 
 use super::dry_run::DryRun;
 use super::preflight::Preflight;
@@ -35,8 +36,8 @@ use gantry_resources::release::{MAX_SOURCE_LEN, Release};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The maximum number of objects in a deployment. It is bounded because each write is checked against all
-/// earlier ones.
+/// The maximum number of objects in a deployment. Each object is checked against all objects before it, so
+/// the cost of validation grows quadratically.
 const MAX_WRITES: usize = 5000;
 
 /// Handles `POST /gantry/applications/{name}/check`, which reports what a deployment would change or why it
@@ -110,7 +111,8 @@ pub async fn submit(
     Ok(DeployResponse { generation, release: deployment.and_then(|it| it.release), ..admission.response })
 }
 
-/// Builds the conflict error for a deployment that the leader rejected at generation `requested`.
+/// Builds the 409 error for a deployment that the leader rejected. Either another deployment is in progress,
+/// or `requested` is not the application's current generation.
 fn out_of_sequence(state: &State, name: &str, requested: u64) -> ApiError {
     let stored = state.resources().get::<Application>(name);
     let (current, is_running) =
@@ -128,8 +130,10 @@ fn out_of_sequence(state: &State, name: &str, requested: u64) -> ApiError {
     ApiError::conflict(message).of_kind(Some(gantry_api::error::ErrorKind::DeploymentConflict))
 }
 
-/// Fills in the service names and labels that `gantry up` would set. For a rollback, this includes the
-/// release's ownership labels, which feature version 0 records only in the release metadata.
+/// Fills in the service names and labels that `gantry up` would set.
+///
+/// If the request is a rollback, also copies the release's ownership labels to the services. This is needed
+/// because a cluster at feature version 0 stores those labels only in the release's metadata.
 fn set_defaults(state: &State, name: &str, request: &mut DeployRequest) {
     let is_release = request.release_source.is_some();
     let owner = request.rollback_to.and_then(|number| {
@@ -157,8 +161,8 @@ fn set_defaults(state: &State, name: &str, request: &mut DeployRequest) {
     }
 }
 
-/// Hashes a spec without its registry credentials and replica count, so that changing those leaves the hash
-/// label unchanged.
+/// Computes the value of a service's hash label. The hash excludes the registry credentials and the replica
+/// count, so the label stays the same when either of them changes.
 fn spec_hash(spec: &ServiceSpec) -> String {
     let mut spec = ServiceSpec { mode: ServiceMode::default(), ..spec.clone() };
     clean(&mut spec);
@@ -215,7 +219,8 @@ fn check_request(name: &str, request: &DeployRequest) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Returns a function that tags an error with its object, so that clients can locate it in the Compose files.
+/// Returns a function that tags an error with the object that caused it, so that clients can locate that
+/// object in the Compose files.
 fn about(kind: ObjectKind, name: &str) -> impl FnOnce(ApiError) -> ApiError + use<> {
     let name = name.to_owned();
     move |error| error.about(kind, name)
@@ -232,10 +237,10 @@ struct Admission<'a> {
     copy: DryRun<'a>,
     /// The part of the deployment that has been admitted so far.
     spec: Application,
-    /// The keys of the services for which `spec` holds the stored spec instead of the requested one.
+    /// Keys of the services that keep their currently stored spec, rather than the spec in the request.
     kept: BTreeSet<String>,
     response: DeployResponse,
-    /// The specs, in stored form, of the services that need new containers.
+    /// The specs of the services that need new containers, in the form that the managers would store.
     new_tasks: Vec<ServiceSpec>,
 }
 
@@ -341,7 +346,8 @@ impl<'a> Admission<'a> {
         Origin { node, is_rollback: request.rollback_to.is_some() }
     }
 
-    /// Plans the node pins to surface errors and warnings. The leader writes the actual pins.
+    /// Simulates pinning the deployment's services to nodes, and reports any resulting errors and warnings.
+    /// Nothing is stored here, because the leader pins the services later.
     fn check_pins(&mut self, request: &DeployRequest) -> Result<(), ApiError> {
         let (origin, now, mut ids) = (self.origin(request), self.daemon.cluster.now(), Ids::new([0; 32]));
         let pins = pin::plan(self.before, self.name, &self.spec, &origin, now, &mut ids)
@@ -350,8 +356,8 @@ impl<'a> Admission<'a> {
         Ok(())
     }
 
-    /// Checks that no other team has claimed one of the service's hostnames or middleware names since the
-    /// release.
+    /// For a rollback, checks that no other team has claimed any of the service's hostnames or middleware
+    /// names since the release was deployed.
     fn check_ingress(&self, spec: &ServiceSpec) -> Result<(), ApiError> {
         let host = HostAdmission {
             authorizer: &self.daemon.authorizer,
@@ -362,24 +368,28 @@ impl<'a> Admission<'a> {
         admission::http_ingress::admit_rollback(host, &self.copy.state, spec, old)
     }
 
-    /// Returns a label that a grant selects on and that `spec` would remove from the service.
+    /// Returns a service label that is missing from the new `spec` although an RBAC grant uses the label in
+    /// its selector.
     fn lost_label(&self, service: &Service, spec: &ServiceSpec) -> Option<(String, String)> {
         let mut lost = service.spec.labels.clone();
         lost.retain(|key, _| !spec.labels.contains_key(key));
         ownership::selected(self.before, &lost).pop_first()
     }
 
-    /// Rejects a spec that drops a label that users' grants depend on.
+    /// Rejects a spec that removes a label that gives users access to the service through an RBAC grant.
     ///
-    /// Copying the label would be unsafe: anyone could create a service under a name that an administrator
-    /// will deploy, and would then own the result.
+    /// It would be unsafe to keep the label automatically. An attacker could create a labeled service under a
+    /// name that an administrator is about to deploy. The label would survive the deployment, so the attacker
+    /// would own the administrator's service.
     fn check_access_is_kept(&self, service: &Service, spec: &ServiceSpec) -> Result<(), ApiError> {
         let Some((key, value)) = self.lost_label(service, spec) else { return Ok(()) };
         let name = &spec.name;
         Err(ApiError::conflict(format!(
-            "the deployment would remove the label {key}={value} from {name}, so users whose grants select it would lose access. \
-             Deploy as one of those users, put the label into the Compose file on the service (deploy.labels) and on the \
-             objects that it uses (see docs/guides/access-control.md), or remove it with `gantry service update --label-rm {key} {name}`"
+            "the deployment would remove the label {key}={value} from {name}. Users whose permissions \
+             depend on that label would lose access. To keep the label, either (1) deploy as one of those \
+             users, or (2) add the label in the Compose file to the service (deploy.labels) and to each \
+             object that the service uses (see docs/guides/access-control.md). To remove the label, run \
+             `gantry service update --label-rm {key} {name}`"
         )))
     }
 
@@ -394,16 +404,19 @@ impl<'a> Admission<'a> {
         lost.retain(|key, value| spec.labels.get(key) != Some(&*value));
         let Some((key, value)) = lost.pop_first() else { return Ok(()) };
         Err(ApiError::conflict(format!(
-            "cannot roll back {} to release {number}: it would remove the label {key}={value} from {}, so \
-             users whose grants select it would lose access. Run `gantry up` with the Compose files of that \
-             release instead, and put the label into deploy.labels",
+            "cannot roll back {} to release {number} because the rollback would remove the label \
+             {key}={value} from {}. Users whose permissions depend on that label would lose access. \
+             Instead, (1) add the label to deploy.labels in the Compose files of that release, (2) run \
+             `gantry up`",
             self.name, spec.name
         )))
     }
 
-    /// Preserves the container labels that admission copied from the service, as long as the service still
-    /// has them. They are not in the Compose files, and for administrators admission copies a label only when
-    /// its value changes.
+    /// Copies each RBAC ownership label from the old container spec to the new container spec, if the service
+    /// itself still has that label.
+    ///
+    /// These container labels were added by admission control and do not appear in the Compose files. Without
+    /// this step, a deployment by an administrator would drop them.
     fn keep_container_labels(&self, old: &ServiceSpec, spec: &mut ServiceSpec) {
         let (Some(old), Some(new)) =
             (&old.task_template.container_spec, &mut spec.task_template.container_spec)
@@ -514,7 +527,9 @@ impl<'a> Admission<'a> {
         Ok(())
     }
 
-    /// Validates a new or changed spec. `existing` is either `old` or the service being replaced.
+    /// Validates a new or changed spec by simulating the write. `existing` is the service that is currently
+    /// deployed, if any. If that service is updated in place, `old` is the same service. If that service is
+    /// replaced, `old` is `None`.
     fn write(
         &mut self,
         spec: &ServiceSpec,

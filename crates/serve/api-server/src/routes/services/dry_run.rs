@@ -1,7 +1,8 @@
 //! Simulates a deployment's writes on a copy of the cluster state.
 //!
-//! Each write passes the same admission and validation as the real one and sees the earlier writes. Nothing
-//! is reserved, so the leader validates the real writes again.
+//! Each simulated write goes through the same admission control and validation as a real write. Each write
+//! also sees the results of the writes before it. The simulation reserves no resources, so the leader
+//! validates the writes again when it applies them.
 
 use super::{clean, ports};
 use crate::daemon::Daemon;
@@ -26,13 +27,14 @@ fn random() -> Result<[u8; 17], ApiError> {
     Ok(random)
 }
 
-/// Converts a rejected write to an API error. Quota errors get a hint, because the application may fit once
-/// all writes are applied.
+/// Converts a validation error from a simulated write to an API error. If a quota was exceeded, appends a
+/// hint. Services are updated one at a time, so an intermediate step can exceed the quota even if the final
+/// application would fit.
 fn refused_write(error: ValidationError) -> ApiError {
     let is_quota = matches!(error, ValidationError::QuotaExceeded(_));
     let mut refusal = refused(error);
     if is_quota {
-        refusal.message += ". Services are updated one at a time, and each update must fit within the quota. If the final state fits, first run `gantry compose stop SERVICE` for services that shrink and `gantry compose rm --stop SERVICE` for services being removed. To roll back afterward, specify the release number";
+        refusal.message += ". Services are updated one at a time, and the application must fit within the quota after each update. If the application would fit once all updates are done, free up quota first: (1) run `gantry compose stop SERVICE` for each service that will use fewer resources, (2) run `gantry compose rm --stop SERVICE` for each service that will be removed. If you roll back afterward, specify the release number";
     }
     refusal
 }
@@ -68,9 +70,9 @@ impl<'a> DryRun<'a> {
         self.apply(Change::delete(ObjectRef::Service(service.id.clone())))
     }
 
-    /// Runs admission on a spec, which may modify it. `old` is the service before the deployment. Returns
-    /// `Operate` if the spec only scales or restarts the service, in which case its contents were not
-    /// checked.
+    /// Runs admission control on `spec`, and may modify the spec. `old` is the service before the deployment.
+    /// Returns `Operate` if the spec only scales or restarts the service. In that case, the spec's contents
+    /// were not checked.
     pub fn admit(&self, spec: &mut ServiceSpec, old: Option<&Service>) -> Result<Verb, ApiError> {
         // Clients never see registry credentials, so ignore them when comparing specs.
         let mut old = old.cloned();
@@ -92,7 +94,8 @@ impl<'a> DryRun<'a> {
         ports::settle_in(self.daemon, &self.state, spec, old, &self.of_tasks)
     }
 
-    /// Creates a service, or updates `old`. Returns the spec as the managers store it.
+    /// Simulates creating a service, or updating the service `old`. Returns the spec as the managers would
+    /// store it.
     pub fn write(&mut self, spec: ServiceSpec, old: Option<&ServiceId>) -> Result<ServiceSpec, ApiError> {
         let target = match old.and_then(|id| self.state.service(id)) {
             Some(old) => Target::Existing(old, old.version),
@@ -112,7 +115,7 @@ impl<'a> DryRun<'a> {
         applied.map_err(|refused| ApiError::conflict(refused.reason.to_string()))
     }
 
-    /// Creates a network, unless it exists.
+    /// Simulates creating a network, unless it already exists.
     pub fn network(&mut self, mut spec: NetworkSpec) -> Result<(), ApiError> {
         if self.state.network_named(&spec.name).is_some() {
             return Ok(());
@@ -126,7 +129,7 @@ impl<'a> DryRun<'a> {
         }))))
     }
 
-    /// Creates a secret, unless it exists.
+    /// Simulates creating a secret, unless it already exists.
     pub fn secret(&mut self, mut spec: DataSpec) -> Result<(), ApiError> {
         if self.state.secrets().iter().any(|known| known.spec.name == spec.name) {
             return Ok(());
@@ -138,7 +141,7 @@ impl<'a> DryRun<'a> {
         self.apply(Change::create(Object::Secret(Box::new(secret))))
     }
 
-    /// Creates a config, unless it exists.
+    /// Simulates creating a config, unless it already exists.
     pub fn config(&mut self, mut spec: DataSpec) -> Result<(), ApiError> {
         if self.state.configs().iter().any(|known| known.spec.name == spec.name) {
             return Ok(());

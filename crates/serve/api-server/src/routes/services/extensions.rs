@@ -1,7 +1,8 @@
-//! Preserves Gantry-only service settings across updates from Docker clients.
+//! Preserves Gantry-only service settings when a Docker client updates a service.
 //!
-//! These clients drop unknown fields when they read, modify and write a spec. Without this module, scaling a
-//! database could publish it on all addresses.
+//! A Docker client reads the spec, modifies it and sends it back without the fields that the client does not
+//! know. For example, scaling a database could drop the host address of its published port, which would
+//! expose the port on all addresses.
 
 use gantry_http_server::ApiError;
 use gantry_model::job::is_transient;
@@ -9,20 +10,20 @@ use gantry_model::reference::Reference;
 use gantry_model::service::{ContainerSpec, PortConfig, Service, ServiceMode, ServiceSpec};
 use gantry_resources::application::LABEL_HASH;
 
-/// Replaces the configured replica count with the effective one, because Docker clients wait until that many
-/// tasks are running.
+/// Replaces the configured replica count with the number of replicas that the cluster currently aims to run.
+/// Docker clients wait until the number of running tasks matches the reported count.
 pub fn show_scale(service: &mut Service) {
     if let (Some(kept), ServiceMode::Replicated { replicas }) = (service.replicas(), &mut service.spec.mode) {
         *replicas = kept;
     }
 }
 
-/// Restores the service's Gantry-only settings in a spec from a Docker client, and returns any warnings.
+/// Copies the service's Gantry-only settings into a spec that a Docker client sent. Returns any warnings.
 ///
 /// # Errors
 ///
-/// Rejects scaling a scheduled job to 0 replicas. Docker clients see 0 replicas for every job, so the request
-/// is indistinguishable from a no-op.
+/// Fails if the request scales a scheduled job to 0 replicas. Docker clients always see 0 replicas for a job,
+/// so the daemon cannot tell this request from a request that changes nothing.
 pub fn complete(spec: &mut ServiceSpec, service: &Service) -> Result<Vec<String>, ApiError> {
     let (now, requested_mode, mut warnings) = (&service.spec, spec.mode, Vec::new());
     if let (Some(kept), ServiceMode::Replicated { replicas: old }, ServiceMode::Replicated { replicas }) =
@@ -58,8 +59,9 @@ pub fn complete(spec: &mut ServiceSpec, service: &Service) -> Result<Vec<String>
     }
     if is_transient(now) && requested_mode != spec.mode && is_same_request(spec, now) {
         return Err(ApiError::bad_request(format!(
-            "cannot scale job {0} to 0: this client shows every job with 0 replicas, so the request is \
-             ambiguous. Stop the job with `gantry job pause {0}` or `gantry service scale {0}=0`",
+            "cannot scale job {0} to 0 from a Docker client. Docker clients always see jobs as having 0 \
+             replicas, so the daemon cannot distinguish this request from an update that changes nothing. \
+             Stop the job with `gantry job pause {0}` or `gantry service scale {0}=0`",
             now.name
         )));
     }

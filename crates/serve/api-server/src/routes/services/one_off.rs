@@ -87,7 +87,7 @@ async fn create(
     if node.status.state != NodeState::Ready {
         let data = Volume::describe(&volume);
         return Err(ApiError::conflict(format!(
-            "{operation}: {data} is on node {host}, which is down. Try again when it is back"
+            "{operation}: {data} is on node {host}, which is down. Try again when the node is back up"
         )));
     }
     forward(&daemon, &principal, &node, &resolved).await.map_err(|error| {
@@ -117,8 +117,8 @@ async fn create_here(
     Ok(OneOffCreated { id: created.id.to_string(), warnings: created.warnings, node_id: None })
 }
 
-/// Creates the container on another node. The node fetches the images with the cluster's permissions, as for
-/// a task, and creates the container with the client's.
+/// Creates the container on another node. That node uses the cluster's permissions to fetch the images, as it
+/// does for a service task. It then uses the client's permissions to create the container.
 async fn forward(
     daemon: &Daemon,
     principal: &Principal,

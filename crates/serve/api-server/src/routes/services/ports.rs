@@ -27,8 +27,9 @@ pub async fn settle(daemon: &Daemon, spec: &mut ServiceSpec, old: Option<&str>) 
     check(daemon, spec, &[])
 }
 
-/// Like [`settle`], but against `state`. Ports in `of_tasks` are not probed on the host, because the
-/// containers that hold them may be gone by the time of the real write.
+/// Resolves and checks ports like [`settle`], but uses the given `state`. The ports in `of_tasks` are
+/// accepted even if they are in use on this host. Task containers hold those ports and may have exited by the
+/// time the service is deployed.
 pub fn settle_in(
     daemon: &Daemon,
     state: &State,
@@ -83,8 +84,8 @@ fn choose<'a>(
     Ok(())
 }
 
-/// Rejects routing mesh ports that are in use on this host, such as the SSH port. The mesh intercepts traffic
-/// before local processes receive it.
+/// Rejects a routing mesh port that is already in use on this host, such as the SSH port. The mesh would
+/// intercept the port's traffic, so the local process would become unreachable.
 fn check(daemon: &Daemon, spec: &ServiceSpec, except: &[PortConfig]) -> Result<(), ApiError> {
     let meshed = spec.ports().iter().filter(|port| port.publish_mode == PublishMode::Ingress);
     for port in

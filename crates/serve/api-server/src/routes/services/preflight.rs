@@ -15,18 +15,20 @@ use http::Method;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of nodes to query. If they all reject the task, the scheduler is unlikely to find one
-/// that accepts it.
+/// The maximum number of nodes to query. If they all reject the task, the scheduler is unlikely to find a
+/// node that accepts it.
 const MAX_NODES: usize = 64;
 /// The timeout for a node's response. A node that times out is assumed to accept the task.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Handles `POST /gantry/tasks/check`. Responds with this node's reason for rejecting the task, or `null`.
+/// Handles `POST /gantry/tasks/check`. If this node cannot run the task, responds with the reason. If this
+/// node can run the task, responds with `null`.
 pub(super) async fn answer(daemon: Shared, Json(candidate): Json<Candidate>) -> Reply {
     stream::json(&candidate.rejection_reason(&daemon.engine, &daemon.networks).await)
 }
 
-/// Bundles a service spec with the node requirements that only managers can derive.
+/// Builds the preflight request for a service: its spec, plus the containers and parent interfaces that must
+/// already exist on the node.
 fn candidate(state: &State, spec: &ServiceSpec) -> Candidate {
     let template = &spec.task_template;
     let options = template.container_spec.iter().flat_map(|container| &container.host);
@@ -57,8 +59,8 @@ impl<'a> Preflight<'a> {
         Self { daemon, here: daemon.cluster.info().node_id, silent: Vec::new() }
     }
 
-    /// Fails if every eligible node rejects the service's tasks. The local node is checked first, which is
-    /// usually enough.
+    /// Checks that at least one eligible node can run the service's tasks. The local node is checked first,
+    /// so the other nodes usually do not need to be queried.
     pub async fn run(&mut self, state: &State, spec: &ServiceSpec) -> Result<(), ApiError> {
         if spec.is_stopped() {
             return Ok(());
@@ -98,7 +100,7 @@ impl<'a> Preflight<'a> {
     }
 
     /// Returns a rejection reason if all of `nodes` reject the task. Nodes that run an older release never
-    /// reject it.
+    /// reject a task.
     async fn ask(&mut self, state: &State, nodes: &[&NodeId], spec: &Candidate) -> Option<String> {
         let body = serde_json::to_vec(spec).ok()?;
         let bodies = nodes.iter().map(|id| ((*id).clone(), body.clone())).collect();

@@ -15,8 +15,8 @@ use std::sync::Arc;
 pub struct EventVisibility {
     daemon: Arc<Daemon>,
     principal: Principal,
-    /// The IDs of resources known to be visible. They are cached because a removed resource's labels cannot
-    /// be looked up.
+    /// The IDs of the resources that the client is known to be allowed to see. Visibility depends on labels,
+    /// which cannot be looked up after a resource is removed, so the result is cached here.
     known: HashSet<String>,
 }
 

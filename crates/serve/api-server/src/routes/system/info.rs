@@ -159,14 +159,15 @@ fn warnings(daemon: &Daemon) -> Vec<(WarningKind, String)> {
         (
             settings.has_cgroups,
             NoCgroups,
-            "No cgroups are delegated to this user: no limits, pause, top or stats",
+            "No cgroups are delegated to this user, so resource limits are unavailable. The `pause`, `top` \
+             and `stats` commands are also unavailable",
         ),
         (settings.is_rootless || host::forwarding(), Other, "IPv4 forwarding is disabled"),
         (
             networks.guaranteed_rate() <= networks.reservable_rate().unwrap_or(0),
             Other,
-            "running tasks were guaranteed more bandwidth than --network-rate now allows: raise it, or \
-             replace the tasks",
+            "running tasks were guaranteed more bandwidth than the current --network-rate allows. Either \
+             raise --network-rate or replace the tasks",
         ),
     ];
     let failed =

@@ -6,7 +6,7 @@ use gantry_api::system::DiskUsage;
 use gantry_api::volume::VolumeUsage;
 use gantry_http_server::{ApiError, Reply, RequestContext, stream};
 
-/// The values of the parameter `type`.
+/// The values that `GET /system/df` accepts for its `type` parameter.
 const KINDS: [&str; 4] = ["container", "image", "volume", "build-cache"];
 
 pub(super) async fn disk_usage(daemon: Shared, call: RequestContext) -> Reply {

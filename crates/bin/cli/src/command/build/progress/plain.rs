@@ -1,7 +1,8 @@
-//! Plain progress output for logs and scripts, with each line prefixed by its step number.
+//! Plain progress output for logs and scripts. Each line starts with its step number.
 //!
-//! Output from concurrent steps is buffered so that it does not interleave. One step is active until it
-//! completes or another step has waited for [`SWITCH_INTERVAL`].
+//! To keep the output of concurrent steps apart, only one step prints at a time. That step is the *active*
+//! step. The output of all other steps is buffered. Another step becomes active when the active step
+//! completes, or when buffered output has waited for [`SWITCH_INTERVAL`].
 
 use super::record::{Record, StepState, is_cancelled, progress, seconds, shown};
 use gantry_model::build::{Event, Transfer};
@@ -10,8 +11,8 @@ use jiff::{SignedDuration, Timestamp};
 use std::collections::HashMap;
 use std::fmt::Write;
 
-/// How long buffered output waits before its step becomes active. Also the interval between transfer progress
-/// lines.
+/// How long a step's output stays buffered before the display switches to that step. Also used as the
+/// interval between transfer progress lines.
 const SWITCH_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
 /// Durations below this many seconds are omitted.
 const MIN_REPORTED_SECS: f64 = 0.01;
@@ -34,8 +35,8 @@ struct PendingLines {
 }
 
 impl Plain {
-    /// Returns the text to print for an event already applied to `record`. `lines` are the output lines that
-    /// the event completed.
+    /// Returns the text to print for `event`. The caller must first pass the event to [`Record::take`].
+    /// `lines` is the step output that `Record::take` returned.
     pub fn render(&mut self, record: &Record, event: &Event, lines: &[String], now: Timestamp) -> String {
         let digest = match event {
             Event::Step(step) => step.digest,
@@ -69,7 +70,7 @@ impl Plain {
         text + &self.tick(record, now)
     }
 
-    /// Returns the buffered output that is due at `now`.
+    /// Returns any buffered step output that has waited long enough to be printed at time `now`.
     pub fn tick(&mut self, record: &Record, now: Timestamp) -> String {
         let mut text = String::new();
         if let Some(speaker) = self.speaker
@@ -112,7 +113,8 @@ impl Plain {
         }
     }
 
-    /// Returns a progress line if the transfer has completed or an update is due.
+    /// Returns a progress line for `transfer` if the transfer has completed, or if [`SWITCH_INTERVAL`] has
+    /// passed without a progress line for it.
     fn transfer(&mut self, transfer: &Transfer, now: Timestamp) -> Option<String> {
         let key = (transfer.step, transfer.id.clone());
         let told = self.told.entry(key).or_insert(transfer.started);

@@ -24,7 +24,8 @@ pub struct Record {
 pub struct StepState {
     /// Most recently reported status.
     pub step: Step,
-    /// 1-based position in start order, or 0 if the step has not started.
+    /// The step's number. Steps are numbered from 1 in the order in which they start. If the step has not
+    /// started, the number is 0.
     pub number: usize,
     /// The step's transfers, in start order.
     pub transfers: Vec<Transfer>,
@@ -54,7 +55,7 @@ impl fmt::Display for Line {
 }
 
 impl Record {
-    /// Applies an event and returns the output lines that it completes.
+    /// Updates the build state with `event`, and returns any lines of step output that are now complete.
     pub fn take(&mut self, event: &Event) -> Vec<Line> {
         match event {
             Event::Step(step) => self.step(step),
@@ -154,7 +155,8 @@ impl StepState {
     }
 }
 
-/// Returns whether a step error indicates cancellation. BuildKit clients match the same suffix.
+/// Returns whether a step's error message means that the step was canceled. Like BuildKit clients, this
+/// function checks whether the message ends with `context canceled`.
 pub fn is_cancelled(error: &str) -> bool {
     error.ends_with("context canceled")
 }

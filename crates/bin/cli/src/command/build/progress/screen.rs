@@ -20,10 +20,10 @@ pub struct Size {
     pub columns: usize,
 }
 
-/// How much of a build is drawn.
+/// Whether a frame shows all progress rows or only those that fit on the screen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Extent {
-    /// Only the rows that fit on the screen, for frames that will be redrawn.
+    /// Show only the rows that fit on the screen. Used for frames that a later frame will overwrite.
     Screen,
     /// All rows, for the final frame.
     Whole,
@@ -46,7 +46,7 @@ enum RowStyle {
     Output = 2,
 }
 
-/// Lays out the frame at `now` for a build that started at `begun`.
+/// Returns the rows of the progress display at time `now`. `begun` is the time at which the build started.
 pub fn picture(record: &Record, begun: Timestamp, now: Timestamp, size: Size, extent: Extent) -> Vec<Row> {
     let (ended, all) = record.count();
     let is_finished =
@@ -163,8 +163,9 @@ impl Renderer {
         Renderer { is_coloured, widths: Vec::new() }
     }
 
-    /// Returns the terminal output that replaces the previous frame with `picture`. The cursor is hidden and
-    /// restored within the same string, so it is never left hidden.
+    /// Returns the terminal output that replaces the previous frame with `picture`. The output starts by
+    /// hiding the cursor and ends by showing the cursor again, so the cursor never stays hidden between
+    /// frames.
     pub fn paint(&mut self, picture: &[Row], columns: usize) -> String {
         let mut text = "\u{1b}[?25l".to_owned();
         // Rows of the previous frame wrap if the terminal has been narrowed.

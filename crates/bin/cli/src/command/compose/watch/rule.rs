@@ -9,7 +9,7 @@ use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Editor temporary files and version control metadata.
+/// Patterns for files that are never watched: editor temporary files and version control metadata.
 const ALWAYS_IGNORED: [&str; 6] = [".git", "**/*~", "**/.#*", "**/*.swp", "**/*.swx", "**/4913"];
 
 /// One `develop.watch` rule and its scan state.
@@ -28,11 +28,12 @@ pub struct Rule {
     pub initial_sync: bool,
     ignored: Patterns,
     included: Patterns,
-    /// Files seen by the last scan, keyed by path relative to `path`. The empty key is `path` itself.
+    /// Files found by the last scan. Each key is relative to the watched `path`. If the watched path is
+    /// itself a file, its key is the empty string.
     known: BTreeMap<String, FileStamp>,
 }
 
-/// File metadata compared to detect modifications.
+/// The file metadata that is compared between scans to detect a modification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct FileStamp {
     changed: (i64, i64),
@@ -117,7 +118,7 @@ fn rule(key: &str, service: &Service, watch: &Watch) -> Result<Rule> {
 }
 
 impl Rule {
-    /// Performs the initial scan and returns all files as written.
+    /// Performs the initial scan and reports every existing file as newly written.
     pub fn begin(&mut self) -> Changes {
         self.poll()
     }

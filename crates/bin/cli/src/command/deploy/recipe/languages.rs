@@ -1,19 +1,21 @@
-//! Language detection. Each detector checks for its marker files and generates a Dockerfile that runs slow
-//! steps before copying the source, so that they stay cached.
+//! Language detection. Each detector looks for the files that identify its language and generates a
+//! Dockerfile. The Dockerfile runs slow steps before it copies the source code, so a source change does not
+//! invalidate the cached results of those steps.
 
 use super::{PORT, Recipe, Tree};
 use serde_json::Value;
 use std::fmt::Write as _;
 
-/// Marker files in detection order, as listed when detection fails.
+/// Files that identify a project's language, in the order in which they are checked. If no language is
+/// detected, the error message shows this list.
 pub const MARKER_FILES: [&str; 9] = [
     "Dockerfile",
-    "package.json (Node), with a start or build script, a main file or a Procfile",
+    "package.json (Node), plus one of these: a start script, a build script, a main file or a Procfile",
     "go.mod (Go)",
     "Cargo.toml (Rust)",
     "pom.xml, build.gradle (Java)",
-    "requirements.txt, pyproject.toml, manage.py (Python), with app.py, main.py, server.py, a single other \
-     script or a Procfile",
+    "requirements.txt, pyproject.toml, manage.py (Python), plus one of these entry points: app.py, \
+     main.py, server.py, a Procfile, or the project's only script",
     "composer.json, index.php (PHP)",
     "index.html, public/index.html (static pages)",
     "a Compose file",
@@ -24,12 +26,13 @@ pub fn recognise(tree: &Tree<'_>) -> Option<Recipe> {
     [node_server, go, rust, java, python, php, node, pages].into_iter().find_map(|language| language(tree))
 }
 
-/// Copies the source tree, excluding Git history and the developer's `.env` files.
+/// Dockerfile instruction that copies the source tree, excluding Git history and `.env` files.
 const COPY_SOURCE: &str = "COPY --exclude=**/.git --exclude=**/.env . .";
-/// `COPY` prefix for publicly served files, which excludes every `.env*` file.
+/// Start of the `COPY` instruction for a static site. It excludes every `.env*` file because the copied files
+/// are served publicly.
 const COPY_STATIC_SITE: &str = "COPY --exclude=**/.git --exclude=**/.env*";
 
-/// Returns [`COPY_SOURCE`] with a locally generated directory excluded as well.
+/// Returns the [`COPY_SOURCE`] instruction with an additional `--exclude` for the generated directory `dir`.
 fn source_without(dir: &str) -> String {
     format!("COPY --exclude=**/.git --exclude=**/.env --exclude={dir} . .")
 }
@@ -38,7 +41,8 @@ fn recipe(kind: &str, port: u16, dockerfile: String) -> Recipe {
     Recipe { kind: kind.to_owned(), dockerfile, is_own: false, port }
 }
 
-/// Returns the final `ENV`, `EXPOSE` and `CMD` lines. A Procfile takes precedence over `command`.
+/// Returns the `ENV`, `EXPOSE` and `CMD` lines that end a generated Dockerfile. If the project has a
+/// Procfile, `CMD` runs the Procfile's command instead of `command`.
 fn start(tree: &Tree<'_>, command: &[&str]) -> String {
     let command = match tree.procfile() {
         Some(line) => line,
@@ -60,14 +64,15 @@ fn package(tree: &Tree<'_>) -> Option<Value> {
     tree.has("package.json").then(|| serde_json::from_str(&tree.read("package.json")).unwrap_or_default())
 }
 
-/// Returns whether the package has a `start` script other than a development server.
+/// Returns whether the package has a `start` script that does not run a development server.
 fn has_start(package: &Value) -> bool {
     let tool = package["scripts"]["start"].as_str().and_then(|script| script.split_whitespace().next());
     tool.is_some_and(|tool| !["react-scripts", "vite", "parcel"].contains(&tool))
 }
 
-/// Matches only packages that start a server, since projects in other languages often have a `package.json`
-/// for frontend assets.
+/// Detects a Node.js server. The project's `package.json` must have a `start` script that runs a server. The
+/// file's presence is not enough, because projects in other languages often use a `package.json` for frontend
+/// assets.
 fn node_server(tree: &Tree<'_>) -> Option<Recipe> {
     package(tree).filter(has_start).and_then(|_| node(tree))
 }
