@@ -111,6 +111,7 @@ impl Disposition {
     /// Returns a human-readable reason for the decision.
     pub fn reason(&self) -> String {
         match self {
+            Disposition::Goes(Cause::Age(age)) if age.as_secs() == 0 => "not in use".to_owned(),
             Disposition::Goes(Cause::Age(age)) => format!("unused for more than {}", span(*age)),
             Disposition::Goes(Cause::CacheSize) => "the build cache is too large".to_owned(),
             Disposition::Goes(Cause::Disk) => "disk space is low".to_owned(),
