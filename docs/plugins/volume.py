@@ -6,14 +6,14 @@ import sys
 
 import plugin
 
-socket, folder, scope = (sys.argv + ["local"])[1:4]
+socket, directory, scope = (sys.argv + ["local"])[1:4]
 
 
 def path(request):
     name = request["Name"]
     if "/" in name or name.startswith("."):
         raise ValueError(f"invalid name {name}")
-    return os.path.join(folder, name)
+    return os.path.join(directory, name)
 
 
 def create(request):
@@ -27,12 +27,12 @@ def describe(request):
     return {"Name": request["Name"], "Mountpoint": path(request), "Status": {"files": files}}
 
 
-os.makedirs(folder, exist_ok=True)
+os.makedirs(directory, exist_ok=True)
 plugin.serve(socket, "VolumeDriver", {
     "VolumeDriver.Capabilities": lambda _: {"Capabilities": {"Scope": scope}},
     "VolumeDriver.Create": create,
     "VolumeDriver.Get": lambda request: {"Volume": describe(request)},
-    "VolumeDriver.List": lambda _: {"Volumes": [describe({"Name": name}) for name in os.listdir(folder)]},
+    "VolumeDriver.List": lambda _: {"Volumes": [describe({"Name": name}) for name in os.listdir(directory)]},
     # A real plugin would attach a disk for the first mount ID and detach it after the last unmount.
     "VolumeDriver.Mount": lambda request: {"Mountpoint": path(request)},
     "VolumeDriver.Unmount": lambda _: None,

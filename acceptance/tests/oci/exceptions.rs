@@ -352,7 +352,7 @@ pub const EXCEPTIONS: &[Exception] = &[
         runtime: Runtime::Crun,
         certainty: Certainty::Always,
         reason: "crun 1.8.1 always makes a tmpfs without `mode` world-writable",
-        properties: &["config/mounts/tmpfs/mode_of_folder"],
+        properties: &["config/mounts/tmpfs/mode_of_directory"],
     },
     Exception {
         runtime: Runtime::Crun,

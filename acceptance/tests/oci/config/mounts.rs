@@ -12,7 +12,7 @@ use crate::oci::property::{Property, property};
 /// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("config/mounts/order", "mounts are created in the order in which they are listed", order),
-    property("config/mounts/bind_folder", "a host directory can be bind-mounted", bind_dir),
+    property("config/mounts/bind_directory", "a host directory can be bind-mounted", bind_dir),
     property("config/mounts/bind_file", "a host file can be bind-mounted", bind_file),
     property("config/mounts/bind_kind_by_option", "the `bind` option works with type `none`", bind_by_option),
     property("config/mounts/rbind", "`rbind` includes submounts and `bind` does not", rbind),

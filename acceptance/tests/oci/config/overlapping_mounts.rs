@@ -14,7 +14,7 @@ use crate::oci::property::{Property, property};
 /// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property(
-        "config/mounts/tmpfs/mode_of_folder",
+        "config/mounts/tmpfs/mode_of_directory",
         "a tmpfs without `mode` has the mode of the directory that it covers",
         mode_of_dir,
     ),

@@ -29,7 +29,7 @@ pub const PROPERTIES: &[Property] = &[
         mode_and_owner,
     ),
     property("linux/devices/mode_and_umask", "`fileMode` is not reduced by a umask", mode_and_umask),
-    property("linux/devices/folder", "a device's parent directories are created", dir),
+    property("linux/devices/directory", "a device's parent directories are created", dir),
     property("linux/devices/existing", "an identical existing device node is kept", existing),
     property("linux/devices/other_file", "a conflicting file at the device path is rejected", other_file),
     property("linux/devices/unknown_type", "an unknown type is rejected", unknown_type),

@@ -10,7 +10,7 @@ use crate::oci::property::{Property, property};
 /// The conformance properties tested in this module.
 pub const PROPERTIES: &[Property] = &[
     property("linux/maskedPaths/file", "a masked file is empty", masked_file),
-    property("linux/maskedPaths/folder", "a masked directory is empty and cannot be written", masked_dir),
+    property("linux/maskedPaths/directory", "a masked directory is empty and cannot be written", masked_dir),
     property("linux/maskedPaths/missing", "a masked path that does not exist is ignored", masked_missing),
     property("linux/maskedPaths/proc", "files of /proc are masked", masked_proc),
     property("linux/readonlyPaths", "a read-only path and its contents cannot be written", readonly),

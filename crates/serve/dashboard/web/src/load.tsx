@@ -42,11 +42,11 @@ function Meter({ label, part, text }: { label: string; part: number; text: strin
 
 /** Shows a node's capacity and usage. */
 export function Load({ node, values }: { node: Node; values: Values | undefined }) {
-  const [processors, memory] = [node.NanoCPUs / 1e9, node.MemoryBytes];
-  if (!values || !processors || !memory) return <p class="quiet">{many(processors, "CPU")}, {bytes(memory)}</p>;
+  const [cpus, memory] = [node.NanoCPUs / 1e9, node.MemoryBytes];
+  if (!values || !cpus || !memory) return <p class="quiet">{many(cpus, "CPU")}, {bytes(memory)}</p>;
   return (
     <div class="loads">
-      <Meter label="CPU" part={values.cpu / 100 / processors} text={`${Math.round(values.cpu / processors)}% of ${many(processors, "core")}`} />
+      <Meter label="CPU" part={values.cpu / 100 / cpus} text={`${Math.round(values.cpu / cpus)}% of ${many(cpus, "core")}`} />
       <Meter label="Memory" part={values.memory / memory} text={`${bytes(values.memory)} of ${bytes(memory)}`} />
     </div>
   );
