@@ -543,7 +543,10 @@ fn left_behind(fixture: &Fixture) {
     docker.ok(&format!("exec {} touch /data/row", fixture.nodes.container_of("app_db").1));
     let volume = docker.ok("volume ls -q");
     let refused = fixture.try_up(&file("db"), &[]);
-    assert!(refused.code != 0 && refused.err.contains(&format!("mount {volume} there")), "{refused:?}");
+    assert!(
+        refused.code != 0 && refused.err.contains(&format!("mount {volume} at that path")),
+        "{refused:?}"
+    );
 
     let named = file("db").replace("/data", "'old:/data'");
     let said = fixture.up(&format!("{named}\nvolumes: {{old: {{external: true, name: {volume}}}}}"));

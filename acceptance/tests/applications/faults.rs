@@ -106,7 +106,7 @@ fn refusals(bench: &Fixture) {
                 "services.b.sysctls: sysctl 'net.ipv4.conf.eth0.rp_filtr' does not",
             ),
             ("ipc: 'container:plain'", "services.b.ipc: container:plain was not created with"),
-            ("tmpfs: ['/t:size=much']", "services.b.tmpfs: tmpfs at /t"),
+            ("tmpfs: ['/t:size=much']", "services.b.tmpfs: invalid options for tmpfs at /t"),
             ("network_mode: 'container:nope'", "services.b.network_mode: container:nope does not exist"),
             ("volumes_from: ['container:nope:ro']", "services.b.volumes_from: container:nope does not exist"),
             ("networks: [lan]", "services.b.networks: the network's parent link nope0 does not exist"),

@@ -195,7 +195,7 @@ fn as_docker_it_runs_compose_and_buildx(nodes: &Nodes) {
     let plugins = home.ok("docker info --format '{{range .ClientInfo.Plugins}}{{.Name}} {{end}}'");
     assert_eq!(plugins, "buildx compose");
     home.ok("rm .docker/cli-plugins");
-    assert!(home.ok("docker compose --help").contains("Applications that Compose files describe"));
+    assert!(home.ok("docker compose --help").contains("applications defined in Compose files"));
 }
 
 fn as_docker_it_passes_stacks_to_the_stock_client(nodes: &Nodes) {

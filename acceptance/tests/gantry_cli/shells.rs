@@ -14,7 +14,8 @@ pub const CASES: &[Case<Nodes>] = &[
 
 /// Extracts the subcommand names from help output.
 fn listed(help: &str) -> Vec<String> {
-    let rows = help.lines().skip_while(|l| *l != "Commands:").skip(1).take_while(|l| !l.is_empty());
+    let groups = help.split("\n\n").filter_map(|section| section.split_once("Commands:\n"));
+    let rows = groups.flat_map(|(_, rows)| rows.lines());
     rows.filter(|l| l.starts_with("  ") && !l.starts_with("   "))
         .filter_map(|l| l.split_whitespace().next())
         .map(str::to_owned)

@@ -96,7 +96,7 @@ fn by_age() {
     has(&gantry.ok("system gc --dry-run"), &[&unused, "build-cache", "Would reclaim 2"]);
     has(
         &gantry.ok("system df"),
-        &["Local Volumes", " remove ", " keep ", "it has a restart policy", "% full"],
+        &["Local Volumes", "\nremove ", "\nkeep ", "it has a restart policy", "% full"],
     );
     assert!(garbage.iter().all(|(kind, name)| exists(docker, kind, name)));
     let before = server.disk.used();

@@ -175,7 +175,11 @@ fn lacking((): &()) {
     let machine = Machine::up(Owner::Root, "");
     let docker = &machine.docker;
     // Assumes that the host has no such profile and no project quotas on its temporary directory.
-    refuses(docker, "run --rm --security-opt apparmor=none-such sample:1 true", "apparmor=none-such: ");
+    refuses(
+        docker,
+        "run --rm --security-opt apparmor=none-such sample:1 true",
+        "cannot apply apparmor=none-such",
+    );
     refuses(docker, "create --storage-opt size=1G sample:1", "does not enforce project quotas");
     refuses(docker, "create --storage-opt colour=red sample:1", "expected size=");
     assert_eq!(docker.ok("ps -aq"), "");

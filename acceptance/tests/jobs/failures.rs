@@ -38,7 +38,7 @@ fn failover(nodes: &Nodes) {
     assert_eq!(run.attempts().filter(|attempt| attempt.node == nodes.hostname(3)).count(), 2);
     nodes.playground().kill_node(3).expect("the node");
     assert_eq!(attempts(nodes, "work", 4, Succeeded).attempts().count(), 7);
-    has(&ok(nodes, "history work 1"), &["interrupted", "the task's node is not responding"]);
+    has(&ok(nodes, "history work 1"), &["interrupted", "its node is not responding"]);
     has(&job(nodes, "logs work").err, &["read the log on node3"]);
 }
 

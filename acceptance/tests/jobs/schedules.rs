@@ -91,7 +91,7 @@ fn refusals(nodes: &Nodes) {
     create(nodes, "hen", "", "true");
     create(nodes, "egg", "--after hen", "true");
     has(&job(nodes, "update --after egg hen").err, &["--after", "hen after egg after hen"]);
-    has(&job(nodes, "rm hen").err, &["egg follows"]);
+    has(&job(nodes, "rm hen").err, &["job egg depends on job hen"]);
     ok(nodes, "rm hen egg");
 }
 

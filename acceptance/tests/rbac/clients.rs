@@ -385,7 +385,10 @@ fn foreign_config(site: &Fixture) {
     has(&a.fails("config rm page").err, &["needed for a rollback"]);
     a.ok("service rm blog_web");
     a.ok("config rm page");
-    has(&site.cli(1).fails("rollback -p blog 1").err, &["its config page was removed", "gantry up"]);
+    has(
+        &site.cli(1).fails("rollback -p blog 1").err,
+        &["the release's config page was removed", "gantry up"],
+    );
     b.ok("config create page /etc/passwd");
     has(&site.cli(1).fails("rollback -p blog 1").err, &["recreated with a different owner"]);
     a.ok("down -p blog");

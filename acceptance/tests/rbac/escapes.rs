@@ -323,7 +323,7 @@ fn orders(site: &Fixture) {
     let greedy = json!({"Labels": labels, "Mode": {"Replicated": {"Replicas": 0}}, "TaskTemplate": {"ContainerSpec": {"Image": IMAGE}}});
     has(
         &acceptance::http::request(a.socket(), "POST", "/services/create", &greedy.to_string()).body,
-        &["more than 100 links"],
+        &["more than 100 entries"],
     );
     let deploy = |application: &str, container: Value| {
         let spec = json!({"Name": "web", "Labels": {"com.docker.stack.namespace": application}, "TaskTemplate": {"ContainerSpec": container}});

@@ -249,7 +249,7 @@ fn cut_off(site: &Fixture) {
     refused(&team, &format!("create --privileged {IMAGE}"), "use,kind=privileged");
     assert_eq!(alice.ok("ps --format {{.Names}}"), "own");
     refused(&alice, "kill own", "operate,kind=container");
-    has(&over_tls(site, 3, site.docker(3), Some("stranger"), "ps").err, &["no user stranger"]);
+    has(&over_tls(site, 3, site.docker(3), Some("stranger"), "ps").err, &["user stranger does not exist"]);
     site.cli(1).ok("token rm --user alice");
     site.playground().set_link(3, true).expect("a link");
     shows(&alice, "ps", "unknown");
