@@ -7,6 +7,7 @@
 
 pub mod names;
 pub mod protocol;
+pub mod query;
 mod serve;
 
 use gantry_helper::Service;
