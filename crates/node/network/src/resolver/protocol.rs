@@ -9,7 +9,7 @@ use std::net::IpAddr;
 /// The resolver's helper process identity. Increment the version suffix whenever the protocol or behavior
 /// changes.
 pub const IDENTITY: Identity =
-    Identity { name: "resolver", version: concat!(env!("CARGO_PKG_VERSION"), "-5") };
+    Identity { name: "resolver", version: concat!(env!("CARGO_PKG_VERSION"), "-6") };
 
 /// A request from the daemon to the resolver.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -117,7 +117,10 @@ fn reply(question: &Message, code: ResponseCode, answers: Vec<Record>) -> Messag
     reply.metadata.response_code = code;
     reply.metadata.recursion_desired = question.metadata.recursion_desired;
     reply.metadata.recursion_available = true;
-    reply.queries.clone_from(&question.queries);
+    // Several questions are an error (RFC 9619), and repeating them could exceed the size limit for UDP.
+    if let [query] = question.queries.as_slice() {
+        reply.queries.push(query.clone());
+    }
     reply.answers = answers;
     if let Some(asked) = &question.edns {
         let mut edns = Edns::new();
@@ -197,5 +200,16 @@ mod tests {
             let tcp = Message::from_vec(&encode(&reply, QueryTransport::Tcp).expect("encode")).expect("read");
             assert!(!tcp.metadata.truncation && tcp.answers.len() == 100);
         }
+    }
+
+    #[test]
+    fn the_response_to_many_questions_fits_a_datagram() {
+        let mut message = question("web.", RecordType::A);
+        message.queries = vec![message.queries[0].clone(); 100];
+        let bytes = message.to_vec().expect("encode");
+        let action = resolve(&mut Names::default(), &SandboxId::default(), &bytes, QueryTransport::Udp);
+        let Some(Action::Respond(response)) = action else { panic!("{action:?}") };
+        assert!(response.len() <= 512, "{}", response.len());
+        assert_eq!(Message::from_vec(&response).expect("read").metadata.response_code, ResponseCode::FormErr);
     }
 }
