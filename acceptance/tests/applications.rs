@@ -15,6 +15,7 @@ mod selection;
 mod sources;
 mod specification;
 mod updates;
+mod yaml;
 
 use acceptance::docker::{CommandOutput, Docker};
 use acceptance::nodes::{Nodes, Setup};
@@ -140,5 +141,6 @@ pub fn register(suite: &mut Suite) {
     suite.add_with("applications::cluster", || Fixture::new(3), &SHARED_CASES, Case::in_full_tier);
     suite.add("applications::failover", || Fixture::new(3), &[deployments::CLUSTER_CASES]);
     suite.add("applications::languages", || Fixture::new(1), &[languages::CASES]);
+    suite.add("applications::yaml", || (), &[yaml::CASES]);
     lifecycle::register(suite);
 }

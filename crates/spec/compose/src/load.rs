@@ -7,7 +7,6 @@ use crate::budget::Budget;
 use crate::canonical::{OnUnresolved, canonical};
 use crate::dotenv::Variables;
 use crate::error::{Cause, Fault};
-use crate::project_env::read_text;
 use crate::request::Host;
 use crate::template::{self, Scope, Unset};
 use crate::tree::{Map, Node, Value};
@@ -52,7 +51,9 @@ pub struct Group<'a> {
 impl Loader<'_> {
     /// Reads the file at `path` and parses its YAML documents.
     pub fn parse(&self, path: &str) -> Result<Vec<Document>, Fault> {
-        let text = read_text(path, self.host)?;
+        let unreadable = |reason| Fault::nowhere(Cause::Read { file: path.to_owned(), reason });
+        let bytes = self.host.read(path).map_err(unreadable)?;
+        let text = yaml::decode(bytes).ok_or_else(|| Fault::nowhere(Cause::Encoding))?;
         let mut sources = self.sources.borrow_mut();
         if sources.iter().any(|source| source == path) {
             // Including a file twice at each level would otherwise take exponential time.

@@ -50,6 +50,21 @@ fn an_alias_bomb_is_refused() {
 }
 
 #[test]
+fn aliases_count_toward_the_depth_limit() {
+    let (open, close) = ("[".repeat(60), "]".repeat(60));
+    let text = format!("x-a: &a {open}{close}\nx-b: {open}*a{close}\n{WEB}");
+    assert_eq!(cause(text), Cause::Limit(Limit::Depth));
+}
+
+#[test]
+fn aliased_keys_and_reset_tags_count_toward_the_size_limit() {
+    for value in [format!("\n  ? {}", "k".repeat(64_000)), format!("[{}]", "!reset a,".repeat(1000))] {
+        let text = format!("x-a: &a {value}\nx-b: [{}]\n{WEB}", "*a,".repeat(1100));
+        assert_eq!(cause(text), Cause::Limit(Limit::Size));
+    }
+}
+
+#[test]
 fn deep_nesting_is_refused() {
     let deep = |open: &str| format!("x-a: {}", open.repeat(200_000));
     for text in [deep("["), deep("{a: "), deep("- "), format!("x-a: {}", "{<<: ".repeat(100_000))] {

@@ -5,8 +5,7 @@ use crate::budget::Budget;
 use crate::error::{Cause, Fault, Limit};
 use crate::position::Mark;
 use crate::tree::{Map, Node, Value};
-use saphyr_parser::{Event, Marker, Parser, ScalarStyle, ScanError, StrInput};
-use std::borrow::Cow;
+use granit_parser::{Event, Marker, Parser, ScalarStyle, ScanError, StrInput};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -24,8 +23,16 @@ pub struct Document {
 /// Reads all documents of a file.
 pub fn read(text: &str, file: u32, budget: &Budget) -> Result<Vec<Document>, Fault> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    let options = granit_parser::options! {
+        // Go's parser inherits both behaviors from libyaml.
+        block_scalar_eof_without_line_feed: true,
+        bom_inside_document_as_content: true,
+        // Go's parser also resolves aliases to the anchors of earlier documents.
+        emit_anchor_events: true,
+        emit_unresolved_aliases: true,
+    };
     let mut builder = Builder {
-        parser: Parser::new_from_str(text),
+        parser: Parser::new_from_str_with_options(text, options),
         file,
         budget,
         path: Vec::new(),
@@ -33,19 +40,19 @@ pub fn read(text: &str, file: u32, budget: &Budget) -> Result<Vec<Document>, Fau
         depth: 0,
         forgets: Vec::new(),
         anchors: HashMap::new(),
+        anchor_ids: HashMap::new(),
     };
     let mut documents = Vec::new();
     loop {
         let (event, mark) = builder.next()?;
         match event {
-            Event::StreamEnd => return Ok(documents),
-            Event::DocumentStart(_) => {
+            Event::StreamEnd { .. } => return Ok(documents),
+            Event::DocumentStart { .. } => {
                 let (event, mark) = builder.next()?;
                 let root = builder.node(event, mark)?.unwrap_or_default();
                 documents.push(Document { root, forgets: std::mem::take(&mut builder.forgets) });
-                builder.anchors.clear();
             }
-            Event::Alias(_) | Event::Scalar(..) | Event::SequenceStart(..) | Event::MappingStart(..) => {
+            _ if event.is_node() => {
                 return Err(Fault::new(mark, Cause::Syntax("content outside a document".to_owned())));
             }
             _ => {}
@@ -58,7 +65,6 @@ pub fn read(text: &str, file: u32, budget: &Budget) -> Result<Vec<Document>, Fau
 struct Anchor {
     /// The anchored node, or `None` if it is tagged `!reset`.
     node: Option<Node>,
-    weight: u64,
     /// Paths tagged `!reset` or `!override`, relative to the anchor.
     forgets: Vec<Vec<Arc<str>>>,
 }
@@ -73,6 +79,8 @@ struct Builder<'a> {
     depth: usize,
     forgets: Vec<Vec<Arc<str>>>,
     anchors: HashMap<usize, Anchor>,
+    /// The ID of the latest anchor with each name.
+    anchor_ids: HashMap<String, usize>,
 }
 
 /// Effect of a node's YAML tag.
@@ -84,22 +92,61 @@ enum TagAction {
     Typed(Tag),
 }
 
-fn tag_action(tag: Option<&Cow<'_, saphyr_parser::Tag>>) -> TagAction {
-    let Some(tag) = tag else { return TagAction::Nothing };
-    match (tag.handle.as_str(), tag.suffix.as_str()) {
-        ("!", "reset") => TagAction::Reset,
-        ("!", "override") => TagAction::Override,
-        _ if tag.is_yaml_core_schema() => Tag::core(&tag.suffix).map_or(TagAction::Nothing, TagAction::Typed),
-        _ => TagAction::Nothing,
+/// Returns the name of a standard tag, for example `str` for `!!str`.
+fn standard_tag(event: &Event<'_>) -> Option<String> {
+    event.tag()?.suffix_in_namespace("tag:yaml.org,2002:").map(String::from)
+}
+
+fn tag_action(event: &Event<'_>) -> TagAction {
+    match event.tag().map(granit_parser::Tag::parts) {
+        None => TagAction::Nothing,
+        Some(("!", "reset")) => TagAction::Reset,
+        Some(("!", "override")) => TagAction::Override,
+        Some(_) => TagAction::Typed(Tag::standard(&standard_tag(event).unwrap_or_default())),
+    }
+}
+
+fn is_merge_key(event: &Event<'_>) -> bool {
+    match event.scalar() {
+        Some(("<<", ScalarStyle::Plain { .. })) if event.tag().is_none() => true,
+        Some(("<<", _)) => standard_tag(event).as_deref() == Some("merge"),
+        _ => false,
+    }
+}
+
+/// Returns the nesting depth of `node`, which is 0 for a scalar.
+fn depth(node: &Node) -> usize {
+    match &node.value {
+        Value::List(list) => 1 + list.iter().map(depth).max().unwrap_or(0),
+        Value::Map(map) => 1 + map.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
+}
+
+impl Anchor {
+    /// Deducts the cost of a copy at nesting depth `level` from the size budget.
+    fn charge(&self, level: usize, budget: &Budget) -> Result<(), Limit> {
+        if let Some(node) = &self.node {
+            budget.copy(node)?;
+            if level + depth(node) > MAX_DEPTH {
+                return Err(Limit::Depth);
+            }
+        }
+        self.forgets.iter().try_for_each(|path| budget.spend((1 + level + path.len()) as u64))
     }
 }
 
 impl<'a> Builder<'a> {
     fn next(&mut self) -> Result<(Event<'a>, Mark), Fault> {
-        match self.parser.next_event() {
-            Some(Ok((event, span))) => Ok((event, self.mark(&span.start))),
-            Some(Err(error)) => Err(self.syntax(&error)),
-            None => Ok((Event::StreamEnd, Mark::default())),
+        loop {
+            match self.parser.next_event() {
+                Some(Ok((Event::Anchor { anchor_id, name, .. }, _))) => {
+                    self.anchor_ids.insert(name.into_owned(), anchor_id);
+                }
+                Some(Ok((event, span))) => return Ok((event, self.mark(&span.start))),
+                Some(Err(error)) => return Err(self.syntax(&error)),
+                None => return Ok((Event::stream_end(), Mark::default())),
+            }
         }
     }
 
@@ -109,21 +156,26 @@ impl<'a> Builder<'a> {
     }
 
     fn syntax(&self, error: &ScanError) -> Fault {
-        Fault::new(self.mark(error.marker()), Cause::Syntax(error.info().to_owned()))
+        Fault::new(self.mark(error.marker()), Cause::Syntax(error.info()))
     }
 
     /// Builds the node that starts with `event`. Returns `None` if it is tagged `!reset`.
     fn node(&mut self, event: Event<'a>, at: Mark) -> Result<Option<Node>, Fault> {
         let (anchor, tag) = match &event {
-            Event::Alias(id) => return self.alias(*id, at),
-            Event::Scalar(_, _, anchor, tag)
-            | Event::SequenceStart(anchor, tag)
-            | Event::MappingStart(anchor, tag) => (*anchor, tag_action(tag.as_ref())),
+            Event::Alias { anchor_id, .. } => return self.alias(*anchor_id, at),
+            Event::UnresolvedAlias { name, .. } => {
+                let unknown = || Fault::new(at, Cause::Syntax(format!("unknown anchor {name:?}")));
+                let id = *self.anchor_ids.get(&**name).ok_or_else(unknown)?;
+                return self.alias(id, at);
+            }
+            _ if event.is_node() => (event.anchor_id(), tag_action(&event)),
             _ => return Err(Fault::new(at, Cause::Syntax("a value is missing".to_owned()))),
         };
         let earlier = self.forgets.len();
         let value = match event {
-            Event::Scalar(text, style, ..) => scalar(&text, style, tag).map_err(|e| Fault::new(at, e))?,
+            Event::Scalar { value, style, .. } => {
+                scalar(&value, style, tag).map_err(|e| Fault::new(at, e))?
+            }
             _ => self.inside(event, at)?,
         };
         if matches!(tag, TagAction::Reset | TagAction::Override) {
@@ -132,19 +184,19 @@ impl<'a> Builder<'a> {
             self.forgets.push(self.path.clone());
         }
         let node = (tag != TagAction::Reset).then_some(Node { value, at, key: at });
-        if anchor > 0 {
-            let weight = node.as_ref().map_or(1, Node::weight);
-            self.budget.spend(weight).map_err(|limit| Fault::new(at, limit))?;
+        if let Some(id) = anchor {
             let forgets =
                 self.forgets[earlier..].iter().map(|path| path[self.path.len()..].to_vec()).collect();
-            self.anchors.insert(anchor, Anchor { node: node.clone(), weight, forgets });
+            let anchor = Anchor { node: node.clone(), forgets };
+            anchor.charge(self.depth, self.budget).map_err(|limit| Fault::new(at, limit))?;
+            self.anchors.insert(id, anchor);
         }
         Ok(node)
     }
 
     fn alias(&mut self, id: usize, at: Mark) -> Result<Option<Node>, Fault> {
         let anchor = self.anchors.get(&id).ok_or_else(|| Fault::new(at, Cause::Circle))?;
-        self.budget.spend(anchor.weight).map_err(|limit| Fault::new(at, limit))?;
+        anchor.charge(self.depth, self.budget).map_err(|limit| Fault::new(at, limit))?;
         for path in &anchor.forgets {
             self.forgets.push([self.path.as_slice(), path].concat());
         }
@@ -156,7 +208,7 @@ impl<'a> Builder<'a> {
             return Err(Fault::new(at, Limit::Depth));
         }
         self.depth += 1;
-        let value = if matches!(event, Event::SequenceStart(..)) { self.list() } else { self.map() };
+        let value = if matches!(event, Event::SequenceStart { .. }) { self.list() } else { self.map() };
         self.depth -= 1;
         value
     }
@@ -167,7 +219,7 @@ impl<'a> Builder<'a> {
         self.path.push(self.item.clone());
         loop {
             let (event, at) = self.next()?;
-            if event == Event::SequenceEnd {
+            if matches!(event, Event::SequenceEnd { .. }) {
                 self.path.pop();
                 return Ok(Value::List(items));
             }
@@ -182,10 +234,10 @@ impl<'a> Builder<'a> {
         let mut merged = None;
         loop {
             let (event, at) = self.next()?;
-            if event == Event::MappingEnd {
+            if matches!(event, Event::MappingEnd { .. }) {
                 break;
             }
-            let is_merge = matches!(&event, Event::Scalar(text, ScalarStyle::Plain, _, None) if text == "<<");
+            let is_merge = is_merge_key(&event);
             let key = self.key(event, at)?;
             if let Some(line) =
                 map.get(&key).map(|node: &Node| node.key.line).or_else(|| gone.get(&key).copied())
@@ -211,8 +263,8 @@ impl<'a> Builder<'a> {
 
     fn key(&mut self, event: Event<'a>, at: Mark) -> Result<Arc<str>, Fault> {
         let described = match &event {
-            Event::SequenceStart(..) => "a list".to_owned(),
-            Event::MappingStart(..) => "a map".to_owned(),
+            Event::SequenceStart { .. } => "a list".to_owned(),
+            Event::MappingStart { .. } => "a map".to_owned(),
             _ => String::new(),
         };
         if !described.is_empty() {
@@ -230,7 +282,7 @@ impl<'a> Builder<'a> {
 fn scalar(text: &str, style: ScalarStyle, wish: TagAction) -> Result<Value, Cause> {
     match wish {
         TagAction::Typed(tag) => scalar::tagged(text, tag),
-        _ if style == ScalarStyle::Plain => Ok(scalar::plain(text)),
+        TagAction::Nothing if matches!(style, ScalarStyle::Plain { .. }) => Ok(scalar::plain(text)),
         _ => Ok(Value::text(text)),
     }
 }

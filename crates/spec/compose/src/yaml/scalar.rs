@@ -4,6 +4,7 @@
 
 use crate::error::Cause;
 use crate::tree::Value;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 
 /// The scalar types that an explicit YAML tag, such as `!!str`, can specify.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,20 +15,21 @@ pub enum Tag {
     Float,
     Text,
     Time,
+    Binary,
 }
 
 impl Tag {
-    /// Parses the suffix of a `!!tag`. Returns `None` for tags that have no effect.
-    pub fn core(suffix: &str) -> Option<Tag> {
-        Some(match suffix {
+    /// Parses the suffix of a `!!tag`. Any unknown tag makes a scalar a string.
+    pub fn standard(suffix: &str) -> Tag {
+        match suffix {
             "null" => Tag::Null,
             "bool" => Tag::Bool,
             "int" => Tag::Int,
             "float" => Tag::Float,
-            "str" | "binary" => Tag::Text,
+            "binary" => Tag::Binary,
             "timestamp" => Tag::Time,
-            _ => return None,
-        })
+            _ => Tag::Text,
+        }
     }
 }
 
@@ -35,6 +37,11 @@ impl Tag {
 pub fn tagged(text: &str, tag: Tag) -> Result<Value, Cause> {
     let value = match (tag, plain(text)) {
         (Tag::Text, _) => Value::text(text),
+        (Tag::Binary, _) => {
+            let bytes = BASE64_STANDARD.decode(text.replace('\n', "")).ok();
+            let decoded = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+            Value::text(decoded.ok_or_else(|| Cause::form("base64-encoded UTF-8 text", text))?)
+        }
         (Tag::Float, Value::Int(value)) => Value::Float(value as f64),
         (Tag::Null, value @ Value::Null)
         | (Tag::Bool, value @ Value::Bool(_))
