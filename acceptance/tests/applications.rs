@@ -14,6 +14,7 @@ mod ports;
 mod selection;
 mod sources;
 mod specification;
+mod tools;
 mod updates;
 mod yaml;
 
@@ -142,5 +143,6 @@ pub fn register(suite: &mut Suite) {
     suite.add("applications::failover", || Fixture::new(3), &[deployments::CLUSTER_CASES]);
     suite.add("applications::languages", || Fixture::new(1), &[languages::CASES]);
     suite.add("applications::yaml", || (), &[yaml::CASES]);
+    suite.add("applications::tools", || Fixture::new(1), &[tools::CASES]);
     lifecycle::register(suite);
 }

@@ -246,7 +246,7 @@ fn attached(bench: &Fixture) {
 fn refusals(bench: &Fixture) {
     bench.up("services: {a: {image: sample:1, command: sleep 1000}}");
     for (words, told) in [
-        (&["--dry-run", "stop"][..], "only by `up`, `create`, `rollback` and `down`"),
+        (&["--dry-run", "kill"][..], "--dry-run is supported only by `up`"),
         (&["--compatibility", "down"], "shop-web-1"),
         (&["up", "--menu"], "--watch"),
         (&["build", "--print"], "gantry compose config"),

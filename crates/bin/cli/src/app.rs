@@ -173,7 +173,9 @@ pub fn main(mut args: Vec<OsString>) -> u8 {
         Err(error) => {
             // Monitoring systems would interpret the usual exit status 1 as a mere warning.
             let error = if name == "status" { error.with_status(status::EXIT_UNKNOWN) } else { error };
-            report_error(&error, &name);
+            if !crate::command::compose::json_progress::report_error(&error) {
+                report_error(&error, &name);
+            }
             error.exit_status()
         }
     }

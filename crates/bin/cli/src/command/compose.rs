@@ -2,6 +2,13 @@
 //!
 //! Compose services run as cluster services. A standalone node acts as a single-node cluster.
 
+/// Like `eprintln!`, but prints a JSON log entry if `--progress json` is set.
+macro_rules! message {
+    ($($format:tt)*) => {
+        $crate::command::compose::json_progress::message(&format!($($format)*))
+    };
+}
+
 mod build_args;
 pub mod config;
 pub mod containers;
@@ -14,8 +21,10 @@ mod exec;
 mod exit_condition;
 mod grace_period;
 mod images;
+pub mod json_progress;
 mod labels;
 mod list;
+mod list_images;
 mod local_host;
 mod logs;
 mod models;
@@ -53,6 +62,9 @@ use clap::{Args, Subcommand};
 use gantry_compose::{Request, UnusedResources};
 use std::path::{Path, PathBuf};
 use unsupported::refuse;
+
+/// The Docker Compose release whose commands and file format are implemented.
+const COMPOSE_VERSION: &str = "5.5.1";
 
 /// Arguments of `gantry compose`.
 #[derive(Debug, Args)]
@@ -95,8 +107,8 @@ pub enum Action {
     Top(per_container::Services),
     /// Print the public port for a port binding
     Port(per_container::Port),
-    /// List images used by services
-    Images(per_container::Images),
+    /// List images used by the created containers
+    Images(list_images::Arguments),
     /// List volumes
     Volumes(volumes::Arguments),
     /// Force stop service containers, or send them a signal
@@ -114,7 +126,7 @@ pub enum Action {
     /// Stop services
     Stop(stop::Stop),
     /// Start stopped services
-    Start(stop::ServiceSelection),
+    Start(stop::Start),
     /// Block until service containers stop
     Wait(wait::Arguments),
     /// Remove stopped services
@@ -177,14 +189,16 @@ impl Action {
         let tells =
             matches!(self, Up(_) | Create(_) | Down(_) | Config(_) | Version(_) | Releases(_) | Rollback(_));
         let lists = matches!(self, Ps(_) | Logs(_) | Ls(_) | Images(_) | Action::Volumes(_) | Port(_));
-        tells || lists || matches!(self, Events(_) | Stats(_) | Top(_))
+        let previews =
+            matches!(self, Action::Stop(_) | Action::Start(_) | Action::Restart(_) | Action::Pull(_));
+        tells || previews || lists || matches!(self, Events(_) | Stats(_) | Top(_))
     }
 }
 
 /// Arguments of `version`.
 #[derive(Debug, Args)]
 pub struct Version {
-    /// Show only the version number
+    /// Show only the number of the compatible Docker Compose version
     #[arg(long)]
     short: bool,
     /// Format the output (json)
@@ -193,13 +207,15 @@ pub struct Version {
 }
 
 impl Version {
-    /// Prints the version. Scripts use this command to detect Compose support.
+    /// Prints the version. Tools compare it with Docker Compose's releases to detect features.
     fn print(&self) -> Result<()> {
         let version = env!("CARGO_PKG_VERSION");
         match self.format.as_deref() {
-            Some("json") => table::line(&serde_json::json!({"version": version}).to_string()),
-            _ if self.short => table::line(version),
-            _ => table::line(&format!("Gantry Compose version {version}")),
+            Some("json") => table::line(
+                &serde_json::json!({"version": format!("v{COMPOSE_VERSION}"), "gantry": version}).to_string(),
+            ),
+            _ if self.short => table::line(COMPOSE_VERSION),
+            _ => table::line(&format!("Docker Compose version v{COMPOSE_VERSION} (Gantry {version})")),
         }
         Ok(())
     }
@@ -289,7 +305,7 @@ pub struct Files {
     #[arg(long, value_name = "FILE")]
     env_file: Vec<String>,
     /// Base directory for relative paths [default: the directory of the first Compose file]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", alias = "workdir")]
     project_directory: Option<String>,
     /// Application (project) name
     #[arg(short, long, value_name = "NAME")]
@@ -297,7 +313,7 @@ pub struct Files {
     /// Include all resources, even those not used by services
     #[arg(long)]
     all_resources: bool,
-    /// Set type of progress output (`quiet` shows only errors)
+    /// Set type of progress output (`quiet` shows only errors, `json` prints one event per line)
     #[arg(long, value_name = "TYPE", value_parser = ["auto", "tty", "plain", "json", "quiet"])]
     progress: Option<String>,
     /// Accepted for Docker Compose compatibility; output is never colored
@@ -307,6 +323,10 @@ pub struct Files {
     parallel: Option<i64>,
     #[arg(long, hide = true)]
     compatibility: bool,
+    #[arg(long, hide = true)]
+    no_ansi: bool,
+    #[arg(long, hide = true)]
+    verbose: bool,
 }
 
 impl Files {
@@ -325,20 +345,21 @@ impl Files {
         self.progress.as_deref() == Some("quiet")
     }
 
-    /// Rejects unsupported Docker Compose flags.
+    /// Applies `--progress json`, and rejects unsupported Docker Compose flags.
     fn check(&self) -> Result<()> {
+        if self.progress.as_deref() == Some("json") {
+            json_progress::enable();
+        }
         let ansi = "colored output is not supported; omit this flag";
-        let json = "use `gantry compose ps --format json` for machine-readable status";
         let names = "generated container names always use hyphens (shop-web-1, not shop_web_1). To choose a different name, set `container_name`";
         if self.parallel.is_some_and(|number| number > 0) {
-            eprintln!(
+            message!(
                 "WARNING: --parallel has no effect because each node starts as many containers in parallel \
                  as possible"
             );
         }
         refuse(&[
             (self.ansi.as_deref() == Some("always"), "--ansi always", ansi),
-            (self.progress.as_deref() == Some("json"), "--progress json", json),
             (self.compatibility, "--compatibility", names),
         ])
     }
@@ -371,12 +392,15 @@ impl Files {
 
 /// Runs a `gantry compose` subcommand.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let files = arguments.project;
+    let mut files = arguments.project;
+    if let Action::Build(build) = &arguments.action {
+        files.progress = build.progress.clone().or(files.progress);
+    }
     files.check()?;
     if arguments.dry_run && !arguments.action.can_be_dry() {
         return Err(Error::invalid(
-            "--dry-run is supported only by `up`, `create`, `rollback` and `down`. To see the current \
-             state, run `gantry compose ps`",
+            "--dry-run is supported only by `up`, `create`, `start`, `stop`, `restart`, `pull`, `rollback` \
+             and `down`. To see the current state, run `gantry compose ps`",
         ));
     }
     match arguments.action {
@@ -399,7 +423,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         Action::Cp(copy) => per_container::copy(copy, files, context).await,
         Action::Top(services) => per_container::top(services, files, context).await,
         Action::Port(port) => per_container::port(port, files, context).await,
-        Action::Images(images) => per_container::images(images, files, context).await,
+        Action::Images(images) => list_images::run(images, files, context).await,
         Action::Kill(kill) => per_container::kill(kill, files, context).await,
         Action::Pause(services) => per_container::pause(services, files, context).await,
         Action::Unpause(services) => per_container::unpause(services, files, context).await,
@@ -438,7 +462,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 /// this.
 fn warn(unset: &[String]) {
     for name in unset {
-        eprintln!(
+        message!(
             "WARNING: the variable {name} is not set, defaulting to an empty string. If you meant a \
              literal dollar sign, write $$"
         );

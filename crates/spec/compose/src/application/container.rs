@@ -108,7 +108,7 @@ fn health(check: &Healthcheck) -> HealthConfig {
             Test::Inherit => Vec::new(),
             Test::None => words("NONE", &[]),
             Test::Run(line) => words("CMD", line),
-            Test::Shell(line) => words("CMD-SHELL", std::slice::from_ref(line)),
+            Test::Shell(line) => words("CMD-SHELL", &[line.first().cloned().unwrap_or_default()]),
         },
         interval: time(check.interval),
         timeout: time(check.timeout),

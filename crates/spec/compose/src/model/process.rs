@@ -46,14 +46,14 @@ pub enum Test {
     None,
     /// Execute the arguments directly (`CMD`).
     Run(Vec<String>),
-    /// Run a command in the container's shell (`CMD-SHELL`).
-    Shell(String),
+    /// Run a command in the container's shell (`CMD-SHELL`). Only the first item is run.
+    Shell(Vec<String>),
 }
 
 impl Field for Test {
     fn read(node: &Node) -> Result<Self, Fault> {
         if let Value::Text(line) = &node.value {
-            return Ok(Test::Shell(line.to_string()));
+            return Ok(Test::Shell(vec![line.to_string()]));
         }
         let mut words = Vec::<String>::read(node)?;
         if words.is_empty() {
@@ -62,7 +62,7 @@ impl Field for Test {
         match words.remove(0).as_str() {
             "NONE" => Ok(Test::None),
             "CMD" => Ok(Test::Run(words)),
-            "CMD-SHELL" => Ok(Test::Shell(words.into_iter().next().unwrap_or_default())),
+            "CMD-SHELL" => Ok(Test::Shell(words)),
             other => Err(node.fault(Cause::form("a test that begins with CMD, CMD-SHELL or NONE", other))),
         }
     }
@@ -72,7 +72,7 @@ impl Field for Test {
             Test::Inherit => Vec::new(),
             Test::None => vec!["NONE".to_owned()],
             Test::Run(words) => [&["CMD".to_owned()], words.as_slice()].concat(),
-            Test::Shell(line) => vec!["CMD-SHELL".to_owned(), line.clone()],
+            Test::Shell(words) => [&["CMD-SHELL".to_owned()], words.as_slice()].concat(),
         };
         words.show(format)
     }

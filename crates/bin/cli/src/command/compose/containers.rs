@@ -5,6 +5,7 @@ use crate::client::{Call, Query, segment};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
+use gantry_api::container::ContainerSummary;
 use gantry_compose::application::{LABEL_PROJECT, LABEL_SERVICE, service_name};
 use gantry_model::task::TaskCondition;
 use serde_json::Value;
@@ -57,6 +58,26 @@ pub fn filters(name: &str) -> [String; 2] {
     [format!("label={LABEL_PROJECT}={name}"), "label=com.docker.compose.oneoff=False".to_owned()]
 }
 
+/// Returns the current container of each replica that matches `filters`, with the context of its node. Omits
+/// the containers of earlier tasks, which nodes keep for their logs.
+pub async fn current(filters: &[String], context: &Context) -> Result<Vec<(ContainerSummary, Context)>> {
+    let query = Query::new().flag("all", true).filters(filters)?;
+    let mut found: Vec<(ContainerSummary, Context)> = Vec::new();
+    for node in Nodes::all(context).await? {
+        let listed: Vec<ContainerSummary> =
+            node.client.json(Call::get("/containers/json").query(query.clone())).await?;
+        found.extend(listed.into_iter().map(|container| (container, node.clone())));
+    }
+    // A task's name is `SERVICE.SLOT.ID`.
+    let replica = |container: &ContainerSummary| {
+        Some(container.labels.get("com.docker.swarm.task.name")?.rsplit_once('.')?.0.to_owned())
+    };
+    found.retain(|(it, _)| replica(it).is_some());
+    found.sort_by_cached_key(|(it, _)| (replica(it), it.state == "exited", std::cmp::Reverse(it.created)));
+    found.dedup_by_key(|(it, _)| replica(it));
+    Ok(found)
+}
+
 /// Returns a service's one-off containers (`gantry compose run`) on the connected node.
 pub async fn singles(project: &str, service: &str, context: &Context) -> Result<Vec<Container>> {
     let filters = [
@@ -92,7 +113,7 @@ pub async fn warn_of_unreachable(services: &[Value], context: &Context) -> Resul
         };
         for key in services.iter().filter(runs).map(project::key) {
             let host = node.text("Description.Hostname");
-            eprintln!(
+            message!(
                 "WARNING: node {host} is down, so {key} may still be running on that node. The container \
                  will be removed when the node reconnects"
             );

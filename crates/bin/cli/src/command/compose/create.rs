@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 pub fn without_containers(services: &mut BTreeMap<String, ServiceSpec>) {
     services.retain(|key, spec| {
         if spec.mode.is_job() {
-            eprintln!(
+            message!(
                 "skipping service {key} because the service is a job, and a job would run as soon as it is \
                  created. To create and run the job, use `gantry up`"
             );

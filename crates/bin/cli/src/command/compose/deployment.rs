@@ -130,11 +130,11 @@ impl<'a> Deployments<'a> {
                 }
                 IfRunning::Cancel => {
                     self.context.client.call(CancelDeployment { name: name.into() }).await?;
-                    eprintln!("canceled the deployment of {name} that {user} started {ago}");
+                    message!("canceled the deployment of {name} that {user} started {ago}");
                 }
                 IfRunning::Wait => {
                     if !std::mem::replace(&mut has_said, true) {
-                        eprintln!(
+                        message!(
                             "waiting for the deployment of {name} that {user} started {ago}. To cancel \
                              that deployment instead of waiting, run `gantry up --replace`"
                         );
@@ -170,7 +170,7 @@ impl<'a> Deployments<'a> {
             .await
         {
             Ok(response) => {
-                response.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
+                response.warnings.iter().for_each(|warning| message!("WARNING: {warning}"));
                 Ok(Some(response))
             }
             Err(error @ Error::Daemon { status: 409, .. }) => {
@@ -188,11 +188,11 @@ impl<'a> Deployments<'a> {
             ended = self.wait(submitted.generation) => ended,
             error = interrupted() => Err(error),
         };
-        let ended = ended.inspect_err(|_| eprintln!("If the deployment is still running, the managers will finish it. Run `gantry releases` to see the result."))?;
+        let ended = ended.inspect_err(|_| message!("If the deployment is still running, the managers will finish it. Run `gantry releases` to see the result."))?;
         if ended.state != DeploymentState::Succeeded {
             let error = self.explain(&ended).await;
             if submitted.moves_ports {
-                eprintln!(
+                message!(
                     "Published ports were moved between services. Run `gantry rollback` to restore the \
                      previous port assignments."
                 );
@@ -236,7 +236,7 @@ impl<'a> Deployments<'a> {
             if !task.is_empty()
                 && let Ok(output) = project::log_tail(task.as_str(), self.context).await
             {
-                output.trim_end().lines().for_each(|line| eprintln!("{service} | {line}"));
+                output.trim_end().lines().for_each(|line| message!("{service} | {line}"));
             }
             let place = self.locations.prefix(&self.locations.key_for_message(service, reason));
             lines.push(format!("{place}service {service}: {reason}"));

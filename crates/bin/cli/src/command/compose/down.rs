@@ -2,6 +2,7 @@
 
 use super::containers::{Nodes, warn_of_unreachable};
 use super::deployment::{Deployments, IfRunning};
+use super::json_progress::{Operation, Status};
 use super::report::Report;
 use super::rm::{self, Volumes};
 use super::{Files, grace_period, images, preview, project, provider, resources};
@@ -112,6 +113,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     for service in &services {
         context.client.execute(Call::delete(format!("/services/{}", segment(service.text("ID"))))).await?;
         report.say(project::key(service), "stopping", false);
+        Operation::Remove.report(Status::Working, "Service", project::key(service));
     }
     remove_singles(&name, context).await?;
     if info.int("Swarm.Nodes") > 1 {
@@ -131,6 +133,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     }
     for service in &services {
         report.say(project::key(service), "removed", true);
+        Operation::Remove.report(Status::Done, "Service", project::key(service));
     }
     resources::remove_networks(&name, context).await?;
     deployments.require_generation(generation).await?;
@@ -192,11 +195,12 @@ async fn remove_images(project: &Project, all: bool, report: &mut Report, contex
             match node.client.execute(Call::delete(format!("/images/{}", image_path(name)))).await {
                 Err(error) if error.is_not_found() => {}
                 Err(error @ Error::Daemon { status: 409, .. }) => {
-                    eprintln!("image {name} was not removed: {}", error.sentence());
+                    message!("image {name} was not removed: {}", error.sentence());
                 }
                 removed => {
                     removed?;
                     report.say(&format!("image {name}"), "removed", true);
+                    Operation::Remove.report_completed("Image", name);
                 }
             }
         }
@@ -230,7 +234,7 @@ async fn remove_singles_elsewhere(name: &str, context: &Context) {
     let nodes = Nodes::all(context).await.unwrap_or_default();
     let remove = |node: Context| async move {
         if let Err(error) = remove_singles(name, &node).await {
-            eprintln!("WARNING: failed to remove the one-off containers of {name}: {}", error.sentence());
+            message!("WARNING: failed to remove the one-off containers of {name}: {}", error.sentence());
         }
     };
     stream::iter(nodes).for_each_concurrent(NODE_CONCURRENCY, remove).await;
@@ -299,6 +303,7 @@ pub async fn remove_volumes_of(
             Call::delete(format!("/volumes/{}", segment(name))).query(Query::new().flag("force", true));
         node.client.execute(call).await?;
         report.say(&format!("volume {name}"), "removed", true);
+        Operation::Remove.report_completed("Volume", name);
     }
     Ok(())
 }

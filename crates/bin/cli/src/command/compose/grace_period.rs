@@ -17,7 +17,7 @@ pub async fn give(service: &str, seconds: Option<i64>, context: &Context) -> Res
             Err(error) if error.is_not_found() => {}
             // A node that is down must not keep the other containers from stopping.
             Err(error @ Error::Daemon { status: 500.., .. }) => {
-                eprintln!(
+                message!(
                     "WARNING: failed to set the stop timeout of container {:.12}: {}",
                     container.id,
                     error.sentence()

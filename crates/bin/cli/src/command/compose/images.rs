@@ -1,6 +1,7 @@
 //! Resolves a project's images, building or pulling them as needed.
 
 use super::build_args::words;
+use super::json_progress::{self, Operation, Status};
 use crate::client::frames::{self, Documents};
 use crate::client::{Call, image_path};
 use crate::command::{build, image::pull, parse};
@@ -146,20 +147,20 @@ pub async fn present(
     project: &Project,
     facts: &mut Facts,
     context: &Context,
-) -> Result<BTreeMap<String, &'static str>> {
+) -> Result<BTreeMap<String, Operation>> {
     let mut missing = BTreeMap::new();
     for name in mounted(project).into_keys() {
         match inspect_image(name, context).await? {
             Some(found) => drop(facts.mounted.insert(name.clone(), to_mount(name, &found, context)?)),
-            None => drop(missing.insert(name.clone(), "pull  ")),
+            None => drop(missing.insert(name.clone(), Operation::Pull)),
         }
     }
     for (key, service) in project.services.iter().filter(|(_, service)| service.provider.is_none()) {
         let name = name(project, key);
         match inspect_image(&name, context).await? {
             Some(found) => drop(facts.images.insert(key.clone(), image(&name, &found))),
-            None if service.build.is_some() => drop(missing.insert(name, "build ")),
-            None => drop(missing.insert(name, "pull  ")),
+            None if service.build.is_some() => drop(missing.insert(name, Operation::Build)),
+            None => drop(missing.insert(name, Operation::Pull)),
         }
     }
     Ok(missing)
@@ -278,7 +279,7 @@ async fn fetch(name: &str, platform: &str, quiet: bool, context: &Context) -> Re
             return Ok(Some(found));
         }
         if !quiet {
-            eprintln!("fetching image {name} from another manager");
+            message!("fetching image {name} from another manager");
         }
         let archive = there.client.send(Call::get(format!("/images/{}/get", image_path(name)))).await?;
         let archive = frames::reader(archive);
@@ -298,10 +299,13 @@ pub async fn build(
     flags: &[String],
     context: &Context,
 ) -> Result<()> {
-    let (words, _recipe) = words(project, key, quiet)?;
+    let (words, _recipe) = words(project, key, quiet || json_progress::is_enabled())?;
     // Command-line flags come last so that they override the Compose file.
     let Some((source, words)) = words.split_last() else { return Ok(()) };
-    build::run(parse([words, flags, std::slice::from_ref(source)].concat())?, context).await
+    Operation::Build.report(Status::Working, "Image", &name(project, key));
+    build::run(parse([words, flags, std::slice::from_ref(source)].concat())?, context).await?;
+    Operation::Build.report(Status::Done, "Image", &name(project, key));
+    Ok(())
 }
 
 /// Pulls an image and prints progress to stderr.
@@ -309,6 +313,9 @@ pub async fn pull(name: &str, platform: &str, quiet: bool, context: &Context) ->
     let platform = Some(platform).filter(|text| !text.is_empty());
     let call: Call = pull::call(context, name, platform)?;
     let documents = Documents::new(context.client.send(call).await?.into_body());
+    if json_progress::is_enabled() {
+        return json_progress::follow_pull(name, documents).await;
+    }
     progress::follow(documents, if quiet { ProgressOutput::Nothing } else { ProgressOutput::Stderr }, |_| {})
         .await
 }

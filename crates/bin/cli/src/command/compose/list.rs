@@ -6,10 +6,10 @@ use crate::client::{Call, Query};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
-use crate::table::{List, ListOptions};
+use crate::table::{self, List, ListOptions};
 use clap::Args;
 use gantry_compose::application::LABEL_STACK;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// Arguments of `gantry compose ls`.
@@ -24,8 +24,8 @@ pub struct Arguments {
     /// Only display names
     #[arg(short, long)]
     quiet: bool,
-    /// Accepted for compatibility; stopped applications are always shown
-    #[arg(short, long, hide = true)]
+    /// Include stopped applications in JSON output. The other formats always include them
+    #[arg(short, long)]
     all: bool,
 }
 
@@ -58,16 +58,48 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     ];
     let mut list = List::new(&columns, "Name");
     applications.retain(|name, _| parts.is_empty() || parts.iter().any(|part| name.contains(part)));
+    if arguments.format.as_deref() == Some("json") && !arguments.quiet {
+        return print_json(&applications, arguments.all, context).await;
+    }
     for (name, services) in applications {
-        let files = services.iter().find_map(|service| service.at("Spec.Labels").get(LABEL_FILES)?.as_str());
         list.push([
             ("Name", name.to_owned()),
             ("Containers", containers(&services)),
             ("Services", services.iter().map(|service| key(service)).collect::<Vec<_>>().join(", ")),
-            ("ConfigFiles", files.unwrap_or_default().to_owned()),
+            ("ConfigFiles", config_files(&services).to_owned()),
         ]);
     }
     list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
+}
+
+fn config_files<'a>(services: &[&'a Value]) -> &'a str {
+    services
+        .iter()
+        .find_map(|service| service.at("Spec.Labels").get(LABEL_FILES)?.as_str())
+        .unwrap_or_default()
+}
+
+/// Prints one array as Docker Compose does, with a status such as `exited(1), running(2)`.
+async fn print_json(applications: &BTreeMap<&str, Vec<&Value>>, all: bool, context: &Context) -> Result<()> {
+    let mut current = super::containers::current(&[format!("label={LABEL_STACK}")], context).await?;
+    current.retain(|(it, _)| all || matches!(it.state.as_str(), "running" | "paused" | "restarting"));
+    let mut entries = Vec::new();
+    for (name, services) in applications {
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        for (container, _) in &current {
+            if container.labels.get(LABEL_STACK).is_some_and(|stack| stack == name) {
+                *counts.entry(&container.state).or_default() += 1;
+            }
+        }
+        let status: Vec<String> = counts.iter().map(|(state, count)| format!("{state}({count})")).collect();
+        if all || !status.is_empty() {
+            entries.push(
+                json!({"Name": name, "Status": status.join(", "), "ConfigFiles": config_files(services)}),
+            );
+        }
+    }
+    table::line(&Value::Array(entries).to_string());
+    Ok(())
 }
 
 /// Formats the running and desired container counts. Finished containers are counted separately.

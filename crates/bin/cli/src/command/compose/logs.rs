@@ -169,7 +169,7 @@ async fn print(writer: &Writer, width: usize, arguments: &Arguments, nodes: &Nod
         Err(error) if error.is_not_found() => return Ok(()),
         // An unreachable node must not hide the logs of the other containers.
         Err(error @ Error::Daemon { status: 503, .. }) => {
-            eprintln!("WARNING: the logs of {} are incomplete: {}", writer.name, error.sentence());
+            message!("WARNING: the logs of {} are incomplete: {}", writer.name, error.sentence());
             return Ok(());
         }
         answer => answer?,

@@ -42,7 +42,7 @@ pub async fn provide(project: &mut Project, is_quiet: bool) -> Result<()> {
     for (key, model) in &project.models {
         if !known.iter().any(|known| known.tags.contains(&model.model)) {
             if !is_quiet {
-                eprintln!("model {key}: pulling {}", model.model);
+                message!("model {key}: pulling {}", model.model);
             }
             plugin.call(&["pull", &model.model]).await?;
         }

@@ -132,7 +132,7 @@ fn pack(project: &Project, read: &BTreeSet<String>, to: &mut Vec<u8>) -> Result<
     let all: BTreeSet<String> = read.iter().cloned().chain(configs).chain(mounts).collect();
     for path in &all {
         let Ok(inside) = Path::new(path).strip_prefix(dir) else {
-            eprintln!("WARNING: skipping {path} because the path is outside the application directory");
+            message!("WARNING: skipping {path} because the path is outside the application directory");
             continue;
         };
         let added = add(&mut archive, Path::new(path), &Path::new(DIR).join(inside), &hidden);
@@ -201,7 +201,7 @@ pub async fn install(arguments: Install, context: &Context) -> Result<()> {
         format!("{name} is unpacked, but its secrets are missing. Create these secret files, including their parent directories:\n  {missing}\nThen run `gantry up` in {dir}.")
     });
     if arguments.no_up {
-        advice.iter().filter(|_| !arguments.quiet).for_each(|advice| eprintln!("{advice}"));
+        advice.iter().filter(|_| !arguments.quiet).for_each(|advice| message!("{advice}"));
         table::line(&dir.display().to_string());
         return Ok(());
     }

@@ -1,16 +1,15 @@
-//! `gantry compose cp`, `top`, `stats`, `port`, `kill`, `pause`, `unpause` and `images`: container commands
+//! `gantry compose cp`, `top`, `stats`, `port`, `kill`, `pause` and `unpause`: container commands
 //! applied to services on any node.
 
 use super::containers::{self, Container, Nodes};
-use super::{Files, images, project, resources};
-use crate::client::{Call, Query, image_path};
+use super::{Files, project, resources};
+use crate::client::{Call, Query};
 use crate::command::container::{cp, kill, pause, stats, top, unpause};
 use crate::command::parse;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
-use crate::table::{self, List, ListOptions};
-use crate::units;
+use crate::table;
 use clap::Args;
 use gantry_compose::application::LABEL_SERVICE;
 use serde_json::Value;
@@ -86,20 +85,6 @@ pub struct Port {
     /// Container port
     #[arg(value_name = "PRIVATE_PORT")]
     port: i64,
-}
-
-/// Arguments of `images`.
-#[derive(Debug, Args)]
-pub struct Images {
-    /// Format output: 'table', 'table TEMPLATE', 'json' or a Go template
-    #[arg(long)]
-    format: Option<String>,
-    /// Only display IDs
-    #[arg(short, long)]
-    quiet: bool,
-    /// Services to list images for [default: all]
-    #[arg(value_name = "SERVICE")]
-    services: Vec<String>,
 }
 
 /// Copies files between this machine and containers.
@@ -236,23 +221,4 @@ pub async fn port(arguments: Port, files: Files, context: &Context) -> Result<()
         return Err(Error::NoPort { port, container: arguments.service });
     }
     Ok(())
-}
-
-/// Lists the service images named in the Compose files.
-pub async fn images(arguments: Images, files: Files, context: &Context) -> Result<()> {
-    let project = project::read(files, arguments.services, context).await?;
-    let columns = [("SERVICE", "Service"), ("IMAGE", "Image"), ("IMAGE ID", "ID"), ("SIZE", "Size")];
-    let mut list = List::new(&columns, "ID");
-    for key in project.services.keys() {
-        let name = images::name(&project, key);
-        let found: Value = match context.client.get(format!("/images/{}/json", image_path(&name))).await {
-            Err(error) if error.is_missing_image() => Value::Null,
-            found => found?,
-        };
-        let id = found.text("Id");
-        let shown = if arguments.quiet { id.to_owned() } else { units::short_id(id) };
-        let size = if id.is_empty() { "not present".to_owned() } else { units::size(found.int("Size")) };
-        list.push([("Service", key.clone()), ("Image", name), ("ID", shown), ("Size", size)]);
-    }
-    list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
 }

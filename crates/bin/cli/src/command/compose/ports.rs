@@ -34,7 +34,7 @@ pub async fn report_addresses(name: &str, context: &Context) -> Result<()> {
     let (services, host) = tokio::try_join!(project::services(name, context), host(context))?;
     for service in &services {
         if let Some(text) = addresses(&read_all(service.list("Endpoint.Ports")).collect::<Vec<_>>(), &host) {
-            eprintln!("{} is available at {text}", key(service));
+            message!("{} is available at {text}", key(service));
         }
     }
     Ok(())

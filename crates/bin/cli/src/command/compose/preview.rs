@@ -1,6 +1,7 @@
-//! `--dry-run` output for `gantry up` and `gantry down`.
+//! `--dry-run` output of the Compose commands.
 
 use super::containers::Nodes;
+use super::json_progress::{Operation, Status};
 use super::project::{self, key};
 use crate::client::{Call, Query};
 use crate::context::Context;
@@ -10,6 +11,13 @@ use gantry_compose::application::{Application, LABEL_PROJECT};
 use gantry_resources::application::api::{DeployResponse, ServiceChange};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Prints one planned operation, such as `remove network shop_default`, and its JSON progress event.
+pub fn print(operation: Operation, kind: &str, name: &str) {
+    let [verb, noun] = [format!("{operation:?}").to_lowercase(), kind.to_lowercase()];
+    println!("{verb:<6} {noun} {name}");
+    operation.report(Status::Planned, kind, name);
+}
 
 /// Prints the planned change for each service.
 ///
@@ -60,7 +68,7 @@ pub async fn down(
     let known = project::services(name, context).await.unwrap_or_default();
     let is_meant = |key: &str| services.is_empty() || services.iter().any(|wanted| wanted == key);
     for service in known.iter().map(key).filter(|key| is_meant(key)) {
-        println!("remove service {service}");
+        print(Operation::Remove, "Service", service);
     }
     if !services.is_empty() {
         return Ok(());
@@ -68,7 +76,7 @@ pub async fn down(
     let networks: Value =
         context.client.json(Call::get("/networks").query(project::of_application(name)?)).await?;
     for network in networks.list("") {
-        println!("remove network {}", network.text("Name"));
+        print(Operation::Remove, "Network", network.text("Name"));
     }
     if with_volumes {
         let external = project::external_volumes(project, &known);
@@ -79,7 +87,7 @@ pub async fn down(
                 .list("Volumes")
                 .iter()
                 .filter(|volume| !external.contains(volume.text("Name")))
-                .for_each(|volume| println!("remove volume  {}", volume.text("Name")));
+                .for_each(|volume| print(Operation::Remove, "Volume", volume.text("Name")));
         }
     }
     Ok(())

@@ -277,9 +277,17 @@ pub fn key(service: &Value) -> &str {
     named.and_then(Value::as_str).unwrap_or_else(|| service.text("Spec.Name"))
 }
 
+/// Returns whether the node has never run an application, or has since left its cluster.
+async fn has_no_cluster(context: &Context) -> Result<bool> {
+    Ok(context.client.get::<Value>("/info").await?.text("Swarm.LocalNodeState") == "inactive")
+}
+
 /// Returns the `wanted` services of an application, or all of them if `wanted` is empty.
 pub async fn chosen(name: &str, wanted: &[String], context: &Context) -> Result<Vec<Value>> {
-    let mut services = services(name, context).await?;
+    let mut services = match services(name, context).await {
+        Err(Error::Daemon { status: 503, .. }) if has_no_cluster(context).await? => Vec::new(),
+        other => other?,
+    };
     if let Some(unknown) = wanted.iter().find(|wanted| !services.iter().any(|known| key(known) == **wanted)) {
         return Err(Error::invalid(format!("application {name} has no service {unknown}")));
     }
@@ -302,7 +310,7 @@ pub fn external_volumes<'a>(project: Option<&'a Project>, services: &'a [Value])
 /// for the Compose command to inspect.
 pub fn mention_jobs(services: &[Value], command: &str) {
     for job in services.iter().filter(|service| crate::command::service::converge::is_transient(service)) {
-        eprintln!("{} is a job: use `gantry job {command} {}` instead", key(job), job.text("Spec.Name"));
+        message!("{} is a job: use `gantry job {command} {}` instead", key(job), job.text("Spec.Name"));
     }
 }
 

@@ -163,7 +163,7 @@ async fn call(
             match (line.r#type.as_str(), line.message.split_once('=')) {
                 ("error", _) => return Err(failed(line.message)),
                 ("setenv", Some((key, value))) => drop(variables.insert(key.to_owned(), value.to_owned())),
-                ("info", _) if !is_quiet => eprintln!("{name}: {}", line.message),
+                ("info", _) if !is_quiet => message!("{name}: {}", line.message),
                 _ => {}
             }
         }

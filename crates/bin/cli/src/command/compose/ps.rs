@@ -10,10 +10,10 @@ use crate::json::JsonPath;
 use crate::table::{self, List, ListOptions};
 use clap::{ArgAction, Args};
 use futures_util::future::join_all;
-use gantry_api::container::ContainerSummary;
+use gantry_api::container::{ContainerSummary, Port};
 use gantry_compose::application::{LABEL_PROJECT, LABEL_STACK};
 use jiff::Timestamp;
-use serde_json::Value;
+use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// Arguments of `gantry compose ps`.
@@ -62,6 +62,15 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         let bad = || Error::invalid(format!("--filter {filter:?}: expected status=STATE"));
         states.insert(filter.strip_prefix("status=").ok_or_else(bad)?);
     }
+    let options = ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet };
+    // A node that has never run an application cannot list tasks.
+    if chosen.is_empty() {
+        return if arguments.only_services {
+            Ok(())
+        } else {
+            list(Vec::new(), &HashMap::new(), false).print(&options)
+        };
+    }
     let mut filters = vec![format!("label={LABEL_STACK}={name}")];
     // Hide exited containers by default.
     if !arguments.all && states.is_empty() {
@@ -99,13 +108,12 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     if arguments.quiet && arguments.format.is_none() {
         rows.retain(|row| row.iter().any(|(field, text)| *field == "ID" && !text.is_empty()));
     }
-    list(rows, containers.hosts.len() > 1)
-        .print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
+    list(rows, &containers.by_id, containers.hosts.len() > 1).print(&options)
 }
 
 type Row = Vec<(&'static str, String)>;
 
-fn list(rows: Vec<Row>, has_nodes: bool) -> List {
+fn list(rows: Vec<Row>, containers: &HashMap<String, ContainerSummary>, has_nodes: bool) -> List {
     let mut columns = vec![
         ("NAME", "Name"),
         ("IMAGE", "Image"),
@@ -129,10 +137,34 @@ fn list(rows: Vec<Row>, has_nodes: bool) -> List {
         ("EXIT CODE", "ExitCode"),
         ("RESTARTS", "Restarts"),
         ("ERROR", "Error"),
+        ("PUBLISHERS", "Publishers"),
         ("NODE", "Node"),
     ]);
-    rows.into_iter().for_each(|row| list.push(row));
+    rows.into_iter().for_each(|row| list.push_object(typed(row, containers)));
     list
+}
+
+/// Adds the fields that are not strings in Docker Compose's output.
+fn typed(row: Row, containers: &HashMap<String, ContainerSummary>) -> Map<String, Value> {
+    let field =
+        |name: &str| row.iter().find(|(field, _)| *field == name).map_or("", |(_, text)| text.as_str());
+    let publisher = |port: &Port| {
+        json!({
+            "URL": port.ip,
+            "TargetPort": port.private_port,
+            "PublishedPort": port.public_port.unwrap_or_default(),
+            "Protocol": port.r#type,
+        })
+    };
+    let id = field("ID");
+    let container = containers.values().filter(|it| !id.is_empty() && it.id.starts_with(id));
+    let publishers: Value = container.flat_map(|it| &it.ports).map(publisher).collect();
+    let exit_code = Value::from(field("ExitCode").parse::<i64>().unwrap_or_default());
+    let fields = row.into_iter().map(|(field, text)| (field, Value::from(text)));
+    fields
+        .chain([("ExitCode", exit_code), ("Publishers", publishers)])
+        .map(|(field, value)| (field.to_owned(), value))
+        .collect()
 }
 
 /// An application's containers as reported by their nodes.

@@ -51,7 +51,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     check_variables(&project, arguments.with_env)?;
     let dirs = own_dirs(&project);
     if !dirs.is_empty() && !arguments.yes {
-        eprintln!("These bind-mounted local paths will not be published: {}", dirs.join(", "));
+        message!("These bind-mounted local paths will not be published: {}", dirs.join(", "));
         if !prompt::confirmed("Publish anyway?")? {
             return Ok(());
         }

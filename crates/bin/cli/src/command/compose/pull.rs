@@ -1,7 +1,8 @@
 //! `gantry compose pull`, `push` and `build`: manage an application's images without deploying it.
 
+use super::json_progress::Operation;
 use super::unsupported::refuse;
-use super::{Files, images, project};
+use super::{Files, images, preview, project};
 use crate::command::image::push;
 use crate::command::parse;
 use crate::context::Context;
@@ -25,6 +26,14 @@ pub struct Pull {
     /// Accepted for compatibility; buildable images are never pulled
     #[arg(long, hide = true)]
     ignore_buildable: bool,
+    // These two flags have no effect in Docker Compose either.
+    #[arg(long, hide = true)]
+    parallel: bool,
+    #[arg(long, hide = true)]
+    no_parallel: bool,
+    /// Show what would be pulled without pulling it
+    #[arg(long)]
+    dry_run: bool,
     /// Pull without printing progress information
     #[arg(short, long)]
     quiet: bool,
@@ -83,6 +92,18 @@ pub struct Build {
     memory: Option<String>,
     #[arg(long, hide = true)]
     print: bool,
+    /// Same as `gantry compose --progress`
+    #[arg(long, hide = true)]
+    pub progress: Option<String>,
+    // These four flags have no effect in Docker Compose either.
+    #[arg(long, hide = true)]
+    parallel: bool,
+    #[arg(long, hide = true)]
+    compress: bool,
+    #[arg(long, hide = true)]
+    force_rm: bool,
+    #[arg(long, hide = true)]
+    no_rm: bool,
     /// Accepted for compatibility; dependencies are always built
     #[arg(long, hide = true)]
     with_dependencies: bool,
@@ -107,6 +128,10 @@ pub async fn pull(arguments: Pull, files: Files, context: &Context) -> Result<()
     let is_enough = arguments.policy.as_deref() == Some("missing");
     let pull = async |(image, platform): (&String, &String)| {
         if is_enough && images::is_here(image, context).await {
+            return Ok(());
+        }
+        if arguments.dry_run {
+            preview::print(Operation::Pull, "Image", image);
             return Ok(());
         }
         let pulled = images::pull(image, platform, is_quiet, context).await;
@@ -147,7 +172,7 @@ async fn all<I>(
     for image in images {
         if let Err(reason) = operation(image).await {
             failed += 1;
-            eprintln!("{reason}");
+            message!("{reason}");
         }
     }
     if failed == 0 || may_fail { Ok(()) } else { Err(Error::Several(failed)) }

@@ -219,7 +219,7 @@ fn warn_about_secrets(plan: &DeployResponse) {
             .filter(|field| field.new.is_some())
             .filter_map(|field| field.key.strip_prefix("secrets."))
         {
-            eprintln!("WARNING: service {service} will use an earlier version of the secret {secret}");
+            message!("WARNING: service {service} will use an earlier version of the secret {secret}");
         }
     }
 }
@@ -250,7 +250,7 @@ pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> R
         request.generation = seen;
         if let Some(submitted) = deployments.submit(request).await? {
             if !arguments.quiet {
-                eprintln!("rolling back {name} to release {}", chosen.number);
+                message!("rolling back {name} to release {}", chosen.number);
             }
             let changed = deployments.follow(&submitted).await?;
             break (submitted, changed, chosen.number, services, removed);
@@ -261,7 +261,7 @@ pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> R
     }
     let number = submitted.release.unwrap_or(chosen);
     let again = if number == chosen { String::new() } else { format!(" (same as release {chosen})") };
-    eprintln!("{name} deployed as release {number}{again}: {}", summary(&changed, &services, &removed));
+    message!("{name} deployed as release {number}{again}: {}", summary(&changed, &services, &removed));
     ports::report_addresses(&name, context).await
 }
 

@@ -17,7 +17,8 @@ pub struct Report {
 impl Report {
     /// Creates a report that writes to standard error, leaving standard output for scripts.
     pub fn new(is_quiet: bool) -> Report {
-        let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());
+        let is_terminal =
+            std::io::IsTerminal::is_terminal(&std::io::stderr()) && !super::json_progress::is_enabled();
         Report { bars: (is_terminal && !is_quiet).then(MultiProgress::new), lines: BTreeMap::new(), is_quiet }
     }
 
@@ -30,7 +31,7 @@ impl Report {
             return;
         }
         let Some(bars) = &self.bars else {
-            eprintln!("{name}: {state}");
+            message!("{name}: {state}");
             self.lines.insert(name.to_owned(), (state, None));
             return;
         };

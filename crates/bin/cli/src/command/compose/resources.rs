@@ -2,6 +2,7 @@
 //! when no longer in use.
 
 use super::deployment::Deployments;
+use super::json_progress::Operation;
 use super::project::{self, of_application};
 use super::releases;
 use crate::client::{Call, segment};
@@ -150,6 +151,7 @@ pub async fn make(application: &Application, context: &Context) -> Result<()> {
         let there = names(&context.client.get("/networks").await?, "Name");
         for network in application.networks.iter().filter(|network| !there.contains(&network.name)) {
             create("networks", network, context).await?;
+            Operation::Create.report_completed("Network", &network.name);
         }
     }
     for (kind, wanted) in [("configs", &application.configs), ("secrets", &application.secrets)] {
@@ -191,7 +193,7 @@ pub fn lost(project: &Project, services: &[Value], remove: bool) -> Vec<String> 
     }
     let names: Vec<&str> = lost.map(project::key).collect();
     if !names.is_empty() && !is_on("COMPOSE_IGNORE_ORPHANS") {
-        eprintln!(
+        message!(
             "WARNING: found services that are not in the Compose files: {}; use --remove-orphans to remove \
              them",
             names.join(", ")
@@ -227,7 +229,7 @@ pub async fn forget_data(name: &str, context: &Context) -> Result<()> {
             {
                 // The Docker API returns 400 if the object is in use.
                 Err(error @ Error::Daemon { status: 400, .. }) => {
-                    eprintln!("{kind} {} was not removed: {}", data.text("Spec.Name"), error.sentence());
+                    message!("{kind} {} was not removed: {}", data.text("Spec.Name"), error.sentence());
                 }
                 removed => removed?,
             }
@@ -249,10 +251,13 @@ pub async fn remove_networks(name: &str, context: &Context) -> Result<()> {
         let path = format!("/networks/{}", segment(network.text("Id")));
         loop {
             match context.client.execute(Call::delete(path.clone())).await {
-                Ok(()) => break,
+                Ok(()) => {
+                    Operation::Remove.report_completed("Network", network.text("Name"));
+                    break;
+                }
                 Err(error) if error.is_not_found() => break,
                 Err(error @ Error::Daemon { kind: Some(ErrorKind::InUse), .. }) => {
-                    eprintln!("network {} was not removed: {}", network.text("Name"), error.sentence());
+                    message!("network {} was not removed: {}", network.text("Name"), error.sentence());
                     break;
                 }
                 Err(Error::Daemon { status: 400 | 403 | 409, .. })

@@ -1,8 +1,9 @@
 //! `gantry compose restart`: replaces service containers one at a time, like a rolling update.
 
-use super::deployment::{Deployments, IfRunning};
+use super::deployment::Deployments;
+use super::json_progress::Operation;
 use super::labels::stored_dependencies;
-use super::stop::{ServiceSelection, give_containers, redeploy, start_order};
+use super::stop::{RedeployOptions, ServiceSelection, give_containers, redeploy, start_order};
 use super::{Files, project};
 use crate::command::service::update::read_spec;
 use crate::context::Context;
@@ -37,8 +38,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     };
     redeploy(
         &Deployments::new(&name, is_quiet, context),
-        IfRunning::Wait,
-        arguments.timeout,
+        RedeployOptions { timeout: arguments.timeout, ..arguments.which.options(Operation::Restart) },
         project.as_ref(),
         services,
         change,

@@ -3,6 +3,7 @@
 
 use super::containers::{Nodes, is_stopped};
 use super::deployment::{Deployments, IfRunning};
+use super::json_progress::{Operation, Status};
 use super::report::Report;
 use super::{Files, down, grace_period, project};
 use crate::client::{Call, segment};
@@ -30,6 +31,9 @@ pub struct Arguments {
     /// Remove any anonymous volumes attached to the services
     #[arg(short, long)]
     volumes: bool,
+    /// Accepted for compatibility; has no effect in Docker Compose either
+    #[arg(short, long, hide = true)]
+    all: bool,
     /// Services to remove [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -59,7 +63,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     }
     let keys: Vec<&str> = chosen.iter().map(project::key).collect();
     if keys.is_empty() {
-        eprintln!("no stopped services; use --stop to remove running services");
+        message!("no stopped services; use --stop to remove running services");
         return Ok(());
     }
     if !arguments.force && !prompt::confirmed(&format!("Remove {}?", keys.join(", ")))? {
@@ -94,6 +98,7 @@ pub async fn remove(
     for service in chosen {
         context.client.execute(Call::delete(format!("/services/{}", segment(service.text("ID"))))).await?;
         report.say(project::key(service), "stopping", false);
+        Operation::Remove.report(Status::Working, "Service", project::key(service));
     }
     let mut lonely: BTreeSet<&str> = chosen.iter().flat_map(named_volumes).collect();
     let others = if volumes == Volumes::All { project::services(name, context).await? } else { Vec::new() };
@@ -105,6 +110,7 @@ pub async fn remove(
             down::wait_gone(name, std::slice::from_ref(&of_service), node).await?;
         }
         report.say(key, "removed", true);
+        Operation::Remove.report(Status::Done, "Service", key);
     }
     if volumes == Volumes::Keep {
         return Ok(());

@@ -92,6 +92,9 @@ pub struct Arguments {
     /// Accepted for compatibility; STDIN is always attached
     #[arg(short, long, hide = true)]
     interactive: bool,
+    /// Accepted for compatibility; a pseudo-TTY is allocated by default
+    #[arg(short, long, hide = true)]
+    tty: bool,
     /// Service name, followed by the command and its arguments
     #[arg(required = true, trailing_var_arg = true, value_name = "SERVICE [COMMAND] [ARG...]")]
     service_and_command: Vec<String>,
@@ -146,11 +149,11 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let name = Some(arguments.name.clone().unwrap_or_else(usual));
     let body = OneOffContainer { service: spec, container, use_aliases: arguments.use_aliases };
     let created = context.client.call(CreateOneOffContainer { name, body }).await?;
-    created.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
+    created.warnings.iter().for_each(|warning| message!("WARNING: {warning}"));
     let elsewhere = created.node_id.as_ref().map(|node| context.on_node(node.as_str()));
     let names_host = !arguments.volume.is_empty() || !arguments.publish.is_empty() || arguments.service_ports;
     if elsewhere.is_some() && names_host {
-        eprintln!(
+        message!(
             "WARNING: the container runs on the node that stores the data for {service}, which is not the \
              node that you are connected to. Paths given with --volume and published ports refer to the \
              node that runs the container"

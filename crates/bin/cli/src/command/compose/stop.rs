@@ -1,8 +1,9 @@
 //! `gantry compose stop` and `start`: stop and start services without removing them.
 
 use super::deployment::{Deployments, IfRunning};
+use super::json_progress::{Operation, Status};
 use super::labels::stored_dependencies;
-use super::{Files, grace_period, mounted_files, project};
+use super::{Files, grace_period, mounted_files, preview, project};
 use crate::command::service::update;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -12,7 +13,7 @@ use gantry_compose::Project;
 use gantry_compose::application::LABEL_SCALE;
 use gantry_model::http_ingress::is_scaled;
 use gantry_model::service::{STOPPED_CONSTRAINT, ServiceMode, ServiceSpec};
-use gantry_resources::application::api::DeployRequest;
+use gantry_resources::application::api::{DeployRequest, ServiceChange};
 use gantry_resources::application::{Component, Dependencies, Recreate};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -27,15 +28,58 @@ pub struct Stop {
     which: ServiceSelection,
 }
 
+/// Arguments of `start`.
+#[derive(Debug, Args)]
+pub struct Start {
+    /// Accepted for compatibility; the command always waits for services to be running
+    #[arg(long, hide = true)]
+    wait: bool,
+    /// Maximum duration in seconds to wait for the services to be running
+    #[arg(long, value_name = "SECONDS")]
+    wait_timeout: Option<u64>,
+    #[command(flatten)]
+    which: ServiceSelection,
+}
+
 /// Arguments shared by `stop`, `start` and `restart`.
 #[derive(Debug, Args)]
 pub struct ServiceSelection {
     /// Suppress progress output
     #[arg(short, long)]
     pub quiet: bool,
+    /// Show what would change without applying it
+    #[arg(long)]
+    dry_run: bool,
     /// Service names [default: all]
     #[arg(value_name = "SERVICE")]
     pub services: Vec<String>,
+}
+
+/// Options for [`redeploy`].
+pub struct RedeployOptions {
+    /// The operation to report for each changed service.
+    pub operation: Operation,
+    /// What to do if another deployment is in progress.
+    pub if_running: IfRunning,
+    /// Overrides the stop grace period, in seconds.
+    pub timeout: Option<i64>,
+    /// Deployment timeout in seconds.
+    pub wait_timeout: Option<u64>,
+    /// Whether to only print the changes.
+    pub dry_run: bool,
+}
+
+impl ServiceSelection {
+    /// Returns the default options for `operation`.
+    pub fn options(&self, operation: Operation) -> RedeployOptions {
+        RedeployOptions {
+            operation,
+            if_running: IfRunning::Wait,
+            timeout: None,
+            wait_timeout: None,
+            dry_run: self.dry_run,
+        }
+    }
 }
 
 /// Stops the services until the next `start` or `up`.
@@ -48,8 +92,7 @@ pub async fn stop(arguments: Stop, files: Files, context: &Context) -> Result<()
     let change = |_: &Value, service: &mut Component| take_containers(&mut service.spec);
     redeploy(
         &Deployments::new(&name, is_quiet, context),
-        if_running,
-        timeout,
+        RedeployOptions { if_running, timeout, ..which.options(Operation::Stop) },
         None,
         services,
         change,
@@ -59,7 +102,8 @@ pub async fn stop(arguments: Stop, files: Files, context: &Context) -> Result<()
 }
 
 /// Starts stopped services in dependency order, restoring their replica counts.
-pub async fn start(arguments: ServiceSelection, files: Files, context: &Context) -> Result<()> {
+pub async fn start(arguments: Start, files: Files, context: &Context) -> Result<()> {
+    let Start { wait_timeout, which: arguments, .. } = arguments;
     let is_quiet = arguments.quiet || files.is_quiet();
     let (name, project) = project::named(files, context).await?;
     let services = async || match project::chosen(&name, &arguments.services, context).await? {
@@ -75,8 +119,7 @@ pub async fn start(arguments: ServiceSelection, files: Files, context: &Context)
     };
     redeploy(
         &Deployments::new(&name, is_quiet, context),
-        IfRunning::Wait,
-        None,
+        RedeployOptions { wait_timeout, ..arguments.options(Operation::Start) },
         project.as_ref(),
         services,
         change,
@@ -123,7 +166,7 @@ fn without_jobs(services: Result<Vec<Value>>) -> Result<Vec<Value>> {
     let is_job = |service: &Value| update::read_spec(service).is_ok_and(|spec| spec.mode.is_job());
     let (jobs, others): (Vec<Value>, _) = services?.into_iter().partition(is_job);
     for key in jobs.iter().map(project::key) {
-        eprintln!(
+        message!(
             "skipping service {key} because the service is a job that runs to completion. To remove the \
              job, run `gantry compose rm --stop {key}`"
         );
@@ -133,20 +176,21 @@ fn without_jobs(services: Result<Vec<Value>>) -> Result<Vec<Value>> {
 
 /// Applies `change` to deployed services and waits for the rollout.
 ///
-/// `timeout` overrides the stop grace period, in seconds. For each service that is started or restarted, the
-/// secret and config files are re-read from `project`.
+/// For each service that is started or restarted, the secret and config files are re-read from `project`.
 pub async fn redeploy(
     deployments: &Deployments<'_>,
-    if_running: IfRunning,
-    timeout: Option<i64>,
+    RedeployOptions { operation, if_running, timeout, wait_timeout, dry_run }: RedeployOptions,
     project: Option<&Project>,
     services: impl AsyncFn() -> Result<Vec<Value>>,
     change: impl Fn(&Value, &mut Component),
     context: &Context,
 ) -> Result<()> {
     loop {
-        let mut request =
-            DeployRequest { generation: deployments.idle(if_running).await?, ..DeployRequest::default() };
+        let mut request = DeployRequest {
+            generation: if dry_run { 0 } else { deployments.idle(if_running).await? },
+            timeout: wait_timeout.filter(|seconds| *seconds > 0),
+            ..DeployRequest::default()
+        };
         let mut starting = BTreeSet::new();
         for stored in services().await? {
             let mut service = Component::from(update::read_spec(&stored)?);
@@ -155,10 +199,18 @@ pub async fn redeploy(
             if was_stopped || service.recreate == Recreate::Always {
                 starting.insert(project::key(&stored).to_owned());
             }
-            grace_period::give(stored.text("ID"), timeout, context).await?;
+            if !dry_run {
+                grace_period::give(stored.text("ID"), timeout, context).await?;
+            }
             request.services.insert(project::key(&stored).to_owned(), service);
         }
         if request.services.is_empty() {
+            return Ok(());
+        }
+        if dry_run {
+            let plan = deployments.check(&request).await?;
+            let changed = plan.services.iter().filter(|(_, change)| **change != ServiceChange::Keep);
+            changed.for_each(|(key, _)| preview::print(operation, "Service", key));
             return Ok(());
         }
         let specs = request.services.iter_mut().filter(|(key, _)| starting.contains(*key));
@@ -166,14 +218,17 @@ pub async fn redeploy(
         if let Some(project) = project
             && let Err(error) = mounted_files::refresh(project, specs, deployments, context).await
         {
-            eprintln!(
+            message!(
                 "WARNING: failed to reload secrets and configs: {}. The services will use the previously \
                  stored contents",
                 error.sentence()
             );
         }
         if let Some(submitted) = deployments.submit(request).await? {
-            return deployments.follow(&submitted).await.map(drop);
+            operation.report_services(Status::Working, &submitted);
+            deployments.follow(&submitted).await?;
+            operation.report_services(Status::Done, &submitted);
+            return Ok(());
         }
     }
 }

@@ -7,6 +7,7 @@ use super::create::without_containers;
 use super::deployment::{Deployments, IfRunning, summary};
 use super::exit_condition::ExitCondition;
 use super::images::{self, ImageOptions};
+use super::json_progress::{Operation, Status};
 use super::labels::{dependencies, mark, mark_network};
 use super::output::Output;
 use super::project::{self, key};
@@ -201,7 +202,9 @@ async fn run_project(
             break submitted;
         }
     };
+    report_changes(Status::Working, &response, &existing, &removed);
     let changed = deployments.follow(&response).await?;
+    report_changes(Status::Done, &response, &existing, &removed);
     if response.release.is_some() {
         fault::follow_file(&name, &application.faults, arguments.quiet, context).await?;
     }
@@ -209,9 +212,17 @@ async fn run_project(
         return Ok(());
     }
     let release = response.release.map(|number| format!(" as release {number}")).unwrap_or_default();
-    eprintln!("{name} deployed{release}: {}", summary(&changed, &existing, &removed));
+    message!("{name} deployed{release}: {}", summary(&changed, &existing, &removed));
     // `gantry deploy` prints its own URL.
     if origin.has_made_file { Ok(()) } else { ports::report_addresses(&name, context).await }
+}
+
+/// Prints a JSON progress event for each service that a deployment changes or removes.
+fn report_changes(status: Status, plan: &DeployResponse, existing: &[Value], removed: &[String]) {
+    for service in existing.iter().filter(|it| removed.iter().any(|name| name == it.text("Spec.Name"))) {
+        Operation::Remove.report(status, "Service", key(service));
+    }
+    Operation::Recreate.report_services(status, plan);
 }
 
 /// State of a `gantry up` run after its images are resolved.
@@ -304,8 +315,9 @@ async fn dry_run(
     resources::check_external(project, context).await?;
     resources::check_networks(&application, deployments, context).await?;
     let plan = deployments.check(&request).await?;
-    plan.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
-    missing.iter().for_each(|(name, action)| println!("{action} image {name}"));
+    plan.warnings.iter().for_each(|warning| message!("WARNING: {warning}"));
+    missing.iter().for_each(|(name, operation)| preview::print(*operation, "Image", name));
+    report_changes(Status::Planned, &plan, &existing, &removed);
     providers.for_each(|(key, _)| println!("call   the provider of {key}"));
     preview::report_new_resources(&application, context).await;
     preview::print_services(&plan, &existing, &removed, |key| {
@@ -355,7 +367,7 @@ fn objects(project: &Project, facts: &Facts) -> Result<Application> {
 
 fn warn(application: &Application, is_quiet: bool) {
     if !is_quiet {
-        application.ignored.iter().for_each(|remark| eprintln!("WARNING: {remark}"));
+        application.ignored.iter().for_each(|remark| message!("WARNING: {remark}"));
     }
 }
 
@@ -432,7 +444,7 @@ impl Arguments {
             release_source: is_release.then(String::new),
             prune: !self.no_start,
             has_local_paths: facts.is_local,
-            timeout: self.wait_timeout,
+            timeout: self.wait_timeout.filter(|seconds| *seconds > 0),
             networks: application.networks.clone(),
             secrets: application.secrets.iter().map(light).collect(),
             configs: application.configs.iter().map(light).collect(),

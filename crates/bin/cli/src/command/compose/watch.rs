@@ -73,7 +73,7 @@ async fn watch(arguments: Arguments, files: Files, context: &Context) -> Result<
         match up::run(parse(words)?, files.clone(), context).await {
             Err(Error::Exit(code)) => return Err(Error::Exit(code)),
             // Keep watching, since the next edit may fix the error.
-            Err(error) => eprintln!("{}", error.sentence()),
+            Err(error) => message!("{}", error.sentence()),
             Ok(()) => {}
         }
     }
@@ -84,7 +84,7 @@ async fn watch(arguments: Arguments, files: Files, context: &Context) -> Result<
         }
     }
     let paths: BTreeSet<&str> = rules.iter().map(|rule| rule.path.as_str()).collect();
-    eprintln!("watching {}", paths.into_iter().collect::<Vec<_>>().join(", "));
+    message!("watching {}", paths.into_iter().collect::<Vec<_>>().join(", "));
     let mut built = BuiltImages(arguments.prune.then(BTreeMap::new));
     loop {
         let begun = Instant::now();
@@ -101,13 +101,13 @@ async fn watch(arguments: Arguments, files: Files, context: &Context) -> Result<
             if rebuilt.contains(&rule.service) {
                 continue;
             }
-            eprintln!("{}: {changes}, running {}", rule.service, rule.action);
+            message!("{}: {changes}, running {}", rule.service, rule.action);
             if rule.action == Action::Rebuild {
                 rebuilt.insert(rule.service.clone());
             }
             // Keep watching, since the next edit may fix the error.
             if let Err(error) = apply_rule(rule, &changes, &project.name, &files, context).await {
-                eprintln!("{}: {}", rule.service, error.sentence());
+                message!("{}: {}", rule.service, error.sentence());
             } else if rule.action == Action::Rebuild {
                 built.replace(&rule.service, &images::name(&project, &rule.service), context).await;
             }

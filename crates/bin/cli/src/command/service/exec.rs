@@ -19,7 +19,7 @@ pub struct Arguments {
     #[arg(short, long, hide = true, conflicts_with = "no_tty")]
     tty: bool,
     /// Disable pseudo-TTY allocation
-    #[arg(short = 'T', long)]
+    #[arg(short = 'T', long, alias = "no-TTY")]
     no_tty: bool,
     /// Run the command in the background
     #[arg(short, long)]
