@@ -6,6 +6,7 @@ mod compose_compat;
 mod coverage;
 mod deployments;
 mod faults;
+mod init_containers;
 mod keys;
 mod languages;
 mod lifecycle;
@@ -114,8 +115,9 @@ impl Fixture {
 }
 
 /// Cases that are also run on three nodes.
-const SHARED_CASES: [&[Case<Fixture>]; 10] = [
+const SHARED_CASES: [&[Case<Fixture>]; 11] = [
     keys::CASES,
+    init_containers::SHARED_CASES,
     specification::CASES,
     nested_keys::CASES,
     ports::CASES,
@@ -126,8 +128,9 @@ const SHARED_CASES: [&[Case<Fixture>]; 10] = [
     sources::SHARED_CASES,
     updates::SHARED_CASES,
 ];
-const SINGLE_NODE_CASES: [&[Case<Fixture>]; 7] = [
+const SINGLE_NODE_CASES: [&[Case<Fixture>]; 8] = [
     coverage::CASES,
+    init_containers::CASES,
     deployments::CASES,
     updates::CASES,
     faults::CASES,

@@ -46,6 +46,13 @@ const COVERED: &[(&str, &str, &str)] = &[
         "services",
         "post_start pre_stop pre_stop.command pre_stop.environment pre_stop.privileged pre_stop.user pre_stop.working_dir",
     ),
+    (
+        "init containers run in order, once per service or per replica",
+        "services",
+        "pre_start pre_start.command pre_start.image pre_start.user pre_start.privileged pre_start.working_dir \
+         pre_start.environment pre_start.per_replica",
+    ),
+    ("no_cache_filter rebuilds only the named stages", "services.build", "no_cache_filter"),
     ("a program that ends starts again as its restart policy says", "services", "restart"),
     ("a service starts when others are healthy or done", "services", "depends_on depends_on.condition"),
     ("an image is pulled again when it is old", "services", "pull_refresh_after"),

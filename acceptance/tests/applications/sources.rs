@@ -18,6 +18,7 @@ pub const CASES: &[Case<Fixture>] = &[
 
 /// Cases that are also run on three nodes.
 pub const SHARED_CASES: &[Case<Fixture>] = &[
+    full("no_cache_filter rebuilds only the named stages", no_cache_filter),
     case("a folder becomes a release, and an earlier one comes back", releases),
     case("a git push deploys", push),
     case("changed sources are carried into the containers", watch),
@@ -347,4 +348,16 @@ fn rules(bench: &Fixture) {
     reads("/list", "three");
     watching.kill().unwrap_or_else(|e| panic!("stop watching: {e}"));
     let _ended = wait::finish(&mut watching);
+}
+
+fn no_cache_filter(fixture: &Fixture) {
+    let random = "RUN cat /proc/sys/kernel/random/uuid";
+    fixture
+        .write("src/Dockerfile", &format!("FROM sample:1 AS a\n{random} >/a\nFROM a AS b\n{random} >/b\n"));
+    fixture.up("services: {web: {build: {context: src, no_cache_filter: b}}}");
+    let read = || ["/a", "/b"].map(|file| fixture.exec("web", &["cat", file]));
+    let before = read();
+    fixture.done(&["up", "--build"]);
+    let after = read();
+    assert!(before[0] == after[0] && before[1] != after[1], "{before:?} {after:?}");
 }

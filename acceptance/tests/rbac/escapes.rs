@@ -81,6 +81,7 @@ fn host(site: &Fixture) {
         json!({"GantryHostConfig": {"PidMode": "host"}}),
         json!({"GantryHostConfig": {"PidMode": "container:any"}}),
         json!({"GantryHostConfig": {"APISockets": ["/s"]}}),
+        json!({"GantryHooks": {"PreStart": [{"Privileged": true}]}}),
         json!({"GantryHooks": {"PostStart": [{"Command": ["true"], "Privileged": true}]}}),
         json!({"Privileges": {"Seccomp": {"Mode": "unconfined"}}}),
     ] {
@@ -274,13 +275,14 @@ fn later(site: &Fixture) {
     once(&a, "link", 1, json!({"GantryHostConfig": {"Links": ["db:x"]}}));
     once(&a, "image", 1, json!({"Image": "theirs:1", "GantryPullPolicy": "never"}));
     once(&a, "mount", 1, json!({"Mounts": [{"Type": "image", "Source": "theirs:1", "Target": "/i"}]}));
+    once(&a, "init", 1, json!({"GantryHooks": {"PreStart": [{"Image": "theirs:1"}]}}));
     once(&a, "future", 0, json!({}));
     once(&a, "companion", 0, json!({"GantryHostConfig": {"PidMode": "service:future"}}));
     a.ok("service rm future");
     once(&b, "future", 1, json!({}));
     running(site, 1, "future", 1);
     a.ok("service scale -d companion=1");
-    for name in ["link", "image", "mount", "companion"] {
+    for name in ["link", "image", "mount", "init", "companion"] {
         shows(&a, &format!("service ps --no-trunc {name}"), "belongs to another owner");
     }
 }

@@ -15,7 +15,7 @@ pub use container::{
     SeccompFilter, SecretReference, SelinuxContext,
 };
 pub use handover::{Handover, HandoverTrigger, InvalidTrigger, Transfer};
-pub use host::{Hook, Hooks, HostOptions, PullPolicy};
+pub use host::{Hook, Hooks, HostOptions, InitContainer, PullPolicy};
 pub use lifecycle::{LIFECYCLE_LABEL, Lifecycle};
 pub use mode::ServiceMode;
 pub use port::{EndpointMode, EndpointSpec, PortConfig, PublishMode};

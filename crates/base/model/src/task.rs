@@ -176,6 +176,10 @@ pub struct Task {
     /// service changes.
     #[serde(rename = "GantryRestartCount", skip_serializing_if = "is_zero")]
     pub restart_count: u32,
+    /// Whether another task has already run the init containers that run once per service. Set by the
+    /// scheduler.
+    #[serde(rename = "GantryServiceInitialized", skip_serializing_if = "is_zero")]
+    pub service_initialized: bool,
     /// Job iteration to which the task belongs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job_iteration: Option<Version>,
@@ -439,6 +443,7 @@ impl Keyed for Task {
             assigned_generic_resources: _,
             volumes: _,
             restart_count: _,
+            service_initialized: _,
             inherited_sandbox: _,
             moved_from: _,
             trace: _,

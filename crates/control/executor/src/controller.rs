@@ -4,6 +4,7 @@ use crate::container::{
     self, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, LABEL_TASK_ID, LABEL_TASK_NAME, SpecError,
 };
 use crate::failure::Failure;
+use crate::init_containers::InitContainers;
 use crate::pull::Puller;
 use crate::{OwnNetworks, RunLogs, find, functions, handover, hooks, tcp_sockets};
 use futures_util::StreamExt;
@@ -51,7 +52,8 @@ impl Images {
         self.fetch(&spec.image_id, &spec.image).await
     }
 
-    /// Ensures that a mounted image is available locally. Images referenced by ID are fetched from a manager.
+    /// Ensures that the image of a mount or an init container is available locally. Images referenced by ID
+    /// are fetched from a manager.
     pub(crate) async fn ensure_mounted(&self, image: &str, spec: &ContainerSpec) -> Result<(), TaskError> {
         if Digest::parse(image).is_ok() {
             return self.fetch(image, "").await;
@@ -185,6 +187,10 @@ impl Controller {
 
     fn hooks(&self) -> Option<&Hooks> {
         self.spec()?.hooks.as_ref()
+    }
+
+    fn init_containers(&self) -> InitContainers<'_> {
+        InitContainers { engine: &self.engine, task: &self.context.task, creating: &self.creating }
     }
 
     /// Waits until any container in `owners` exits. These are the containers whose namespaces this container
@@ -573,6 +579,9 @@ impl Controller {
         let spec = self.spec().ok_or_else(|| Failure::NoSpec(self.context.task.id.clone()))?;
         self.check_volumes().await?;
         self.images.ensure(spec).await?;
+        for image in Vec::from_iter(spec.init_images()) {
+            self.images.ensure_mounted(image, spec).await?;
+        }
         self.own_networks.ensure(&self.context.task).await?;
         let mut request = self.request()?;
         for mount in &request.spec.mounts {
@@ -647,6 +656,9 @@ impl Controller {
             // A previous daemon started the container, and it has since exited or been stopped.
             self.has_run.store(true, Ordering::Relaxed);
             return self.serving(&view.id).await;
+        }
+        if view.state.status == ContainerStatus::Created && self.init_containers().exist() {
+            Box::pin(self.init_containers().run(&view, &self.request()?)).await?;
         }
         handover::announce(&self.engine, &view).await?;
         match self.engine.containers.start(view.id.as_str()).await {
@@ -814,6 +826,7 @@ impl TaskController for Controller {
 
     async fn stop(&self) -> Result<(), TaskError> {
         drop(self.creating.lock().await);
+        Box::pin(self.init_containers().remove()).await?;
         let Some(view) = self.view() else { return Ok(()) };
         self.disable(&view.id).await;
         if self.engine.containers.is_held(&view.id) && view.state.status != ContainerStatus::Exited {

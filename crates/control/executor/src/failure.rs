@@ -51,6 +51,12 @@ pub(crate) enum Failure {
     Hook { line: String, source: gantry_engine::Error },
     #[error("hook {line:?}: exit code {code}{}", quoted(": ", .output))]
     HookExit { line: String, code: i32, output: String },
+    #[error("init container pre_start[{index}]")]
+    Init { index: usize, source: gantry_engine::Error },
+    #[error("init container pre_start[{index}] exited with code {code}{}", quoted(": ", .output))]
+    InitExit { index: usize, code: i32, output: String },
+    #[error("init container pre_start[{0}] was interrupted")]
+    InitInterrupted(usize),
     #[error("failed to start the handover")]
     BeginHandover(#[source] RootError),
     #[error("handover failed: {0}")]

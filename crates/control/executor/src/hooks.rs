@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Pre-stop timeout for containers without a finite stop timeout.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of trailing output bytes included in a hook error.
-const OUTPUT_TAIL_BYTES: usize = 500;
+pub(crate) const OUTPUT_TAIL_BYTES: usize = 500;
 
 /// Returns the time allowed for pre-stop work.
 pub(crate) fn time_of(grace: Option<StopTimeout>) -> Duration {

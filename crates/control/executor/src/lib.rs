@@ -42,6 +42,7 @@ pub mod generic_resources;
 mod handover;
 mod hooks;
 mod http_ingress;
+mod init_containers;
 mod one_off;
 mod preflight;
 pub mod pull;
@@ -86,6 +87,7 @@ use volume_moves::VolumeMoves;
 pub use container::{COMPANION, LABEL_SERVICE_NAME, LABEL_TASK_ID, outline, outline_of_mount, restart_count};
 pub use describe::Description;
 pub use functions::LABEL_HOST as LABEL_FUNCTION_HOST;
+pub use init_containers::task_id;
 pub use one_off::OneOffData;
 pub use preflight::Candidate;
 pub use run_logs::RunLogs;
@@ -301,7 +303,7 @@ impl Executor for NodeExecutor {
         let all = self.engine.containers.list();
         let label = |view: &ContainerView, key: &str| view.spec.program.labels.get(key).cloned();
         let is_past = |view: &ContainerView| {
-            label(view, LABEL_TASK_ID).is_some_and(|task| !keep.contains(task.as_str()))
+            label(view, LABEL_TASK_ID).is_some_and(|task| !keep.contains(task_id(&task)))
         };
         let stays: HashSet<String> =
             all.iter().filter(|view| !is_past(view)).map(|view| view.id.to_string()).collect();

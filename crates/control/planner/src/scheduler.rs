@@ -14,6 +14,7 @@
 mod fair_share;
 mod filter;
 mod generic;
+mod init;
 mod neighbors;
 mod node_cache;
 mod order;
@@ -271,7 +272,7 @@ fn place_bound(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId
     let mut allowance = QuotaCheck::for_task(&draft.state, &first);
     drop(first);
     for &handle in tasks {
-        if !allowance.admits(draft, field, handle) {
+        if !init::admits(draft, handle) || !allowance.admits(draft, field, handle) {
             continue;
         }
         let Some(attachments) = addressed(draft, &joining, handle) else { continue };
@@ -326,7 +327,7 @@ fn place_free(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId,
     };
     let mut explanation: Option<String> = None;
     for &handle in tasks {
-        if !allowance.admits(draft, field, handle) {
+        if !init::admits(draft, handle) || !allowance.admits(draft, field, handle) {
             continue;
         }
         let Some(attachments) = addressed(draft, &joining, handle) else { continue };

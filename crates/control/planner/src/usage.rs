@@ -270,7 +270,8 @@ fn images(state: &State, names: &BTreeSet<String>) -> Users {
         let Some(container) = &referrer.spec.task_template.container_spec else { continue };
         // An image ID takes precedence, since the name may now refer to a newer image.
         let image = if container.image_id.is_empty() { &container.image } else { &container.image_id };
-        let images = container.mounted_images().chain([image.as_str()]).filter(|image| seen.insert(*image));
+        let images = container.mounted_images().chain(container.init_images().map(String::as_str));
+        let images = images.chain([image.as_str()]).filter(|image| seen.insert(*image));
         for name in images.flat_map(forms).filter(|name| names.contains(name)) {
             found.entry(name).or_insert_with(|| referrer.user(state));
         }

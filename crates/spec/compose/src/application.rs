@@ -126,8 +126,8 @@ pub struct Facts {
     /// The resolved image of each service, keyed by service name. If a service has no entry, the `image`
     /// value from its Compose file is used unchanged.
     pub images: BTreeMap<String, Image>,
-    /// The resolved images for mounts of type `image`. Each key is the image reference as written in the
-    /// Compose file.
+    /// The resolved images for mounts of type `image` and for init containers. Each key is the image
+    /// reference as written in the Compose file.
     pub mounted: BTreeMap<String, Image>,
     /// Bind mount sources that do not exist.
     pub missing: BTreeSet<String>,

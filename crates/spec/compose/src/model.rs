@@ -29,7 +29,7 @@ pub use mount::{
 };
 pub use policy::{PullPolicy, Restart};
 pub use port::{Port, PortMode, Ports, Protocol};
-pub use process::{Command, Healthcheck, Hook, Test};
+pub use process::{Command, Healthcheck, Hook, InitContainer, Test};
 pub use project::Project;
 pub use resource::{Config, Ipam, Model, Network, Pool, Secret, Volume};
 pub use service::Service;

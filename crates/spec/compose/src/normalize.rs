@@ -83,6 +83,12 @@ fn service(service: &mut Node, variables: &Variables, budget: &Budget) -> Result
             target.value = Value::text(cleaned);
         }
     }
+    if let Some(image) = service.get("image").map(|image| image.value.clone()) {
+        for (_, init) in service.get_mut("pre_start").into_iter().flat_map(Node::children_mut) {
+            budget.write(&image.to_string())?;
+            init.fill("image", image.clone());
+        }
+    }
     depend(service);
     Ok(())
 }

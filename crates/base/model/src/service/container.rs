@@ -137,7 +137,7 @@ pub struct ContainerSpec {
     /// Additional container options that Docker supports only for standalone containers (Gantry extension).
     #[serde(rename = "GantryHostConfig", skip_serializing_if = "Option::is_none")]
     pub host: Option<Box<HostOptions>>,
-    /// Post-start and pre-stop hooks (Gantry extension).
+    /// Init containers, and post-start and pre-stop hooks (Gantry extension).
     #[serde(rename = "GantryHooks", skip_serializing_if = "Option::is_none")]
     pub hooks: Option<Hooks>,
 }
@@ -146,6 +146,16 @@ impl ContainerSpec {
     /// Returns the names or IDs of the images used in image mounts.
     pub fn mounted_images(&self) -> impl Iterator<Item = &str> {
         self.mounts.iter().filter(|mount| mount.r#type == "image").map(|mount| mount.source.as_str())
+    }
+
+    /// Returns the init containers, in the order in which they run.
+    pub fn init_containers(&self) -> &[super::InitContainer] {
+        self.hooks.as_ref().map_or(&[], |hooks| &hooks.pre_start)
+    }
+
+    /// Returns the names or IDs of the images that init containers use instead of the main image.
+    pub fn init_images(&self) -> impl Iterator<Item = &String> {
+        self.init_containers().iter().map(|init| &init.image).filter(|image| !image.is_empty())
     }
 
     /// Returns whether `name` matches the custom container name. A `{{.Task.Slot}}` placeholder in the custom

@@ -130,6 +130,9 @@ impl HostOptions {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Hooks {
+    /// Containers to run to completion, in order, before the container starts. If one fails, the task fails.
+    #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
+    pub pre_start: Vec<InitContainer>,
     /// Commands to run after the container starts. If one fails, the task fails.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub post_start: Vec<Hook>,
@@ -157,6 +160,34 @@ pub struct Hook {
     /// Additional environment variables.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
+}
+
+/// A container that runs before a task's container, with the task's volumes, networks and environment.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct InitContainer {
+    /// Image name or ID; empty means the task's image.
+    #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
+    pub image: String,
+    /// Arguments for the image's entrypoint; empty means the image's command.
+    #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
+    pub command: Vec<String>,
+    /// User to run as; empty means the image's user.
+    #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
+    pub user: String,
+    /// Whether the container runs unconfined, with all capabilities and devices.
+    #[serde(deserialize_with = "nullable", skip_serializing_if = "std::ops::Not::not")]
+    pub privileged: bool,
+    /// Working directory; empty means the image's working directory.
+    #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
+    pub working_dir: String,
+    /// Additional environment variables.
+    #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
+    pub env: Vec<String>,
+    /// Whether every task runs the container. If false, only the first task of the service does, and the
+    /// other tasks wait until that task is running.
+    #[serde(deserialize_with = "nullable", skip_serializing_if = "std::ops::Not::not")]
+    pub per_replica: bool,
 }
 
 string_enum! {

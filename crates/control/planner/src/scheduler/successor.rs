@@ -48,7 +48,7 @@ pub(super) fn place_successors(
             let Some(successor) = Successor::for_task(&draft.state, *handle, &newest, &needs) else {
                 return true;
             };
-            if allowance.admits(draft, field, *handle) {
+            if super::init::admits(draft, *handle) && allowance.admits(draft, field, *handle) {
                 successor.place(draft, field, &needs, &joining);
             }
             false

@@ -172,6 +172,13 @@ pub fn check_config(spec: &DataSpec) -> Result<(), ValidationError> {
 
 /// Rejects a container spec that version 0 nodes could not run.
 pub(crate) fn check_container(state: &State, container: &ContainerSpec) -> Result<(), ValidationError> {
+    if !container.init_containers().is_empty() && state.feature_version() == 0 {
+        return Err(ValidationError::Precondition(
+            "init containers (pre_start) are not available at the cluster's current feature version. Raise \
+             it with `gantry swarm finalize-upgrade`"
+                .to_owned(),
+        ));
+    }
     let has_soft_limit = container.host.as_ref().is_some_and(|host| host.resources.memory_reservation != 0);
     if has_soft_limit && state.feature_version() == 0 {
         return Err(ValidationError::Precondition(

@@ -236,6 +236,9 @@ fn check_container(container: &ContainerSpec) -> Result<(), ValidationError> {
     if container.image.parse::<Reference>().is_err() {
         return spec(format!("ContainerSpec: {:?} is not a valid repository/tag", container.image));
     }
+    if let Some(image) = container.init_images().find(|image| image.parse::<Reference>().is_err()) {
+        return spec(format!("GantryHooks.PreStart: {image:?} is not a valid repository/tag"));
+    }
     let mut targets = BTreeSet::new();
     for mount in &container.mounts {
         if !targets.insert(mount.target.as_str()) {

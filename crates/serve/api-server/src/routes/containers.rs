@@ -323,6 +323,8 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
         .iter()
         .filter(|view| matches!(view.state.status, ContainerStatus::Exited | ContainerStatus::Dead))
         .filter_map(|view| view.spec.program.labels.get(LABEL_TASK_ID).cloned())
+        // A finished init container records that its step need not be repeated.
+        .filter(|label| gantry_executor::task_id(label) == label)
         .collect();
     let pruned = daemon
         .engine

@@ -261,7 +261,8 @@ pub fn template(
     container.labels.retain(|key, _| !key.starts_with(LABEL_SAME));
     container::check_labels(&container.labels)?;
     add_label_guards(principal, container)?;
-    for name in [&container.image, &container.image_id].into_iter().filter(|name| !name.is_empty()) {
+    let images = container.init_images().chain([&container.image, &container.image_id]);
+    for name in images.filter(|name| !name.is_empty()) {
         image::require(authorizer, principal, Verb::Use, name)?;
     }
     for mount in &mut container.mounts {
@@ -306,8 +307,11 @@ fn add_label_guards(principal: &Principal, container: &mut ContainerSpec) -> Res
     let foreign: Labels = keys.iter().map(|key| ((*key).to_owned(), "\0".to_owned())).collect();
     let mounted = container.mounts.iter().filter(|mount| mount.r#type == "image").map(|mount| &mount.source);
     let is_free = |name: &String| principal.may(&Operation::new(Verb::Use, Kind::Image, name, &foreign));
-    let has_any_image =
-        mounted.chain([&container.image, &container.image_id]).filter(|name| !name.is_empty()).all(is_free);
+    let has_any_image = mounted
+        .chain(container.init_images())
+        .chain([&container.image, &container.image_id])
+        .filter(|name| !name.is_empty())
+        .all(is_free);
     // A link exposes the linked container's environment.
     for link in container.host.iter().flat_map(|options| &options.links) {
         let name = link.split(':').next().and_then(|name| name.rsplit('/').next()).unwrap_or_default();
@@ -329,6 +333,11 @@ fn parts_of_host(
     let spec = gantry_executor::outline(&service.task_template, container)
         .map_err(|error| ApiError::bad_request(gantry_model::error::chain(&error)))?;
     host.confinement(&spec)?;
+    if container.init_containers().iter().any(|init| init.privileged) {
+        let mut privileged = spec.clone();
+        privileged.security.privileged = true;
+        host.confinement(&privileged)?;
+    }
     host.log(&spec.log)?;
     spec.mounts.iter().try_for_each(|mount| host.mount(mount))?;
     let reserved =

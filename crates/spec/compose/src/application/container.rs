@@ -5,7 +5,7 @@ use crate::model::{
     Command, DeployMode, Healthcheck, Hook, NetworkMode, Protocol, PullPolicy as Policy, Service, Test,
 };
 use gantry_model::container::{HealthConfig, Ulimit};
-use gantry_model::service::{ContainerSpec, DnsConfig, Hook as Program, Hooks, PullPolicy};
+use gantry_model::service::{ContainerSpec, DnsConfig, Hook as Program, Hooks, InitContainer, PullPolicy};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ pub fn container(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> Conta
         container_name: container_name(subject, notes),
         ready_ports: ready_ports(subject, &image.ports),
         host: host::options(subject, notes).map(Box::new),
-        hooks: hooks(service),
+        hooks: hooks(subject),
         ..ContainerSpec::default()
     }
 }
@@ -191,7 +191,23 @@ fn ready_ports(subject: &ServiceContext<'_>, exposed: &[u16]) -> Vec<u16> {
     ports
 }
 
-fn hooks(service: &Service) -> Option<Hooks> {
+fn hooks(subject: &ServiceContext<'_>) -> Option<Hooks> {
+    let service = subject.service;
+    let init_container = |init: &crate::model::InitContainer| InitContainer {
+        // Pin the image so that all nodes run the same one and a retag triggers an update.
+        image: match subject.facts.mounted.get(&init.image) {
+            _ if init.image == service.image => String::new(),
+            Some(image) if image.id.is_empty() => image.reference.clone(),
+            Some(image) => image.id.clone(),
+            None => init.image.clone(),
+        },
+        command: init.command.0.clone().unwrap_or_default(),
+        user: init.user.clone(),
+        privileged: init.privileged,
+        working_dir: init.working_dir.clone(),
+        env: environment(&init.environment),
+        per_replica: init.per_replica,
+    };
     let program = |hook: &Hook| Program {
         command: hook.command.0.clone().unwrap_or_default(),
         user: hook.user.clone(),
@@ -200,6 +216,7 @@ fn hooks(service: &Service) -> Option<Hooks> {
         env: environment(&hook.environment),
     };
     let hooks = Hooks {
+        pre_start: service.pre_start.iter().map(init_container).collect(),
         post_start: service.post_start.iter().map(program).collect(),
         pre_stop: service.pre_stop.iter().map(program).collect(),
     };

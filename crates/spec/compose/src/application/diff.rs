@@ -154,6 +154,10 @@ fn take_lists(container: &mut ContainerSpec, all: &mut Settings) {
         all.insert(format!("ulimits.{name}"), limit);
     }
     let hooks = container.hooks.take().unwrap_or_default();
+    for (index, mut init) in hooks.pre_start.into_iter().enumerate() {
+        take_environment(&format!("pre_start[{index}].environment"), &mut init.env, all);
+        add_fields(&format!("pre_start[{index}]"), &serde_json::json!(init), all);
+    }
     for (list, hooks) in [("post_start", hooks.post_start), ("pre_stop", hooks.pre_stop)] {
         for (index, mut hook) in hooks.into_iter().enumerate() {
             take_environment(&format!("{list}[{index}].environment"), &mut hook.env, all);

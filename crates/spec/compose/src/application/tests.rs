@@ -83,6 +83,7 @@ const KEYS: &[(&str, &str, Verdict)] = &[
     ("pids_limit", "50", Acts),
     ("platform", "linux/amd64", Acts),
     ("ports", "['8080:80']", Acts),
+    ("pre_start", "[{command: 'true'}]", Acts),
     ("post_start", "[{command: 'true'}]", Acts),
     ("pre_stop", "[{command: 'true'}]", Acts),
     ("privileged", "true", Acts),

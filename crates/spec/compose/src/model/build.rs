@@ -36,6 +36,8 @@ record! {
         cache_to: Vec<String> = "cache_to",
         /// Whether to disable the build cache.
         no_cache: bool = "no_cache",
+        /// Stages that are built without the cache.
+        no_cache_filter: Vec<String> = "no_cache_filter",
         /// Additional named build contexts.
         additional_contexts: BTreeMap<String, String> = "additional_contexts",
         /// Whether to always pull base images.

@@ -117,3 +117,23 @@ record! {
         environment: BTreeMap<String, Option<String>> = "environment",
     }
 }
+
+record! {
+    /// A container that runs to completion before the service's container starts.
+    InitContainer {
+        /// Command and arguments.
+        command: Command = "command",
+        /// Image to run; empty means the service's image.
+        image: String = "image",
+        /// User to run the command as.
+        user: String = "user",
+        /// Whether to run the container in privileged mode.
+        privileged: bool = "privileged",
+        /// Working directory of the command.
+        working_dir: String = "working_dir",
+        /// Additional environment variables. Those without a value are omitted.
+        environment: BTreeMap<String, Option<String>> = "environment",
+        /// Whether the container runs for every replica instead of once for the service.
+        per_replica: bool = "per_replica",
+    }
+}

@@ -200,6 +200,8 @@ record! {
         volumes_from: Vec<VolumesFrom> = "volumes_from",
         /// Working directory of the container process.
         working_dir: String = "working_dir",
+        /// Init containers to run before the container starts.
+        pre_start: Vec<crate::model::process::InitContainer> = "pre_start",
         /// Hooks to run after the container starts.
         post_start: Vec<Hook> = "post_start",
         /// Hooks to run before the container stops.
@@ -208,6 +210,14 @@ record! {
 }
 
 impl Service {
+    /// Returns the images of the init containers, except for the service's own image.
+    pub fn init_images(&self) -> impl Iterator<Item = &String> {
+        self.pre_start
+            .iter()
+            .map(|init| &init.image)
+            .filter(|image| !image.is_empty() && **image != self.image)
+    }
+
     /// Returns the replica count from `scale` or `deploy.replicas`, defaulting to 1.
     pub fn replicas(&self) -> i64 {
         self.scale.or_else(|| self.deploy.as_ref()?.replicas).unwrap_or(1)

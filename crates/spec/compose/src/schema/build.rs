@@ -19,6 +19,7 @@ pub const BUILD: Shape = Shape::Either(&[
         ("cache_from", TEXTS),
         ("cache_to", TEXTS),
         ("no_cache", SWITCH),
+        ("no_cache_filter", TEXT_OR_SET),
         ("additional_contexts", PAIRS),
         ("network", TEXT),
         ("provenance", SWITCH),

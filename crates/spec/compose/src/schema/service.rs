@@ -75,6 +75,7 @@ pub const SERVICE_KEYS: Keys = Keys::new(&[
     ("pids_limit", AMOUNT),
     ("platform", TEXT),
     ("ports", Shape::Distinct(&PORT)),
+    ("pre_start", Shape::List(&INIT_CONTAINER)),
     ("post_start", Shape::List(&HOOK)),
     ("pre_stop", Shape::List(&HOOK)),
     ("privileged", SWITCH),
@@ -210,6 +211,16 @@ pub const HOOK: Shape = Shape::Keys(
     ])
     .require(&["command"]),
 );
+
+const INIT_CONTAINER: Shape = Shape::Keys(&Keys::new(&[
+    ("command", COMMAND),
+    ("image", TEXT),
+    ("user", TEXT),
+    ("privileged", SWITCH),
+    ("working_dir", TEXT),
+    ("environment", PAIRS),
+    ("per_replica", SWITCH),
+]));
 
 const VOLUME: Shape = Shape::Either(&[TEXT, Shape::Keys(&MOUNT)]);
 

@@ -115,6 +115,9 @@ fn options(build: &Build, words: &mut ArgList) {
     }
     words.switch("--allow=security.insecure", build.privileged);
     words.switch("--no-cache", build.no_cache);
+    for stage in build.no_cache_filter.iter().filter(|_| !build.no_cache) {
+        words.add("--no-cache-filter", stage);
+    }
     words.switch("--pull", build.pull);
 }
 

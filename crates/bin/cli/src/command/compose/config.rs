@@ -135,7 +135,9 @@ impl List {
         }
         Ok(match self {
             List { services: true, .. } => lines(project.services.keys()),
-            List { images: true, .. } => lines(project.images()),
+            List { images: true, .. } => lines(
+                project.images().chain(project.services.values().flat_map(|it| it.init_images().cloned())),
+            ),
             List { networks: true, .. } => lines(project.networks.keys()),
             List { volumes: true, .. } => lines(project.volumes.keys()),
             List { models: true, .. } => lines(project.models.keys()),

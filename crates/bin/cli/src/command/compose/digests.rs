@@ -12,8 +12,12 @@ use std::collections::BTreeMap;
 /// Resolves each service's image tag and appends the digest.
 pub async fn pin(project: &mut Project, context: &Context) -> Result<()> {
     let mut known: BTreeMap<String, String> = BTreeMap::new();
-    for (key, service) in project.services.iter_mut().filter(|(_, service)| !service.image.is_empty()) {
-        let image = &service.image;
+    let images = project.services.iter_mut().flat_map(|(key, service)| {
+        let init_images = service.pre_start.iter_mut().map(|init| &mut init.image);
+        std::iter::once(&mut service.image).chain(init_images).map(move |image| (key, image))
+    });
+    for (key, field) in images.filter(|(_, image)| !image.is_empty()) {
+        let image = &*field;
         let reference =
             Reference::parse(image).map_err(|e| Error::invalid(format!("services.{key}.image: {e}")))?;
         if reference.digest().is_some() {
@@ -28,7 +32,7 @@ pub async fn pin(project: &mut Project, context: &Context) -> Result<()> {
             let whole = format!("{}@{}", reference.with_default_tag(), found.text("Descriptor.digest"));
             known.insert(image.clone(), whole);
         }
-        service.image = known.get(image).cloned().unwrap_or_default();
+        *field = known.get(image).cloned().unwrap_or_default();
     }
     Ok(())
 }

@@ -100,14 +100,15 @@ pub async fn find(
     Ok(images)
 }
 
-/// Returns the images that services mount as filesystems. The map's key is the image name, and its value is a
-/// service that mounts the image.
+/// Returns the images that services mount as filesystems or run as init containers. The map's key is the
+/// image name, and its value is a service that uses the image.
 pub fn mounted(project: &Project) -> BTreeMap<&String, &String> {
     let services = project.services.iter();
     let mounts = services.flat_map(|(key, service)| service.volumes.iter().map(move |mount| (key, mount)));
     mounts
         .filter(|(_, mount)| mount.kind == MountKind::Image)
         .map(|(key, mount)| (&mount.source, key))
+        .chain(project.services.iter().flat_map(|(key, it)| it.init_images().map(move |image| (image, key))))
         .collect()
 }
 
@@ -299,7 +300,10 @@ pub async fn build(
     flags: &[String],
     context: &Context,
 ) -> Result<()> {
-    let (words, _recipe) = words(project, key, quiet || json_progress::is_enabled())?;
+    let (mut words, _recipe) = words(project, key, quiet || json_progress::is_enabled())?;
+    if flags.iter().any(|flag| flag == "--no-cache") {
+        words.retain(|word| !word.starts_with("--no-cache-filter="));
+    }
     // Command-line flags come last so that they override the Compose file.
     let Some((source, words)) = words.split_last() else { return Ok(()) };
     Operation::Build.report(Status::Working, "Image", &name(project, key));
