@@ -24,7 +24,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gantry-runtime", &["model", "linux"]),
     ("gantry-injector", &["model", "linux"]),
     ("gantry-network", &["model", "linux", "helper", "plugin"]),
-    ("gantry-router", &["model", "credentials", "helper"]),
+    ("gantry-router", &["model", "credentials", "helper", "http-client"]),
     ("gantry-images", &["model", "http-client", "linux", "database", "task"]),
     ("gantry-s3", &["model", "http-client"]),
     ("gantry-api", &["model"]),

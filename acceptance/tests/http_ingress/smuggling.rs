@@ -13,8 +13,9 @@ use std::time::Duration;
 pub const CASES: &[Case<Nodes>] =
     &[full("a service sees no other requests than the router, whatever a client writes", same_requests)];
 
-/// If there is no response within this time, the proxy is assumed to be waiting for more input.
-const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// If there is no response within this time, the proxy is assumed to be waiting for more input. It is
+/// longer than the time for which a proxy waits for `100 Continue`.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One of the requests in `odd.txt`.
 struct AmbiguousRequest {

@@ -1,5 +1,6 @@
 //! Backend services, their tasks, and load balancing between the tasks.
 
+use crate::backend_tls::BackendTls;
 use crate::protocol::{Metrics, NodeConfig, RELAY_PORT};
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::id::{ServiceId, TaskId};
@@ -23,17 +24,26 @@ pub struct Target {
     pub port: Option<u16>,
     /// The protocol used to reach the containers.
     pub scheme: Scheme,
+    /// How certificates are verified if the scheme is HTTPS.
+    pub tls: BackendTls,
     /// Name of the sticky session cookie, or `None` to disable sticky sessions.
     pub sticky: Option<String>,
     /// Relative share of traffic among services with the same route.
     pub weight: u32,
-    /// Whether to forward the client's `Host` header.
+    /// Whether to forward the client's `Host` header. If not, the task's address is sent.
     pub passes_host: bool,
 }
 
 impl Default for Target {
     fn default() -> Self {
-        Self { port: None, scheme: Scheme::Http, sticky: None, weight: 100, passes_host: true }
+        Self {
+            port: None,
+            scheme: Scheme::Http,
+            tls: BackendTls::default(),
+            sticky: None,
+            weight: 100,
+            passes_host: true,
+        }
     }
 }
 
@@ -44,6 +54,8 @@ pub enum Scheme {
     Http,
     /// HTTP/2 without TLS, as used by gRPC servers.
     H2c,
+    /// TLS, with HTTP/2 or HTTP/1.1 as negotiated by ALPN.
+    Https,
 }
 
 /// Services, keyed by ID.
@@ -100,7 +112,7 @@ pub struct Counts {
     pub waiting: AtomicU64,
 }
 
-/// The destination of a backend connection, used as the connection pool key.
+/// The destination of a backend connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Address {
     /// The container's IP address and port.

@@ -1,24 +1,26 @@
 //! Accepts and serves incoming connections: plain HTTP, TLS, and relays from other nodes.
 
+mod http1_stream;
 mod sni;
 
 use crate::client::Client;
 use crate::headers::Origin;
+use crate::limits::{MAX_HEADER_BYTES, MAX_HEADER_FIELDS};
 use crate::pool::LocalExecutor;
 use crate::protocol::EntryPoint;
 use crate::rate::client_key;
 use crate::worker::Worker;
 use crate::worker_load::LoadGuard;
 use crate::{dial, proxy, tcp};
-use hyper::rt::{Read, Write};
+use http1_stream::{Framing, Http1Stream};
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use rustix::net::sockopt;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -27,10 +29,11 @@ use tokio_util::task::AbortOnDropHandle;
 /// Timeout for reading request headers, and for idle time between requests.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(60);
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time without a TCP acknowledgment after which a client is considered gone.
-const TCP_USER_TIMEOUT_MS: u32 = 60_000;
-/// Maximum size of a request's headers.
-const MAX_HEADER_BYTES: usize = 64 << 10;
+/// Idle time before the first TCP keepalive probe.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
+/// Interval and timeout of HTTP/2 pings. A client that has paused a download cannot answer them, so they only
+/// limit how long an unresponsive client is kept. TCP keepalive detects clients that are gone.
+const PING_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// Accepts connections until the `replaced` token is canceled, which means that the daemon has replaced the
 /// listening socket.
@@ -87,19 +90,23 @@ pub fn begin(worker: Rc<Worker>, stream: io::Result<TcpStream>, ticket: LoadGuar
 
 async fn serve(worker: Rc<Worker>, stream: TcpStream, client: Client) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    sockopt::set_tcp_user_timeout(&stream, TCP_USER_TIMEOUT_MS)?;
+    dial::enable_keepalive(&stream, KEEPALIVE_IDLE)?;
+    // Large futures are boxed, or every connection would occupy as much memory as the largest of them.
     match client.entry_point {
         EntryPoint::Relay => dial::relay(stream, |ip| worker.shared.table().local.contains(&ip)).await,
-        EntryPoint::Wake => tcp::wake(&worker, stream, client.address).await,
+        EntryPoint::Wake => Box::pin(tcp::wake(&worker, stream, client.address)).await,
         EntryPoint::Plain => {
             let is_http2 = timeout(HEADER_READ_TIMEOUT, speaks_http2(&stream)).await??;
-            serve_http(worker, TokioIo::new(stream), client, is_http2).await
+            serve_http(worker, stream, client, is_http2).await
         }
-        EntryPoint::Secure if worker.shared.table().has_tcp() => sni::serve(worker, stream, client).await,
+        EntryPoint::Secure if worker.shared.table().has_tcp() => {
+            Box::pin(sni::serve(worker, stream, client)).await
+        }
         EntryPoint::Secure => {
-            let stream = timeout(TLS_HANDSHAKE_TIMEOUT, worker.tls.0.accept(stream)).await??;
+            let handshake = Box::pin(timeout(TLS_HANDSHAKE_TIMEOUT, worker.tls.0.accept(stream)));
+            let stream = Box::new(handshake.await??);
             let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-            serve_http(worker, TokioIo::new(stream), client, is_http2).await
+            serve_http(worker, stream, client, is_http2).await
         }
     }
 }
@@ -121,22 +128,23 @@ async fn speaks_http2(stream: &TcpStream) -> io::Result<bool> {
 /// Serves HTTP until the connection closes, or until it has drained during a graceful shutdown.
 async fn serve_http<S>(worker: Rc<Worker>, stream: S, client: Client, is_http2: bool) -> io::Result<()>
 where
-    S: Read + Write + Unpin + Send + 'static,
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     // Polling a cancellation token takes two locks, and each request polls twice. Polling a task handle is
     // lock-free.
     let leaving = tokio::task::spawn_local(worker.shared.leaving.clone().cancelled_owned());
     let leaving = AbortOnDropHandle::new(leaving);
     let origin = Rc::new(Origin::from(client));
-    let service = service_fn(move |request| proxy::answer(Rc::clone(&worker), Rc::clone(&origin), request));
+    let answer = move |request| proxy::answer(Rc::clone(&worker), Rc::clone(&origin), request);
     if is_http2 {
         let mut builder = http2::Builder::new(LocalExecutor);
         builder
             .timer(TokioTimer::new())
             .max_header_list_size(MAX_HEADER_BYTES as u32)
             .max_concurrent_streams(256);
-        builder.keep_alive_interval(HEADER_READ_TIMEOUT / 2);
-        let mut connection = std::pin::pin!(builder.serve_connection(stream, service));
+        builder.keep_alive_interval(PING_TIMEOUT).keep_alive_timeout(PING_TIMEOUT);
+        let mut connection =
+            std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service_fn(answer)));
         tokio::select! {
             ended = connection.as_mut() => return ended.map_err(io::Error::other),
             _ = leaving => connection.as_mut().graceful_shutdown(),
@@ -146,7 +154,13 @@ where
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEADER_READ_TIMEOUT).max_buf_size(MAX_HEADER_BYTES);
     // Copying a short response is cheaper than the overhead of writev(2) over send(2).
-    builder.writev(false);
+    builder.writev(false).max_headers(MAX_HEADER_FIELDS);
+    let framing = Framing::default();
+    let stream = TokioIo::new(Http1Stream::new(stream, framing.clone()));
+    let service = service_fn(move |request| {
+        framing.record(&request);
+        answer(request)
+    });
     let mut connection = std::pin::pin!(builder.serve_connection(stream, service).with_upgrades());
     tokio::select! {
         ended = connection.as_mut() => return ended.map_err(io::Error::other),

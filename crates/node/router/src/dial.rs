@@ -10,6 +10,7 @@
 //! ```
 
 use crate::backend::Address;
+use crate::backend_stream::BackendStream;
 use gantry_model::subnet::to_bits;
 use rustix::net::sockopt;
 use std::io;
@@ -25,10 +26,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RELAY_CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Interval between TCP keepalive probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// How long to wait for a TCP acknowledgment before treating the peer as dead, in milliseconds (tcp(7),
-/// `TCP_USER_TIMEOUT`). The timeout also fires if a live peer stops reading a request. A long timeout is
-/// acceptable because the managers report failed nodes much sooner.
-const TCP_USER_TIMEOUT_MS: u32 = 60_000;
+/// Number of unanswered keepalive probes after which the peer is considered gone.
+const KEEPALIVE_PROBES: u32 = 11;
 const RELAY_MAGIC: &[u8; 7] = b"gantry\x01";
 const RELAY_HEADER_LEN: usize = RELAY_MAGIC.len() + 18;
 /// Size in bytes of the copy buffer in each direction.
@@ -37,17 +36,17 @@ pub const BUFFER_SIZE: usize = 32 << 10;
 async fn open(to: SocketAddr) -> io::Result<TcpStream> {
     let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(to)).await??;
     stream.set_nodelay(true)?;
-    enable_keepalive(&stream)?;
+    enable_keepalive(&stream, KEEPALIVE_INTERVAL)?;
     Ok(stream)
 }
 
-/// Enables TCP keepalive, so that requests do not hang forever when the remote node or the container's
-/// network disappears.
-fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
+/// Enables TCP keepalive after `idle`, to detect a peer that has disappeared. `TCP_USER_TIMEOUT` would also
+/// disconnect a live peer that has stopped reading, such as a paused video player (tcp(7)).
+pub fn enable_keepalive(stream: &TcpStream, idle: Duration) -> io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepidle(stream, idle)?;
     sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
-    sockopt::set_tcp_user_timeout(stream, TCP_USER_TIMEOUT_MS)?;
+    sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES)?;
     Ok(())
 }
 
@@ -76,7 +75,7 @@ pub async fn relay(mut client: TcpStream, is_allowed: impl FnOnce(IpAddr) -> boo
     if greeting != RELAY_MAGIC || !is_allowed(ip) {
         return client.write_all(&[1]).await;
     }
-    let Ok(mut container) = open(SocketAddr::new(ip, port)).await else {
+    let Ok(mut container) = open(SocketAddr::new(ip, port)).await.map(BackendStream::new) else {
         return client.write_all(&[1]).await;
     };
     client.set_nodelay(true)?;

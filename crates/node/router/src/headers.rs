@@ -1,6 +1,7 @@
 //! Header rewriting for proxied requests and responses (RFC 9110, section 7.6).
 
 use crate::client::Client;
+use crate::header_alias;
 use crate::protocol::EntryPoint;
 use http::header::{
     AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, HeaderName, HeaderValue,
@@ -56,20 +57,21 @@ pub fn join_cookies(headers: &mut HeaderMap) {
 /// requested a protocol upgrade.
 ///
 /// Client-supplied forwarding headers are replaced, because they can be spoofed.
-pub fn forward(head: &mut Parts, origin: &Origin, host: &str, passes_host: bool) -> Option<OnUpgrade> {
+pub fn forward(head: &mut Parts, origin: &Origin) -> Option<OnUpgrade> {
     let (client, address) = (origin.client, origin.address.clone());
     // Ignore h2c upgrades, which would open a tunnel that bypasses all routing rules.
-    let is_allowed = |protocol: &HeaderValue| !protocol.as_bytes().to_ascii_lowercase().starts_with(b"h2c");
+    let is_allowed = |protocol: &HeaderValue| {
+        !protocol.as_bytes().windows(3).any(|part| part.eq_ignore_ascii_case(b"h2c"))
+    };
     let upgrade = head.headers.get(UPGRADE).filter(|protocol| is_allowed(protocol)).cloned();
-    let upgrade = upgrade.filter(|_| names(&head.headers, "upgrade"));
-    let takes_trailers =
-        head.headers.get(TE).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"trailers"));
+    let upgrade = upgrade.filter(|_| has_token(&head.headers, CONNECTION, "upgrade"));
+    let takes_trailers = has_token(&head.headers, TE, "trailers");
+    header_alias::remove_reserved(&mut head.headers);
     take_off(&mut head.headers);
     remove(&mut head.headers, |name| {
-        // Applications that map headers to variables cannot tell `X_Forwarded_For` from `X-Forwarded-For`.
-        let is_forged = name.starts_with("x-forwarded-") || name.contains('_');
-        // The proxy has already handled `Expect`.
-        is_forged || matches!(name, "forwarded" | "front-end-https" | "expect")
+        let is_forged = name.starts_with("x-forwarded-");
+        // `RequestBody` handles `Expect` and discards trailers.
+        is_forged || matches!(name, "forwarded" | "front-end-https" | "expect" | "trailer")
     });
     head.headers.reserve(ADDED_HEADER_COUNT);
     if takes_trailers {
@@ -88,11 +90,7 @@ pub fn forward(head: &mut Parts, origin: &Origin, host: &str, passes_host: bool)
     head.headers.insert(FORWARDED_PROTO, HeaderValue::from_static(if is_secure { "https" } else { "http" }));
     head.headers.insert(FORWARDED_PORT, port.map_or(usual, HeaderValue::from));
     head.headers.insert(FORWARDED_HOST, asked.clone());
-    if passes_host {
-        head.headers.insert(HOST, asked);
-    } else if let Ok(host) = HeaderValue::from_str(host) {
-        head.headers.insert(HOST, host);
-    }
+    head.headers.insert(HOST, asked);
     // Always send the request target in origin form.
     let path = head.uri.path_and_query().cloned();
     head.uri = path.map(Uri::from).unwrap_or_else(|| Uri::from_static("/"));
@@ -114,21 +112,38 @@ pub fn backward(headers: &mut HeaderMap) {
     take_off(headers);
 }
 
+/// Converts a request to HTTP/1.1.
+pub fn for_http1(request: &mut Request<impl hyper::body::Body>) {
+    *request.version_mut() = Version::HTTP_11;
+    if request.body().size_hint().exact().is_none() {
+        // Without this header, hyper drops the body of a GET request.
+        request.headers_mut().insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+    }
+}
+
+/// Reverses [`for_http2`] for a request that was not sent, so that it can be retried with either version.
+pub fn restore_host<B>(request: &mut Request<B>) {
+    if let Some(host) = request.uri().authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok()) {
+        request.headers_mut().insert(HOST, host);
+        *request.uri_mut() = request.uri().path_and_query().cloned().map(Uri::from).unwrap_or_default();
+    }
+}
+
 /// Converts a request to HTTP/2, moving the `Host` header into the URI authority.
-pub fn for_http2<B>(request: &mut Request<B>) {
+pub fn for_http2<B>(request: &mut Request<B>, scheme: Scheme) {
     *request.version_mut() = Version::HTTP_2;
     let host = request.headers_mut().remove(HOST);
     let authority = host.and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let mut parts = request.uri().clone().into_parts();
-    parts.scheme = Some(Scheme::HTTP);
+    parts.scheme = Some(scheme);
     parts.authority = authority.or_else(|| Some(Authority::from_static("service")));
     if let Ok(uri) = Uri::from_parts(parts) {
         *request.uri_mut() = uri;
     }
 }
 
-fn names(headers: &HeaderMap, word: &str) -> bool {
-    let all = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
+fn has_token(headers: &HeaderMap, header: HeaderName, word: &str) -> bool {
+    let all = headers.get_all(header).iter().filter_map(|value| value.to_str().ok());
     all.flat_map(|text| text.split(',')).any(|name| name.trim().eq_ignore_ascii_case(word))
 }
 
@@ -148,7 +163,7 @@ pub fn take_off(headers: &mut HeaderMap) {
         headers.remove(name);
     }
     remove(headers, |name| {
-        matches!(name, "connection" | "keep-alive" | "te" | "trailer" | "transfer-encoding" | "upgrade")
+        matches!(name, "connection" | "keep-alive" | "te" | "transfer-encoding" | "upgrade")
             || matches!(name, "proxy-connection" | "proxy-authenticate" | "proxy-authorization")
     });
 }
@@ -171,7 +186,7 @@ mod tests {
     fn forwarded(request: Request<()>, entry_point: EntryPoint) -> Parts {
         let (mut head, ()) = request.into_parts();
         let client = Client { address: SocketAddr::from(([192, 0, 2, 7], 5000)), entry_point };
-        let _upgrade = forward(&mut head, &client.into(), "a.example", true);
+        let _upgrade = forward(&mut head, &client.into());
         head
     }
 

@@ -12,6 +12,7 @@ mod traefik;
 mod tree;
 
 pub use crate::backend::{Scheme, Target};
+pub use crate::backend_tls::BackendTls;
 pub use links::Links;
 
 use crate::middleware::Middleware;

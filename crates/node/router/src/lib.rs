@@ -11,7 +11,7 @@
 //! | [`labels`], [`rule`], [`middleware`] | Routes, rules and middleware parsed from labels |
 //! | `table`, `backend` | The routing table and load balancing |
 //! | `worker_threads`, `worker`, `connection`, `proxy` | Threads, client connections and requests |
-//! | `pool`, `dial` | Connections to containers |
+//! | `pool`, `dial`, `backend_tls` | Connections to containers |
 //!
 //! Routes with invalid labels fail closed. A request is only retried if it never reached a container, or if
 //! it has a safe method and no body.
@@ -28,15 +28,20 @@
 
 mod auth;
 mod backend;
+mod backend_stream;
+mod backend_tls;
 mod client;
 mod connection;
 pub mod connection_limit;
 mod cors;
 mod dial;
+mod expect;
 mod forward_auth;
+mod header_alias;
 mod headers;
 pub mod http_ingress;
 pub mod labels;
+mod limits;
 mod local_response;
 mod log;
 pub mod middleware;

@@ -4,6 +4,7 @@ use crate::auth::Users;
 use crate::backend::Service;
 use crate::cors::Cors;
 use crate::forward_auth::ForwardAuth;
+use crate::header_alias::{self, is_alias};
 use crate::local_response::LocalResponse;
 use crate::rate::{RateLimit, RateLimiter};
 use gantry_model::id::ServiceId;
@@ -126,6 +127,7 @@ impl Middleware {
         context: RequestContext<'_>,
         limits: &RateLimiter,
     ) -> Result<(), LocalResponse> {
+        header_alias::remove(&mut head.headers, |name, _| self.sets_alias_of(name));
         match self {
             Self::Redirect(redirect) => redirect.answer(&head.uri, context).map_or(Ok(()), Err),
             Self::StripPrefix(prefixes) => {
@@ -216,6 +218,23 @@ impl Middleware {
                 Err(LocalResponse::new(StatusCode::SERVICE_UNAVAILABLE, text).with(RETRY_AFTER, "60"))
             }
             Self::MaxInFlight(_) | Self::Chain(_) | Self::Nothing(_) => Ok(()),
+        }
+    }
+
+    /// Returns whether an application could mistake `name` for a header that the middleware sets or removes.
+    fn sets_alias_of(&self, name: &HeaderName) -> bool {
+        match self {
+            Self::Headers(change) => change.request.iter().any(|(own, _)| is_alias(own, name)),
+            Self::Login(users) => users.header.iter().any(|own| is_alias(own, name)),
+            Self::ForwardAuth(auth) => {
+                let matches_alias = |pattern: &Regex| {
+                    let aliases = ["-", "_"].map(|to| header_alias::with_separator(name.as_str(), to));
+                    !pattern.is_match(name.as_str()) && aliases.iter().any(|alias| pattern.is_match(alias))
+                };
+                auth.response_headers.iter().any(|own| is_alias(own, name))
+                    || auth.response_headers_regex.as_ref().is_some_and(matches_alias)
+            }
+            _ => false,
         }
     }
 

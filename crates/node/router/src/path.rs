@@ -4,10 +4,10 @@
 use std::borrow::Cow;
 
 /// Normalizes a path for forwarding by decoding unreserved characters and removing dot segments (RFC 3986,
-/// section 6.2.2). Returns `None` if a segment combines `..` with an encoded slash or a backslash, which
-/// backends interpret inconsistently.
+/// section 6.2.2). Returns `None` if a segment hides a `..` that only some backends would resolve, as in
+/// `a%2F..`, `a\..` or `..;`.
 pub fn normal(path: &str) -> Option<Cow<'_, str>> {
-    if !path.contains('%') && !path.contains("/.") && !path.starts_with("//") {
+    if !path.contains(['%', '\\']) && !path.contains("/.") && !path.starts_with("//") {
         return Some(Cow::Borrowed(path));
     }
     let text =
@@ -20,7 +20,7 @@ pub fn normal(path: &str) -> Option<Cow<'_, str>> {
             "." => {}
             ".." => drop(parts.pop()),
             "" if parts.is_empty() => {}
-            part if part.contains("..") && decoded(part, |_| true).contains(['/', '\\']) => return None,
+            part if lenient_segments(&decoded(part, |_| true)).any(|segment| segment == "..") => return None,
             part => parts.push(part),
         }
     }
@@ -36,14 +36,32 @@ pub fn plain(normal: &str) -> Cow<'_, str> {
     if !normal.contains('%') && !normal.contains("//") {
         return Cow::Borrowed(normal);
     }
-    let text = decoded(normal, |_| true);
+    Cow::Owned(collapse_slashes(&decoded(normal, |_| true)))
+}
+
+fn collapse_slashes(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     for c in text.chars() {
         if c != '/' || !plain.ends_with('/') {
             plain.push(c);
         }
     }
-    Cow::Owned(plain)
+    plain
+}
+
+/// Returns the way in which a lenient backend reads a [`plain`] path, if that may differ. Servlet containers
+/// ignore `;parameters`, WHATWG URL parsers treat `\` as `/`, and some servers resolve `.` after decoding.
+pub fn lenient(plain: &str) -> Option<String> {
+    if !plain.contains([';', '\\']) && !plain.contains("/.") {
+        return None;
+    }
+    let segments: Vec<&str> =
+        lenient_segments(plain).map(|part| if part == "." { "" } else { part }).collect();
+    Some(collapse_slashes(&segments.join("/")))
+}
+
+fn lenient_segments(path: &str) -> impl Iterator<Item = &str> {
+    path.split(['/', '\\']).map(|segment| segment.split_once(';').map_or(segment, |(name, _)| name))
 }
 
 /// Decodes the percent-encoded bytes accepted by `is_meant`.
@@ -87,6 +105,7 @@ mod tests {
             ("/a//admin", "/a//admin", "/a/admin"),
             ("/proxy/http://b.example/", "/proxy/http://b.example/", "/proxy/http:/b.example/"),
             ("/a%20b%2Fc", "/a%20b%2Fc", "/a b/c"),
+            ("/main...feature%2Fx", "/main...feature%2Fx", "/main...feature/x"),
             ("/%zz%4", "/%zz%4", "/%zz%4"),
             ("/.well-known/x", "/.well-known/x", "/.well-known/x"),
             ("/", "/", "/"),
@@ -96,7 +115,14 @@ mod tests {
             let normal = normal(path).unwrap_or_else(|| panic!("{path} is refused"));
             assert_eq!((normal.as_ref(), plain(&normal).as_ref()), (forwarded, seen), "{path}");
         }
-        for path in ["/x%2f..%2fadmin", "/admin%2F..%2fpub", "/x%5c..%5cadmin"] {
+        for path in [
+            "/x%2f..%2fadmin",
+            "/admin%2F..%2fpub",
+            "/x%5c..%5cadmin",
+            "/x\\..\\admin",
+            "/x/..;/admin",
+            "/x/%%32e%%32e/admin",
+        ] {
             assert_eq!(normal(path), None, "{path}");
         }
     }

@@ -4,14 +4,16 @@
 //!
 //! Each request's future is moved several times, so rarely used branches are boxed to keep it small.
 
-use crate::backend::{InFlightGuard, Service, Task, WaitingGuard};
+use crate::backend::{InFlightGuard, Scheme, Service, Task, WaitingGuard};
+use crate::backend_tls::TlsError;
 use crate::client::Client;
+use crate::expect::{self, Expectation};
 use crate::headers::{self, Origin};
 use crate::local_response::LocalResponse;
 use crate::log::Line;
 use crate::middleware::{Middleware, RequestContext, User, host_of, set_path};
 use crate::path;
-use crate::pool::Connection;
+use crate::pool::{Connection, Requirements, Sender};
 use crate::protocol::EntryPoint;
 use crate::request_body::{BoxError, Content, RequestBody};
 use crate::response_body::{Lease, ResponseBody};
@@ -19,7 +21,9 @@ use crate::rule::MatchInput;
 use crate::table::{RouteEntry, Table, WeightedService};
 use crate::worker::Worker;
 use gantry_model::id::TaskId;
-use http::header::{COOKIE, HOST, HeaderValue, ORIGIN, SET_COOKIE, TRANSFER_ENCODING};
+use http::header::{
+    CONNECTION, CONTENT_LENGTH, COOKIE, HOST, HeaderValue, ORIGIN, SET_COOKIE, TRANSFER_ENCODING, UPGRADE,
+};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version};
 use http_body_util::{LengthLimitError, Limited};
@@ -50,6 +54,8 @@ enum Failure {
     NoTask(Option<u16>),
     /// The connection failed after the request was sent.
     Broken(BoxError),
+    /// No task completed the TLS handshake.
+    Tls(TlsError),
 }
 
 /// Handles one client request.
@@ -62,9 +68,17 @@ pub async fn answer(
     let (mut head, body) = request.into_parts();
     headers::join_cookies(&mut head.headers);
     let mut line = worker.shared.log.line(client, &head).map(Box::new);
+    let is_head = head.method == Method::HEAD;
     let passage = ProxyRequest { worker, client, begun };
     let passed = passage.pass(&origin, head, body, &mut line).await;
-    let mut response = passed.unwrap_or_else(|answer| answer.into_response().map(ResponseBody::text));
+    let mut response = passed.unwrap_or_else(|answer| {
+        let (mut head, mut text) = answer.into_response().into_parts();
+        // hyper omits the body only for HTTP/1.1.
+        if is_head {
+            head.headers.insert(CONTENT_LENGTH, std::mem::take(&mut text).len().into());
+        }
+        Response::from_parts(head, ResponseBody::text(text))
+    });
     if let Some(line) = &mut line {
         line.status = response.status().as_u16();
     }
@@ -121,8 +135,9 @@ impl ProxyRequest {
         let others = wanted.shares.iter().filter(|other| !std::ptr::eq(*other, share));
         let guards = others.flat_map(|other| &other.middlewares).filter(|step| step.is_guard());
         let may_pause = head.version == Version::HTTP_2;
+        let expects_continue = !body.is_end_stream() && expect::is_requested(&head.headers);
         // Do this before running middleware, so that clients cannot strip the headers it sets.
-        let upgrade = headers::forward(&mut head, from, &host, share.target.passes_host);
+        let upgrade = headers::forward(&mut head, from);
         for step in guards.chain(&share.middlewares) {
             Box::pin(step.before(&mut head, context, &self.worker.shared.limits)).await?;
         }
@@ -132,8 +147,9 @@ impl ProxyRequest {
             line.user = user;
         }
         let origin = if share.middlewares.is_empty() { None } else { head.headers.get(ORIGIN).cloned() };
-        let body = self.body(body, share, may_pause);
-        let mut response = self.ask(head, body, share, seat, upgrade).await?;
+        let mut body = self.body(body, share, may_pause);
+        body.expects_continue = expects_continue;
+        let mut response = self.ask(Request::from_parts(head, body), &host, share, seat, upgrade).await?;
         for step in share.middlewares.iter().rev() {
             step.after(response.headers_mut(), origin.as_ref());
         }
@@ -149,9 +165,17 @@ impl ProxyRequest {
             headers: &head.headers,
             client: self.client.address.ip(),
         };
-        table.find(&asked, self.client.entry_point).ok_or_else(|| {
+        let route = table.find(&asked, self.client.entry_point).ok_or_else(|| {
             LocalResponse::new(StatusCode::NOT_FOUND, &format!("no route matches this request for {host}"))
-        })
+        })?;
+        if let Some(path) = path::lenient(asked.path)
+            && let Some(other) = table.find(&MatchInput { path: &path, ..asked }, self.client.entry_point)
+            && !std::ptr::eq(route, other)
+            && is_restricted(other)
+        {
+            return Err(LocalResponse::new(StatusCode::BAD_REQUEST, "the request path is ambiguous"));
+        }
+        Ok(route)
     }
 
     fn body(&self, body: Incoming, share: &WeightedService, may_pause: bool) -> RequestBody {
@@ -170,14 +194,14 @@ impl ProxyRequest {
     /// Forwards the request, records metrics and prepares the response for the client.
     async fn ask(
         &self,
-        head: Parts,
-        body: RequestBody,
+        request: Request<RequestBody>,
+        host: &str,
         share: &WeightedService,
         seat: Option<String>,
         upgrade: Option<OnUpgrade>,
     ) -> Result<Response<ResponseBody>, LocalResponse> {
         let counts = &share.service.counts;
-        let asked = self.ask_tasks(Request::from_parts(head, body), share, seat.as_deref()).await;
+        let asked = self.ask_tasks(request, host, share, seat.as_deref()).await;
         let (mut response, new_seat, lease) = asked.map_err(|failure| {
             // An oversized body is a client error (413).
             let is_client_error = matches!(&failure, Failure::Broken(error) if is_too_large(&**error));
@@ -191,6 +215,10 @@ impl ProxyRequest {
                     };
                     tracing::warn!(service = name, "{text}");
                     LocalResponse::new(StatusCode::SERVICE_UNAVAILABLE, &text).with(http::header::RETRY_AFTER, "5")
+                }
+                Failure::Tls(error) => {
+                    let text = format!("failed to connect to service {} with TLS: {error}", share.service.name);
+                    LocalResponse::new(StatusCode::BAD_GATEWAY, &text)
                 }
                 Failure::Broken(error) if is_too_large(&*error) => LocalResponse::too_large(),
                 Failure::Broken(error) => {
@@ -215,6 +243,12 @@ impl ProxyRequest {
             return Ok(self.switch(response, upgrade, lease));
         }
         headers::backward(response.headers_mut());
+        // An HTTP/1.0 backend must not downgrade the client's connection.
+        *response.version_mut() = Version::HTTP_11;
+        if lease.expectation.as_ref().is_some_and(Expectation::is_rejected) {
+            // The client's next bytes could be either the body or another request.
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
         Ok(response.map(|body| ResponseBody::passed(body, lease)))
     }
 
@@ -223,11 +257,14 @@ impl ProxyRequest {
     async fn ask_tasks(
         &self,
         mut request: Request<RequestBody>,
+        host: &str,
         share: &WeightedService,
         seat: Option<&str>,
     ) -> Result<(Response<Incoming>, Option<String>, Lease), Failure> {
         let may_repeat = request.body().is_end_stream()
             && matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
+        let is_upgrade = request.headers().contains_key(UPGRADE);
+        let needs = Requirements { host, tls: &share.target.tls, is_upgrade, may_repeat };
         let mut tried: Vec<TaskId> = Vec::new();
         let mut pause = BACKOFF_RANGE.0;
         let (mut later, mut port, mut was_repeated, mut unsent) = (None, None, false, 0);
@@ -254,18 +291,28 @@ impl ProxyRequest {
                 continue;
             };
             let address = service.address(task, &share.target);
-            let connection = match self.worker.pool.take(address, may_repeat).await {
+            let connection = match self.worker.pool.take(address, &needs).await {
                 Ok(connection) => connection,
                 Err(error) => {
                     tracing::debug!(service = service.name, to = %address.to, %error, "failed to connect to a task");
                     task.load.mark_failed();
                     tried.push(task.id().clone());
+                    if let Some(error) = TlsError::find(&error)
+                        && service.choose(seat, &tried, 0).is_none()
+                    {
+                        return Err(Failure::Tls(error));
+                    }
                     port = Some(address.to.port());
                     later = self.present(service);
                     continue;
                 }
             };
             waiting = None;
+            if !share.target.passes_host
+                && let Ok(host) = HeaderValue::try_from(address.to.to_string())
+            {
+                request.headers_mut().insert(HOST, host);
+            }
             let again = may_repeat.then(|| copy(&request));
             match self.send(connection, request, service, task, address).await {
                 Ok((response, lease)) => {
@@ -276,6 +323,7 @@ impl ProxyRequest {
                 Err((Some(back), _)) if unsent < MAX_UNSENT_RETRIES => {
                     unsent += 1;
                     request = *back;
+                    headers::restore_host(&mut request);
                 }
                 Err((Some(_), error)) => return Err(Failure::Broken(error)),
                 Err((None, error)) => match again {
@@ -301,7 +349,7 @@ impl ProxyRequest {
     /// Sends a request. On error, the request is returned if it was never sent.
     async fn send(
         &self,
-        connection: Connection,
+        mut connection: Connection,
         mut request: Request<RequestBody>,
         service: &Service,
         task: &Task,
@@ -309,18 +357,35 @@ impl ProxyRequest {
     ) -> Result<(Response<Incoming>, Lease), (Option<Box<Request<RequestBody>>>, BoxError)> {
         let counted = InFlightGuard::new(service, task);
         let pool = Rc::clone(&self.worker.pool);
-        let (sent, sender) = match connection {
-            Connection::Own(mut sender) => {
-                *request.version_mut() = Version::HTTP_11;
-                (sender.try_send_request(request).await, Some(sender))
+        let mut expectation = None;
+        let sent = match &mut connection.sender {
+            Sender::Http1(sender) => {
+                headers::for_http1(&mut request);
+                // hyper reports interim responses only for HTTP/1.1.
+                if request.body().expects_continue {
+                    let (forwarded, permission) = Expectation::forward(&mut request);
+                    request.body_mut().permission = Some(permission);
+                    expectation = Some(forwarded);
+                }
+                sender.try_send_request(request).await
             }
-            Connection::Shared(mut sender) => {
-                headers::for_http2(&mut request);
-                (sender.try_send_request(request).await, None)
+            Sender::Http2(sender) => {
+                let scheme = match address.scheme {
+                    Scheme::Https => http::uri::Scheme::HTTPS,
+                    Scheme::Http | Scheme::H2c => http::uri::Scheme::HTTP,
+                };
+                headers::for_http2(&mut request, scheme);
+                let response = sender.borrow_mut().try_send_request(request);
+                response.await
             }
         };
         match sent {
-            Ok(response) => Ok((response, Lease { pool, address, sender, counted })),
+            Ok(response) => {
+                if let Some(expectation) = &expectation {
+                    expectation.complete(response.status());
+                }
+                Ok((response, Lease { pool, connection, expectation, counted }))
+            }
             Err(mut error) => Err((error.take_message().map(Box::new), error.into_error().into())),
         }
     }
@@ -375,6 +440,12 @@ fn checked(head: &mut Parts) -> Result<String, LocalResponse> {
         set_path(&mut head.uri, &path);
     }
     Ok(host)
+}
+
+/// Returns whether a route may reject requests, so that a client could gain something by avoiding it.
+fn is_restricted(route: &RouteEntry) -> bool {
+    let mut middlewares = route.shares.iter().flat_map(|share| &share.middlewares);
+    route.closed().is_some() || middlewares.next().is_some()
 }
 
 /// Clones a request without its body.

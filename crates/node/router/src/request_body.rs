@@ -1,10 +1,11 @@
 //! Request bodies forwarded to containers.
 
+use crate::expect::Permission;
 use bytes::Bytes;
 use http_body_util::Limited;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::Sleep;
 
@@ -19,12 +20,16 @@ struct IdleTimeout;
 const BODY_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The body of a request to a container.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct RequestBody {
     content: Content,
     /// The idle timer, which is only set while waiting for data.
     timeout: Option<Pin<Box<Sleep>>>,
     may_pause: bool,
+    /// Whether the client waits for `100 Continue` before it sends the body.
+    pub expects_continue: bool,
+    /// If set, the body is held back until this completes.
+    pub permission: Option<Permission>,
 }
 
 /// The source of a request body.
@@ -41,9 +46,9 @@ pub enum Content {
 
 impl RequestBody {
     /// Creates a request body. If `may_pause` is `true`, the body has no idle timeout. Callers set
-    /// `may_pause` for HTTP/2 streams, because keepalive pings already detect dead HTTP/2 connections.
+    /// `may_pause` for HTTP/2 streams, because gRPC streams may be silent for any length of time.
     pub fn new(content: Content, may_pause: bool) -> Self {
-        Self { content, timeout: None, may_pause }
+        Self { content, may_pause, ..Self::default() }
     }
 }
 
@@ -56,6 +61,11 @@ impl Body for RequestBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = self.get_mut();
+        if let Some(permission) = &mut this.permission {
+            let result = ready!(permission.as_mut().poll(cx));
+            this.permission = None;
+            result?;
+        }
         let frame = match &mut this.content {
             Content::Empty => Poll::Ready(None),
             Content::Whole(body) => Pin::new(body).poll_frame(cx).map_err(Into::into),
@@ -63,7 +73,8 @@ impl Body for RequestBody {
         };
         if frame.is_ready() || this.may_pause {
             this.timeout = None;
-            return frame;
+            // Trailers bypass all checks on headers, and some servers merge the two.
+            return frame.map(|frame| frame.filter(|frame| !frame.as_ref().is_ok_and(Frame::is_trailers)));
         }
         let timeout = this.timeout.get_or_insert_with(|| Box::pin(tokio::time::sleep(BODY_IDLE_TIMEOUT)));
         timeout.as_mut().poll(cx).map(|()| Some(Err(IdleTimeout.into())))

@@ -1,8 +1,9 @@
 //! Response bodies sent to clients. When a body ends, its backend connection returns to the pool.
 
-use crate::backend::{Address, InFlightGuard};
+use crate::backend::InFlightGuard;
+use crate::expect::Expectation;
 use crate::log::Line;
-use crate::pool::{Pool, Sender};
+use crate::pool::{Connection, Pool};
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use std::pin::Pin;
@@ -29,10 +30,10 @@ enum Kind {
 pub struct Lease {
     /// The pool to return the connection to.
     pub pool: Rc<Pool>,
-    /// The connection's destination.
-    pub address: Address,
-    /// The HTTP/1.1 connection, or `None` for a shared HTTP/2 connection.
-    pub sender: Option<Sender>,
+    /// The connection.
+    pub connection: Connection,
+    /// The request's `Expect: 100-continue`, if it was forwarded.
+    pub expectation: Option<Expectation>,
     /// The guard that counts the request as in flight.
     pub counted: InFlightGuard,
 }
@@ -62,7 +63,8 @@ impl Body for ResponseBody {
             Kind::Text(text) => Poll::Ready(text.take().map(|text| Ok(Frame::data(text)))),
             Kind::Passed { body, has_ended } => {
                 let frame = Pin::new(body).poll_frame(cx);
-                *has_ended |= matches!(frame, Poll::Ready(None));
+                *has_ended |= matches!(frame, Poll::Ready(None))
+                    || matches!(&frame, Poll::Ready(Some(Ok(frame))) if frame.is_trailers());
                 frame
             }
         };
@@ -93,10 +95,11 @@ impl Drop for ResponseBody {
     fn drop(&mut self) {
         // A connection can only be reused if its response was fully read.
         let has_ended = self.is_end_stream();
-        if let Some(Lease { pool, address, sender: Some(sender), .. }) = self.lease.take()
+        if let Some(Lease { pool, connection, expectation, .. }) = self.lease.take()
             && has_ended
+            && !expectation.as_ref().is_some_and(Expectation::is_rejected)
         {
-            pool.put(address, sender);
+            pool.put(connection);
         }
     }
 }

@@ -1,5 +1,7 @@
 //! End-to-end tests of the reverse proxy with real clients and servers on loopback addresses.
 
+mod backend_tls;
+mod forwarding;
 mod middleware;
 
 use crate::protocol::{EntryPoint, NodeConfig, RELAY_PORT, Update};

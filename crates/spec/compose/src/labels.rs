@@ -68,8 +68,16 @@ pub const GROUPS: &[Group] = &[
             "Controls redirects from HTTP to HTTPS. `auto` (default) redirects once a certificate exists. \
              `only` always redirects. `both` never redirects. `off` serves only HTTP"),
         label("gantry.http.scheme", &["scheme"], "h2c",
-            "Protocol used to connect to the container. Use `h2c` or `grpc` for HTTP/2 without TLS. \
-             Default: `http`"),
+            "Protocol used to connect to the container: `http` (default), `https`, or `h2c` or `grpc` for \
+             HTTP/2 without TLS"),
+        label("gantry.http.backend-tls.server-name", &["backend-tls.server-name"], "shop.internal",
+            "With the scheme `https`, the name that the container's certificate must have. Default: the \
+             request's hostname"),
+        label("gantry.http.backend-tls.ca", &["backend-tls.ca"], "-----BEGIN CERTIFICATE-----...",
+            "With the scheme `https`, the trusted CA certificates in PEM format. Default: those of the \
+             node"),
+        label("gantry.http.backend-tls.insecure-skip-verify", &["backend-tls.insecure-skip-verify"], "true",
+            "With the scheme `https`, accept any certificate from the container. Default: `false`"),
         label("gantry.http.users", &["users"], "ada:$2y$05$...",
             "Users for HTTP basic authentication, from `htpasswd -nB NAME`. In a Compose file, write `$` \
              as `$$`"),

@@ -4,7 +4,6 @@ use super::serve_http;
 use crate::client::Client;
 use crate::tcp;
 use crate::worker::Worker;
-use hyper_util::rt::TokioIo;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -33,7 +32,7 @@ pub async fn serve(worker: Rc<Worker>, mut stream: TcpStream, client: Client) ->
         return tcp::pass(&worker, &mut stream, &wanted.service, &wanted.route.target).await;
     }
     let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-    serve_http(worker, TokioIo::new(stream), client, is_http2).await
+    serve_http(worker, Box::new(stream), client, is_http2).await
 }
 
 /// Reads a complete ClientHello and returns its bytes and server name.

@@ -14,8 +14,10 @@ pub enum LabelError {
     OptionValue { option: String, value: String, expected: &'static str },
     #[error("headers.{0} is not a valid header value")]
     HeaderValue(String),
-    #[error("invalid scheme {0:?}: expected http or h2c")]
+    #[error("invalid scheme {0:?}: expected http, https or h2c")]
     Scheme(String),
+    #[error("expected one or more certificates in PEM format")]
+    BackendCa,
     #[error("invalid value {0:?}: expected true or a cookie name")]
     Sticky(String),
     #[error("invalid TLS mode {0:?}: expected auto, only, off or both")]
@@ -51,7 +53,7 @@ pub enum LabelError {
          service the same rule and a loadbalancer.server.weight label"
     )]
     WeightedService { service: String, option: String },
-    #[error("unsupported backend scheme {0}: use http or h2c")]
+    #[error("unsupported backend scheme {0}: use http, https or h2c")]
     ServerScheme(String),
 
     #[error("no rule is defined")]

@@ -3,6 +3,7 @@
 use super::error::LabelError;
 use super::{EntryPoints, Route, Scheme, ServiceRoutes, Target};
 use crate::auth::Users;
+use crate::backend_tls;
 use crate::middleware::{Middleware, Redirect};
 use crate::rate::RateLimit;
 use crate::rule::{self, Rule};
@@ -42,6 +43,9 @@ pub fn read(service: &HttpIngressService, options: &mut ServiceRoutes) {
             options.warnings.push(format!("missing label {PREFIX}host"));
         }
         return;
+    }
+    if form.target.scheme != Scheme::Https && form.target.tls != backend_tls::BackendTls::default() {
+        options.warnings.push(format!("the {PREFIX}backend-tls labels require {PREFIX}scheme=https"));
     }
     for place in form.places {
         let mut middlewares = form.middlewares.clone();
@@ -126,9 +130,23 @@ impl RouteOptions {
             "scheme" => {
                 self.target.scheme = match value {
                     "http" => Scheme::Http,
+                    "https" => Scheme::Https,
                     "h2c" | "grpc" => Scheme::H2c,
                     _ => return Err(LabelError::Scheme(value.to_owned())),
                 }
+            }
+            "backend-tls.server-name" => {
+                rustls::pki_types::ServerName::try_from(value)
+                    .map_err(|_| LabelError::value(value, "hostname"))?;
+                self.target.tls.server_name = Some(value.to_owned());
+            }
+            "backend-tls.ca" => {
+                backend_tls::certificates(value).next().ok_or(LabelError::BackendCa)?;
+                self.target.tls.root_cas = vec![value.to_owned()];
+            }
+            "backend-tls.insecure-skip-verify" => {
+                self.target.tls.insecure_skip_verify =
+                    value.parse().map_err(|_| LabelError::value(value, "boolean"))?;
             }
             "weight" => {
                 self.target.weight =

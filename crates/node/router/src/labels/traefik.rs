@@ -228,6 +228,7 @@ fn target(labels: &Tree, name: Option<&str>) -> Result<Target, LabelError> {
     }
     let scheme = match service.text("server.scheme").unwrap_or("http").to_ascii_lowercase().as_str() {
         "http" => Scheme::Http,
+        "https" => Scheme::Https,
         "h2c" => Scheme::H2c,
         other => return Err(LabelError::ServerScheme(other.to_owned())),
     };
@@ -244,6 +245,7 @@ fn target(labels: &Tree, name: Option<&str>) -> Result<Target, LabelError> {
         passes_host: service.text("passhostheader").is_none_or(|value| !value.eq_ignore_ascii_case("false")),
         // Scale the weight, because Traefik's default is 1.
         weight: u32::from(weight) * Target::default().weight,
+        ..Target::default()
     })
 }
 

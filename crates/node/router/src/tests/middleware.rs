@@ -172,7 +172,7 @@ fn slow_senders_and_giant_headers_harm_nobody() {
     let mut giant = begin(router.plain, b"GET / HTTP/1.1\r\nHost: web\r\nA: ");
     // The kernel's buffers hold some megabytes.
     assert!((0..1024).any(|_| giant.write_all(&[b'a'; 64 << 10]).is_err()), "the router reads on");
-    is(&get_with(&router, &"A: 1\r\n".repeat(200)), 431, &[]);
+    is(&get_with(&router, &"A: 1\r\n".repeat(crate::limits::MAX_HEADER_FIELDS)), 431, &[]);
     assert_eq!(server.connections.load(Ordering::SeqCst), 0);
     is(&router.get("web", "/"), 200, &["I am web"]);
     greetings[0].set_read_timeout(Some(Duration::from_secs(40))).expect("a limit");
