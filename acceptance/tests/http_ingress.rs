@@ -1,7 +1,9 @@
 //! Hostname-based HTTP ingress on three nodes.
 
 mod autoscaling;
+mod browser;
 pub mod certificates;
+mod forwarding;
 mod functions;
 mod grpc;
 mod node_failure;
@@ -52,10 +54,12 @@ pub fn register(suite: &mut Suite) {
             renewal::CASES,
             websocket::CASES,
             grpc::CASES,
+            forwarding::CASES,
             node_failure::CASES,
             smuggling::CASES,
         ],
     );
+    suite.add("http_ingress", browser::up, &[browser::CASES]);
 }
 
 /// Sends a GET request for `host` to a node.

@@ -2,6 +2,7 @@
 
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
@@ -32,7 +33,13 @@ def is_given_up(*_):
     return str(seen).encode()
 
 
+def sleep(request, _):
+    time.sleep(int(request))
+    return request
+
+
 METHODS = {
+    "Sleep": grpc.unary_unary_rpc_method_handler(sleep),
     "Echo": grpc.unary_unary_rpc_method_handler(lambda request, _: request),
     "Count": grpc.unary_stream_rpc_method_handler(count),
     "Talk": grpc.stream_stream_rpc_method_handler(lambda requests, _: requests),
@@ -59,7 +66,18 @@ def failure(call):
     raise AssertionError("the call succeeded")
 
 
-def visit(address, host, certificate=None):
+def stay_silent(method, seconds):
+    def messages():
+        yield b"before"
+        time.sleep(seconds)
+        yield b"after"
+
+    call = method("unary_unary", "Sleep").future(b"%d" % seconds, timeout=seconds + 60)
+    assert list(method("stream_stream", "Talk")(messages(), timeout=seconds + 60)) == [b"before", b"after"]
+    assert int(call.result()) == seconds
+
+
+def visit(address, host, certificate=None, silence=None):
     options = [("grpc.default_authority", host)]
     if certificate:
         with open(certificate, "rb") as file:
@@ -71,6 +89,9 @@ def visit(address, host, certificate=None):
 
     def method(kind, name):
         return getattr(channel, kind)(f"/shop.Calls/{name}")
+
+    if silence:
+        stay_silent(method, int(silence))
 
     echo = method("unary_unary", "Echo")
     assert echo(LARGE, timeout=10) == LARGE

@@ -8,14 +8,25 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// PyPI packages, pinned for reproducibility.
-const PACKAGES: [&str; 3] = ["grpcio==1.86.1", "typing-extensions==4.16.0", "websockets==17.4"];
+const PACKAGES: [&str; 10] = [
+    "asgiref==3.14.0",
+    "django==5.2.20",
+    "grpcio==1.86.1",
+    "gunicorn==27.0.1",
+    "h2==4.4.1",
+    "hpack==4.2.0",
+    "hyperframe==6.2.1",
+    "sqlparse==0.6.1",
+    "typing-extensions==4.16.0",
+    "websockets==17.4",
+];
 /// Debian packages for the container image.
 const PROGRAMS: &str = "--include=python3,nginx-light,haproxy";
 const IMAGE: &str = "python:3";
 const SCRIPT_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/http_ingress");
 
 fn packages() -> PathBuf {
-    fixtures::built_by("grpc-websockets", |path| {
+    fixtures::built_by("http-ingress-python", |path| {
         let mut command = Command::new("python3");
         command.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"]);
         // Debian 12's Python version, used on the host and in the image.
