@@ -102,6 +102,7 @@ pub const FOR_BENCHMARKS: &[Package] = &[
     Package { name: "iperf3", shown_by: &["/usr/bin/iperf3"] },
     Package { name: "nginx-light", shown_by: &["/usr/sbin/nginx"] },
     Package { name: "rsync", shown_by: &["/usr/bin/rsync"] },
+    Package { name: "nghttp2-client", shown_by: &["/usr/bin/h2load"] },
     Package { name: "wrk", shown_by: &["/usr/bin/wrk"] },
 ];
 

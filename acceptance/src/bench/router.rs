@@ -1,5 +1,7 @@
-//! Compares the reverse proxy with HAProxy (Debian's latest) and Traefik. wrk generates the load and nginx
-//! serves a small page. All processes share the machine's CPUs.
+//! Compares the reverse proxy with HAProxy (Debian's latest), Traefik and Caddy. wrk and h2load generate the
+//! load, and nginx serves a small page. All processes share the machine's CPUs.
+
+mod http2;
 
 use super::table;
 use crate::children::ChildGuard;
@@ -12,12 +14,16 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-const ROUNDS: usize = 15;
+/// Number of measurements of each proxy, unless `--count` is given.
+pub const DEFAULT_ROUNDS: usize = 15;
 /// Connection count and duration for wrk.
 const WRK_ARGS: [&str; 4] = ["-t1", "-c64", "-d2s", "--latency"];
 const BACKEND_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 11));
 const BACKEND_PORT: u16 = 8471;
-const PORTS: [u16; 4] = [8472, 8473, 8474, 8475];
+/// The HTTP ports of Gantry, HAProxy and Traefik.
+const PORTS: [u16; 3] = [8472, 8473, 8474];
+/// The HTTPS ports of Gantry, Traefik and Caddy.
+const TLS_PORTS: [u16; 3] = [8475, 8476, 8477];
 const HOST: &str = "bench.example";
 /// The headers that Gantry and Traefik add besides `X-Forwarded-For`, in HAProxy syntax.
 const HEADERS: [&str; 4] =
@@ -40,26 +46,57 @@ const HAPROXY: [&str; 13] = [
 ];
 
 /// Runs the benchmark and prints the results.
-pub fn run() -> Result<(), String> {
+pub fn run(rounds: usize) -> Result<(), String> {
+    let rounds = rounds.max(1);
     let dir = tempfile::tempdir().map_err(|e| format!("make a folder: {e}"))?;
     let dir = dir.path();
     let mut running = ChildGuard(vec![nginx(dir)?, haproxy(dir)?]);
-    let front = router(dir)?;
-    let mut sides =
-        vec![("gantry", PORTS[0]), ("haproxy 3.2", PORTS[1]), ("haproxy 3.2, the same headers", PORTS[3])];
-    match traefik(dir) {
-        Ok(child) => {
-            running.0.push(child);
+    let own = rcgen::generate_simple_self_signed([HOST.to_owned()]).map_err(|e| e.to_string())?;
+    let pem = own.cert.pem() + &own.signing_key.serialize_pem();
+    write(&dir.join("site.pem"), &pem)?;
+    let front = router(dir, pem)?;
+    let pid = front.0.pid().ok_or("the reverse proxy is not running")?;
+    let mut sides = vec![("gantry", PORTS[0]), ("haproxy 3.2, the same headers", PORTS[1])];
+    let mut proxies = vec![http2::Proxy { name: "gantry", port: TLS_PORTS[0], pid }];
+    match fixtures::micromamba() {
+        Ok(()) => {
+            let mut add = |name, port, child: Child| {
+                proxies.push(http2::Proxy { name, port, pid: child.id() });
+                running.0.push(child);
+            };
+            add("traefik 3.6", TLS_PORTS[1], traefik(dir)?);
+            add("caddy 2.11", TLS_PORTS[2], caddy(dir)?);
             sides.push(("traefik 3.6", PORTS[2]));
         }
-        Err(reason) => println!("without traefik: {reason}"),
+        Err(reason) => println!("without traefik and caddy: {reason}"),
     }
-    for port in std::iter::once(BACKEND_PORT).chain(sides.iter().map(|(_, port)| *port)) {
-        let ip = if port == BACKEND_PORT { BACKEND_IP } else { IpAddr::from([127, 0, 0, 1]) };
-        listens(SocketAddr::new(ip, port))?;
+    listens(SocketAddr::new(BACKEND_IP, BACKEND_PORT))?;
+    for port in sides.iter().map(|(_, port)| *port).chain(proxies.iter().map(|proxy| proxy.port)) {
+        listens(SocketAddr::from(([127, 0, 0, 1], port)))?;
     }
+    http1(&sides, rounds)?;
+    http2::run(&proxies, own.cert.der(), rounds)
+}
+
+/// Gantry's reverse proxy, which is stopped on drop.
+struct RouterGuard(HttpIngress);
+
+impl Drop for RouterGuard {
+    fn drop(&mut self) {
+        // The reverse proxy exits once it has no services.
+        self.0.learn(|wanted| wanted.services.clear());
+        let _stopped = self.0.follow();
+    }
+}
+
+fn median(values: &mut [f64]) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
+fn http1(sides: &[(&str, u16)], rounds: usize) -> Result<(), String> {
     let mut seen: Vec<Vec<(f64, f64)>> = vec![Vec::new(); sides.len()];
-    for round in 0..=ROUNDS {
+    for round in 0..=rounds {
         for (side, (_, port)) in sides.iter().enumerate() {
             let measured = ask(*port)?;
             // Discard the warm-up round.
@@ -68,13 +105,6 @@ pub fn run() -> Result<(), String> {
             }
         }
     }
-    // The reverse proxy exits once it has no services.
-    front.learn(|wanted| wanted.services.clear());
-    front.follow().map_err(|e| gantry_model::error::chain(&e))?;
-    let median = |values: &mut Vec<f64>| {
-        values.sort_by(f64::total_cmp);
-        values[values.len() / 2]
-    };
     let results: Vec<(f64, f64)> = seen
         .iter()
         .map(|all| {
@@ -82,7 +112,7 @@ pub fn run() -> Result<(), String> {
             (median(&mut rates), median(&mut times))
         })
         .collect();
-    println!("requests for a short page over 64 connections, medians of {ROUNDS} rounds in turn");
+    println!("requests for a short page over 64 connections, medians of {rounds} rounds in turn");
     let rows: Vec<Vec<String>> = sides
         .iter()
         .zip(&results)
@@ -143,16 +173,12 @@ fn haproxy(dir: &Path) -> Result<Child, String> {
     let tree = forky::unpacked("haproxy", &HAPROXY);
     let libraries = tree.join("usr/lib/x86_64-linux-gnu");
     let config = dir.join("haproxy.cfg");
-    let front = |port: u16, more: &str| {
-        format!(
-            "frontend f{port}\n bind 127.0.0.1:{port}\n acl shop hdr(host) -i {HOST}\n{more} use_backend b if shop\n"
-        )
-    };
+    let (port, headers) =
+        (PORTS[1], HEADERS.map(|header| format!(" http-request set-header {header}\n")).concat());
     let text = format!(
         "global\n maxconn 4000\ndefaults\n mode http\n timeout connect 5s\n timeout client 60s\n timeout server 60s\n http-reuse always\n\
-         {}{}backend b\n option forwardfor\n server s {BACKEND_IP}:{BACKEND_PORT}\n",
-        front(PORTS[1], ""),
-        front(PORTS[3], &HEADERS.map(|header| format!(" http-request set-header {header}\n")).concat()),
+         frontend f\n bind 127.0.0.1:{port}\n acl shop hdr(host) -i {HOST}\n{headers} use_backend b if shop\n\
+         backend b\n option forwardfor\n server s {BACKEND_IP}:{BACKEND_PORT}\n",
     );
     write(&config, &text)?;
     let mut command = Command::new(libraries.join("ld-linux-x86-64.so.2"));
@@ -167,26 +193,41 @@ fn haproxy(dir: &Path) -> Result<Child, String> {
 }
 
 fn traefik(dir: &Path) -> Result<Child, String> {
-    fixtures::micromamba()?;
     let tree = fixtures::conda(&["traefik=3.6.12"]);
     let rules = dir.join("rules.yml");
     let text = format!(
-        "http:\n  routers:\n    r: {{rule: 'Host(`{HOST}`)', service: s}}\n  services:\n    s: {{loadBalancer: {{servers: [{{url: 'http://{BACKEND_IP}:{BACKEND_PORT}'}}]}}}}\n"
+        "tls: {{certificates: [{{certFile: site.pem, keyFile: site.pem}}]}}\n\
+         http:\n  routers:\n    r: {{rule: 'Host(`{HOST}`)', service: s}}\n    \
+         t: {{rule: 'Host(`{HOST}`)', service: s, tls: {{}}}}\n  services:\n    s: {{loadBalancer: {{servers: [{{url: 'http://{BACKEND_IP}:{BACKEND_PORT}'}}]}}}}\n"
     );
     write(&rules, &text)?;
     let mut command = Command::new(tree.join("bin/traefik"));
     command.arg(format!("--entrypoints.web.address=127.0.0.1:{}", PORTS[2]));
+    command.arg(format!("--entrypoints.websecure.address=127.0.0.1:{}", TLS_PORTS[1]));
     command.arg(format!("--providers.file.filename={}", rules.display())).arg("--log.level=ERROR");
     spawn(command.current_dir(dir).env("HOME", dir))
 }
 
-fn router(dir: &Path) -> Result<HttpIngress, String> {
+fn caddy(dir: &Path) -> Result<Child, String> {
+    // By default, Caddy keeps fewer backend connections than there are concurrent requests.
+    let text = format!(
+        "{{\n admin off\n auto_https off\n default_bind 127.0.0.1\n}}\n\
+         https://{HOST}:{} {{\n tls site.pem site.pem\n reverse_proxy {BACKEND_IP}:{BACKEND_PORT} {{\n\
+         transport http {{\n keepalive_idle_conns_per_host 200\n }}\n }}\n}}\n",
+        TLS_PORTS[2]
+    );
+    write(&dir.join("Caddyfile"), &text)?;
+    let mut command = Command::new(fixtures::conda(&["caddy=2.11.2"]).join("bin/caddy"));
+    spawn(command.arg("run").current_dir(dir).env_clear().env("HOME", dir))
+}
+
+fn router(dir: &Path, certificate: String) -> Result<RouterGuard, String> {
     let gantry = std::env::var_os("GANTRY").ok_or("GANTRY names no executable")?;
     let config = HttpIngressConfig {
         command: vec![gantry, "router".into()],
         dir: dir.to_owned(),
         plain: Some(SocketAddr::new(IpAddr::from([127, 0, 0, 1]), PORTS[0])),
-        secure: None,
+        secure: Some(SocketAddr::from(([127, 0, 0, 1], TLS_PORTS[0]))),
         access_log: None,
     };
     let id = ServiceId::parse("bench").map_err(|e| e.to_string())?;
@@ -198,7 +239,9 @@ fn router(dir: &Path) -> Result<HttpIngress, String> {
     let service = HttpIngressService {
         id: id.clone(),
         name: "bench".to_owned(),
-        labels: [("gantry.http.host".to_owned(), HOST.to_owned())].into(),
+        labels: [("gantry.http.host", HOST), ("gantry.http.tls", "both")]
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .into(),
         ports: vec![BACKEND_PORT],
         tasks: vec![task],
         ..HttpIngressService::default()
@@ -206,10 +249,11 @@ fn router(dir: &Path) -> Result<HttpIngress, String> {
     let front = HttpIngress::new(config);
     front.learn(|wanted| {
         wanted.is_known = true;
+        wanted.certificates = vec![certificate];
         wanted.services.insert(id, service.into());
     });
     front.follow().map_err(|e| gantry_model::error::chain(&e))?;
-    Ok(front)
+    Ok(RouterGuard(front))
 }
 
 /// Runs wrk and returns requests per second and p99 latency in milliseconds.

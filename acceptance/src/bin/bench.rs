@@ -20,7 +20,7 @@ const ALL: &[Bench] = &[
     ("network", network::run),
     ("qos-classes", qos_classes::run),
     ("memory", memory::run),
-    ("router", router::run),
+    ("router", || router::run(count(router::DEFAULT_ROUNDS)?)),
     ("functions", functions::run),
     ("handover", handover::run),
     ("autoscaling", autoscaling::run),

@@ -130,6 +130,11 @@ impl HttpIngress {
         }
     }
 
+    /// Returns the reverse proxy's process ID, or `None` if it is not running.
+    pub fn pid(&self) -> Option<u32> {
+        self.supervisor.find()
+    }
+
     /// Modifies the desired state. Call [`HttpIngress::follow`] to apply it.
     pub fn learn(&self, change: impl FnOnce(&mut DesiredRouterState)) {
         change(&mut self.wanted.lock());
