@@ -17,10 +17,15 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a Go program is recognised and runs", go),
     full("a Rust program is recognised and runs", rust),
     full("Java programs of Maven and Gradle are recognised and run", java),
-    full("a PHP site is recognised and runs", php),
+    full("a PHP site is recognised and runs", php).requires(fixtures::micromamba),
     full("pages that Node builds are recognised and served", built_pages).requires(fixtures::micromamba),
     full("Python programs of Django and FastAPI are recognised and run", frameworks)
         .requires(fixtures::micromamba),
+    full("Python dependencies come from the lock files of uv, Poetry, PDM and Pipenv", python_locks)
+        .requires(fixtures::micromamba),
+    full("Node dependencies come from the lock files of npm, pnpm, Yarn and Bun", node_locks)
+        .requires(fixtures::micromamba),
+    full("a Rack application runs with Bundler and Puma", ruby),
     full("the ten lines for an unknown source run it", ten_lines),
 ];
 
@@ -29,6 +34,7 @@ type System = (&'static str, &'static str);
 
 const PLAIN: System = ("debian-12", "apt");
 const PHP: System = ("debian-php", "libapache2-mod-php,apache2,composer");
+const RUBY: System = ("debian-ruby", "ruby-bundler,puma,ruby-rack");
 const COMPILERS: System = (
     "debian-compilers",
     "golang-go,gcc,libc6-dev,default-jdk-headless,maven,gradle,libmaven-compiler-plugin-java,\
@@ -82,6 +88,11 @@ fn deploy(bench: &Fixture, kind: &str, publish: &str, files: &[(&str, &str)]) {
     );
 }
 
+/// Runs a package manager in the source tree.
+fn run_in_source(bench: &Fixture, command: &mut Command) {
+    wait::stdout(command.current_dir(bench.nodes.path("app")));
+}
+
 /// Removes the source tree.
 fn clear(bench: &Fixture) {
     std::fs::remove_dir_all(bench.nodes.path("app")).expect("the source is removed");
@@ -112,7 +123,7 @@ fn node(bench: &Fixture) {
 const text = `${require("ms")(require("./built.js"))} ${require("fs").existsSync(".env")}`;
 require("http").createServer((_, answer) => answer.end(text)).listen(process.env.PORT);
 "#;
-    stand_in(bench, "node:22-slim", PLAIN, Some(fixtures::conda(&["nodejs=22"])));
+    stand_in(bench, "node:22", PLAIN, Some(fixtures::conda(&["nodejs=22"])));
     let files = [
         ("package.json", PACKAGE),
         ("shop.js", PROGRAM),
@@ -125,9 +136,14 @@ require("http").createServer((_, answer) => answer.end(text)).listen(process.env
 
 fn python(bench: &Fixture) {
     const PROGRAM: &str = "import flask\napp = flask.Flask('shop')\napp.get('/')(lambda: 'apples')\n";
-    stand_in(bench, "python:3-slim", PLAIN, Some(fixtures::conda(&["python=3.13", "pip=26.2.1"])));
-    let styles = r#"{"scripts": {"build": "tailwindcss"}}"#;
-    let files = [("requirements.txt", "flask\n"), ("app.py", PROGRAM), ("package.json", styles)];
+    stand_in(bench, "python:3.13", PLAIN, Some(fixtures::conda(&["python=3.13", "pip=26.2.1"])));
+    let styles = r#"{"scripts": {"watch": "tailwindcss"}}"#;
+    let files = [
+        ("requirements.txt", "flask\n"),
+        ("app.py", PROGRAM),
+        ("package.json", styles),
+        (".python-version", "# A comment\n3.13\n"),
+    ];
     deploy(bench, "Python with Flask", "8080:5000", &files);
     assert_eq!(page(bench, "/"), "apples");
 }
@@ -141,7 +157,7 @@ conf.settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=['*'], SECRET_KEY='
 urlpatterns = [urls.path('', lambda request: http.HttpResponse('pears'))]
 application = get_wsgi_application()
 ";
-    stand_in(bench, "python:3-slim", PLAIN, Some(fixtures::conda(&["python=3.13", "pip=26.2.1"])));
+    stand_in(bench, "python:3.13", PLAIN, Some(fixtures::conda(&["python=3.13", "pip=26.2.1"])));
     deploy(bench, "Python with FastAPI", "8080", &[("pyproject.toml", PROJECT), ("main.py", API)]);
     assert_eq!(page(bench, "/"), "42");
     clear(bench);
@@ -165,12 +181,14 @@ fn pages(bench: &Fixture) {
 fn built_pages(bench: &Fixture) {
     const PACKAGE: &str =
         r#"{"scripts": {"start": "vite", "build": "vite build"}, "devDependencies": {"vite": "5"}}"#;
-    stand_in(bench, "node:22-slim", PLAIN, Some(fixtures::conda(&["nodejs=22"])));
+    stand_in(bench, "node:22", PLAIN, Some(fixtures::conda(&["nodejs=22"])));
     stand_in(bench, "nginx:alpine", PLAIN, None);
     let files = [
         ("package.json", PACKAGE),
         ("index.html", r#"<script type="module" src="/src/a.js"></script>"#),
         ("src/a.js", "alert(1)"),
+        ("vite.config.mjs", "export default {build: {outDir: 'out/' + 'web site'}}"),
+        ("dist/index.html", "an older build"),
     ];
     deploy(bench, "static pages built with Node", "8080", &files);
     let shown = page(bench, "/");
@@ -181,14 +199,23 @@ fn go(bench: &Fixture) {
     const PROGRAM: &str = r#"package main
 import ("net/http"; "os")
 func main() {
-    http.HandleFunc("/", func(answer http.ResponseWriter, _ *http.Request) { answer.Write([]byte("plums")) })
+    http.HandleFunc("/", func(answer http.ResponseWriter, _ *http.Request) {
+        text, _ := os.ReadFile(os.Args[1])
+        answer.Write(text)
+    })
     http.ListenAndServe(":"+os.Getenv("PORT"), nil)
 }
 "#;
     stand_in(bench, "golang:1.19", COMPILERS, None);
-    // Like Alpine, the sample image has no libc that a Debian-linked executable could use.
-    bench.nodes.docker(1).ok("tag sample:1 alpine");
-    deploy(bench, "Go", "8080", &[("go.mod", "module shop\n\ngo 1.19\n"), ("cmd/shop/main.go", PROGRAM)]);
+    import(bench, PLAIN, "debian:stable-slim");
+    let files = [
+        ("go.mod", "module shop\n\ngo 1.19\n"),
+        ("cmd/admin/main.go", "package main"),
+        ("cmd/web/main.go", PROGRAM),
+        ("static/page", "plums"),
+        ("Procfile", "web: web static/page"),
+    ];
+    deploy(bench, "Go", "8080", &files);
     assert_eq!(page(bench, "/"), "plums");
 }
 
@@ -207,10 +234,20 @@ fn main() {
 }
 "#;
     let sysroot = wait::stdout(Command::new("rustc").args(["--print", "sysroot"]));
-    stand_in(bench, "rust:1-slim", COMPILERS, Some(sysroot.into()));
+    stand_in(bench, "rust:1", COMPILERS, Some(sysroot.into()));
     import(bench, PLAIN, "debian:stable-slim");
     deploy(bench, "Rust", "8080", &[("Cargo.toml", PACKAGE), ("src/main.rs", PROGRAM)]);
     assert_eq!(page(bench, "/"), "42 true");
+    clear(bench);
+    let files = [
+        ("Cargo.toml", "[workspace]\nmembers = ['crates/*']\nresolver = '2'\n"),
+        ("crates/answer/Cargo.toml", "[package]\nname = 'answer'\n"),
+        ("crates/answer/src/lib.rs", "pub const VALUE: u8 = 7;"),
+        ("crates/shop/Cargo.toml", &format!("{PACKAGE}answer.path = '../answer'\n")),
+        ("crates/shop/src/main.rs", &PROGRAM.replace("42", "answer::VALUE")),
+    ];
+    deploy(bench, "Rust", "8080", &files);
+    assert_eq!(page(bench, "/"), "7 true");
 }
 
 fn java(bench: &Fixture) {
@@ -242,13 +279,16 @@ public class Shop {
 </project>";
     const GRADLE: &str = "apply plugin: 'java'\njar { manifest { attributes 'Main-Class': 'Shop' } }\n";
     const PATH: &str = "src/main/java/Shop.java";
-    stand_in(bench, "maven:3-eclipse-temurin-21", COMPILERS, None);
-    for image in ["gradle:jdk21", "eclipse-temurin:21-jre"] {
+    stand_in(bench, "maven:3-eclipse-temurin-17", COMPILERS, None);
+    for image in ["gradle:jdk21", "eclipse-temurin:17-jre", "eclipse-temurin:21-jre"] {
         import(bench, COMPILERS, image);
     }
     let files = [("pom.xml", POM), (PATH, PROGRAM), ("target/shop-1.jar", "an older version")];
     deploy(bench, "Java with Maven", "8080", &files);
     assert_eq!(page(bench, "/"), "figs");
+    let files = [("Procfile", "web: java -jar target/shop-2.jar"), (PATH, &PROGRAM.replace("figs", "yams"))];
+    deploy(bench, "Java with Maven", "8080", &files);
+    assert_eq!(page(bench, "/"), "yams");
     clear(bench);
     deploy(
         bench,
@@ -268,22 +308,136 @@ fn php(bench: &Fixture) {
         }}]
     }"#;
     const PROGRAM: &str = "<?php require '../vendor/autoload.php'; echo fruit(), ' ', file_put_contents('../storage/cache', 'x');";
-    stand_in(bench, "php:8-apache", PHP, None);
+    stand_in(bench, "php:8.4-apache", PHP, None);
     import(bench, PHP, "composer:2");
+    stand_in(bench, "node:22", PLAIN, Some(fixtures::conda(&["nodejs=22"])));
     // Packagist distributes packages as zip archives.
     bench.write("fruit.php", "<?php function fruit() { return 'dates'; }");
     let zip = ["-m", "zipfile", "-c", "fruit.zip", "fruit.php"];
     wait::stdout(Command::new("python3").args(zip).current_dir(bench.nodes.path("app")));
     let files = [
         ("composer.json", COMPOSER),
-        ("package.json", r#"{"scripts": {"build": "vite build"}}"#),
-        ("public/index.php", PROGRAM),
+        ("package.json", r#"{"scripts": {"build": "node -p 6+1 > web/app.js"}}"#),
+        ("Procfile", "web: heroku-php-apache2 web/"),
+        ("web/index.php", PROGRAM),
         ("storage/cache", ""),
-        ("public/.htaccess", "RewriteEngine On\nRewriteRule ^shop index.php\n"),
+        ("web/.htaccess", "RewriteEngine On\nRewriteRule ^shop index.php\n"),
     ];
     deploy(bench, "PHP", "8080", &files);
     assert_eq!([page(bench, "/"), page(bench, "/shop/any")], ["dates 1", "dates 1"]);
+    assert_eq!(page(bench, "/app.js"), "7");
     hides_secrets(bench);
+}
+
+fn python_locks(bench: &Fixture) {
+    const PROJECT: &str = "[project]
+name = 'shop'
+version = '1'
+requires-python = '>=3.13'
+dependencies = ['six==1.15.0']
+[dependency-groups]
+dev = ['iniconfig==2.0.0']
+";
+    const PIPFILE: &str = "[packages]\nsix = '==1.15.0'\n[dev-packages]\niniconfig = '==2.0.0'\n";
+    const SITE: &str = "import importlib.util, six
+def application(request, respond):
+    respond('200 OK', [])
+    return [f'TOOL {six.__version__} {importlib.util.find_spec('iniconfig')}'.encode()]
+";
+    let prefix = fixtures::conda(&["python=3.13", "pip=26.2.1"]);
+    let python = prefix.join("bin/python");
+    stand_in(bench, "python:3.13", PLAIN, Some(prefix.clone()));
+    for (tool, requirements, arguments) in [
+        ("uv", "uv==0.14.0", "lock"),
+        ("poetry", "poetry==2.5.4", "lock"),
+        ("pdm", "pdm==2.29.4 hishel==1.4.0", "lock --update-reuse"),
+        ("pipenv", "pipenv==2026.20.3", "lock"),
+    ] {
+        let packages = fixtures::built_by(tool, |dir| {
+            let mut command = Command::new(&python);
+            command
+                .args(["-m", "pip", "install", "--no-compile"])
+                .args(requirements.split(' '))
+                .arg("--target")
+                .arg(dir);
+            command
+        });
+        let lock = |name: &str, manifest: &str| {
+            bench.write(name, manifest);
+            let mut command = Command::new(&python);
+            command.args(["-m", tool]).args(arguments.split(' ')).env("PYTHONPATH", &packages);
+            command
+                .env("HOME", bench.nodes.path("home"))
+                .env("PATH", format!("{}/bin:/usr/bin", prefix.display()));
+            run_in_source(bench, &mut command);
+        };
+        if tool == "pipenv" {
+            lock("Pipfile", PIPFILE);
+        } else {
+            // Afterwards, only the lock file asks for the old version.
+            lock("pyproject.toml", PROJECT);
+            lock("pyproject.toml", &PROJECT.replace("six==", "six>="));
+        }
+        let files =
+            [("manage.py", ""), ("mysite/wsgi.py", &SITE.replace("TOOL", tool)), ("static/a.css", "")];
+        deploy(bench, "Python with Django", "8080", &files);
+        assert_eq!(page(bench, "/"), format!("{tool} 1.15.0 None"));
+        clear(bench);
+    }
+}
+
+fn node_locks(bench: &Fixture) {
+    const PROGRAM: &str = r#"
+const text = `TOOL ${require("ms/package.json").version} ${"bun" in process.versions}`;
+require("http").createServer((_, answer) => answer.end(text)).listen(process.env.PORT);
+"#;
+    stand_in(bench, "node:22", PLAIN, Some(fixtures::conda(&["nodejs=22"])));
+    let registry = wait::stdout(Command::new("npm").args(["config", "get", "registry"]));
+    let registry = registry.trim_end_matches('/');
+    for (tool, package, lock) in [
+        ("npm", "npm@10.9.2", "package-lock.json"),
+        ("pnpm", "pnpm@9.15.9", "pnpm-lock.yaml"),
+        ("yarn", "yarn@1.22.22", "yarn.lock"),
+        ("yarn", "@yarnpkg/cli-dist@4.9.2", "yarn.lock"),
+        ("bun", "bun@1.5.0", "bun.lock"),
+    ] {
+        let manifest = bench.write("package.json", r#"{"name": "shop", "dependencies": {"ms": "~2.0.0"}}"#);
+        // Yarn's default registry is an alias that the proxy does not allow.
+        bench.write(".yarnrc", &format!("registry {registry:?}\n"));
+        let settings = "httpsProxy: '${HTTPS_PROXY:-}'\nenableTelemetry: false\n";
+        bench.write(".yarnrc.yml", &format!("npmRegistryServer: {registry}\n{settings}"));
+        run_in_source(
+            bench,
+            Command::new("npx").args(["--yes", "--package", package, tool, "install"]).env_remove("CI"),
+        );
+        // Afterwards, only the lock file asks for the old version.
+        for name in ["package.json", lock] {
+            let text = std::fs::read_to_string(manifest.with_file_name(name)).expect("the file exists");
+            bench.write(name, &text.replace("~2.0.0", "^2.0.0"));
+        }
+        deploy(
+            bench,
+            &format!("Node with {tool}"),
+            "8080",
+            &[("index.js", &PROGRAM.replace("TOOL", package))],
+        );
+        assert_eq!(page(bench, "/"), format!("{package} 2.0.0 {}", tool == "bun"));
+        clear(bench);
+    }
+}
+
+fn ruby(bench: &Fixture) {
+    // The gems are those of Debian's packages, because rubygems.org is unavailable in tests.
+    import(bench, RUBY, "ruby:3.1");
+    let gemfile =
+        bench.write("Gemfile", "source 'https://rubygems.org'\nruby '~> 3.1.0'\ngem 'puma'\ngem 'rack'\n");
+    let dir = gemfile.with_file_name("");
+    bench
+        .nodes
+        .docker(1)
+        .ok(&format!("run --rm -v {}:/app -w /app ruby:3.1 bundle lock --local", dir.display()));
+    deploy(bench, "Ruby", "8080:5000", &[("config.ru", "run ->(_) { [200, {}, [ENV['RACK_ENV']]] }\n")]);
+    assert_eq!(page(bench, "/"), "production");
 }
 
 fn ten_lines(bench: &Fixture) {

@@ -6,13 +6,14 @@ ARG SYSTEM=debian:stable-slim
 FROM $SYSTEM AS trusting
 COPY --from=authorities ca-certificates.crt /etc/ssl/certs/
 ENV NODE_EXTRA_CA_CERTS=/etc/ssl/certs/ca-certificates.crt PIP_CERT=/etc/ssl/certs/ca-certificates.crt
+ENV SSL_CERT_FILE=$PIP_CERT REQUESTS_CA_BUNDLE=$PIP_CERT
 
 FROM trusting AS node
 COPY --from=tools --exclude=include --exclude=share / /usr/local/
 
 FROM trusting AS python
 COPY --from=tools --exclude=include --exclude=share / /usr/local/
-RUN printf '#!/bin/sh\nexec python -m pip "$@"\n' > /usr/local/bin/pip
+RUN printf '#!/bin/sh\nexec /usr/local/bin/python -m pip "$@"\n' > /usr/local/bin/pip
 
 FROM $SYSTEM AS nginx
 RUN apt-get update && apt-get install -y --no-install-recommends nginx-light

@@ -100,6 +100,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
              context. To keep the file out of the image, add the file to .dockerignore"
         );
     }
+    for name in recipe.ignored_processes(&source.dir) {
+        eprintln!("WARNING: the Procfile's {name:?} process is not started. To run it, add a Compose file");
+    }
     let mut arguments = arguments;
     if arguments.publish.is_none() {
         arguments.publish = present_port(&source.name, context).await;
@@ -178,11 +181,10 @@ async fn report_address(name: &str, context: &Context) -> Result<()> {
 }
 
 /// Returns the application name that `gantry deploy` would use for the current directory. Returns `None` if
-/// Compose `files` were specified or the directory contains nothing deployable.
+/// Compose `files` were specified or the directory contains no project.
 pub fn name_here(files: &[String]) -> Option<String> {
     let dir = std::env::current_dir().ok().filter(|_| files.is_empty())?;
-    Recipe::find(&dir).ok()?;
-    Some(name_of(&dir)).filter(|name| !name.is_empty())
+    Some(name_of(&dir)).filter(|name| !name.is_empty() && recipe::is_project(&dir))
 }
 
 /// Derives an application name from a directory or repository path.

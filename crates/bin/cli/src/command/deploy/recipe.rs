@@ -1,10 +1,24 @@
 //! Finds a source tree's Dockerfile, or generates one for its language.
+//!
+//! A project that is not understood is rejected, because a guess would fail later and less clearly. The
+//! project's files are untrusted: their values reach a Dockerfile only as a numeric version, through
+//! `dockerfile::word`, or as the JSON-encoded start command.
 
+mod dockerfile;
+mod java;
 mod languages;
+mod native;
+mod node;
+mod php;
+mod python;
+mod ruby;
+mod tree;
+mod version;
 
 use crate::error::{Error, Result};
 use gantry_dockerfile::ignore::Patterns;
 use std::path::Path;
+use tree::Tree;
 
 /// Instructions for building an image from a source tree.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,46 +36,46 @@ pub struct Recipe {
 /// Default value of the `PORT` environment variable.
 pub const PORT: u16 = 8080;
 
-/// A read-only view of a source directory, used for language detection.
-pub struct Tree<'a>(pub &'a Path);
-
-impl Tree<'_> {
-    /// Returns whether the file or directory exists.
-    pub fn has(&self, name: &str) -> bool {
-        self.0.join(name).exists()
-    }
-
-    /// Returns a file's contents, or an empty string if it cannot be read.
-    pub fn read(&self, name: &str) -> String {
-        std::fs::read(self.0.join(name))
-            .map(|text| String::from_utf8_lossy(&text).into_owned())
-            .unwrap_or_default()
-    }
-
-    /// Returns the sorted entry names of a directory.
-    pub fn list(&self, dir: &str) -> Vec<String> {
-        let entries = std::fs::read_dir(self.0.join(dir)).into_iter().flatten().flatten();
-        let mut names: Vec<String> =
-            entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
-        names.sort();
-        names
-    }
-
-    /// Returns the `web` command from a Heroku-style Procfile.
-    pub fn procfile(&self) -> Option<String> {
-        let text = self.read("Procfile");
-        let line = text.lines().find_map(|line| line.trim().strip_prefix("web:"));
-        line.map(|command| command.trim().to_owned()).filter(|command| !command.is_empty())
-    }
+/// The reason that no Dockerfile can be generated.
+#[derive(Debug, thiserror::Error)]
+enum Unsupported {
+    #[error("found no Dockerfile, no Compose file and none of these files:\n  {}", languages::marker_files())]
+    Unknown,
+    #[error("it contains projects in several languages ({}). Select one with a web command in a Procfile", .0.join(", "))]
+    Ambiguous(Vec<&'static str>),
+    #[error("{file} is invalid: {reason}")]
+    Invalid { file: String, reason: String },
+    #[error("no known version of {tool} matches {requirement:?}")]
+    Version { tool: &'static str, requirement: String },
+    #[error("{0}. Add a Procfile with the line \"web: COMMAND\"")]
+    NoCommand(&'static str),
+    #[error("the web command of a Procfile must select one of these executables: {0:?}")]
+    Executable(Vec<String>),
+    #[error("generated Dockerfiles do not support {0}")]
+    Feature(String),
 }
 
+/// Returns whether `dir` contains a project, even one that cannot be built at present.
+pub fn is_project(dir: &Path) -> bool {
+    let tree = Tree(dir);
+    tree.first(&DOCKERFILES).is_some() || languages::has_marker(&tree)
+}
+
+const DOCKERFILES: [&str; 2] = ["Dockerfile", "dockerfile"];
+
 impl Recipe {
+    fn generated(kind: &str, port: u16, dockerfile: String) -> Recipe {
+        Recipe { kind: kind.to_owned(), dockerfile, is_own: false, port }
+    }
+
     /// Determines how to build the source in `dir`.
     pub fn find(dir: &Path) -> Result<Recipe> {
         let tree = Tree(dir);
-        for name in ["Dockerfile", "dockerfile"] {
+        for name in DOCKERFILES {
             if tree.has(name) {
-                let dockerfile = tree.read(name);
+                // Unlike the other files, a Dockerfile may be a link to one that several projects share.
+                let bytes = std::fs::read(dir.join(name)).unwrap_or_default();
+                let dockerfile = String::from_utf8_lossy(&bytes).into_owned();
                 let port = exposed(&dockerfile).unwrap_or(PORT);
                 return Ok(Recipe {
                     kind: "using its own Dockerfile".to_owned(),
@@ -71,7 +85,12 @@ impl Recipe {
                 });
             }
         }
-        languages::recognise(&tree).ok_or_else(|| Error::Stream(unknown(dir)))
+        languages::generate(&tree).map_err(|reason| Error::Stream(rejection(dir, &reason)))
+    }
+
+    /// Returns the process types in the Procfile that a generated Dockerfile does not run.
+    pub fn ignored_processes(&self, dir: &Path) -> Vec<String> {
+        Tree(dir).processes().into_keys().filter(|name| !self.is_own && name != "web").collect()
     }
 
     /// Returns the sensitive paths (`.env`, `.git`) that would be copied into the image. A path is copied if
@@ -120,9 +139,9 @@ const SCRIPTS: [(&str, &str, &str); 5] = [
     (".sh", "bash", "bash"),
 ];
 
-/// Builds the error message for a source tree whose language was not detected. The message lists the expected
-/// marker files and shows a sample Dockerfile. If the tree contains a script, the sample runs that script.
-fn unknown(dir: &Path) -> String {
+/// Builds the error message for an unsupported source tree: the reason, the alternatives and a sample
+/// Dockerfile. If the tree contains a script, the sample runs that script.
+fn rejection(dir: &Path, reason: &Unsupported) -> String {
     let tree = Tree(dir);
     let files = tree.list(".");
     let script = SCRIPTS.iter().find_map(|(ending, package, program)| {
@@ -133,9 +152,10 @@ fn unknown(dir: &Path) -> String {
     });
     let (package, command) = script.unwrap_or(("bash", "exec ./YOUR-PROGRAM".to_owned()));
     format!(
-        "cannot determine how to build {}. Looked for:
-  {}
-Create a Dockerfile in that directory from this template and adapt it to your application:
+        "cannot determine how to build {}: {reason}
+
+You can build an image with Cloud Native Buildpacks (https://buildpacks.io) or Railpack
+(https://railpack.com) and name it in a Compose file. Or add a Dockerfile, starting from this template:
 
   FROM debian:stable-slim
   # Packages that the application needs.
@@ -148,8 +168,7 @@ Create a Dockerfile in that directory from this template and adapt it to your ap
   # Start command. It must stay in the foreground and listen on 0.0.0.0:$PORT.
   CMD {}",
         dir.display(),
-        languages::MARKER_FILES.join("\n  "),
-        tree.procfile().unwrap_or(command)
+        tree.web_command().unwrap_or(command).replace(char::is_control, " ")
     )
 }
 
@@ -158,7 +177,7 @@ mod tests {
     use super::*;
 
     /// Detects the recipe for a directory containing `files`.
-    fn found(files: &[(&str, &str)]) -> Result<Recipe> {
+    pub(super) fn found(files: &[(&str, &str)]) -> Result<Recipe> {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in files {
             let path = dir.path().join(name);
@@ -187,88 +206,6 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         ["index.php", ".env"].iter().for_each(|name| std::fs::write(dir.path().join(name), "").unwrap());
         assert!(Recipe::find(dir.path()).unwrap().copied_secrets(dir.path()).is_empty(), "ours leave it out");
-    }
-
-    #[test]
-    fn sources_are_recognised() {
-        for (files, kind, lines) in [
-            (
-                &[
-                    (
-                        "package.json",
-                        r#"{"scripts": {"start": "node a.js", "build": "tsc"}, "engines": {"node": ">=20"}}"#,
-                    ),
-                    ("package-lock.json", "{}"),
-                ][..],
-                "Node with npm",
-                &["FROM node:20-slim", "npm ci", "npm run build", r#"CMD ["npm", "start"]"#][..],
-            ),
-            (
-                &[
-                    (
-                        "package.json",
-                        r#"{"scripts": {"build": "vite build"}, "devDependencies": {"vite": "5"}}"#,
-                    ),
-                    ("yarn.lock", ""),
-                ],
-                "static pages built with Node",
-                &["corepack enable", "yarn install --frozen-lockfile", "COPY --from=build /app/dist"],
-            ),
-            (
-                &[("requirements.txt", "Flask==3\n"), ("app.py", "app = Flask()")],
-                "Python with Flask",
-                &[
-                    "pip install -r requirements.txt gunicorn",
-                    "CMD exec gunicorn --bind 0.0.0.0:$PORT app:app",
-                ],
-            ),
-            (
-                &[("requirements.txt", "fastapi\n"), ("main.py", "")],
-                "Python with FastAPI",
-                &["exec uvicorn main:app"],
-            ),
-            (
-                &[("manage.py", ""), ("requirements.txt", "django"), ("shop/wsgi.py", "")],
-                "Python with Django",
-                &["$PORT shop.wsgi"],
-            ),
-            (
-                &[("pyproject.toml", ""), ("server.py", "")],
-                "Python",
-                &["pip install .", r#"CMD ["python", "server.py"]"#],
-            ),
-            (
-                &[("go.mod", "module x\n\ngo 1.22.1\n"), ("main.go", "")],
-                "Go",
-                &["FROM golang:1.22 ", "go build -o /app ."],
-            ),
-            (&[("go.mod", "module x\n"), ("cmd/shop/main.go", "")], "Go", &["go build -o /app ./cmd/shop"]),
-            (
-                &[("Cargo.toml", "[package]\nname = \"shop\"\n"), ("Cargo.lock", "")],
-                "Rust",
-                &["cargo build --release --locked", "target/release/shop"],
-            ),
-            (&[("pom.xml", "")], "Java with Maven", &["mvn", "java"]),
-            (&[("build.gradle.kts", "")], "Java with Gradle", &["gradle"]),
-            (&[("composer.json", "{}"), ("public/index.php", "")], "PHP", &["composer install", "public"]),
-            (
-                &[("index.html", "")],
-                "static pages",
-                &["FROM nginx", "--exclude=**/.git --exclude=**/.env* . /usr"],
-            ),
-            (&[("requirements.txt", ""), ("bot.py", "")], "Python", &[r#"CMD ["python", "bot.py"]"#]),
-            (
-                &[("Procfile", "web: python x.py --port $PORT\n"), ("requirements.txt", "")],
-                "Python",
-                &["CMD python x.py --port $PORT"],
-            ),
-        ] {
-            let recipe = found(files).unwrap_or_else(|e| panic!("{files:?}: {}", e.sentence()));
-            assert_eq!(recipe.kind, kind, "{files:?}");
-            for line in lines {
-                assert!(recipe.dockerfile.contains(line), "{kind} lacks {line:?}:\n{}", recipe.dockerfile);
-            }
-        }
     }
 
     #[test]

@@ -1,0 +1,37 @@
+//! Instructions that the generated Dockerfiles share.
+
+use super::{PORT, Unsupported};
+use serde_json::Value;
+
+/// Start of the `COPY` instruction for files that are served publicly, which excludes every `.env*` file.
+pub const COPY_PUBLIC: &str = "COPY --exclude=**/.git --exclude=**/.env*";
+
+/// Copies the source without secrets and without `generated` paths, which may be stale or built for another
+/// platform.
+pub fn copy_source(generated: &[&str]) -> String {
+    let excluded: String = generated.iter().map(|path| format!(" --exclude={path}")).collect();
+    format!("COPY --exclude=**/.git --exclude=**/.env --exclude=**/node_modules{excluded} . .\n")
+}
+
+/// Installs Debian packages.
+pub fn apt_install(packages: &[&str]) -> String {
+    format!(
+        "RUN apt-get update && apt-get install -y --no-install-recommends {} && rm -rf /var/lib/apt/lists/*\n",
+        packages.join(" ")
+    )
+}
+
+/// Ends a Dockerfile with a start command. Procfiles are written for Bash, which also replaces itself with
+/// the last program, so that the program receives the stop signal.
+pub fn start(command: &str) -> String {
+    format!("ENV PORT={PORT}\nEXPOSE {PORT}\nCMD [\"bash\", \"-c\", {}]\n", Value::from(command))
+}
+
+/// Checks that a name or relative path from the project has no special meaning in a Dockerfile or a shell.
+pub(super) fn word(text: &str) -> Result<&str, Unsupported> {
+    let is_plain = text.chars().all(|c| c.is_alphanumeric() || "._-/".contains(c));
+    if !is_plain || text.is_empty() || text.starts_with(['-', '/']) || text.contains("..") {
+        return Err(Unsupported::Feature(format!("the name {text:?}")));
+    }
+    Ok(text)
+}
