@@ -3,6 +3,7 @@
 mod autoscaling;
 mod browser;
 pub mod certificates;
+mod draining;
 mod forwarding;
 mod functions;
 mod grpc;
@@ -49,6 +50,7 @@ pub fn register(suite: &mut Suite) {
         &[
             CASES,
             autoscaling::CASES,
+            draining::CASES,
             functions::CASES,
             certificates::CASES,
             renewal::CASES,

@@ -25,6 +25,7 @@ use gantry_model::id::ContainerId;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{ContainerSpec, Hooks, Lifecycle, PullPolicy, RestartCondition};
 use gantry_model::task::{TaskCondition, TaskContainerStatus, TaskVolume};
+use gantry_router::HttpIngress;
 use gantry_telemetry::span::{self, SpanContext, step};
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -80,6 +81,8 @@ const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
 const OTHER_PORTS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Polling interval for listening ports.
 const POLL_INTERVAL: Duration = Duration::from_millis(15);
+/// Polling interval for open requests.
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of retries when another task's container holds the requested name.
 const MAX_NAME_ATTEMPTS: u32 = 7;
 
@@ -88,6 +91,7 @@ pub(crate) struct Controller {
     engine: Engine,
     images: Images,
     own_networks: OwnNetworks,
+    http_ingress: Arc<HttpIngress>,
     run_logs: RunLogs,
     context: TaskContext,
     /// Cached container ID, which avoids searching all containers.
@@ -140,6 +144,7 @@ impl Controller {
         engine: Engine,
         images: Images,
         own_networks: OwnNetworks,
+        http_ingress: Arc<HttpIngress>,
         run_logs: RunLogs,
         context: TaskContext,
     ) -> Self {
@@ -148,6 +153,7 @@ impl Controller {
             engine,
             images,
             own_networks,
+            http_ingress,
             run_logs,
             context,
             known,
@@ -310,8 +316,11 @@ impl Controller {
     ///
     /// If the service's other containers on this node listen on some of `ports`, waits only for those ports.
     /// If not, waits for every port in `ports`. Returns `Ok` even if the wait times out.
+    ///
+    /// If the container will take over requests from other tasks, also waits for the ports of its routes.
     async fn listening(&self, id: &ContainerId, ports: &[u16]) -> Result<(), TaskError> {
-        if ports.is_empty() {
+        let routed = self.http_ingress.served_ports(&self.context.task.service_id);
+        if ports.is_empty() && routed.is_empty() {
             return Ok(());
         }
         let (usual, begun) = (self.usual(ports), Instant::now());
@@ -324,16 +333,15 @@ impl Controller {
                 return Err(self.too_soon(&view));
             }
             let open = tcp_sockets::open(view.state.pid, expected);
-            if open.len() == expected.len() {
-                return Ok(());
-            }
             let is_first = usual.is_empty() && !open.is_empty();
-            if is_first && first.get_or_insert_with(Instant::now).elapsed() > OTHER_PORTS_TIMEOUT {
+            let is_listening = open.len() == expected.len()
+                || is_first && first.get_or_insert_with(Instant::now).elapsed() > OTHER_PORTS_TIMEOUT;
+            if is_listening && tcp_sockets::open(view.state.pid, &routed) == routed {
                 return Ok(());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        tracing::info!(task = %self.context.task.id, ?ports, "timed out waiting for the container to listen on its ports. The task is treated as running anyway");
+        tracing::info!(task = %self.context.task.id, ?ports, ?routed, "timed out waiting for the container to listen on its ports. The task is treated as running anyway");
         Ok(())
     }
 
@@ -506,6 +514,30 @@ impl Controller {
         if let Ok(Err(error)) = gantry_task::spawn_blocking(move || networks.close_in_mesh(&addresses)).await
         {
             tracing::warn!(error = chain(&error), "failed to remove a stopped task from the routing mesh");
+        }
+    }
+
+    /// Waits up to the grace period for the task's requests through the reverse proxy to finish. The process
+    /// still gets its full grace period afterward, because an endless stream uses up all of this one.
+    async fn drain(&self, view: &ContainerView) {
+        let task = &self.context.task;
+        // With handover, the successor shares the task's sockets or has taken over its connections.
+        if task.work.is_some() || !task.spec.handover.is_empty() {
+            return;
+        }
+        let drained = async {
+            while self.view().is_some_and(|view| view.state.status == ContainerStatus::Running) {
+                let (ingress, id) = (Arc::clone(&self.http_ingress), task.id.clone());
+                if !gantry_task::spawn_blocking(move || ingress.has_open_requests(id)).await.unwrap_or(false)
+                {
+                    break;
+                }
+                tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
+            }
+        };
+        let grace = hooks::time_of(view.spec.program.stop_timeout);
+        if !grace.is_zero() && tokio::time::timeout(grace, drained).await.is_err() {
+            tracing::info!(task = %task.id, "stopping a task whose requests did not finish within the grace period");
         }
     }
 
@@ -835,6 +867,7 @@ impl TaskController for Controller {
             drop(self.engine.containers.kill(view.id.as_str(), None).await);
         }
         self.leave_mesh(&view).await;
+        self.drain(&view).await;
         self.close(&view).await;
         handover::withdraw(&self.engine, &view).await;
         if let Some(hooks) = self.hooks().filter(|hooks| !hooks.pre_stop.is_empty())

@@ -265,7 +265,7 @@ impl Executor for NodeExecutor {
         }
         let own = OwnNetworks { networks: Arc::clone(&self.networks), known: Arc::clone(&self.own_networks) };
         let images = Images { puller: Arc::clone(&self.puller), source: images };
-        Arc::new(Controller::new(engine, images, own, run_logs, task))
+        Arc::new(Controller::new(engine, images, own, Arc::clone(&self.http_ingress), run_logs, task))
     }
 
     async fn export_image(

@@ -84,7 +84,8 @@ pub struct Task {
     id: TaskId,
     /// The sticky cookie value that selects this task.
     pub seat: String,
-    ip: IpAddr,
+    /// The container's IP address.
+    pub ip: IpAddr,
     relay: Option<SocketAddr>,
     /// The task's load and health.
     pub load: Arc<Load>,
@@ -94,6 +95,10 @@ pub struct Task {
 #[derive(Debug)]
 pub struct Load {
     at_once: AtomicU64,
+    /// How many of the in-flight requests have been upgraded to another protocol.
+    upgraded: AtomicU64,
+    /// Number of connections relayed from other nodes, except upgraded ones.
+    relayed: AtomicU64,
     /// Time of the last connection failure in milliseconds since `begun`, or 0 if there was none.
     failed: AtomicU64,
     begun: Instant,
@@ -149,6 +154,11 @@ impl Service {
             is_function: service.is_function,
             port: service.port(None),
         }
+    }
+
+    /// Returns the tasks that run on this node.
+    pub fn local_tasks(&self) -> impl Iterator<Item = &Task> {
+        self.tasks.iter().filter(|task| task.relay.is_none())
     }
 
     /// Returns the address used to connect to `task`.
@@ -210,13 +220,21 @@ impl Task {
 
 impl Default for Load {
     fn default() -> Self {
-        Self { at_once: AtomicU64::new(0), failed: AtomicU64::new(0), begun: Instant::now() }
+        let (at_once, upgraded, relayed, failed) = Default::default();
+        Self { at_once, upgraded, relayed, failed, begun: Instant::now() }
     }
 }
 
 impl Load {
     fn now(&self) -> u64 {
         u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX).max(1)
+    }
+
+    /// Returns the number of requests that should finish before the task is stopped.
+    pub fn open_requests(&self) -> u64 {
+        let [all, upgraded, relayed] =
+            [&self.at_once, &self.upgraded, &self.relayed].map(|count| count.load(Ordering::Relaxed));
+        all.saturating_sub(upgraded) + relayed
     }
 
     /// Records a connection failure.
@@ -249,11 +267,30 @@ impl Drop for WaitingGuard {
     }
 }
 
+/// A guard that counts a connection from another node until it is dropped.
+#[derive(Debug)]
+pub struct RelayGuard(Arc<Load>);
+
+impl RelayGuard {
+    /// Increments the task's count of relayed connections.
+    pub fn new(load: &Arc<Load>) -> Self {
+        load.relayed.fetch_add(1, Ordering::Relaxed);
+        Self(Arc::clone(load))
+    }
+}
+
+impl Drop for RelayGuard {
+    fn drop(&mut self) {
+        self.0.relayed.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 /// A guard that counts a request as in flight until it is dropped.
 #[derive(Debug)]
 pub struct InFlightGuard {
     load: Arc<Load>,
     counts: Arc<Counts>,
+    is_upgraded: bool,
 }
 
 impl InFlightGuard {
@@ -261,12 +298,22 @@ impl InFlightGuard {
     pub fn new(service: &Service, task: &Task) -> Self {
         task.load.at_once.fetch_add(1, Ordering::Relaxed);
         service.counts.at_once.fetch_add(1, Ordering::Relaxed);
-        Self { load: Arc::clone(&task.load), counts: Arc::clone(&service.counts) }
+        Self { load: Arc::clone(&task.load), counts: Arc::clone(&service.counts), is_upgraded: false }
+    }
+
+    /// Marks the request as upgraded. It still counts as load, but no longer delays the task's stop signal.
+    pub fn upgraded(mut self) -> Self {
+        self.load.upgraded.fetch_add(1, Ordering::Relaxed);
+        self.is_upgraded = true;
+        self
     }
 }
 
 impl Drop for InFlightGuard {
     fn drop(&mut self) {
+        if self.is_upgraded {
+            self.load.upgraded.fetch_sub(1, Ordering::Relaxed);
+        }
         self.load.at_once.fetch_sub(1, Ordering::Relaxed);
         self.counts.at_once.fetch_sub(1, Ordering::Relaxed);
     }

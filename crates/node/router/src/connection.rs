@@ -93,8 +93,8 @@ async fn serve(worker: Rc<Worker>, stream: TcpStream, client: Client) -> io::Res
     dial::enable_keepalive(&stream, KEEPALIVE_IDLE)?;
     // Large futures are boxed, or every connection would occupy as much memory as the largest of them.
     match client.entry_point {
-        EntryPoint::Relay => dial::relay(stream, |ip| worker.shared.table().local.contains(&ip)).await,
         EntryPoint::Wake => Box::pin(tcp::wake(&worker, stream, client.address)).await,
+        EntryPoint::Relay => dial::relay(stream, |ip| worker.shared.table().local.get(&ip).cloned()).await,
         EntryPoint::Plain => {
             let is_http2 = timeout(HEADER_READ_TIMEOUT, speaks_http2(&stream)).await??;
             serve_http(worker, stream, client, is_http2).await

@@ -9,16 +9,18 @@
 //! response: 0 on success, 1 on failure
 //! ```
 
-use crate::backend::Address;
+use crate::backend::{Address, Load, RelayGuard};
 use crate::backend_stream::BackendStream;
 use gantry_model::subnet::to_bits;
 use rustix::net::sockopt;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional_with_sizes};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_util::io::InspectReader;
 
 /// Timeout for connecting to a container before trying another.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -63,8 +65,8 @@ pub async fn connect(address: Address) -> io::Result<TcpStream> {
     }
 }
 
-/// Relays a connection from another node to a local container, if `is_allowed` accepts the target address.
-pub async fn relay(mut client: TcpStream, is_allowed: impl FnOnce(IpAddr) -> bool) -> io::Result<()> {
+/// Relays a connection from another node to a local container, if `find` knows the target address.
+pub async fn relay(mut client: TcpStream, find: impl FnOnce(IpAddr) -> Option<Arc<Load>>) -> io::Result<()> {
     let mut request = [0; RELAY_HEADER_LEN];
     timeout(RELAY_CONNECT_TIMEOUT, client.read_exact(&mut request)).await??;
     let (greeting, rest) = request.split_at(RELAY_MAGIC.len());
@@ -72,13 +74,18 @@ pub async fn relay(mut client: TcpStream, is_allowed: impl FnOnce(IpAddr) -> boo
     let ip: [u8; 16] = ip.try_into().map_err(io::Error::other)?;
     let ip = Ipv6Addr::from(ip).to_canonical();
     let port = u16::from_be_bytes(port.try_into().map_err(io::Error::other)?);
-    if greeting != RELAY_MAGIC || !is_allowed(ip) {
+    let mut counted = find(ip).as_ref().map(RelayGuard::new);
+    if greeting != RELAY_MAGIC || counted.is_none() {
         return client.write_all(&[1]).await;
     }
-    let Ok(mut container) = open(SocketAddr::new(ip, port)).await.map(BackendStream::new) else {
+    let Ok(container) = open(SocketAddr::new(ip, port)).await.map(BackendStream::new) else {
         return client.write_all(&[1]).await;
     };
     client.set_nodelay(true)?;
     client.write_all(&[0]).await?;
+    // Requests are not pipelined, so a response starts at the beginning of a read.
+    let mut container = InspectReader::new(container, move |bytes: &[u8]| {
+        counted.take_if(|_| bytes.starts_with(b"HTTP/1.1 101 "));
+    });
     copy_bidirectional_with_sizes(&mut client, &mut container, BUFFER_SIZE, BUFFER_SIZE).await.map(drop)
 }

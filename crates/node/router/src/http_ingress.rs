@@ -5,12 +5,13 @@
 //! the accept queue until a new proxy starts. If the daemon restarts, it recovers the sockets from the
 //! running proxy.
 
+use crate::labels::{self, NamedMiddlewares};
 use crate::protocol::{
     Challenge, EntryPoint, IDENTITY, Metrics, NodeConfig, RELAY_PORT, Reply, Request, Update,
 };
 use gantry_helper::Supervisor;
 use gantry_model::http_ingress::HttpIngressService;
-use gantry_model::id::ServiceId;
+use gantry_model::id::{ServiceId, TaskId};
 use gantry_model::load::ServiceLoad;
 use gantry_model::overlay::WAKE_PORT;
 use gantry_model::shared::Shared;
@@ -281,6 +282,24 @@ impl HttpIngress {
     /// Returns the name of a service that uses HTTP ingress.
     pub fn name_of(&self, id: &ServiceId) -> Option<String> {
         self.wanted.lock().services.get(id).map(|service| service.name.clone())
+    }
+
+    /// Returns the container ports on which a service's routes are being served. The list is empty if the
+    /// service has no task that accepts requests.
+    pub fn served_ports(&self, id: &ServiceId) -> Vec<u16> {
+        let service = self.wanted.lock().services.get(id).cloned();
+        let Some(service) = service.filter(|it| it.has_routes() && !it.tasks.is_empty()) else {
+            return Vec::new();
+        };
+        let parsed = labels::read(&service, &NamedMiddlewares::default());
+        let http = parsed.routes.iter().map(|route| route.target.port);
+        http.chain(parsed.tcp.iter().map(|route| route.target.port)).map(|port| service.port(port)).collect()
+    }
+
+    /// Returns whether a local task has yet to finish requests from any node's reverse proxy. Returns `false`
+    /// if this node's proxy is unavailable.
+    pub fn has_open_requests(&self, task: TaskId) -> bool {
+        matches!(self.ask(&Request::OpenRequests(task), &[]), Ok(Reply::OpenRequests(1..)))
     }
 
     /// Returns the IDs of the autoscaled services.

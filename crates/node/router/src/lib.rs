@@ -11,7 +11,7 @@
 //! | [`labels`], [`rule`], [`middleware`] | Routes, rules and middleware parsed from labels |
 //! | `table`, `backend` | The routing table and load balancing |
 //! | `worker_threads`, `worker`, `connection`, `proxy` | Threads, client connections and requests |
-//! | `pool`, `dial`, `backend_tls` | Connections to containers |
+//! | `pool`, `dial`, `backend_tls`, `drain` | Connections to containers |
 //!
 //! Routes with invalid labels fail closed. A request is only retried if it never reached a container, or if
 //! it has a safe method and no body.
@@ -35,6 +35,7 @@ mod connection;
 pub mod connection_limit;
 mod cors;
 mod dial;
+mod drain;
 mod expect;
 mod forward_auth;
 mod header_alias;

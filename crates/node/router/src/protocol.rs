@@ -2,7 +2,7 @@
 
 use gantry_helper::Identity;
 use gantry_model::http_ingress::HttpIngressService;
-use gantry_model::id::{NodeId, ServiceId};
+use gantry_model::id::{NodeId, ServiceId, TaskId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -33,6 +33,8 @@ pub enum Request {
     /// that the daemon already knows about. The proxy replies as soon as the current set differs from the
     /// argument, or after one second.
     Waiting(BTreeSet<ServiceId>),
+    /// Asks how many requests a task on this node has yet to finish.
+    OpenRequests(TaskId),
 }
 
 /// The role of a listening socket.
@@ -113,6 +115,8 @@ pub enum Reply {
     Metrics(Vec<Metrics>),
     /// The services with waiting requests, in reply to [`Request::Waiting`].
     Waiting(BTreeSet<ServiceId>),
+    /// The number requested by [`Request::OpenRequests`].
+    OpenRequests(u64),
     /// The request failed with this error message.
     Failed(String),
 }

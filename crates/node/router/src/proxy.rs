@@ -402,7 +402,7 @@ impl ProxyRequest {
         let Lease { counted, .. } = lease;
         if let Some(client) = client {
             tokio::task::spawn_local(async move {
-                let _counted = counted;
+                let _counted = counted.upgraded();
                 let (Ok(client), Ok(container)) = tokio::join!(client, container) else { return };
                 let (mut client, mut container) = (TokioIo::new(client), TokioIo::new(container));
                 // An error just means that one side disconnected.

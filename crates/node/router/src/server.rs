@@ -85,6 +85,9 @@ impl Service for Router {
             Request::Sockets => return Reply::Sockets(self.workers.sockets()),
             Request::Follow(update) => self.shared.follow(*update),
             Request::Waiting(known) => return Reply::Waiting(self.shared.waiting(&known)),
+            Request::OpenRequests(task) => {
+                return Reply::OpenRequests(self.shared.open_requests.count(&task));
+            }
             Request::Metrics => {
                 return Reply::Metrics(
                     self.shared.table().services.values().map(|one| one.metrics()).collect(),

@@ -1,6 +1,6 @@
 //! The routing table. It is immutable, and is rebuilt on every configuration change.
 
-use crate::backend::Service;
+use crate::backend::{Load, Service};
 use crate::labels::{self, EntryPoints, NamedMiddlewares, Route, ServiceRoutes, Target, TcpRoute};
 use crate::middleware::Middleware;
 use crate::protocol::{Challenge, EntryPoint, NodeConfig, Update};
@@ -88,8 +88,8 @@ pub struct Table {
     /// The addresses of all backend containers. The value is `true` if the container's service can scale to
     /// zero.
     pub reached: HashMap<IpAddr, bool>,
-    /// Addresses of local containers, which are the only permitted relay targets.
-    pub local: HashSet<IpAddr>,
+    /// The loads of local containers by address. These are the only permitted relay targets.
+    pub local: HashMap<IpAddr, Arc<Load>>,
     /// Relay addresses of nodes that are down.
     pub dead: HashSet<IpAddr>,
 }
@@ -130,8 +130,7 @@ impl Table {
         for wanted in known.services.values() {
             let old = before.services.get(&wanted.id).map(AsRef::as_ref);
             let service = Arc::new(Service::new(wanted, &known.place, old));
-            let here = wanted.tasks.iter().filter(|task| task.node == known.place.node);
-            table.local.extend(here.flat_map(|task| &task.addresses));
+            table.local.extend(service.local_tasks().map(|task| (task.ip, Arc::clone(&task.load))));
             let all = wanted.tasks.iter().flat_map(|task| &task.addresses);
             table.reached.extend(all.map(|ip| (*ip, wanted.wakes)));
             table.dead.extend(wanted.dead.iter().filter_map(|node| known.place.others.get(node)));

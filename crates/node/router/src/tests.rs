@@ -1,6 +1,7 @@
 //! End-to-end tests of the reverse proxy with real clients and servers on loopback addresses.
 
 mod backend_tls;
+mod drain;
 mod forwarding;
 mod middleware;
 

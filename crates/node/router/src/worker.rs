@@ -3,6 +3,7 @@
 
 use crate::backend::Service;
 use crate::connection_limit::ConnectionLimiter;
+use crate::drain::OpenRequests;
 use crate::log::Log;
 use crate::pool::{Pool, pool};
 use crate::protocol::Update;
@@ -36,6 +37,8 @@ pub struct Shared {
     pub certificates: Arc<Certificates>,
     /// Per-client rate limiting state.
     pub limits: RateLimiter,
+    /// The open requests of local tasks.
+    pub open_requests: OpenRequests,
     /// The access log.
     pub log: Log,
     /// A token that is canceled when the process starts draining.
@@ -56,6 +59,7 @@ impl Default for Shared {
             changes: watch::Sender::default(),
             certificates: Arc::new(Certificates::new()),
             limits: RateLimiter::default(),
+            open_requests: OpenRequests::default(),
             log: Log::default(),
             leaving: CancellationToken::new(),
             // Leave file descriptors for the backend connection that each request may need.
@@ -91,6 +95,7 @@ impl Shared {
         }
         self.log.follow(known.place.access_log.as_deref());
         let next = Arc::new(Table::new(&known, &self.table()));
+        self.open_requests.track(&next);
         *self.table.write() = next;
         self.changes.send_modify(|count| *count += 1);
     }
