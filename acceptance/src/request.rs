@@ -23,6 +23,11 @@ pub fn get_within(timeout: Duration, address: &str, host: &str, path: &str) -> R
     send(timeout, address, host, &format!("GET /{path} HTTP/1.1\r\n"), "")
 }
 
+/// Like [`get_at`] for the root path, with an additional header line.
+pub fn get_with_header(address: &str, host: &str, header: &str) -> Result<String, String> {
+    send(REQUEST_TIMEOUT, address, host, &format!("GET / HTTP/1.1\r\n{header}\r\n"), "")
+}
+
 /// Sends a POST request to `address` with `host` in the `Host` header.
 pub fn post_at(address: &str, host: &str, path: &str, body: &str) -> Result<String, String> {
     let length = body.len();

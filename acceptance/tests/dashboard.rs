@@ -23,6 +23,7 @@ const CASES: &[Case<Fixture>] = &[
     full("a deployment goes on when its browser is closed", access::deserted),
     full("an application is stopped, started and removed", ends),
     full("a node is seen to empty, by the keyboard alone", |bench| bench.shows("drain")),
+    full("a blue-green update is aborted or promoted with a button", promotion),
     full("scripts of containers are text", hostile),
     full("the page goes on with another manager", manager_failure::loss),
     full("Firefox shows every page, too", firefox).requires(fixtures::micromamba),
@@ -111,6 +112,15 @@ impl Fixture {
         assert!(output.status.success(), "{told}");
         print!("{}", String::from_utf8_lossy(&output.stdout));
     }
+}
+
+fn promotion(bench: &Fixture) {
+    for name in ["aborted", "promoted"] {
+        let (cli, node) = (bench.nodes.cli(1), bench.nodes.hostname(1));
+        cli.ok(&format!("service create -d --name {name} --constraint node.hostname=={node} sample:1"));
+        cli.ok(&format!("service update -d --update-strategy blue-green --env-add VERSION=2 {name}"));
+    }
+    bench.shows("promotion");
 }
 
 /// Drives Firefox through WebDriver, using conda-forge's geckodriver because Debian has none.

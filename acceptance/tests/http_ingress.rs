@@ -11,6 +11,7 @@ mod node_failure;
 mod python;
 mod renewal;
 mod smuggling;
+mod staged_updates;
 mod websocket;
 
 use acceptance::cluster::{WAIT_TIMEOUT, image, values, with_image};
@@ -58,6 +59,7 @@ pub fn register(suite: &mut Suite) {
             grpc::CASES,
             forwarding::CASES,
             node_failure::CASES,
+            staged_updates::CASES,
             smuggling::CASES,
         ],
     );

@@ -11,6 +11,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("each call of a function counts in a quota", counted),
     full("no team decides who comes in at another's door", doors),
     full("root's rollback does not give a team the host name of another", rollback),
+    full("promoting or aborting an update needs permission to update the service", promotion),
 ];
 
 const SERVICE: &str = "service create -d --no-resolve-image";
@@ -113,4 +114,18 @@ fn rollback(site: &Fixture) {
     b.ok("service rm shop");
     root.ok("rollback -p blog 1");
     root.ok("down -p blog");
+}
+
+fn promotion(site: &Fixture) {
+    let cli = |name, grant| site.cli(1).at(site.socket(name, grant).socket());
+    let (a, b) = (cli("a", "deployer,label=team=a"), cli("b", "deployer,label=team=b"));
+    let (operator, node) = (cli("operator", "operator"), site.hostname(1));
+    let flags = "--update-strategy blue-green --update-monitor 100ms";
+    a.ok(&format!("{SERVICE} --name staged --constraint node.hostname=={node} {flags} {IMAGE}"));
+    for command in ["service abort staged", "service promote staged"] {
+        a.ok("service update --env-add VERSION=2 staged");
+        refused(&operator, command, "update,kind=service");
+        b.fails(command);
+        a.ok(command);
+    }
 }

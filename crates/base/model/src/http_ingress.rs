@@ -59,6 +59,9 @@ pub struct HttpIngressService {
     /// Tasks that accept requests. Excludes tasks that are shutting down.
     #[serde(default)]
     pub tasks: Vec<HttpIngressTask>,
+    /// The new version of a blue-green or canary update, if it may receive requests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub candidate: Option<Candidate>,
     /// Nodes that failed while running the service's tasks. In-flight requests to these nodes will get no
     /// response.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -85,6 +88,17 @@ impl HttpIngressService {
     pub fn has_routes(&self) -> bool {
         !self.labels.is_empty()
     }
+}
+
+/// A version of a service that has not been promoted yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Candidate {
+    /// Tasks that accept requests.
+    pub tasks: Vec<HttpIngressTask>,
+    /// Percentage of the service's requests that these tasks receive.
+    pub weight: u8,
+    /// Whether clients may select these tasks with a request header.
+    pub preview: bool,
 }
 
 /// A backend task that accepts requests.

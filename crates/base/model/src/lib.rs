@@ -74,6 +74,7 @@ pub mod task_volume;
 pub mod team;
 pub mod template;
 pub mod time;
+pub mod update_strategy;
 pub mod url;
 pub mod volume;
 pub mod volume_move;

@@ -71,6 +71,9 @@ pub struct Service {
     /// Progress of the last update.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub update_status: Option<UpdateStatus>,
+    /// The blue-green or canary update that has been neither promoted nor aborted, if any.
+    #[serde(rename = "GantryStagedUpdate", skip_serializing_if = "Option::is_none")]
+    pub staged_update: Option<Box<StagedUpdate>>,
     /// Task counts, included only on request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service_status: Option<ServiceStatus>,
@@ -102,6 +105,18 @@ pub struct Service {
     /// tasks used, because a rollback may need those paths again.
     #[serde(rename = "GantryAnonymousVolumes", skip_serializing_if = "Vec::is_empty")]
     pub anonymous_volumes: Vec<String>,
+}
+
+/// A blue-green or canary update before its promotion. The service's own spec describes the new version.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct StagedUpdate {
+    /// The spec of the version that keeps serving.
+    pub stable_spec: ServiceSpec,
+    /// The highest spec version that a task of the stable version can have.
+    pub stable_version: u64,
+    /// Whether the new tasks have passed their monitor period.
+    pub awaits_promotion: bool,
 }
 
 /// An autoscaler decision.

@@ -50,6 +50,9 @@ pub enum Request {
         #[serde(default, skip_serializing_if = "String::is_empty")]
         trace: String,
     },
+    PromoteService {
+        id: ServiceId,
+    },
     RemoveService {
         id: ServiceId,
     },

@@ -14,6 +14,7 @@ use crate::state::State;
 use gantry_model::http_ingress::uses_http_ingress;
 use gantry_model::id::NodeId;
 use gantry_model::node::Node;
+use gantry_model::overlay::Transport;
 use gantry_model::service::{NetworkAttachmentConfig, PublishMode, Service, ServiceSpec};
 use gantry_model::task::{Task, TaskState};
 use std::collections::BTreeSet;
@@ -89,4 +90,18 @@ pub fn needs_ingress_address(state: &State, service: &Service) -> bool {
             .is_some_and(|network| !network.network.spec.internal && !network.is_of_nodes())
     };
     is_reached_by_nodes(&service.spec) && !targets(service).iter().any(reachable)
+}
+
+/// Returns the TCP ports that a service's containers declare. The first is the default for HTTP ingress.
+pub fn declared_ports(spec: &ServiceSpec) -> Vec<u16> {
+    let container = spec.task_template.container_spec.as_ref();
+    let exposed = spec.ports().iter().filter(|port| port.protocol == Transport::Tcp);
+    let exposed = exposed.map(|port| port.target_port);
+    let mut ports: Vec<u16> = Vec::new();
+    for port in exposed.chain(container.iter().flat_map(|container| container.ready_ports.iter().copied())) {
+        if !ports.contains(&port) {
+            ports.push(port);
+        }
+    }
+    ports
 }

@@ -4,6 +4,7 @@ mod http_ingress;
 mod mesh;
 mod network;
 mod rbac;
+mod traffic;
 mod volume_moves;
 
 pub use crate::status::serves;

@@ -2,6 +2,7 @@
 
 use crate::allocator::is_reached_by_nodes;
 use crate::error::ValidationError;
+use crate::staging;
 use gantry_model::id::{NetworkId, NodeId, ReportedContainerId, ServiceId, TaskId};
 use gantry_model::job::is_transient;
 use gantry_model::service::{
@@ -41,8 +42,11 @@ pub fn service_updated(
     if discriminant(&spec.mode) != discriminant(&service.spec.mode) {
         return Err(ValidationError::Spec("service mode change is not allowed".to_owned()));
     }
-    let new_tasks = asks_for_new_tasks(&service.spec, &spec);
-    let mut updated = service.clone();
+    let staged = staging::after_write(service, &spec);
+    // The tasks of an abandoned candidate must not count as progress of a rolling update.
+    let is_abandoned = staged.as_ref().is_some_and(|it| !staging::needs_promotion(&it.stable_spec, &spec));
+    let new_tasks = is_abandoned || asks_for_new_tasks(&service.spec, &spec);
+    let mut updated = Service { staged_update: staged.map(Box::new), ..service.clone() };
     if spec.mode != service.spec.mode || spec.is_stopped() {
         // Restart autoscaling from the configured replica count.
         updated.scale = None;
@@ -69,6 +73,14 @@ pub fn service_updated(
             updated.update_status = Some(started(UpdateState::Updating, "update in progress", now));
         }
     }
+    if let Some(staged) = &updated.staged_update {
+        updated.previous_spec = Some(Box::new(staged.stable_spec.clone()));
+        if !updated.spec.is_stopped() {
+            updated
+                .update_status
+                .get_or_insert_with(|| started(UpdateState::Updating, "update in progress", now));
+        }
+    }
     Ok(with_start_version(service, updated))
 }
 
@@ -79,6 +91,10 @@ fn with_start_version(old: &Service, mut new: Service) -> Service {
     if old.spec.is_stopped() && !new.spec.is_stopped() && old.lifecycle().is_compose() {
         new.spec_version = old.spec_version + 1;
         new.start_version = new.spec_version;
+        if let Some(staged) = &mut new.staged_update {
+            staged.stable_version = new.start_version;
+            new.spec_version += 1;
+        }
     }
     new
 }
@@ -116,6 +132,11 @@ pub fn service_rolled_back(
     back.previous_spec = Some(Box::new(std::mem::replace(&mut back.spec, *previous)));
     back.spec_version += 1;
     back.update_status = None;
+    if let Some(staged) = &mut back.staged_update {
+        staged.awaits_promotion = false;
+        // Otherwise a second rollback would release the version that was never promoted.
+        back.previous_spec = Some(Box::new(back.spec.clone()));
+    }
     if back.spec.mode.is_job() {
         back.job_status = Some(iteration(back.spec_version, Some(now)));
     } else if !is_transient(&back.spec) {

@@ -9,11 +9,13 @@ mod reap;
 mod replicated;
 mod restart;
 mod slot;
+mod staged;
 mod update;
 
 pub use evict::evict;
 pub use gate::open_gates;
 pub use reap::{mark_orphans, reap_attachments, reap_removed_service};
+pub use staged::promote;
 
 use crate::constraint::Constraints;
 use crate::draft::Draft;
@@ -23,6 +25,9 @@ use std::sync::Arc;
 
 /// Reconciles a service's tasks with its spec.
 pub fn orchestrate(draft: &mut Draft<'_>, service: &Arc<Service>) {
+    if staged::end_if_abandoned(draft, service) {
+        return;
+    }
     if is_transient(&service.spec) {
         return reap::reap_persistent(draft, &service.id);
     }
@@ -34,7 +39,10 @@ pub fn orchestrate(draft: &mut Draft<'_>, service: &Arc<Service>) {
     match service.spec.mode {
         ServiceMode::Replicated { replicas } => {
             let replicas = service.replicas().unwrap_or(replicas);
-            replicated::replicated(draft, service, replicas, &constraints);
+            match service.staged_update.as_deref().filter(|_| !service.spec.is_stopped()) {
+                Some(update) => staged::advance(draft, service, update, replicas, &constraints),
+                None => replicated::replicated(draft, service, replicas, &constraints),
+            }
         }
         ServiceMode::Global => global::global(draft, service, &constraints),
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {

@@ -5,10 +5,12 @@ use crate::eligibility::is_open;
 use crate::state::State;
 use gantry_model::http_ingress::uses_http_ingress;
 use gantry_model::id::NodeId;
+use gantry_model::load::ServiceLoad;
 use gantry_model::node::NodeState;
 use gantry_model::service::{Service, ServiceMode, ServiceStatus};
 use gantry_model::task::{Task, TaskState};
 use gantry_resources::application::{LABEL_NEEDS, LABEL_STACK, service_key};
+use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +37,7 @@ pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
     let mut status = ServiceStatus::default();
     for task in state.tasks_of_service(&service.id) {
         let wanted = task.desired_state <= TaskState::Complete;
-        status.running_tasks += u64::from(serves(state, task));
+        status.running_tasks += u64::from(serves(state, task) && !service.is_candidate(task));
         status.completed_tasks += u64::from(task.status.state == TaskState::Complete);
         // For a global service, this is the number of suitable nodes.
         status.desired_tasks += u64::from(wanted && !task.status.state.is_terminal());
@@ -66,6 +68,22 @@ pub fn service_status(state: &State, service: &Service) -> ServiceStatus {
         ServiceMode::GlobalJob => {}
     }
     status
+}
+
+/// Returns `loads` without the memory usage of tasks that await promotion. Each added replica adds such a
+/// task, so counting them would scale the service to its maximum.
+pub fn without_candidate_memory(
+    state: &State,
+    service: &Service,
+    loads: &[(NodeId, Timestamp, ServiceLoad)],
+) -> Vec<(NodeId, Timestamp, ServiceLoad)> {
+    let mut loads = loads.to_vec();
+    for usage in loads.iter_mut().flat_map(|(.., load)| &mut load.tasks) {
+        if state.task(&usage.task).is_some_and(|task| service.is_candidate(task)) {
+            usage.memory = 0;
+        }
+    }
+    loads
 }
 
 /// Returns the newest task in each of a service's slots, skipping slots that are being removed.
@@ -156,7 +174,6 @@ mod tests {
     use super::*;
     use gantry_model::task::TaskStatus;
     use gantry_model::time::Time;
-    use jiff::Timestamp;
 
     /// Returns the index at which the streak starts, given each task's state, minutes of runtime and spec
     /// version.

@@ -154,12 +154,17 @@ impl<'s> Referrer<'s> {
     }
 }
 
-/// Returns the services' current specs, then their previous specs, then the specs stored in application
+/// Returns the specs that services run, then their previous specs, then the specs stored in application
 /// releases.
 fn referrers(state: &State) -> impl Iterator<Item = Referrer<'_>> {
     let services = || state.services().iter().map(|service| &**service);
-    let current =
-        services().map(|service| Referrer { spec: &service.spec, source: Source::Current(service) });
+    let current = services().flat_map(|service| {
+        let stable = service.staged_update.as_ref().map(|staged| &staged.stable_spec);
+        [&service.spec]
+            .into_iter()
+            .chain(stable)
+            .map(move |spec| Referrer { spec, source: Source::Current(service) })
+    });
     let previous = services().filter_map(|service| service.previous_spec.as_deref());
     let released = state.resources().all::<Release>().flat_map(|release| {
         release.spec.services.values().map(move |spec| Referrer { spec, source: Source::Release(release) })

@@ -9,6 +9,7 @@ mod network;
 mod node;
 mod service;
 mod swarm;
+mod update_strategy;
 
 pub use crate::error::{Kind, ValidationError};
 pub use data::{config_remove, config_spec, secret_remove, secret_spec};

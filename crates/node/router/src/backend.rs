@@ -16,6 +16,11 @@ use std::time::{Duration, Instant};
 /// is available.
 const FAIL_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The request header that selects the candidate of a blue-green or canary update.
+const PREVIEW_HEADER: &str = "gantry-preview";
+/// The session key that stands for any task of the candidate. Real keys are hexadecimal.
+const PREVIEW_SESSION: &str = "preview";
+
 /// Settings for forwarding requests to a service's tasks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
@@ -70,6 +75,11 @@ pub struct Service {
     pub name: String,
     /// The tasks that can receive requests.
     pub tasks: Vec<Task>,
+    /// The tasks of a version that has not been promoted yet.
+    candidates: Vec<Task>,
+    /// Percentage of requests that go to `candidates`.
+    candidate_weight: u8,
+    allows_preview: bool,
     /// The service's request counters.
     pub counts: Arc<Counts>,
     /// Whether the service is a serverless function. When the proxy relays a TCP connection to a function, it
@@ -133,7 +143,7 @@ impl Service {
     /// Builds a service from its current state, carrying over counters from `before`.
     pub fn new(service: &HttpIngressService, place: &NodeConfig, before: Option<&Self>) -> Self {
         let known: HashMap<&TaskId, &Arc<Load>> =
-            before.iter().flat_map(|before| &before.tasks).map(|task| (&task.id, &task.load)).collect();
+            before.iter().flat_map(|before| before.all_tasks()).map(|task| (&task.id, &task.load)).collect();
         let task = |task: &gantry_model::http_ingress::HttpIngressTask| {
             // Containers have an IPv4 address unless their network is IPv6-only.
             let ip = *task.addresses.first()?;
@@ -146,19 +156,33 @@ impl Service {
             let seat = hash.as_ref().iter().take(8).map(|byte| format!("{byte:02x}")).collect();
             Some(Task { id: task.id.clone(), seat, ip, relay, load })
         };
+        let candidate = service.candidate.as_ref();
         Self {
             id: service.id.clone(),
             name: service.name.clone(),
             tasks: service.tasks.iter().filter_map(task).collect(),
+            candidates: candidate.iter().flat_map(|it| &it.tasks).filter_map(task).collect(),
+            candidate_weight: candidate.map_or(0, |it| it.weight),
+            allows_preview: candidate.is_some_and(|it| it.preview),
             counts: before.map_or_else(Arc::default, |before| Arc::clone(&before.counts)),
             is_function: service.is_function,
             port: service.port(None),
         }
     }
 
+    /// Returns the tasks of both the stable version and the candidate.
+    pub fn all_tasks(&self) -> impl Iterator<Item = &Task> {
+        self.tasks.iter().chain(&self.candidates)
+    }
+
+    /// If a request asks for the candidate and may do so, returns the `seat` to pass to [`Self::choose`].
+    pub fn preview(&self, headers: &http::HeaderMap) -> Option<String> {
+        (self.allows_preview && headers.get(PREVIEW_HEADER)? == "true").then(|| PREVIEW_SESSION.to_owned())
+    }
+
     /// Returns the tasks that run on this node.
     pub fn local_tasks(&self) -> impl Iterator<Item = &Task> {
-        self.tasks.iter().filter(|task| task.relay.is_none())
+        self.all_tasks().filter(|task| task.relay.is_none())
     }
 
     /// Returns the address used to connect to `task`.
@@ -167,24 +191,45 @@ impl Service {
         Address { to, relay: task.relay, scheme: target.scheme }
     }
 
+    /// Selects a version of the service for a request, and then one of that version's tasks.
+    pub fn choose(&self, seat: Option<&str>, tried: &[TaskId], draw: u64) -> Option<&Task> {
+        if self.allows_preview && seat == Some(PREVIEW_SESSION) {
+            return Self::choose_from(&self.candidates, None, tried, draw);
+        }
+        if self.candidate_weight == 0 {
+            return Self::choose_from(&self.tasks, seat, tried, draw);
+        }
+        let has_session = |tasks: &[Task]| tasks.iter().any(|task| Some(task.seat.as_str()) == seat);
+        let is_canary = has_session(&self.candidates)
+            || !has_session(&self.tasks) && draw % 100 < u64::from(self.candidate_weight);
+        let versions =
+            if is_canary { [&self.candidates, &self.tasks] } else { [&self.tasks, &self.candidates] };
+        versions.into_iter().find_map(|tasks| Self::choose_from(tasks, seat, tried, draw / 100))
+    }
+
     /// Selects a task for a request, skipping the tasks in `tried`. If the request has a sticky session
     /// (`seat`) and the session's task is available, returns that task. In all other cases, picks two tasks
     /// using the random number `draw` and returns the less busy task.
-    pub fn choose(&self, seat: Option<&str>, tried: &[TaskId], draw: u64) -> Option<&Task> {
+    fn choose_from<'t>(
+        tasks: &'t [Task],
+        seat: Option<&str>,
+        tried: &[TaskId],
+        draw: u64,
+    ) -> Option<&'t Task> {
         let is_new = |task: &&Task| !tried.contains(&task.id);
         if let Some(seat) = seat
             && let Some(task) =
-                self.tasks.iter().find(|task| task.seat == seat && is_new(task) && task.load.is_available())
+                tasks.iter().find(|task| task.seat == seat && is_new(task) && task.load.is_available())
         {
             return Some(task);
         }
         let is_good = |task: &&Task| is_new(task) && task.load.is_available();
         // Constant-time fast path for the common case in which all tasks are healthy.
-        if let Some(task) = better_of_two(&self.tasks, draw).filter(is_good) {
+        if let Some(task) = better_of_two(tasks, draw).filter(is_good) {
             return Some(task);
         }
-        let good: Vec<&Task> = self.tasks.iter().filter(is_good).collect();
-        let some = if good.is_empty() { self.tasks.iter().filter(is_new).collect() } else { good };
+        let good: Vec<&Task> = tasks.iter().filter(is_good).collect();
+        let some = if good.is_empty() { tasks.iter().filter(is_new).collect() } else { good };
         better_of_two(&some, draw).copied()
     }
 
@@ -322,7 +367,7 @@ impl Drop for InFlightGuard {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gantry_model::http_ingress::HttpIngressTask;
+    use gantry_model::http_ingress::{Candidate, HttpIngressTask};
     use gantry_model::id::NodeId;
 
     fn id<T>(parse: fn(&str) -> Result<T, gantry_model::id::InvalidId>, text: &str) -> T {
@@ -377,6 +422,23 @@ mod tests {
         let tried = [id(TaskId::parse, "t1"), id(TaskId::parse, "t2")];
         assert!(next.choose(None, &tried, 5).is_none());
         assert_eq!(next.choose(None, &tried[1..], 5).map(|task| task.id().as_str()), Some("t1"));
+    }
+
+    #[test]
+    fn a_candidate_gets_its_weight_its_sessions_and_permitted_previews() {
+        let percent = |weight, preview, seat: fn(&Service) -> Option<&str>| {
+            let mut wanted = service(&[("old", "n1"), ("new", "n1")]);
+            wanted.candidate = Some(Candidate { tasks: wanted.tasks.split_off(1), weight, preview });
+            let service = Service::new(&wanted, &place(), None);
+            let chosen = (0..100).filter_map(|draw| service.choose(seat(&service), &[], draw));
+            chosen.filter(|task| task.id().as_str() == "new").count()
+        };
+        assert_eq!(percent(7, true, |_| None), 7);
+        assert_eq!(percent(7, false, |service| Some(&service.tasks[0].seat)), 0);
+        assert_eq!(percent(7, false, |service| Some(&service.candidates[0].seat)), 100);
+        assert_eq!(percent(7, false, |_| Some(PREVIEW_SESSION)), 7);
+        assert_eq!(percent(0, true, |_| Some(PREVIEW_SESSION)), 100);
+        assert_eq!(percent(0, true, |service| Some(&service.candidates[0].seat)), 0);
     }
 
     #[test]

@@ -125,6 +125,7 @@ impl ProxyRequest {
         let share = share.ok_or_else(|| {
             LocalResponse::new(StatusCode::SERVICE_UNAVAILABLE, "no service is available for this request")
         })?;
+        let seat = share.service.preview(&head.headers).or(seat);
         if let Some(line) = line {
             line.service.clone_from(&share.service.name);
         }

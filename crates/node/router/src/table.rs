@@ -131,8 +131,7 @@ impl Table {
             let old = before.services.get(&wanted.id).map(AsRef::as_ref);
             let service = Arc::new(Service::new(wanted, &known.place, old));
             table.local.extend(service.local_tasks().map(|task| (task.ip, Arc::clone(&task.load))));
-            let all = wanted.tasks.iter().flat_map(|task| &task.addresses);
-            table.reached.extend(all.map(|ip| (*ip, wanted.wakes)));
+            table.reached.extend(service.all_tasks().map(|task| (task.ip, wanted.wakes)));
             table.dead.extend(wanted.dead.iter().filter_map(|node| known.place.others.get(node)));
             if wanted.wakes {
                 table.by_vip.extend(wanted.vips.iter().map(|vip| (*vip, Arc::clone(&service))));
@@ -241,7 +240,7 @@ impl RouteEntry {
             return Some(only);
         }
         if let Some(seat) = seat {
-            let sits = |share: &&WeightedService| share.service.tasks.iter().any(|task| task.seat == seat);
+            let sits = |share: &&WeightedService| share.service.all_tasks().any(|task| task.seat == seat);
             if let Some(share) = self.shares.iter().find(sits) {
                 return Some(share);
             }

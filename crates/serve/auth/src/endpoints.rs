@@ -104,6 +104,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ("GET /services/{id}", On(Read, ResourceParam::Service)),
     ("GET /services/{id}/logs", On(Logs, ResourceParam::Service)),
     ("DELETE /services/{id}", On(Delete, ResourceParam::Service)),
+    ("POST /gantry/services/{id}/promote /gantry/services/{id}/abort", On(Update, ResourceParam::Service)),
     ("GET /tasks/{id}", On(Read, ResourceParam::Task)),
     ("GET /tasks/{id}/logs", On(Logs, ResourceParam::Task)),
     ("POST /gantry/tasks/{id}/move", On(Operate, ResourceParam::Task)),

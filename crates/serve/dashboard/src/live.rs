@@ -269,6 +269,9 @@ struct ServiceRow<'a> {
     ports: &'a [gantry_model::service::PortConfig],
     #[serde(skip_serializing_if = "Option::is_none")]
     update: Option<&'a gantry_model::service::UpdateStatus>,
+    /// Whether a blue-green or canary update is ready for promotion, or `None` if there is no such update.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    awaits_promotion: Option<bool>,
 }
 
 fn service_row(service: &Service) -> ServiceRow<'_> {
@@ -290,6 +293,7 @@ fn service_row(service: &Service) -> ServiceRow<'_> {
         wanted,
         ports: &service.endpoint.ports,
         update: service.update_status.as_ref(),
+        awaits_promotion: service.staged_update.as_ref().map(|staged| staged.awaits_promotion),
     }
 }
 

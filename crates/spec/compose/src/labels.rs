@@ -175,6 +175,16 @@ pub const GROUPS: &[Group] = &[
         label("gantry.singleton", &["singleton", "job.singleton"], "true",
             "Use a lease so that a task and its replacement never run at the same time. Default: `false`"),
     ] },
+    Group { title: "Update strategies", applies_to: "services", guide: "guides/blue-green-canary.md", labels: &[
+        label("gantry.update.strategy", &["update", "update.strategy"], "canary",
+            "How a new version replaces the old one: `rolling` (default), `blue-green` or `canary`"),
+        label("gantry.update.weight", &["update.weight"], "25",
+            "Percentage of HTTP requests that a canary receives, from 1 to 100. Also sets the number of \
+             canary tasks, as a percentage of the replicas. Default: 10"),
+        label("gantry.update.preview", &["update.preview"], "true",
+            "Before promotion, send requests with the header `Gantry-Preview: true` to the new version. \
+             Default: `false`"),
+    ] },
     Group { title: "Live updates", applies_to: "services", guide: "guides/live-updates.md", labels: &[
         label("gantry.sockets", &["sockets"], "80",
             "Listening sockets that stay open while the service is updated (socket activation). Write each \

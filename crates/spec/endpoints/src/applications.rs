@@ -23,6 +23,19 @@ endpoints! {
         name: String,
     } -> 200 Json<SecretKey>;
 
+    /// Promotes a service's blue-green or canary update, so that the new version replaces the old one. Fails
+    /// unless the update awaits promotion and all of its new tasks are running.
+    PromoteService: POST "/gantry/services/{id}/promote" {
+        /// The name or ID of the service.
+        id: String,
+    } -> 204 Empty;
+
+    /// Aborts a service's blue-green or canary update. Stops the new version and restores the old spec.
+    AbortServiceUpdate: POST "/gantry/services/{id}/abort" {
+        /// The name or ID of the service.
+        id: String,
+    } -> 204 Empty;
+
     /// Performs a dry run of a deployment, including a check that the nodes could run the new tasks. Returns
     /// the changes that the deployment would make, or the reason that it would be rejected.
     CheckDeployment: POST "/gantry/applications/{name}/check" {

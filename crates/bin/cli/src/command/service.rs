@@ -8,6 +8,7 @@ pub mod hosts;
 pub mod inspect;
 pub mod list;
 pub mod logs;
+pub mod promotion;
 pub mod ps;
 pub mod resolve;
 pub mod rm;
@@ -24,6 +25,8 @@ use clap::Subcommand;
 /// Subcommands of `gantry service`.
 #[derive(Debug, Subcommand)]
 pub enum Service {
+    /// Abort a blue-green or canary update and keep the old version
+    Abort(promotion::Arguments),
     /// Create a new service
     Create(Box<create::Arguments>),
     /// Execute a command in a service's container on any node
@@ -37,6 +40,8 @@ pub enum Service {
     /// List services
     #[command(visible_alias = "list")]
     Ls(list::Arguments),
+    /// Promote the new version of a blue-green or canary update
+    Promote(promotion::Arguments),
     /// List the tasks of one or more services
     Ps(ps::Arguments),
     /// Remove one or more services
@@ -54,12 +59,14 @@ impl Service {
     /// Runs the command.
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
+            Service::Abort(arguments) => promotion::abort(arguments, context).await,
             Service::Create(arguments) => create::run(*arguments, context).await,
             Service::Exec(arguments) => exec::run(arguments, context).await,
             Service::Hosts(arguments) => hosts::run(arguments, context).await,
             Service::Inspect(arguments) => inspect::run(arguments, context).await,
             Service::Logs(arguments) => logs::run(arguments, context).await,
             Service::Ls(arguments) => list::run(arguments, context).await,
+            Service::Promote(arguments) => promotion::promote(arguments, context).await,
             Service::Ps(arguments) => ps::run(arguments, context).await,
             Service::Rm(arguments) => rm::run(arguments, context).await,
             Service::Rollback(arguments) => rollback::run(arguments, context).await,

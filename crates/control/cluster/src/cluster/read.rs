@@ -273,6 +273,9 @@ fn public_service(service: &Service) -> Service {
     if let Some(previous) = &mut service.previous_spec {
         public_spec(previous);
     }
+    if let Some(staged) = &mut service.staged_update {
+        public_spec(&mut staged.stable_spec);
+    }
     service
 }
 

@@ -134,6 +134,17 @@ impl Cluster {
         self.write(Request::RemoveService { id }).await.map(drop)
     }
 
+    /// Promotes a service's blue-green or canary update.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the service does not exist or has no update that is ready for promotion. Also fails if this
+    /// node is not a manager or there is no leader.
+    pub async fn promote_service(&self, reference: &str) -> Result<()> {
+        let id = find::service(self.state().await?.as_ref(), reference)?.id.clone();
+        self.write(Request::PromoteService { id }).await.map(drop)
+    }
+
     /// Performs an action on a job and returns the runs that it created or stopped.
     ///
     /// # Errors

@@ -11,6 +11,7 @@ use gantry_model::node::NodeState;
 use gantry_model::service::{Scale, Service};
 use gantry_planner::State;
 use gantry_planner::autoscaler::{Autoscaler, Observation, Policy};
+use gantry_planner::status::without_candidate_memory;
 use jiff::Timestamp;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -107,7 +108,7 @@ impl Controller for Autoscalers {
                 return is_unscaled.then_some((id, None));
             };
             let seen = Observation {
-                loads: loads.by_service.get(&id)?,
+                loads: &without_candidate_memory(state, service, loads.by_service.get(&id)?),
                 metric: one.metric.as_ref(),
                 is_whole: loads.is_whole,
             };

@@ -47,6 +47,7 @@ async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
         Request::UpdateService { id, version, spec, auth, rollback, trace } => {
             services::update(manager, &id, version, *spec, auth, rollback, trace).await
         }
+        Request::PromoteService { id } => services::promote(manager, &id).await,
         Request::RemoveService { id } => services::remove(manager, &id).await,
         Request::Job { name, action, allowed } => services::job_action(manager, &name, action, allowed).await,
         Request::Launch(wanted) => services::launch(manager, &wanted).await,

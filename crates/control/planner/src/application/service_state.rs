@@ -1,5 +1,6 @@
 //! Summarizes a service's running, completed and failed tasks for a deployment.
 
+use crate::staging::current_replicas;
 use crate::state::State;
 use crate::status::is_up_to_date;
 use gantry_model::id::{NodeId, TaskId};
@@ -53,6 +54,7 @@ pub struct ServiceState {
     /// Whether the process has exited and a deployment should run it again.
     has_exited: bool,
     update: Option<UpdateState>,
+    awaits_promotion: bool,
     /// If the deployment has marked the service as failed, the reason for the failure.
     pub verdict: Option<&'static str>,
     /// The most recent task error.
@@ -102,7 +104,7 @@ impl ServiceState {
             task.spec.lifecycle == Lifecycle::Once && has_started(task) && is_down(&task.node_id)
         };
         let count = |holds: &dyn Fn(&Task) -> bool| newest.iter().filter(|task| holds(task)).count();
-        let wanted = match (spec.mode, service.replicas()) {
+        let wanted = match (spec.mode, current_replicas(service)) {
             _ if spec.is_stopped() => 0,
             (ServiceMode::ReplicatedJob { total_completions: number, .. }, _) | (_, Some(number)) => {
                 usize::try_from(number).unwrap_or(usize::MAX)
@@ -110,7 +112,10 @@ impl ServiceState {
             _ => newest.len().max(1),
         };
         let update = service.update_status.as_ref().map(|status| status.state);
-        let verdict = update.filter(|_| is_changed).and_then(|update| verdict(service, update));
+        // A failed candidate never becomes the deployed version, whichever deployment started it.
+        let verdict = update
+            .filter(|_| is_changed || service.staged_update.is_some())
+            .and_then(|update| verdict(service, update));
         // Search all tasks, because tasks of a rolled-back version are no longer current.
         let erring: Vec<&Task> = if verdict.is_some() || update == Some(UpdateState::RollbackStarted) {
             tasks.clone()
@@ -164,6 +169,7 @@ impl ServiceState {
             has_final_failure: count(&|task| has_failed(task) && task.desired_state == TaskState::Shutdown)
                 > 0,
             update,
+            awaits_promotion: service.awaits_promotion(),
             verdict,
             error: erring.map(|task| task.status.err.clone()).unwrap_or_default(),
             task: erring.map(|task| task.id.clone()).unwrap_or_default(),
@@ -266,6 +272,7 @@ impl ServiceState {
             }
             _ if self.failure().is_some() => "failed".to_owned(),
             _ if self.is_updating() => format!("updating{error}"),
+            _ if self.awaits_promotion && self.is_settled() => "awaiting promotion".to_owned(),
             _ if wanted == 0 && self.stopping > 0 => "stopping".to_owned(),
             Some(Idle::ScaledToZero) => "up to date (scaled to zero)".to_owned(),
             None if wanted == 0 => "stopped".to_owned(),
@@ -335,6 +342,7 @@ fn readiness(service: &Service) -> String {
 fn verdict(service: &Service, update: UpdateState) -> Option<&'static str> {
     let action = service.spec.update_config.as_ref().map(UpdateConfig::failure_action);
     match update {
+        UpdateState::Paused if service.awaits_promotion() => None,
         UpdateState::Paused
             if service.lifecycle().is_compose() && action == Some(FailureAction::Rollback) =>
         {

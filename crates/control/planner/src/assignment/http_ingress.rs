@@ -2,11 +2,14 @@
 
 use super::mesh::{addresses_of, gateway_addresses};
 use super::network::is_fallback;
+use super::traffic::TrafficSplit;
+use crate::allocator::declared_ports;
+use crate::staging::strategy;
 use crate::state::State;
 use crate::status::serves;
 use crate::subnet::address_of;
 use crate::table::Keyed;
-use gantry_model::http_ingress::{self, HttpIngressService, HttpIngressTask};
+use gantry_model::http_ingress::{self, Candidate, HttpIngressService, HttpIngressTask};
 use gantry_model::overlay::Transport;
 use gantry_model::service::{PortConfig, PublishMode, Service};
 use gantry_model::shared::Shared;
@@ -63,8 +66,8 @@ fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressS
         return None;
     }
     let wakes = parsed.scales_to_zero(&service.spec);
-    let those = |which: fn(&State, &Task) -> bool| -> Vec<HttpIngressTask> {
-        let found = state.tasks_of_service(&service.id).filter(|task| which(state, task));
+    let those = |which: &dyn Fn(&Task) -> bool| -> Vec<HttpIngressTask> {
+        let found = state.tasks_of_service(&service.id).filter(|task| which(task));
         let mut tasks: Vec<HttpIngressTask> = found
             .filter_map(|task| {
                 // Only members can reach a service on an internal network, but the connection that wakes it
@@ -77,19 +80,21 @@ fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressS
         tasks.sort_unstable_by(|a, b| a.id.cmp(&b.id));
         tasks
     };
-    let mut tasks = those(serves);
+    let split = TrafficSplit::new(state, service);
+    let mut tasks = those(&|task| serves(state, task) && split.admits(task) && !service.is_candidate(task));
     if tasks.is_empty() {
-        tasks = those(is_fallback);
+        // A canary gets all requests while the stable version is down.
+        tasks = those(&|task| serves(state, task) && split.admits(task));
     }
-    let container = service.spec.task_template.container_spec.as_ref();
-    let exposed = service.spec.ports().iter().filter(|port| port.protocol == Transport::Tcp);
-    let exposed = exposed.map(|port| port.target_port);
-    let mut ports: Vec<u16> = Vec::new();
-    for port in exposed.chain(container.iter().flat_map(|container| container.ready_ports.iter().copied())) {
-        if !ports.contains(&port) {
-            ports.push(port);
-        }
+    if tasks.is_empty() {
+        tasks = those(&|task| is_fallback(state, task) && split.admits(task));
     }
+    let candidate = service.staged_update.as_ref().map(|_| Candidate {
+        tasks: those(&|task| serves(state, task) && task.spec_version == service.spec_version),
+        weight: split.candidate_weight,
+        preview: strategy(&service.spec).preview,
+    });
+    let candidate = candidate.filter(|it| !it.tasks.is_empty() && (it.weight > 0 || it.preview));
     let meshed =
         |port: &&PortConfig| port.protocol == Transport::Tcp && port.publish_mode == PublishMode::Ingress;
     let meshed = service.endpoint.ports.iter().filter(meshed);
@@ -99,13 +104,14 @@ fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressS
         id: service.id.clone(),
         name: service.spec.name.clone(),
         labels: if is_fronted { http_ingress::labels(&service.spec) } else { BTreeMap::new() },
-        ports,
+        ports: declared_ports(&service.spec),
         is_scaled,
         wakes,
         is_function: parsed.function.is_some(),
         vips: service.endpoint.virtual_ips.iter().filter_map(|vip| address_of(&vip.addr)).collect(),
         published: meshed.map(|port| (port.published_port, port.target_port)).collect(),
         tasks,
+        candidate,
         dead: dead.map(|node| node.id.clone()).collect(),
     })
 }

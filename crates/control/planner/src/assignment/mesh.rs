@@ -1,6 +1,7 @@
 //! Routing mesh state: the ports published on every node and the addresses of their backend tasks.
 
 use super::network::{data_address, finishes, is_fallback, receives};
+use super::traffic::TrafficSplit;
 use crate::state::State;
 use crate::subnet::address_of;
 use crate::table::Keyed;
@@ -56,8 +57,8 @@ fn ingress_ports(state: &State, service: &Service) -> Vec<IngressPort> {
     if published.is_empty() {
         return Vec::new();
     }
-    let those = |which: fn(&State, &Task) -> bool| {
-        let found = state.tasks_of_service(&service.id).filter(|task| which(state, task));
+    let those = |which: &dyn Fn(&Task) -> bool| {
+        let found = state.tasks_of_service(&service.id).filter(|task| which(task));
         let mut tasks: Vec<IngressTask> = found
             .filter_map(|task| {
                 Some(IngressTask { node: task.node_id.clone(), addresses: gateway_addresses(state, task)? })
@@ -68,10 +69,12 @@ fn ingress_ports(state: &State, service: &Service) -> Vec<IngressPort> {
         tasks.dedup();
         tasks
     };
-    let (mut tasks, mut leaving) = (those(receives), those(finishes));
+    let split = TrafficSplit::new(state, service);
+    let mut tasks = those(&|task| receives(state, task) && split.admits(task));
+    let mut leaving = those(&|task| finishes(state, task) || receives(state, task) && !split.admits(task));
     leaving.retain(|task| !tasks.contains(task));
     if tasks.is_empty() {
-        tasks = those(is_fallback);
+        tasks = those(&|task| is_fallback(state, task) && split.admits(task));
     }
     let wakes = state.labels(&service.id).scales_to_zero(&service.spec);
     published

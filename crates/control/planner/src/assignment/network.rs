@@ -1,6 +1,7 @@
 //! Overlay network state for nodes: endpoints, services and backends. Updates are incremental, so adding a
 //! service stays cheap on a large network.
 
+use super::traffic::TrafficSplit;
 use crate::allocator::{network_of, targets};
 use crate::index::is_placed;
 use crate::live_migration::{arrives, holder};
@@ -164,6 +165,10 @@ impl<'s> Changes<'s> {
                 services.insert(&service.id);
                 names.insert(service.spec.name.as_str());
             }
+            // A promotion changes the DNS names of tasks without changing the tasks.
+            if let Some(service) = before.filter(|service| service.staged_update.is_some()) {
+                tasks.extend(new.tasks_of_service(&service.id).map(|task| [None, Some(&**task)]));
+            }
         });
         new.tasks().differences(old.tasks(), &mut |_, before, after| {
             let sides = [before, after].map(|task| task.map(AsRef::as_ref));
@@ -308,6 +313,13 @@ fn endpoint_names(state: &State, task: &Task, network: &NetworkId, taken: &HashS
     if !answers(state, &task.node_id) || (!shows && !task.service_id.is_empty()) {
         return Vec::new();
     }
+    if state.service(&task.service_id).is_some_and(|service| service.is_candidate(task)) {
+        // A custom hostname or container name is shared with the stable task, and would attract its traffic.
+        let id =
+            task.status.container_status.iter().map(|container| container.container_id.short().to_owned());
+        let preview = serves(state, task).then(|| format!("preview.{}", task.service_name));
+        return [task.container_name()].into_iter().chain(id).chain(preview).collect();
+    }
     // Processes advertise their hostname to peers, so it must resolve. Service names take precedence.
     let container = task.status.container_status.iter().flat_map(TaskContainerStatus::names);
     let mut names: Vec<String> = container.filter(|name| !taken.contains(name)).map(str::to_owned).collect();
@@ -348,9 +360,15 @@ fn service_vip(state: &State, service: &Service, network: &ClusterNetwork) -> Op
     let vips = service.endpoint.virtual_ips.iter().filter(|vip| vip.network_id == *id);
     let (mut backends, mut starting, mut leaving) = (Vec::new(), Vec::new(), Vec::new());
     let mut fallback = Vec::new();
+    let split = TrafficSplit::new(state, service);
     for task in state.tasks_of_service(&service.id) {
         let Some((addresses, _)) = location_of(state, task, id) else { continue };
-        if receives(state, task) {
+        if !split.admits(task) {
+            // Connections that are already open may finish.
+            if receives(state, task) || finishes(state, task) {
+                leaving.extend(addresses);
+            }
+        } else if receives(state, task) {
             backends.extend(addresses);
         } else if starts(state, task) {
             starting.extend(addresses);

@@ -1,10 +1,11 @@
 //! The task reaper, which deletes terminal tasks beyond the cluster's history retention limit.
 
 use super::restart::history_needed;
-use super::slot::{by_node, by_number, slots_of};
+use super::slot::{by_node, by_number, slots_of, slots_of_version};
 use crate::draft::Draft;
 use crate::index::is_placed;
 use crate::object::ObjectRef;
+use crate::staging::stable_service;
 use crate::status::streak_start;
 use gantry_model::id::ServiceId;
 use gantry_model::service::Service;
@@ -50,7 +51,8 @@ pub fn reap_history(draft: &mut Draft<'_>, service: &Service) {
         .cluster()
         .and_then(|record| record.cluster.spec.orchestration.task_history_retention_limit);
     let Ok(limit) = usize::try_from(limit.unwrap_or(DEFAULT_HISTORY_LIMIT)) else { return };
-    let limit = limit.max(1).max(history_needed(service));
+    let stable = service.staged_update.as_ref().map(|staged| stable_service(service, staged));
+    let limit = limit.max(history_needed(service)).max(stable.as_ref().map_or(1, history_needed));
     // Fast path: most services have nothing to delete, so avoid sorting their tasks into slots.
     let (mut tasks, mut surplus) = (0, false);
     for task in draft.state.tasks_of_service(&service.id) {
@@ -60,9 +62,13 @@ pub fn reap_history(draft: &mut Draft<'_>, service: &Service) {
     if !surplus || tasks <= limit {
         return;
     }
-    let slots =
-        slots_of(draft, &service.id, if service.spec.mode.is_by_node() { by_node } else { by_number });
-    for slot in slots.values().filter(|slot| slot.tasks().len() > limit) {
+    let key = if service.spec.mode.is_by_node() { by_node } else { by_number };
+    let versions = match &stable {
+        // Restart decisions need each version's own history.
+        Some(stable) => vec![slots_of_version(draft, stable), slots_of_version(draft, service)],
+        None => vec![slots_of(draft, &service.id, key)],
+    };
+    for slot in versions.iter().flat_map(|slots| slots.values()).filter(|slot| slot.tasks().len() > limit) {
         let mut surplus = slot.tasks().len() - limit;
         // A limit of one disables the history entirely.
         let first_failure = streak_start(slot.tasks().iter()).filter(|_| limit > 1);

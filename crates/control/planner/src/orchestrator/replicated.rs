@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// Reconciles a replicated service to `replicas` tasks.
 pub fn replicated(draft: &mut Draft<'_>, service: &Service, replicas: u64, constraints: &Constraints) {
-    let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);
     let before = draft.edits();
     let slots = slots_of(draft, &service.id, by_number);
     if service.lifecycle().is_compose() && service.spec.is_stopped() {
@@ -21,6 +20,25 @@ pub fn replicated(draft: &mut Draft<'_>, service: &Service, replicas: u64, const
         slots.values().flat_map(Slot::tasks).for_each(|task| draft.desire(task, TaskState::Shutdown));
         return update::advance(draft, service, &BTreeMap::new());
     }
+    scale(draft, service, replicas, constraints, &slots);
+    // Newly created tasks already use the new template, so they cannot make an update necessary.
+    if draft.edits() == before || !update::concerns(draft, service, &slots) {
+        update::advance(draft, service, &slots);
+    } else {
+        let slots = slots_of(draft, &service.id, by_number);
+        update::advance(draft, service, &slots);
+    }
+}
+
+/// Reconciles each of `slots`, and adds or removes slots until there are `replicas`.
+pub fn scale(
+    draft: &mut Draft<'_>,
+    service: &Service,
+    replicas: u64,
+    constraints: &Constraints,
+    slots: &BTreeMap<SlotKey, Slot>,
+) {
+    let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);
     // A service may be restarted with fewer replicas than before.
     for (_, slot) in slots.range(SlotKey::Replica(replicas.saturating_add(1))..) {
         if slot.tasks().iter().all(|task| task.spec_version < service.start_version) {
@@ -36,14 +54,7 @@ pub fn replicated(draft: &mut Draft<'_>, service: &Service, replicas: u64, const
         reconcile(draft, service, constraints, key, slot);
     }
     let vacant: BTreeMap<_, _> = vacant.into_iter().collect();
-    add_slots(draft, service, &slots, &vacant, wanted.saturating_sub(occupied.len()));
-    // Newly created tasks already use the new template, so they cannot make an update necessary.
-    if draft.edits() == before || !update::concerns(draft, service, &slots) {
-        update::advance(draft, service, &slots);
-    } else {
-        let slots = slots_of(draft, &service.id, by_number);
-        update::advance(draft, service, &slots);
-    }
+    add_slots(draft, service, slots, &vacant, wanted.saturating_sub(occupied.len()));
 }
 
 fn add_slots(

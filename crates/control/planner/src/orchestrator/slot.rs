@@ -126,15 +126,29 @@ pub fn slots_of(
     service: &ServiceId,
     key: fn(&Task) -> SlotKey,
 ) -> BTreeMap<SlotKey, Slot> {
+    group(draft.state.tasks_of_service(service), draft.state.service(service).map(AsRef::as_ref), key)
+}
+
+/// Returns the slots of one version of a staged update. `version` is either the service itself, which stands
+/// for the candidate, or the result of [`crate::staging::stable_service`].
+pub fn slots_of_version(draft: &Draft<'_>, version: &Service) -> BTreeMap<SlotKey, Slot> {
+    let oldest = if version.staged_update.is_some() { version.spec_version } else { 0 };
+    let belongs = |task: &&Arc<Task>| (oldest..=version.spec_version).contains(&task.spec_version);
+    group(draft.state.tasks_of_service(&version.id).filter(belongs), Some(version), by_number)
+}
+
+fn group<'t>(
+    tasks: impl Iterator<Item = &'t Arc<Task>>,
+    service: Option<&Service>,
+    key: fn(&Task) -> SlotKey,
+) -> BTreeMap<SlotKey, Slot> {
     let counts =
         |task: &&Arc<Task>| task.desired_state < TaskState::Remove && task.work.is_none() && !arrives(task);
-    let mut tasks: Vec<_> =
-        draft.state.tasks_of_service(service).filter(counts).map(|task| (key(task), task)).collect();
+    let mut tasks: Vec<_> = tasks.filter(counts).map(|task| (key(task), task)).collect();
     tasks.sort_by(|a, b| a.0.cmp(&b.0));
-    let service = draft.state.service(service);
     let slot = |same: &[(SlotKey, &Arc<Task>)]| {
         let mut slot = Slot { tasks: same.iter().map(|(_, task)| Arc::clone(task)).collect() };
-        slot.order(service.map(AsRef::as_ref));
+        slot.order(service);
         (same[0].0.clone(), slot)
     };
     tasks.chunk_by(|a, b| a.0 == b.0).map(slot).collect()

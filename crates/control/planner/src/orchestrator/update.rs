@@ -143,11 +143,11 @@ pub fn makes_way(draft: &mut Draft<'_>, service: &Service, old: &Task, new: &Tas
 }
 
 /// Returns the effective configuration for the current update or rollback.
-fn config_of(service: &Service) -> UpdateConfig {
+pub fn config_of(service: &Service) -> UpdateConfig {
     let spec = &service.spec;
     let config = if is_rolling_back(service) { &spec.rollback_config } else { &spec.update_config };
     let mut config = config.clone().unwrap_or_else(UpdateConfig::standard);
-    if hands_over_state(service) {
+    if hands_over_state(service) || service.staged_update.is_some() {
         config.order = Some(UpdateOrder::StartFirst);
     } else if volume::is_exclusive(service) {
         config.order = Some(UpdateOrder::StopFirst);
@@ -209,7 +209,7 @@ fn failed_early(service: &Service, task: &Task, monitor: Duration) -> bool {
 }
 
 /// Returns a failed task's ID if the failure ratio exceeds the configured maximum.
-fn too_many_failures(
+pub fn too_many_failures(
     service: &Service,
     config: &UpdateConfig,
     slots: &BTreeMap<SlotKey, Slot>,
@@ -300,7 +300,7 @@ fn may_recover(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
 }
 
 /// Returns whether each slot's current task has run for the monitor period, regardless of earlier failures.
-fn all_recovered(draft: &mut Draft<'_>, slots: &BTreeMap<SlotKey, Slot>, monitor: Duration) -> bool {
+pub fn all_recovered(draft: &mut Draft<'_>, slots: &BTreeMap<SlotKey, Slot>, monitor: Duration) -> bool {
     slots.values().filter_map(Slot::current).all(|task| match task.status.state {
         TaskState::Running => task.status.condition.is_none() && draft.passed(task.running_at, monitor),
         state => state == TaskState::Complete && !wanted(task),
@@ -308,7 +308,7 @@ fn all_recovered(draft: &mut Draft<'_>, slots: &BTreeMap<SlotKey, Slot>, monitor
 }
 
 /// Pauses the update or rolls it back.
-fn react_to_failure(draft: &mut Draft<'_>, service: &Service, config: &UpdateConfig, cause: &str) {
+pub fn react_to_failure(draft: &mut Draft<'_>, service: &Service, config: &UpdateConfig, cause: &str) {
     if is_rolling_back(service) {
         return set_status(draft, service, UpdateState::RollbackPaused, &format!("rollback paused {cause}"));
     }
@@ -367,7 +367,8 @@ fn complete(draft: &mut Draft<'_>, service: &Service) {
     set_status(draft, service, state, message);
 }
 
-fn set_status(draft: &mut Draft<'_>, service: &Service, state: UpdateState, message: &str) {
+/// Writes `service` with a new update status.
+pub fn set_status(draft: &mut Draft<'_>, service: &Service, state: UpdateState, message: &str) {
     let before = service.update_status.as_ref().filter(|_| !state.is_going_on());
     let started_at = before.and_then(|before| before.started_at);
     let status = UpdateStatus {

@@ -1,6 +1,6 @@
 //! Service validation.
 
-use super::{ValidationError, check_dns_name, handover, job, spec};
+use super::{ValidationError, check_dns_name, handover, job, spec, update_strategy};
 use crate::allocator::{is_of_node, network_of};
 use crate::constraint::{Constraints, is_spread};
 use crate::state::{State, upgrade};
@@ -69,6 +69,7 @@ pub fn service_spec(
         check_ports_are_free(state, &endpoint.ports, existing)?;
     }
     check_mesh_reaches(&wanted)?;
+    update_strategy::check(state, &wanted, existing)?;
     existing.map_or(Ok(()), |existing| check_keeps_volume(state, &wanted, existing))?;
     team::admit(state, &wanted, existing)?;
     Ok(wanted)

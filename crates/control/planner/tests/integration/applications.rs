@@ -693,3 +693,20 @@ fn a_user_who_may_only_scale_stops_and_starts_a_global_service() {
         assert_eq!(cluster.service("web").unwrap().spec.is_stopped(), is_stopped);
     }
 }
+
+#[test]
+fn a_deployment_ends_when_its_canary_awaits_promotion_or_has_failed() {
+    let canary = |image| -> Services {
+        let labels = labels(&[("gantry.update.strategy", "canary")]);
+        [component(ServiceSpec { labels, ..replicated("web", 3) }, image, &[])].into()
+    };
+    let mut cluster = Cluster::new(2);
+    cluster.deploy(canary("web:1"));
+    for image in ["web:2", "web:2", "web:3"] {
+        let status = cluster.deploy(canary(image));
+        assert_eq!(status.state, DeploymentState::Succeeded);
+        assert_eq!(status.progress["web"].message, "awaiting promotion");
+    }
+    assert_eq!(cluster.deploy(canary("broken")).state, DeploymentState::Failed);
+    assert_eq!(cluster.image("web"), "web:1");
+}

@@ -22,6 +22,7 @@ mod scheduling;
 mod services;
 mod shares;
 mod simulation;
+mod staged_updates;
 mod status;
 mod store;
 mod teams;

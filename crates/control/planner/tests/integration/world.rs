@@ -225,7 +225,7 @@ impl World {
     /// Asserts that each slot runs at most one container, or two during a replacement. Containers on
     /// unreachable nodes are ignored because they cannot be stopped.
     fn check_slots(&self) {
-        type Slot = (ServiceId, u64, Option<NodeId>);
+        type Slot = (ServiceId, u64, Option<NodeId>, bool);
         let mut running: BTreeMap<Slot, Vec<&Arc<Task>>> = BTreeMap::new();
         for (node, agent) in self.agents.iter().filter(|(_, agent)| !agent.cut_off) {
             for (id, state) in &agent.containers {
@@ -233,7 +233,13 @@ impl World {
                     *state == TaskState::Running && !task.service_id.is_empty() && task.work.is_none()
                 }) {
                     let node = (task.slot == 0).then(|| node.clone());
-                    running.entry((task.service_id.clone(), task.slot, node)).or_default().push(task);
+                    // Each version of a staged update has its own slots.
+                    let is_candidate =
+                        self.state.service(&task.service_id).is_some_and(|it| it.is_candidate(task));
+                    running
+                        .entry((task.service_id.clone(), task.slot, node, is_candidate))
+                        .or_default()
+                        .push(task);
                 }
             }
         }

@@ -17,7 +17,7 @@ use gantry_api::filters::Filters;
 use gantry_auth::resource::sees_service;
 use gantry_auth::{PinnedId, Principal, admission};
 use gantry_cluster::{ErrorKind, RegistryAuthFrom, Rollback};
-use gantry_endpoints::applications::WaitUntilSettled;
+use gantry_endpoints::applications::{AbortServiceUpdate, PromoteService, WaitUntilSettled};
 use gantry_endpoints::internal::CheckTask;
 use gantry_http_server::{ApiError, JsonWithWarnings, Reply, RequestContext, stream};
 use gantry_model::container::Log;
@@ -39,6 +39,8 @@ pub(super) fn routes() -> Routes {
         .route("/services/{id}/logs", get(logs))
         .raw_endpoint::<CheckTask, _>(preflight::answer)
         .endpoint(settled)
+        .endpoint(promote)
+        .endpoint(abort)
         .merge(one_off::routes())
 }
 
@@ -176,6 +178,7 @@ fn http_ingress_warnings(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
             && !function::is_label(key)
             && !gantry_model::handover::is_label(key)
             && !key.starts_with(job::PREFIX)
+            && !key.starts_with(gantry_model::update_strategy::PREFIX)
             && ![team::OWNER_LABEL, team::SCHEDULER_LABEL].contains(&key.as_str())
             && ![
                 gantry_model::service::LIFECYCLE_LABEL,
@@ -268,6 +271,32 @@ async fn update(
     ignored.extend(warnings);
     let warnings = (!ignored.is_empty()).then_some(ignored);
     stream::json(&json!({ "Warnings": warnings }))
+}
+
+async fn promote(daemon: Shared, PinnedId(id): PinnedId, _: PromoteService) -> Result<(), ApiError> {
+    Ok(daemon.cluster.promote_service(&id).await?)
+}
+
+/// Rolls a service back, but only if its update has not been promoted.
+async fn abort(
+    daemon: Shared,
+    principal: Principal,
+    PinnedId(id): PinnedId,
+    _: AbortServiceUpdate,
+) -> Result<(), ApiError> {
+    let service = daemon.cluster.service(&id).await?;
+    if service.staged_update.is_none() {
+        return Err(ApiError::bad_request(format!(
+            "cannot abort the update of service {0}: it has no blue-green or canary update in progress. To \
+             revert any other update, run `gantry service rollback {0}`",
+            service.spec.name
+        )));
+    }
+    admission::service::roll_back(&daemon.authorizer, &principal, &service).await?;
+    let Service { id, version, spec, .. } = service;
+    let cluster = daemon.cluster.on_behalf_of(span::current());
+    cluster.update_service(id.as_str(), version, spec, RegistryAuthFrom::Spec, Rollback::Previous).await?;
+    Ok(())
 }
 
 /// Handles `POST /gantry/settled`, which waits until published ports and DNS names route to the currently

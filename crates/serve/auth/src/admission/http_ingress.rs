@@ -136,7 +136,8 @@ fn others<'s>(
     state.persistent_services().filter(|other| other.spec.name != spec.name).flat_map(|other| {
         let is_updating =
             other.update_status.as_ref().is_some_and(|status| status.state == UpdateState::Updating);
-        let previous = other.previous_spec.as_deref().filter(|_| is_updating);
+        let previous =
+            other.previous_spec.as_deref().filter(|_| is_updating || other.staged_update.is_some());
         [&other.spec].into_iter().chain(previous).map(move |spec| (&**other, spec))
     })
 }

@@ -50,6 +50,8 @@ export interface Service {
   Wanted?: number;
   Ports?: Port[];
   Update?: { State: string; Message: string; StartedAt?: string; CompletedAt?: string };
+  /** Set only during a blue-green or canary update. */
+  AwaitsPromotion?: boolean;
 }
 
 export interface Task {

@@ -307,6 +307,17 @@ const CASES = {
     for (const form of ["open sesame", btoa("open sesame")]) check(!all.includes(form), "a secret was sent to the browser");
   },
 
+  async promotion(page) {
+    for (const [service, name, result] of [["aborted", "Abort update", "rollback completed"], ["promoted", "Promote", "update completed"]]) {
+      await open(page, "Services");
+      await follow(page, service);
+      await see(page, "awaiting promotion");
+      await press(page, name);
+      await page.getByRole("dialog").getByRole("button", { name }).click();
+      await see(page, result);
+    }
+  },
+
   async work(page) {
     await open(page, "Services");
     await page.getByRole("link", { name: "shop_web" }).click();

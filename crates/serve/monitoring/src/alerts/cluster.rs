@@ -332,7 +332,7 @@ fn service_alert(
 
 fn update(state: &State, service: &Service, reason: &str, now: Timestamp) -> Option<Alert> {
     let name = &service.spec.name;
-    let update = service.update_status.as_ref()?;
+    let update = service.update_status.as_ref().filter(|_| !service.awaits_promotion())?;
     let seconds = |at: Time| now.as_second() - at.timestamp().as_second();
     match update.state {
         UpdateState::Paused | UpdateState::RollbackPaused => {

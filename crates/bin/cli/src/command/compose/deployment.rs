@@ -205,6 +205,18 @@ impl<'a> Deployments<'a> {
         Ok(ended.changed)
     }
 
+    /// Prints the result of a successful deployment, followed by `details`. The application only counts as
+    /// deployed if none of its services awaits promotion.
+    pub async fn report(&self, details: &str) -> Result<()> {
+        let mut staged = project::services(self.name, self.context).await?;
+        staged.retain(converge::awaits_promotion);
+        message!("{} {}{details}", self.name, if staged.is_empty() { "deployed" } else { "staged" });
+        for service in &staged {
+            message!("{} is {}", key(service), service.text("UpdateStatus.Message"));
+        }
+        Ok(())
+    }
+
     async fn wait(&self, generation: u64) -> Result<DeploymentStatus> {
         let (mut report, begun) = (Report::new(self.is_quiet), Instant::now());
         loop {

@@ -261,7 +261,9 @@ pub async fn back(arguments: RollbackArgs, files: Files, context: &Context) -> R
     }
     let number = submitted.release.unwrap_or(chosen);
     let again = if number == chosen { String::new() } else { format!(" (same as release {chosen})") };
-    message!("{name} deployed as release {number}{again}: {}", summary(&changed, &services, &removed));
+    deployments
+        .report(&format!(" as release {number}{again}: {}", summary(&changed, &services, &removed)))
+        .await?;
     ports::report_addresses(&name, context).await
 }
 

@@ -212,7 +212,7 @@ async fn run_project(
         return Ok(());
     }
     let release = response.release.map(|number| format!(" as release {number}")).unwrap_or_default();
-    message!("{name} deployed{release}: {}", summary(&changed, &existing, &removed));
+    deployments.report(&format!("{release}: {}", summary(&changed, &existing, &removed))).await?;
     // `gantry deploy` prints its own URL.
     if origin.has_made_file { Ok(()) } else { ports::report_addresses(&name, context).await }
 }

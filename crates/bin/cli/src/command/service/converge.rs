@@ -77,6 +77,12 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
         }
         let progress = read(&service, context).await?;
         view.show(&progress);
+        if awaits_promotion(&service) {
+            settled(context).await?;
+            view.finish();
+            table::line(service.text("UpdateStatus.Message"));
+            return Ok(());
+        }
         let update = Update::from_service(&service);
         if let Some(message) = update.failure() {
             view.finish();
@@ -96,6 +102,11 @@ async fn follow(id: &str, quiet: bool, context: &Context) -> Result<()> {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Returns whether a service's blue-green or canary update is ready to be promoted.
+pub fn awaits_promotion(service: &Value) -> bool {
+    service.at("GantryStagedUpdate.AwaitsPromotion").as_bool() == Some(true)
 }
 
 /// Returns whether the service has a task that mounts a volume and is still shutting down. Such a task may

@@ -9,6 +9,7 @@ use gantry_model::service::{
     ContainerSpec, LogDriver, ServiceMode, ServiceSpec, TaskResources, TaskRestartPolicy, UpdateConfig,
 };
 use gantry_model::string_enum::UnknownVariant;
+use gantry_model::update_strategy::{PREVIEW_LABEL, STRATEGY_LABEL, WEIGHT_LABEL};
 use std::str::FromStr;
 
 /// Flags of `service create` and `service update`.
@@ -153,6 +154,15 @@ pub struct Settings {
     /// Maximum number of tasks updated simultaneously (0 to update all at once)
     #[arg(long)]
     update_parallelism: Option<u64>,
+    /// Route requests with the header "Gantry-Preview: true" to the version that awaits promotion
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    update_preview: Option<bool>,
+    /// Update strategy ("rolling", "blue-green", "canary")
+    #[arg(long)]
+    update_strategy: Option<String>,
+    /// Percentage of requests that a canary receives (default 10)
+    #[arg(long, value_name = "PERCENT")]
+    update_weight: Option<String>,
     /// Username or UID (format: <name|uid>[:<group|gid>])
     #[arg(short, long)]
     user: Option<String>,
@@ -210,6 +220,13 @@ impl Settings {
         self.apply_scale(&mut spec.mode)?;
         if let Some(mode) = word(&self.endpoint_mode)? {
             spec.endpoint_spec.get_or_insert_default().mode = Some(mode);
+        }
+        for (label, value) in [
+            (STRATEGY_LABEL, self.update_strategy.clone()),
+            (WEIGHT_LABEL, self.update_weight.clone()),
+            (PREVIEW_LABEL, self.update_preview.map(|preview| preview.to_string())),
+        ] {
+            spec.labels.extend(value.map(|value| (label.to_owned(), value)));
         }
         let update = Rollout {
             parallelism: self.update_parallelism,

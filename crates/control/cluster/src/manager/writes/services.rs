@@ -68,6 +68,16 @@ pub async fn update(
     .await
 }
 
+/// Promotes a service's blue-green or canary update.
+pub async fn promote(manager: &Manager, id: &ServiceId) -> Result<Reply> {
+    let seed = crate::identity::random().map_err(|e| Error::from_cause("generate IDs", &e))?;
+    super::change(manager, |state| {
+        let service = find::service(state, id.as_str())?;
+        gantry_planner::promote(state, &service, manager.store.now(), &mut Ids::new(seed))
+    })
+    .await
+}
+
 /// Removes a service. The planner then stops its tasks.
 pub async fn remove(manager: &Manager, id: &ServiceId) -> Result<Reply> {
     commit(manager, |state| {

@@ -75,6 +75,7 @@ export function Health({ service }: { service: Service }) {
   const has = (rule: string) => firing.value.some((alert) => alert.Rule === rule && alert.About === service.Name);
   if (has("VolumeUnavailable")) return <State state="volume unavailable" as="bad" />;
   if (has("TaskFails")) return <State state={`${running} of ${wanted} running, crash loop`} as="bad" />;
+  if (service.AwaitsPromotion && !has("TasksMissing")) return <State state="awaiting promotion" as="busy" />;
   if (service.Update?.State === "updating") return <State state="updating" as="busy" />;
   if (isTransient(service)) return <State state={running > 0 ? "running" : "idle"} as="good" />;
   if (wanted === 0) return <State state="stopped" as="off" />;
@@ -96,6 +97,20 @@ function actions(service: Service) {
   const again = isJob(service) ? "Run again" : "Restart";
   return (
     <>
+      {service.AwaitsPromotion !== undefined && (
+        <>
+          <button type="button" class="main" disabled={!service.AwaitsPromotion} onClick={() => ask({
+            title: `Promote ${name}`, verb: "Promote", text: "The new version will replace the old version and receive all traffic.",
+            command: () => `gantry service promote ${name}`,
+            run: () => act("here", `/gantry/services/${id}/promote`),
+          })}>Promote</button>
+          <button type="button" onClick={() => ask({
+            title: `Abort the update of ${name}`, verb: "Abort update", text: "The new version will be stopped. The old version will keep running.",
+            command: () => `gantry service abort ${name}`,
+            run: () => act("here", `/gantry/services/${id}/abort`),
+          })}>Abort update</button>
+        </>
+      )}
       {service.Mode === "replicated" && !isTransient(service) && (
         <button type="button" onClick={() => ask({
           title: `Scale ${name}`, verb: "Scale",
@@ -105,7 +120,7 @@ function actions(service: Service) {
         })}>Scale</button>
       )}
       <button type="button" onClick={() => ask({
-        title: `Update ${name}`, verb: "Update", text: "Containers will be replaced in a rolling update.",
+        title: `Update ${name}`, verb: "Update", text: "Containers will be replaced according to the service's update strategy.",
         input: { label: "Image", value: image(service.Image) },
         command: (image) => `gantry service update --image ${image} ${name}`,
         run: (image) => update(id, (spec) => (spec.TaskTemplate.ContainerSpec.Image = image)),
