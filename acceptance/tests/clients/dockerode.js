@@ -141,7 +141,7 @@ describe('dockerode', function () {
     const events = await docker.getEvents({ filters: { type: ['container'], event: ['start'] } });
     const first = new Promise((resolve) => events.once('data', (line) => resolve(JSON.parse(line))));
     const container = await sleeper();
-    assert.strictEqual((await first).id, container.id);
+    assert.strictEqual((await first).Actor.ID, container.id);
     events.destroy();
     const statistics = await container.stats({ stream: false });
     assert.ok(statistics.memory_stats.usage > 0, JSON.stringify(statistics));

@@ -38,8 +38,10 @@ const TEST_FILE_TIMEOUT: Duration = Duration::from_secs(240);
 fn docker_py_passes_its_own_tests(_: &()) {
     let source = packages::python_source("docker==7.0.0");
     let files = test_files(&source, "tests/integration", "_test.py");
-    let outcomes =
-        spread(FOR_DOCKER_PY, files, &|lab, file| lab.run(&source, pytest().arg(file), TEST_FILE_TIMEOUT));
+    // The suite checks fields that API 1.52 removed.
+    let outcomes = spread(FOR_DOCKER_PY, files, &|lab, file| {
+        lab.run(&source, pytest().env("DOCKER_TEST_API_VERSION", "1.51").arg(file), TEST_FILE_TIMEOUT)
+    });
     compare("docker-py", &outcomes, include_str!("docker-py.txt"));
 }
 

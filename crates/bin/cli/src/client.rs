@@ -34,7 +34,7 @@ use tokio::io::AsyncRead;
 use tokio::sync::OnceCell;
 
 /// The newest API version that this client supports.
-pub const API_VERSION: &str = "1.51";
+pub const API_VERSION: &str = "1.54";
 
 /// An API endpoint that responds with a single JSON value or an empty body, rather than a stream.
 pub trait TypedEndpoint: Endpoint<Body: Serialize, Response: Buffered<Value: DeserializeOwned>> {}

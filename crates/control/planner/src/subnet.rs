@@ -74,6 +74,12 @@ impl AddressSet {
         old
     }
 
+    /// Iterates over the addresses in use.
+    pub fn iter(&self) -> impl Iterator<Item = IpAddr> {
+        let all = self.blocks.keys().flat_map(|&block| (0..256_u128).map(move |n| from_bits(block << 8 | n)));
+        all.filter(|address| self.contains(*address))
+    }
+
     /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.blocks.is_empty()

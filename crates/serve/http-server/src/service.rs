@@ -62,7 +62,7 @@ pub async fn handle(router: Router, mut request: Request<Body>) -> Response {
         response.headers_mut().append(header::WARNING, warning);
     }
     let headers = response.headers_mut();
-    let api = HeaderValue::from_str(&MAX.to_string()).unwrap_or(HeaderValue::from_static("1.51"));
+    let api = HeaderValue::from_str(&MAX.to_string()).unwrap_or(HeaderValue::from_static("1.54"));
     headers.insert("api-version", api);
     headers.insert("ostype", HeaderValue::from_static("linux"));
     headers.insert("docker-experimental", HeaderValue::from_static("false"));

@@ -14,6 +14,11 @@ use tokio::io::AsyncRead;
 pub const MULTIPLEXED: &str = "application/vnd.docker.multiplexed-stream";
 /// Content type of TTY output. Before API 1.42, it is also used for multiplexed output.
 pub const RAW: &str = "application/vnd.docker.raw-stream";
+/// Content type of a stream with one JSON value per line.
+pub const JSON_LINES: &str = "application/jsonl";
+/// Content type of a stream in which [`RECORD_SEPARATOR`] precedes each JSON value (RFC 7464).
+const JSON_SEQUENCE: &str = "application/json-seq";
+const RECORD_SEPARATOR: u8 = 0x1e;
 
 /// Builds a chunked response whose headers are sent immediately.
 pub fn chunks<S>(content_type: &'static str, stream: S) -> Response
@@ -43,12 +48,38 @@ where
     S: Stream<Item = T> + Send + 'static,
     T: Serialize,
 {
-    let lines = stream.map(|value| {
+    json_records("application/json", stream)
+}
+
+/// Returns the content type for [`json_records`] that the `Accept` headers prefer. Wildcards select none.
+pub fn accepted_json_type(headers: &http::HeaderMap) -> Option<&'static str> {
+    let values = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let accepted = values.flat_map(|value| value.split(',')).filter_map(|range| {
+        let mut parts = range.split(';').map(str::trim);
+        let name = parts.next()?;
+        let offered = [JSON_LINES, "application/x-ndjson", JSON_SEQUENCE];
+        let known = offered.into_iter().find(|known| known.eq_ignore_ascii_case(name))?;
+        let weight = parts.find_map(|part| part.strip_prefix("q=")?.parse::<f32>().ok()).unwrap_or(1.0);
+        (weight > 0.0).then_some((known, weight))
+    });
+    accepted.min_by(|a, b| b.1.total_cmp(&a.1)).map(|(known, _)| known)
+}
+
+/// Builds a streaming response of JSON values, delimited as `content_type` requires.
+pub fn json_records<S, T>(content_type: &'static str, stream: S) -> Response
+where
+    S: Stream<Item = T> + Send + 'static,
+    T: Serialize,
+{
+    let lines = stream.map(move |value| {
         let mut line = serde_json::to_vec(&value).map_err(std::io::Error::other)?;
+        if content_type == JSON_SEQUENCE {
+            line.insert(0, RECORD_SEPARATOR);
+        }
         line.push(b'\n');
         Ok(Bytes::from(line))
     });
-    chunks("application/json", lines)
+    chunks(content_type, lines)
 }
 
 /// Builds a response that streams a tar archive.

@@ -95,6 +95,7 @@ pub struct ContainerConfig {
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub mac_address: String,
     /// `ONBUILD` triggers for derived images.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub on_build: Option<Vec<String>>,
     /// User-defined key-value metadata.
     #[serde(deserialize_with = "nullable")]

@@ -85,6 +85,9 @@ pub struct ContainerSummary {
     pub state: String,
     /// Human-readable status, such as `Up 3 minutes (healthy)`.
     pub status: String,
+    /// Health check status (API 1.52 and later).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub health: Option<HealthSummary>,
     /// Summary of the host configuration.
     #[serde(deserialize_with = "nullable")]
     pub host_config: SummaryHostConfig,
@@ -94,6 +97,16 @@ pub struct ContainerSummary {
     /// The container's mounts.
     #[serde(deserialize_with = "nullable")]
     pub mounts: Vec<MountPoint>,
+}
+
+/// The health check status included in container lists.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct HealthSummary {
+    /// Health state: `none`, `starting`, `healthy` or `unhealthy`.
+    pub status: String,
+    /// Number of consecutive failed checks.
+    pub failing_streak: i64,
 }
 
 /// The subset of the host configuration included in container lists.
@@ -293,13 +306,10 @@ pub struct GraphDriver {
     pub name: String,
 }
 
-/// A container's network settings. Older clients read the default bridge network's settings from top-level
-/// fields, so those settings appear both there and in the map of networks.
+/// A container's network settings.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkSettings {
-    /// Legacy field, always empty.
-    pub bridge: String,
     /// Network sandbox ID.
     #[serde(rename = "SandboxID")]
     pub sandbox_id: String,
@@ -308,6 +318,20 @@ pub struct NetworkSettings {
     /// Active host bindings, keyed by container port.
     #[serde(deserialize_with = "nullable")]
     pub ports: BTreeMap<String, Option<Vec<PortBinding>>>,
+    /// Fields that are present only before API 1.52.
+    #[serde(flatten, skip_deserializing)]
+    pub legacy: Option<LegacyNetworkSettings>,
+    /// Endpoints, keyed by network name.
+    #[serde(deserialize_with = "nullable")]
+    pub networks: BTreeMap<String, EndpointSettings>,
+}
+
+/// The network settings that API 1.52 removed. Most of them repeat the endpoint on the default bridge.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct LegacyNetworkSettings {
+    /// Legacy field, always empty.
+    pub bridge: String,
     /// Legacy field, always false.
     pub hairpin_mode: bool,
     /// Legacy field, always empty.
@@ -344,9 +368,6 @@ pub struct NetworkSettings {
     pub ipv6_gateway: String,
     /// MAC address on the default bridge.
     pub mac_address: String,
-    /// Endpoints, keyed by network name.
-    #[serde(deserialize_with = "nullable")]
-    pub networks: BTreeMap<String, EndpointSettings>,
 }
 
 /// Response of `POST /containers/{id}/wait`.

@@ -50,7 +50,7 @@ pub struct EventActor {
 }
 
 impl EventMessage {
-    /// Populates the legacy fields that older clients read.
+    /// Populates the legacy fields, which API 1.52 removed.
     pub fn with_legacy_keys(mut self) -> Self {
         if matches!(self.r#type.as_str(), "container" | "image") {
             self.status.clone_from(&self.action);

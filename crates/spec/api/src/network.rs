@@ -78,6 +78,39 @@ pub struct NetworkInspect {
     /// Services of an overlay network (verbose only).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub services: Option<BTreeMap<String, ServiceInfo>>,
+    /// Address usage (inspect only, API 1.52 and later).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<NetworkStatus>,
+}
+
+/// The runtime state of a network.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NetworkStatus {
+    /// The state of IP address management.
+    #[serde(rename = "IPAM")]
+    pub ipam: IpamStatus,
+}
+
+/// The address usage of a network.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct IpamStatus {
+    /// Address usage, keyed by subnet in CIDR notation.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub subnets: BTreeMap<String, SubnetStatus>,
+}
+
+/// The address usage of a subnet. The counts saturate.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SubnetStatus {
+    /// Number of addresses that are allocated or reserved.
+    #[serde(rename = "IPsInUse")]
+    pub ips_in_use: u64,
+    /// Number of free addresses in the range from which addresses are assigned.
+    #[serde(rename = "DynamicIPsAvailable")]
+    pub dynamic_ips_available: u64,
 }
 
 /// A network's IPAM settings. Empty fields are serialized as `null` wherever Docker does so.

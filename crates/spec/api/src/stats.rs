@@ -12,6 +12,8 @@ pub struct StatsResponse {
     pub name: String,
     /// Container ID.
     pub id: String,
+    /// Operating system of the container: `linux`.
+    pub os_type: String,
     /// The container's QoS class and corresponding usage (Gantry extension).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gantry_class: Option<gantry_model::qos_class::QosClassUsage>,

@@ -12,7 +12,7 @@ pub struct ApiVersion {
 }
 
 /// Highest supported API version.
-pub const MAX: ApiVersion = ApiVersion { major: 1, minor: 51 };
+pub const MAX: ApiVersion = ApiVersion { major: 1, minor: 54 };
 /// Lowest supported API version.
 pub const MIN: ApiVersion = ApiVersion { major: 1, minor: 24 };
 
@@ -100,10 +100,10 @@ mod tests {
     #[test]
     fn versions_outside_the_range_are_refused() {
         assert!(ApiVersion::v1(24).check().is_ok());
-        assert!(ApiVersion::v1(51).check().is_ok());
+        assert!(ApiVersion::v1(54).check().is_ok());
         assert_eq!(
             ApiVersion::v1(99).check().unwrap_err().to_string(),
-            "client version 1.99 is too new. Maximum supported API version is 1.51"
+            "client version 1.99 is too new. Maximum supported API version is 1.54"
         );
         assert!(ApiVersion::v1(12).check().unwrap_err().to_string().contains("too old"));
         assert!(ApiVersion::v1(9) < ApiVersion::v1(24));

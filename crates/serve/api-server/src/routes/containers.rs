@@ -85,6 +85,7 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
         let mut item = summary(&daemon, container);
         item.names.extend(links.get(&item.id).into_iter().flatten().map(|name| format!("/{name}")));
         mesh::add_to_summary(&daemon, container, &mut item);
+        item.health = call.since(52).then(|| view::health_summary(container));
         if !call.since(46) {
             item.host_config.annotations.clear();
         }
@@ -110,6 +111,11 @@ async fn inspect(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -
     let container = daemon.engine.containers.get(&id)?;
     let mut answer = view::inspect(&container);
     mesh::add_to_inspection(&daemon, &container, &mut answer);
+    if call.since(52) {
+        answer.config.mac_address.clear();
+    } else {
+        view::add_legacy_fields(&container, &mut answer);
+    }
     if !call.since(45) {
         view::add_old_aliases(&mut answer);
     }

@@ -1,5 +1,7 @@
 //! The `/networks` endpoints. They serve node-local networks and, on managers, cluster networks.
 
+mod status;
+
 use super::volumes::{shown_user, unknown_users};
 use crate::daemon::{Daemon, Shared};
 use crate::routing::{Routes, get, post};
@@ -138,6 +140,9 @@ async fn inspect(
         // Predefined networks also contain other teams' containers.
         let is_seen = |view: ContainerView| principal.may(&Resource::container(&view).operation(Verb::Read));
         answer.containers.retain(|id, _| daemon.engine.containers.get(id).is_ok_and(is_seen));
+    }
+    if call.since(52) {
+        answer.status = status::status(&daemon, &network);
     }
     if answer.scope == "swarm" {
         (answer.peers, answer.services) = daemon.overlay_details(&network.id, verbose).await;

@@ -16,7 +16,7 @@ use gantry_api::version::{MAX, MIN};
 use gantry_auth::Principal;
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
 use gantry_model::error::chain;
-use http::{HeaderValue, header};
+use http::{HeaderMap, HeaderValue, header};
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -108,7 +108,7 @@ const COMMIT: &str = match option_env!("GANTRY_COMMIT") {
 /// The value of the `GoVersion` field, which clients display as the compiler.
 const COMPILER: &str = "rust (no Go)";
 
-async fn events(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
+async fn events(daemon: Shared, principal: Principal, call: RequestContext, headers: HeaderMap) -> Reply {
     let now = Timestamp::now();
     let since = parse_bound(call.query.get("since").unwrap_or(""), now)?;
     let until = parse_bound(call.query.get("until").unwrap_or(""), now)?;
@@ -127,7 +127,10 @@ async fn events(daemon: Shared, principal: Principal, call: RequestContext) -> R
         let _alive = &listening;
         std::future::ready(event.ok().filter(|event| sight.has(event)).map(|event| message(&event)))
     });
-    Ok(stream::json_lines(lines))
+    let is_legacy = !call.since(52);
+    let lines = lines.map(move |message| if is_legacy { message.with_legacy_keys() } else { message });
+    let default_type = if is_legacy { "application/json" } else { stream::JSON_LINES };
+    Ok(stream::json_records(stream::accepted_json_type(&headers).unwrap_or(default_type), lines))
 }
 
 /// A guard that counts one event stream subscriber.
@@ -147,7 +150,7 @@ impl Drop for ListenerGuard {
 }
 
 fn message(event: &gantry_engine::Event) -> EventMessage {
-    let message = EventMessage {
+    EventMessage {
         r#type: event.r#type.clone(),
         action: event.action.clone(),
         actor: EventActor { id: event.actor.id.clone(), attributes: event.actor.attributes.clone() },
@@ -155,6 +158,5 @@ fn message(event: &gantry_engine::Event) -> EventMessage {
         time: event.time.as_second(),
         time_nano: i64::try_from(event.time.as_nanosecond()).unwrap_or(i64::MAX),
         ..EventMessage::default()
-    };
-    message.with_legacy_keys()
+    }
 }

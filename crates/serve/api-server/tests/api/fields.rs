@@ -48,7 +48,8 @@ fn fields_of_containers_act_or_are_told() {
         }
         let answer = daemon.call("POST", "/containers/create?name=made", &body.to_string());
         judge(&row, &answer, &read(&answer)["Warnings"], || {
-            let found = read(&daemon.call("GET", "/containers/made/json", ""));
+            // Later versions omit `Config.MacAddress`.
+            let found = read(&daemon.call("GET", "/v1.51/containers/made/json", ""));
             let mut shown = found["Config"].clone();
             shown["HostConfig"] = found["HostConfig"].clone();
             shown["NetworkingConfig"] = json!({"EndpointsConfig": found["NetworkSettings"]["Networks"]});

@@ -17,7 +17,7 @@ fn versions_and_refusals_are_dockers() {
     let ping = daemon.call("GET", "/_ping", "");
     assert_eq!((ping.status, ping.body.as_str()), (200, "OK"));
     for header in [
-        "api-version: 1.51",
+        "api-version: 1.54",
         "ostype: linux",
         "docker-experimental: false",
         "swarm: inactive",
@@ -30,7 +30,7 @@ fn versions_and_refusals_are_dockers() {
     assert_eq!(old.status, 400);
     assert!(old.message().contains("client version 1.12 is too old"), "{}", old.body);
     let new = daemon.call("GET", "/v1.99/version", "");
-    assert_eq!(new.message(), "client version 1.99 is too new. Maximum supported API version is 1.51");
+    assert_eq!(new.message(), "client version 1.99 is too new. Maximum supported API version is 1.54");
     for (method, path) in [("GET", "/nothing"), ("PUT", "/containers/json"), ("GET", "/images/a/b/nothing")] {
         let answer = daemon.call(method, path, "");
         assert_eq!((answer.status, answer.message().as_str()), (404, "page not found"), "{method} {path}");

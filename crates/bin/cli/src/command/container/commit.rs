@@ -37,6 +37,9 @@ pub struct Options {
     /// Pause container during commit
     #[arg(short, long, action = clap::ArgAction::Set, default_value = "true", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pause: bool,
+    /// Do not pause the container during the commit
+    #[arg(long, conflicts_with = "pause")]
+    no_pause: bool,
 }
 
 /// Creates an image from a container.
@@ -51,7 +54,7 @@ pub async fn commit(options: Options, name: &str, reference: Option<&str>, conte
         .set("container", name)
         .option("author", options.author)
         .option("comment", options.message)
-        .set("pause", u8::from(options.pause));
+        .set("pause", u8::from(options.pause && !options.no_pause));
     if let Some(text) = reference {
         let reference = Reference::parse(text).map_err(|e| crate::error::Error::invalid(e.to_string()))?;
         query = query.set("repo", reference.familiar_name()).option("tag", reference.tag());

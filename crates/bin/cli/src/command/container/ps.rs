@@ -69,6 +69,7 @@ fn list(containers: &[ContainerSummary], arguments: &Arguments, size: bool, now:
     }
     let mut list = List::new(&columns, "ID").with_fields(&[
         ("CREATED AT", "CreatedAt"),
+        ("HEALTH STATUS", "HealthStatus"),
         ("SIZE", "Size"),
         ("LABELS", "Labels"),
         ("MOUNTS", "Mounts"),
@@ -118,6 +119,7 @@ pub fn row(container: &ContainerSummary, whole: bool, now: Timestamp) -> Vec<(&'
         ("RunningFor", units::ago(now, created)),
         ("CreatedAt", created.map(units::stamp).unwrap_or_default()),
         ("Status", container.status.clone()),
+        ("HealthStatus", container.health.as_ref().map(|health| health.status.clone()).unwrap_or_default()),
         ("State", container.state.clone()),
         ("Ports", ports(&container.ports)),
         ("Names", names.join(",")),

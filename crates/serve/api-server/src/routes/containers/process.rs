@@ -51,6 +51,7 @@ fn response(container: &ContainerView, now: &Stats, before: Option<&Stats>) -> S
     StatsResponse {
         name: format!("/{}", container.name),
         id: container.id.to_string(),
+        os_type: "linux".to_owned(),
         read: time(Some(now)),
         preread: time(before),
         pids_stats: PidsStats { current: Some(now.pids), limit: now.pids_limit },

@@ -3,8 +3,8 @@
 use crate::daemon::Daemon;
 use gantry_api::config::{EndpointSettings, PortBinding, PortMap, endpoint_settings};
 use gantry_api::container::{
-    ContainerInspect, ContainerState, ContainerSummary, GraphDriver, Health, HealthResult, MountPoint,
-    NetworkSettings, Port, SummaryHostConfig, SummaryNetworks,
+    ContainerInspect, ContainerState, ContainerSummary, GraphDriver, Health, HealthResult, HealthSummary,
+    LegacyNetworkSettings, MountPoint, NetworkSettings, Port, SummaryHostConfig, SummaryNetworks,
 };
 use gantry_api::time;
 use gantry_engine::{ContainerView, HealthStatus, StateView};
@@ -40,6 +40,15 @@ pub fn summary(daemon: &Daemon, container: &ContainerView) -> ContainerSummary {
         network_settings: SummaryNetworks { networks: networks(container) },
         mounts: mounts(container),
         ..ContainerSummary::default()
+    }
+}
+
+/// Builds the health status of a container list entry.
+pub fn health_summary(container: &ContainerView) -> HealthSummary {
+    let health = container.state.health.as_ref();
+    HealthSummary {
+        status: health.map_or("none", |health| health.status.as_str()).to_owned(),
+        failing_streak: health.map_or(0, |health| i64::from(health.failing_streak)),
     }
 }
 
@@ -123,15 +132,7 @@ fn mounts(container: &ContainerView) -> Vec<MountPoint> {
 /// Builds a container's inspect response.
 pub fn inspect(container: &ContainerView) -> ContainerInspect {
     let path = |path: &std::path::Path| path.to_string_lossy().into_owned();
-    let (mut config, host_config) = gantry_api::config::shown(&container.spec);
-    // Before API 1.44, `Config.MacAddress` held the MAC address on the first network. Some clients still read
-    // only that field.
-    let first = container.network.networks.get(&container.spec.network.to_string());
-    if let Some(mac) =
-        first.and_then(|first| first.wanted.mac.as_ref()).filter(|_| config.mac_address.is_empty())
-    {
-        config.mac_address.clone_from(mac);
-    }
+    let (config, host_config) = gantry_api::config::shown(&container.spec);
     ContainerInspect {
         id: container.id.to_string(),
         created: time::format(container.created),
@@ -228,12 +229,25 @@ fn networks(container: &ContainerView) -> BTreeMap<String, EndpointSettings> {
 
 fn network_settings(container: &ContainerView) -> NetworkSettings {
     let view = &container.network;
-    let networks = networks(container);
-    let bridge = networks.get("bridge").cloned().unwrap_or_default();
     NetworkSettings {
         sandbox_id: view.sandbox_id.to_string(),
         sandbox_key: view.sandbox_key.to_string_lossy().into_owned(),
         ports: port_map(&view.ports),
+        legacy: None,
+        networks: networks(container),
+    }
+}
+
+/// Adds the fields that API 1.52 removed from the inspect response.
+pub fn add_legacy_fields(container: &ContainerView, answer: &mut ContainerInspect) {
+    let first = container.network.networks.get(&container.spec.network.to_string());
+    if let Some(mac) = first.and_then(|first| first.wanted.mac.as_ref())
+        && answer.config.mac_address.is_empty()
+    {
+        answer.config.mac_address.clone_from(mac);
+    }
+    let bridge = answer.network_settings.networks.get("bridge").cloned().unwrap_or_default();
+    answer.network_settings.legacy = Some(LegacyNetworkSettings {
         endpoint_id: bridge.endpoint_id,
         gateway: bridge.gateway,
         global_ipv6_address: bridge.global_ipv6_address,
@@ -242,9 +256,8 @@ fn network_settings(container: &ContainerView) -> NetworkSettings {
         ip_prefix_len: bridge.ip_prefix_len,
         ipv6_gateway: bridge.ipv6_gateway,
         mac_address: bridge.mac_address,
-        networks,
-        ..NetworkSettings::default()
-    }
+        ..LegacyNetworkSettings::default()
+    });
 }
 
 #[cfg(test)]
