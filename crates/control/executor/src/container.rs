@@ -417,6 +417,13 @@ fn resources(context: &TaskContext, spec: &ContainerSpec, host: Resources) -> Re
         } else {
             host.memory_reservation
         },
+        // A container's swap limit includes its memory, whereas a service's does not.
+        memory_swap: match wanted.swap_bytes {
+            Some(bytes @ 0..) => limits.memory_bytes.saturating_add(bytes),
+            Some(_) => -1,
+            None => host.memory_swap,
+        },
+        memory_swappiness: wanted.memory_swappiness.or(host.memory_swappiness),
         nano_cpus: limits.nano_cpus,
         pids_limit: Some(limits.pids).filter(|pids| *pids > 0),
         ulimits: spec.ulimits.clone(),

@@ -15,6 +15,12 @@ pub struct ResourceRequirements {
     /// Resources reserved for the task. The task is scheduled only on a node that has them available.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reservations: Option<TaskResources>,
+    /// Swap in bytes, in addition to the memory limit, or -1 for unlimited. Defaults to the memory limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub swap_bytes: Option<i64>,
+    /// Memory swappiness from 0 to 100, or -1 for the node's default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_swappiness: Option<i64>,
 }
 
 /// Amounts of resources.

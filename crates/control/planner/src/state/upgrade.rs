@@ -18,7 +18,7 @@ use crate::table::Keyed;
 use gantry_model::id::{ConfigId, ResourceId, SecretId};
 use gantry_model::node::EngineDescription;
 use gantry_model::secret::{Config, DataSpec, Secret};
-use gantry_model::service::{ContainerSpec, Version};
+use gantry_model::service::{ContainerSpec, ResourceRequirements, Version};
 use gantry_model::swarm::FEATURE_VERSION;
 use gantry_model::task::TaskStatus;
 use gantry_resources::application::{LABEL_STACK, is_part_of};
@@ -183,6 +183,21 @@ pub(crate) fn check_container(state: &State, container: &ContainerSpec) -> Resul
     if has_soft_limit && state.feature_version() == 0 {
         return Err(ValidationError::Precondition(
             "GantryHostConfig.MemoryReservation is not available at the cluster's current feature version. Either use Resources.Reservations.MemoryBytes instead, or raise the feature version with `gantry swarm finalize-upgrade`".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+/// Rejects swap settings, which version 0 nodes would silently drop.
+pub(crate) fn check_resources(
+    state: &State,
+    resources: &ResourceRequirements,
+) -> Result<(), ValidationError> {
+    if resources.swap_bytes.or(resources.memory_swappiness).is_some() && state.feature_version() == 0 {
+        return Err(ValidationError::Precondition(
+            "--memory-swap and --memory-swappiness are not available at the cluster's current feature \
+             version. Raise the feature version with `gantry swarm finalize-upgrade`"
+                .to_owned(),
         ));
     }
     Ok(())

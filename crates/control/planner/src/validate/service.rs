@@ -13,7 +13,7 @@ use gantry_model::service::{
     ContainerSpec, EndpointMode, EndpointSpec, NetworkAttachmentConfig, PortConfig, PublishMode, Service,
     ServiceMode, ServiceSpec, TaskResources, TaskRuntime, TaskSpec, UpdateConfig,
 };
-use gantry_model::service::{LIFECYCLE_LABEL, Lifecycle};
+use gantry_model::service::{LIFECYCLE_LABEL, Lifecycle, ResourceRequirements};
 use gantry_model::task_template;
 use gantry_model::team::named_owner;
 use std::collections::BTreeSet;
@@ -224,6 +224,8 @@ fn check_template(state: &State, template: &mut TaskSpec) -> Result<(), Validati
     check_configs(state, container)?;
     check_resources(template.resources.limits.as_ref())?;
     check_resources(template.resources.reservations.as_ref())?;
+    check_swap(&mut template.resources)?;
+    upgrade::check_resources(state, &template.resources)?;
     check_restart(template)?;
     Constraints::parse(&template.placement.constraints)
         .map_err(|bad| ValidationError::Spec(bad.to_string()))?;
@@ -294,6 +296,26 @@ fn check_resources(resources: Option<&TaskResources>) -> Result<(), ValidationEr
         ));
     }
     Ok(())
+}
+
+fn check_swap(resources: &mut ResourceRequirements) -> Result<(), ValidationError> {
+    resources.memory_swappiness.take_if(|value| *value == -1);
+    if let Some(value) = resources.memory_swappiness.filter(|value| !(0..=100).contains(value)) {
+        return spec(format!("invalid memory swappiness {value}: must be 0 to 100, or -1 for the default"));
+    }
+    if resources.limits.as_ref().is_none_or(|limits| limits.memory_bytes == 0) {
+        // Without a memory limit, swap is already unlimited.
+        resources.swap_bytes.take_if(|bytes| *bytes == -1);
+        if resources.swap_bytes.is_some() {
+            return spec("a swap limit needs a memory limit: set --limit-memory, or use --memory-swap=-1");
+        }
+    }
+    match resources.swap_bytes {
+        Some(bytes @ ..-1) => {
+            spec(format!("invalid swap limit {bytes}: must be a size, or -1 for unlimited"))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn check_restart(template: &TaskSpec) -> Result<(), ValidationError> {

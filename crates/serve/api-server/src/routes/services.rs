@@ -238,8 +238,11 @@ async fn update(
         Some("previous") => Rollback::Previous,
         Some(other) => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
     };
-    if !call.is_own_client || !principal.policy.entries().is_empty() {
+    if !call.is_own_client || !call.since(52) || !principal.policy.entries().is_empty() {
         let old = daemon.cluster.service(&id).await?;
+        if !call.since(52) {
+            extensions::keep_swap(&mut spec, &old);
+        }
         // A rollback ignores the spec.
         if !call.is_own_client && rollback == Rollback::No {
             ignored.extend(extensions::complete(&mut spec, &old)?);

@@ -242,7 +242,7 @@ fn resources(subject: &ServiceContext<'_>, deploy: &Deploy, notes: &mut Diagnost
     fill(&mut limits.pids, service.pids_limit);
     fill(&mut reservations.memory_bytes, service.mem_reservation.0);
     let some = |resources: TaskResources| (resources != TaskResources::default()).then_some(resources);
-    ResourceRequirements { limits: some(limits), reservations: some(reservations) }
+    ResourceRequirements { limits: some(limits), reservations: some(reservations), ..Default::default() }
 }
 
 fn placement(subject: &ServiceContext<'_>, deploy: &Deploy) -> Placement {

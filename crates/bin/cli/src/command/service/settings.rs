@@ -2,7 +2,7 @@
 
 use crate::error::{Error, Result};
 use crate::syntax;
-use crate::units::{parse_bytes, parse_cpus, parse_duration};
+use crate::units::{parse_bytes, parse_bytes_or_unlimited, parse_cpus, parse_duration};
 use clap::Args;
 use gantry_model::container::HealthConfig;
 use gantry_model::service::{
@@ -61,6 +61,12 @@ pub struct Settings {
     /// Limit maximum number of processes (default 0 = unlimited)
     #[arg(long)]
     limit_pids: Option<i64>,
+    /// Swap in addition to the memory limit (-1 for unlimited)
+    #[arg(long, allow_negative_numbers = true)]
+    memory_swap: Option<String>,
+    /// Tune memory swappiness (0 to 100, or -1 for the default)
+    #[arg(long, allow_negative_numbers = true)]
+    memory_swappiness: Option<i64>,
     /// Logging driver for service
     #[arg(long)]
     log_driver: Option<String>,
@@ -197,6 +203,10 @@ impl Settings {
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         let task = &mut spec.task_template;
         self.apply_container(task.container_spec.get_or_insert_default())?;
+        if let Some(swap) = &self.memory_swap {
+            task.resources.swap_bytes = Some(parse_bytes_or_unlimited(swap)?);
+        }
+        task.resources.memory_swappiness = self.memory_swappiness.or(task.resources.memory_swappiness);
         self.apply_resources(
             &mut task.resources.limits,
             [&self.limit_cpu, &self.limit_memory],

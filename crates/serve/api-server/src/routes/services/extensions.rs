@@ -68,6 +68,15 @@ pub fn complete(spec: &mut ServiceSpec, service: &Service) -> Result<Vec<String>
     Ok(warnings)
 }
 
+/// Copies the service's swap settings into a spec from a client older than API 1.52, which introduced them.
+pub fn keep_swap(spec: &mut ServiceSpec, service: &Service) {
+    let (new, old) = (&mut spec.task_template.resources, &service.spec.task_template.resources);
+    new.memory_swappiness = new.memory_swappiness.or(old.memory_swappiness);
+    if new.limits.as_ref().is_some_and(|limits| limits.memory_bytes > 0) {
+        new.swap_bytes = new.swap_bytes.or(old.swap_bytes);
+    }
+}
+
 /// Returns whether `spec` equals the stored spec in every field that a Docker client can send.
 fn is_same_request(spec: &ServiceSpec, stored: &ServiceSpec) -> bool {
     let mut spec = spec.clone();
