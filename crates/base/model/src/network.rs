@@ -98,6 +98,13 @@ pub struct IpamConfig {
     pub aux_addresses: BTreeMap<String, String>,
 }
 
+impl IpamConfig {
+    /// Returns whether a gateway, an address range or an auxiliary address is set.
+    pub fn has_addresses(&self) -> bool {
+        !(self.ip_range.is_empty() && self.gateway.is_empty() && self.aux_addresses.is_empty())
+    }
+}
+
 /// A local or cluster network (Docker API: `Network`), without its containers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

@@ -162,6 +162,25 @@ impl Subnet {
             && to_bits(address) & self.mask() == to_bits(self.address) & self.mask()
     }
 
+    /// Returns whether this only requests a size, as `0.0.0.0/27` asks for any free /27.
+    pub fn is_unspecified(self) -> bool {
+        self.address().is_unspecified() && self.prefix() > 0
+    }
+
+    /// Returns the first subnet of length `prefix` within this one that overlaps none of `taken`.
+    pub fn first_free(self, prefix: u8, taken: &[Subnet]) -> Option<Subnet> {
+        let mut next = self.network().address();
+        while prefix >= self.prefix() && self.contains(next) {
+            let candidate = Subnet::new(next, prefix);
+            let Some(other) = taken.iter().find(|other| other.overlaps(candidate)) else {
+                return Some(candidate);
+            };
+            // Skip all of `other`, because an IPv6 subnet can contain too many candidates to try each.
+            next = from_bits(to_bits(other.last().max(candidate.last())).checked_add(1)?);
+        }
+        None
+    }
+
     /// Returns whether the two subnets have any address in common.
     pub fn overlaps(self, other: Self) -> bool {
         self.contains(other.address) && self.prefix <= other.prefix
@@ -245,5 +264,19 @@ mod tests {
     fn families_have_nothing_in_common() {
         assert!(!net("::/0").contains(ip("10.0.0.1")) && !net("0.0.0.0/0").contains(ip("::1")));
         assert!(!net("::/0").overlaps(net("0.0.0.0/0")));
+    }
+
+    #[test]
+    fn the_first_free_subnet_is_aligned_and_within_the_pool() {
+        for (pool, prefix, taken, free) in [
+            ("10.0.0.0/22", 24, "10.0.0.7/32", Some("10.0.1.0/24")),
+            ("10.0.0.0/24", 16, "fd00::/64", None),
+            ("255.255.255.0/24", 25, "255.0.0.0/8", None),
+            ("fd00::/48", 120, "fd00::/64", Some("fd00:0:0:1::/120")),
+            ("ffff::/16", 64, "ffff::/16", None),
+        ] {
+            let parse = |text: &str| Subnet::parse(text).unwrap();
+            assert_eq!(parse(pool).first_free(prefix, &[parse(taken)]), free.map(parse));
+        }
     }
 }

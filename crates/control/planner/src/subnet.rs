@@ -10,13 +10,6 @@ pub fn address_of(text: &str) -> Option<IpAddr> {
     text.split_once('/').map_or(text, |(address, _)| address).parse().ok()
 }
 
-/// Splits a network into subnets of length `prefix`, in ascending order.
-pub fn subnets(of: Subnet, prefix: u8) -> impl Iterator<Item = Subnet> {
-    let prefix = Subnet::new(of.address(), prefix.max(of.prefix())).prefix();
-    let step = Subnet::new(of.address(), prefix).size();
-    (0..of.size() / step).map_while(move |n| Some(Subnet::new(of.nth(n * step)?, prefix)))
-}
-
 /// Returns the first and last host address. In a network with one or two addresses, all are usable (RFC 3021,
 /// RFC 6164).
 pub fn hosts(of: Subnet) -> (IpAddr, IpAddr) {
@@ -149,12 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn networks_are_cut_into_subnets() {
-        let all: Vec<String> = subnets(net("10.0.0.0/22"), 24).map(|c| c.to_string()).collect();
-        assert_eq!(all, ["10.0.0.0/24", "10.0.1.0/24", "10.0.2.0/24", "10.0.3.0/24"]);
-        assert_eq!(subnets(net("255.255.255.0/24"), 25).count(), 2);
-        assert_eq!(subnets(net("10.0.0.0/24"), 16).count(), 1);
-        assert_eq!(subnets(net("fd00::/48"), 64).nth(0x1f), Some(net("fd00:0:0:1f::/64")));
+    fn host_addresses_exclude_the_reserved_ones() {
         assert_eq!(hosts(net("10.0.0.0/30")), (ip("10.0.0.1"), ip("10.0.0.2")));
         assert_eq!(hosts(net("10.0.0.0/31")), (ip("10.0.0.0"), ip("10.0.0.1")));
         // The first address is the Subnet-Router anycast address (RFC 4291, section 2.6.1). IPv6 has no

@@ -56,6 +56,11 @@ pub fn check_new(spec: &NetworkSpec) -> Result<()> {
         if given != given.network() {
             return Err(invalid(format!("invalid subnet {given}: it should be {}", given.network())));
         }
+        if given.is_unspecified() && config.has_addresses() {
+            return Err(invalid(format!(
+                "invalid subnet {given}: a gateway, IP range or auxiliary address needs a specific subnet"
+            )));
+        }
         if given.address().is_multicast() {
             return Err(invalid(format!("invalid subnet {given}: multicast ranges are not allowed")));
         }

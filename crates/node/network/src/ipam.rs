@@ -101,11 +101,7 @@ impl Addresses {
 pub fn free_subnet(pools: &[AddressPool], taken: &[Subnet], family: IpFamily) -> Option<Subnet> {
     pools.iter().filter(|pool| pool.base.family() == family).find_map(|pool| {
         let size = pool.size.clamp(pool.base.prefix(), family.width());
-        let step = Subnet::new(pool.base.address(), size).size();
-        (0..pool.base.size() / step).find_map(|n| {
-            let subnet = Subnet::new(pool.base.nth(n * step)?, size);
-            taken.iter().all(|other| !other.overlaps(subnet)).then_some(subnet)
-        })
+        pool.base.first_free(size, taken)
     })
 }
 

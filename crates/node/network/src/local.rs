@@ -471,7 +471,10 @@ impl Networks {
         let taken = self.taken(inner);
         let mut configs = Vec::new();
         for family in spec.families() {
-            let config = match settings::config_of(spec, family)? {
+            let config = settings::config_of(spec, family)?;
+            let asked = config.and_then(|config| Subnet::parse(&config.subnet).ok());
+            let size = asked.filter(|subnet| subnet.is_unspecified()).map(Subnet::prefix);
+            let config = match config.filter(|_| size.is_none()) {
                 Some(config) => {
                     self.check_free(spec, settings::layout(config)?.subnet, &taken, used)?;
                     config.clone()
@@ -479,7 +482,10 @@ impl Networks {
                 None => {
                     let pools = self.pools(inner, id, family);
                     let occupied: Vec<Subnet> = taken.iter().chain(used).copied().collect();
-                    let free = ipam::free_subnet(&pools, &occupied, family);
+                    let free = match size {
+                        Some(size) => pools.iter().find_map(|pool| pool.base.first_free(size, &occupied)),
+                        None => ipam::free_subnet(&pools, &occupied, family),
+                    };
                     let subnet = free.ok_or(NetworkError::PoolsExhausted)?.to_string();
                     IpamConfig { subnet, ..IpamConfig::default() }
                 }

@@ -70,7 +70,7 @@ pub fn config_of(spec: &NetworkSpec, family: IpFamily) -> Result<Option<&IpamCon
     let mut found = None;
     for config in &spec.ipam.config {
         if config.subnet.is_empty() {
-            if config.ip_range.is_empty() && config.gateway.is_empty() && config.aux_addresses.is_empty() {
+            if !config.has_addresses() {
                 continue;
             }
             return Err(invalid(

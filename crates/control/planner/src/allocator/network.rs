@@ -4,7 +4,7 @@
 use crate::draft::Draft;
 use crate::object::ClusterNetwork;
 use crate::state::State;
-use crate::subnet::{hosts, subnets};
+use crate::subnet::hosts;
 use gantry_model::network::IpamConfig;
 use gantry_model::node::Node;
 use gantry_model::overlay::{IpFamily, Subnet};
@@ -68,7 +68,6 @@ fn free_vni(state: &State, network: &ClusterNetwork) -> u32 {
 }
 
 fn give_subnets(state: &State, network: &mut ClusterNetwork) {
-    let used = subnets_in_use(state);
     let spec = &mut network.network.spec;
     let families = spec.families();
     let mut asked = std::mem::take(&mut spec.ipam.config);
@@ -78,7 +77,7 @@ fn give_subnets(state: &State, network: &mut ClusterNetwork) {
         };
         let mut config = asked.iter().position(fits).map(|place| asked.remove(place)).unwrap_or_default();
         if config.subnet.is_empty() {
-            config.subnet = free_subnet(state, &used, family).map(String::from).unwrap_or_default();
+            config.subnet = free_subnet(state, family, None).map(String::from).unwrap_or_default();
         }
         if config.gateway.is_empty()
             && let Ok(subnet) = Subnet::parse(&config.subnet)
@@ -89,23 +88,21 @@ fn give_subnets(state: &State, network: &mut ClusterNetwork) {
     }
 }
 
-/// Returns the first free subnet that contains no node address.
+/// Returns the first free subnet that contains no node address. `prefix` overrides the default length.
 ///
 /// Prefers subnets that also avoid each node's presumed LAN (see `HOST_NETWORK_PREFIX_LENS`). Subnets from
 /// the default pool 10.0.0.0/8 would otherwise soon overlap a LAN and make it unreachable from containers.
-fn free_subnet(state: &State, used: &[Subnet], family: IpFamily) -> Option<Subnet> {
-    let (pools, prefix) = pools(state, family);
-    let free = || {
-        let all = pools.iter().flat_map(|pool| subnets(*pool, prefix));
-        all.filter(|subnet| !used.iter().any(|other| other.overlaps(*subnet)))
+pub fn free_subnet(state: &State, family: IpFamily, prefix: Option<u8>) -> Option<Subnet> {
+    let (pools, default_prefix) = pools(state, family);
+    let avoiding = |nodes: BTreeSet<Subnet>| {
+        let mut taken = subnets_in_use(state);
+        taken.extend(nodes);
+        pools
+            .iter()
+            .find_map(|pool| pool.first_free(prefix.unwrap_or(default_prefix.max(pool.prefix())), &taken))
     };
-    let (near, own) = (
-        around_nodes(state, |family| HOST_NETWORK_PREFIX_LENS[family as usize]),
-        around_nodes(state, IpFamily::width),
-    );
-    free()
-        .find(|subnet| !near.iter().any(|other| other.overlaps(*subnet)))
-        .or_else(|| free().find(|subnet| !own.iter().any(|other| other.overlaps(*subnet))))
+    avoiding(around_nodes(state, |family| HOST_NETWORK_PREFIX_LENS[family as usize]))
+        .or_else(|| avoiding(around_nodes(state, IpFamily::width)))
 }
 
 /// Returns the address pools and subnet prefix length for an address family.

@@ -1,7 +1,7 @@
 //! Network validation.
 
 use super::{ValidationError, check_dns_name, is_taken, needed_by_releases, spec};
-use crate::allocator::{is_reached_by_nodes, node_addresses, subnets_of};
+use crate::allocator::{free_subnet, is_reached_by_nodes, node_addresses, subnets_of};
 use crate::eligibility::is_named;
 use crate::index::is_live;
 use crate::object::ClusterNetwork;
@@ -150,7 +150,7 @@ fn check_subnet(state: &State, config: &mut IpamConfig) -> Result<(), Validation
     let Ok(asked) = Subnet::parse(&config.subnet) else {
         return spec(format!("invalid subnet {} : it must be a network such as 10.1.0.0/24", config.subnet));
     };
-    let subnet = asked.network();
+    let mut subnet = asked.network();
     let (shortest, longest) = match subnet.family() {
         IpFamily::V4 => (8, 29),
         IpFamily::V6 => (32, 125),
@@ -159,6 +159,19 @@ fn check_subnet(state: &State, config: &mut IpamConfig) -> Result<(), Validation
         return spec(format!(
             "invalid subnet {subnet}: the prefix length must be between {shortest} and {longest}"
         ));
+    }
+    if subnet.is_unspecified() {
+        if config.has_addresses() {
+            return spec(format!(
+                "invalid subnet {subnet}: a gateway, IP range or auxiliary address needs a specific subnet"
+            ));
+        }
+        let prefix = subnet.prefix();
+        subnet = free_subnet(state, subnet.family(), Some(prefix)).ok_or_else(|| {
+            ValidationError::Precondition(format!(
+                "the cluster's address pools have no free /{prefix}. Request a smaller or a specific subnet"
+            ))
+        })?;
     }
     config.subnet = subnet.to_string();
     if let Some(other) =
