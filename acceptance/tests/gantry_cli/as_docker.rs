@@ -83,7 +83,7 @@ impl Home {
 fn as_docker_it_says_that_name(nodes: &Nodes) {
     let home = Home::new(nodes);
     for (line, code, wanted) in [
-        ("--version", 0, "Docker version 28."),
+        ("--version", 0, "Docker version 29."),
         ("--help", 0, "Usage: docker [OPTIONS]"),
         ("--help", 0, "buildx"),
         ("help run", 0, "Usage: docker run [OPTIONS] IMAGE"),

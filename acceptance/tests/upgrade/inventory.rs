@@ -79,6 +79,8 @@ fn compare(path: &str, old: &Value, new: &Value, changes: &mut Vec<String>) {
                 compare(&format!("{path}.{key}"), old, new.get(key).unwrap_or(&Value::Null), changes);
             }
         }
+        // An upgrade changes the version that a node reports.
+        (Value::String(_), Value::String(_)) if path.ends_with("Engine.EngineVersion") => {}
         // A new build may add drivers, but must not remove any.
         (Value::Array(old), Value::Array(new))
             if path.ends_with("Engine.Plugins") && old.iter().all(|driver| new.contains(driver)) => {}

@@ -5,8 +5,7 @@ use std::ffi::OsStr;
 use std::path::Path;
 use std::sync::OnceLock;
 
-/// The Docker release that corresponds to the client's API version.
-pub const DOCKER_VERSION: &str = "28.5.2";
+pub use gantry_api::version::DOCKER_VERSION;
 
 /// The name under which the executable was invoked. Stored in a global because the name never changes and can
 /// appear in any message.

@@ -1,5 +1,6 @@
 //! Builds the node description reported to the managers.
 
+use gantry_api::version::DOCKER_VERSION;
 use gantry_engine::Engine;
 use gantry_linux::host::Host;
 use gantry_model::node::{
@@ -47,7 +48,8 @@ impl Description {
                 generic_resources: crate::generic_resources::offers(&self.resources, &engine.devices()),
             },
             engine: EngineDescription {
-                engine_version: env!("CARGO_PKG_VERSION").to_owned(),
+                // Comparisons ignore build metadata, which lets `node ls` show the progress of an upgrade.
+                engine_version: format!("{DOCKER_VERSION}+gantry.{}", env!("CARGO_PKG_VERSION")),
                 labels,
                 plugins: plugins.collect(),
                 devices,

@@ -44,6 +44,7 @@
 //! ```
 
 pub mod apparmor;
+mod cadvisor;
 mod cdi;
 mod claims;
 pub mod config;

@@ -16,8 +16,10 @@ pub struct VersionResponse {
     /// Versions of the individual components.
     #[serde(deserialize_with = "nullable")]
     pub components: Vec<Component>,
-    /// Daemon version.
+    /// The compatible Docker release.
     pub version: String,
+    /// Version of Gantry (Gantry extension).
+    pub gantry_version: String,
     /// Highest supported API version.
     pub api_version: String,
     /// Lowest supported API version.
@@ -167,8 +169,10 @@ pub struct InfoResponse {
     pub labels: Vec<String>,
     /// Whether experimental features are enabled.
     pub experimental_build: bool,
-    /// Version of the daemon.
+    /// The compatible Docker release.
     pub server_version: String,
+    /// Version of Gantry (Gantry extension).
+    pub gantry_version: String,
     /// OCI runtimes.
     #[serde(deserialize_with = "nullable")]
     pub runtimes: BTreeMap<String, RuntimeInfo>,

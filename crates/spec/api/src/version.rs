@@ -13,6 +13,9 @@ pub struct ApiVersion {
 
 /// Highest supported API version.
 pub const MAX: ApiVersion = ApiVersion { major: 1, minor: 54 };
+/// The Docker release that corresponds to [`MAX`]. Version fields report it, because tools compare them with
+/// Docker's release numbers to detect features.
+pub const DOCKER_VERSION: &str = "29.5.2";
 /// Lowest supported API version.
 pub const MIN: ApiVersion = ApiVersion { major: 1, minor: 24 };
 

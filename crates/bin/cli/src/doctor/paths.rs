@@ -97,7 +97,7 @@ impl Daemon {
                 )];
             }
         };
-        let version = info["ServerVersion"].as_str().unwrap_or_default();
+        let version = info["GantryVersion"].as_str().or(info["ServerVersion"].as_str()).unwrap_or_default();
         let mut found = vec![Finding::ok("daemon", format!("version {version} is running"))];
         found.extend(warnings(info));
         found.extend(self.cluster(info));

@@ -166,6 +166,9 @@ impl Containers {
         let dir = self.context.run_dir(&container.id);
         let record = container.record().clone();
         let around = self.prepare_environment(container, &record, &network)?;
+        if let Err(error) = crate::cadvisor::write_mount_id(&self.context.config.data_dir, &container.id) {
+            tracing::warn!(container = container.id.short(), %error, "failed to write mount-id for cAdvisor");
+        }
         let mut spec = spec::build(&record, &around)?;
         self.give_devices(&record, &dir, &mut spec)?;
         self.confine(container, &record, &around, &mut spec)?;

@@ -12,7 +12,7 @@ use gantry_api::auth::{AuthConfig, AuthResponse};
 use gantry_api::event::{EventActor, EventMessage};
 use gantry_api::system::{Component, PlatformName, VersionResponse};
 use gantry_api::time::parse_bound;
-use gantry_api::version::{MAX, MIN};
+use gantry_api::version::{DOCKER_VERSION, MAX, MIN};
 use gantry_auth::Principal;
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
 use gantry_model::error::chain;
@@ -81,11 +81,14 @@ async fn version(daemon: Shared) -> Reply {
         ("BuildTime", String::new()),
     ]);
     let details = engine.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-    let own = |name: &str, details| Component { name: name.to_owned(), version: VERSION.to_owned(), details };
+    let engine = Component { name: "Engine".to_owned(), version: DOCKER_VERSION.to_owned(), details };
+    let own =
+        |name: &str| Component { name: name.to_owned(), version: VERSION.to_owned(), ..Component::default() };
     stream::json(&VersionResponse {
         platform: PlatformName { name: "Gantry".to_owned() },
-        components: vec![own("Engine", details), own("gantry-runtime", BTreeMap::new())],
-        version: VERSION.to_owned(),
+        components: vec![engine, own("Gantry"), own("gantry-runtime")],
+        version: DOCKER_VERSION.to_owned(),
+        gantry_version: VERSION.to_owned(),
         api_version: MAX.to_string(),
         min_api_version: MIN.to_string(),
         git_commit: COMMIT.to_owned(),

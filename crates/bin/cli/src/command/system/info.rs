@@ -4,6 +4,7 @@ use crate::command::inspect;
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::JsonPath;
+use crate::name::DOCKER_VERSION;
 use crate::table;
 use crate::units;
 use clap::Args;
@@ -26,7 +27,12 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             // Listing plugins spawns one process each, so skip it for scripts that query other fields.
             let is_wanted = format == "json" || format.contains("ClientInfo") || format.contains("json .}");
             let plugins = if is_wanted { crate::plugin::all(&context.config_dir) } else { Vec::new() };
-            let client = serde_json::json!({"Version": env!("CARGO_PKG_VERSION"), "Context": context.name, "Plugins": plugins});
+            let client = serde_json::json!({
+                "Version": DOCKER_VERSION,
+                "GantryVersion": env!("CARGO_PKG_VERSION"),
+                "Context": context.name,
+                "Plugins": plugins,
+            });
             fields.insert("ClientInfo".to_owned(), client);
         }
         table::out(&inspect::render(&[whole], Some(format))?);
@@ -44,7 +50,10 @@ fn names(value: &Value) -> String {
 }
 
 fn text(info: &Value) -> String {
-    let mut out = format!("Client: Gantry\n Version:    {}\n\nServer:\n", env!("CARGO_PKG_VERSION"));
+    let mut out = format!(
+        "Client: Gantry\n Version:    {DOCKER_VERSION}\n Gantry Version: {}\n\nServer:\n",
+        env!("CARGO_PKG_VERSION")
+    );
     let mut line = |label: &str, value: String| {
         if !value.is_empty() {
             out.push_str(&format!(" {label}: {value}\n"));
@@ -56,6 +65,7 @@ fn text(info: &Value) -> String {
     line(" Stopped", info.int("ContainersStopped").to_string());
     line("Images", info.int("Images").to_string());
     line("Server Version", info.text("ServerVersion").to_owned());
+    line("Gantry Version", info.text("GantryVersion").to_owned());
     line("Storage Driver", info.text("Driver").to_owned());
     for pair in info.list("DriverStatus") {
         if let [name, value] = pair.list("") {

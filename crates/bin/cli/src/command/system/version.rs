@@ -22,7 +22,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let server = context.client.get::<Value>("/version").await;
     let spoken = context.client.version().await.unwrap_or(API_VERSION).to_owned();
     let client = json!({
-        "Version": env!("CARGO_PKG_VERSION"),
+        "Version": crate::name::DOCKER_VERSION,
+        "GantryVersion": env!("CARGO_PKG_VERSION"),
         "ApiVersion": spoken,
         "DefaultAPIVersion": API_VERSION,
         "Os": std::env::consts::OS,
@@ -71,6 +72,7 @@ fn text(both: &Value) -> String {
     let mut lines = vec![
         "Client: Gantry".to_owned(),
         format!(" Version:           {}", both.text("Client.Version")),
+        format!(" Gantry version:    {}", both.text("Client.GantryVersion")),
         format!(" API version:       {}", both.text("Client.ApiVersion")),
         format!(" OS/Arch:           {}/{}", both.text("Client.Os"), both.text("Client.Arch")),
         String::new(),
