@@ -178,32 +178,12 @@ pub(crate) fn cgroup_error(path: &str, error: &CgroupError) -> Error {
     io("update cgroup", path)(std::io::Error::other(crate::error::whole(error)))
 }
 
-/// Applies resource limits to a running container's cgroup. Device rules are unchanged.
-pub(crate) fn apply(path: &str, resources: &oci::Resources) -> Result<()> {
-    use gantry_linux::cgroup::{CpuLimits, Limits, MemoryLimits};
-    let memory = resources.memory.clone().unwrap_or_default();
-    let cpu = resources.cpu.clone().unwrap_or_default();
-    let limits = Limits {
-        memory: MemoryLimits {
-            limit: memory.limit,
-            reservation: memory.reservation,
-            swap: memory.swap,
-            ..MemoryLimits::default()
-        },
-        cpu: CpuLimits {
-            shares: cpu.shares,
-            quota: cpu.quota,
-            period: cpu.period,
-            realtime_runtime: cpu.realtime_runtime,
-            realtime_period: cpu.realtime_period,
-            cpus: cpu.cpus,
-            mems: cpu.mems,
-            ..CpuLimits::default()
-        },
-        pids: resources.pids.map(|pids| pids.limit),
-        ..Limits::default()
-    };
-    cgroup(path)?.apply(&limits).map(drop).map_err(|error| cgroup_error(path, &error))
+/// Applies resource limits to a running container's cgroup. Device rules are unchanged. Returns the cgroup
+/// files that this kernel lacks.
+pub(crate) fn apply(path: &str, resources: &oci::Resources) -> Result<Vec<String>> {
+    let limits = gantry_runtime::limits::for_update(resources)
+        .map_err(|error| invalid("invalid resource limits", error))?;
+    cgroup(path)?.apply(&limits).map_err(|error| cgroup_error(path, &error))
 }
 
 #[cfg(test)]

@@ -225,6 +225,16 @@ fn kernel_parameters(spec: &Spec, around: &Environment) -> BTreeMap<String, Stri
     all
 }
 
+/// Returns the cgroup settings that change a running container's limits from those of `old` to `new`.
+pub(crate) fn updated_resources(old: &Spec, new: &Spec, cgroup_v2: bool) -> Result<oci::Resources> {
+    let mut resources = limits::to_oci(&new.resources)?;
+    qos_class::apply(new, cgroup_v2, &mut resources)?;
+    if let Some(block_io) = &mut resources.block_io {
+        limits::lift_removed_throttles(&old.resources, block_io);
+    }
+    Ok(resources)
+}
+
 fn resources(spec: &Spec, around: &Environment) -> Result<oci::Resources> {
     let mut resources = limits::to_oci(&spec.resources)?;
     qos_class::apply(spec, around.cgroup_v2, &mut resources)?;

@@ -476,19 +476,23 @@ impl Containers {
             changed.spec.restart = policy;
         }
         changed.spec.program.stop_timeout = update.stop_timeout.or(changed.spec.program.stop_timeout);
+        let mut warnings = limits::fixed(&update.resources);
         if let Some(run) = container.run().filter(|_| self.context.config.has_cgroups) {
-            let resources = limits::to_oci(&changed.spec.resources)?;
+            let old = container.record().spec.clone();
+            let resources = crate::spec::updated_resources(&old, &changed.spec, devices::unified_cgroups())?;
             let path = self.cgroup_of(&container);
             match blocking("updating limits", move || devices::apply(&path, &resources)).await {
                 // The container just exited and its cgroup is gone. The limits apply to the next run.
                 Err(_) if run.has_ended() => {}
-                other => other?,
+                missing => warnings.extend(
+                    missing?.iter().map(|file| format!("ignoring {file} because this kernel lacks it")),
+                ),
             }
         }
         container.record().spec = changed.spec;
         self.index.save(&container).await?;
         self.index.event(&container, "update", &[]);
-        Ok(limits::fixed(&update.resources))
+        Ok(warnings)
     }
 
     /// Resizes a container's TTY.

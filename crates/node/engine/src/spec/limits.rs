@@ -68,11 +68,6 @@ pub(crate) fn drop_unsupported(r: &mut Resources, unified: bool) -> Vec<String> 
 pub(crate) fn fixed(new: &Resources) -> Vec<String> {
     let given = [
         ("CgroupParent", !new.cgroup_parent.is_empty()),
-        ("BlkioWeightDevice", !new.blkio_weight_device.is_empty()),
-        ("BlkioDeviceReadBps", !new.blkio_device_read_bps.is_empty()),
-        ("BlkioDeviceWriteBps", !new.blkio_device_write_bps.is_empty()),
-        ("BlkioDeviceReadIOps", !new.blkio_device_read_iops.is_empty()),
-        ("BlkioDeviceWriteIOps", !new.blkio_device_write_iops.is_empty()),
         ("Devices", !new.devices.is_empty()),
         ("DeviceCgroupRules", !new.device_cgroup_rules.is_empty()),
         ("DeviceRequests", !new.device_requests.is_empty()),
@@ -283,6 +278,23 @@ fn block_io(r: &Resources) -> Result<Option<oci::BlockIo>> {
     Ok((limits != oci::BlockIo::default()).then_some(limits))
 }
 
+/// Adds a rate of 0, which means unlimited, for each device that is throttled in `old` but not in `new`.
+pub(super) fn lift_removed_throttles(old: &Resources, new: &mut oci::BlockIo) {
+    for (old, new) in [
+        (&old.blkio_device_read_bps, &mut new.throttle_read_bps_device),
+        (&old.blkio_device_write_bps, &mut new.throttle_write_bps_device),
+        (&old.blkio_device_read_iops, &mut new.throttle_read_iops_device),
+        (&old.blkio_device_write_iops, &mut new.throttle_write_iops_device),
+    ] {
+        // The limits of an unplugged device are already gone.
+        for (major, minor) in old.iter().filter_map(|d| device_number(&d.path, FileType::BlockDevice).ok()) {
+            if !new.iter().any(|kept| (kept.major, kept.minor) == (major, minor)) {
+                new.push(oci::ThrottleDevice { major, minor, rate: 0 });
+            }
+        }
+    }
+}
+
 /// Returns the major and minor numbers of a host device node.
 fn device_number(path: &str, wanted: FileType) -> Result<(i64, i64)> {
     let stat = rustix::fs::stat(path)
@@ -361,6 +373,19 @@ pub(crate) fn updated(old: &Resources, new: &Resources) -> Resources {
     for (mine, other) in
         [(&mut merged.cpuset_cpus, &new.cpuset_cpus), (&mut merged.cpuset_mems, &new.cpuset_mems)]
     {
+        if !other.is_empty() {
+            mine.clone_from(other);
+        }
+    }
+    if !new.blkio_weight_device.is_empty() {
+        merged.blkio_weight_device.clone_from(&new.blkio_weight_device);
+    }
+    for (mine, other) in [
+        (&mut merged.blkio_device_read_bps, &new.blkio_device_read_bps),
+        (&mut merged.blkio_device_write_bps, &new.blkio_device_write_bps),
+        (&mut merged.blkio_device_read_iops, &new.blkio_device_read_iops),
+        (&mut merged.blkio_device_write_iops, &new.blkio_device_write_iops),
+    ] {
         if !other.is_empty() {
             mine.clone_from(other);
         }
