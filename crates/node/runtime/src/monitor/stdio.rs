@@ -10,6 +10,7 @@ use rustix::{
     fs::OFlags,
     io::Errno,
     pipe::{PipeFlags, pipe_with},
+    pty::{OpenptFlags, ioctl_tiocgptpeer},
 };
 
 use super::frame::FrameKind;
@@ -122,6 +123,8 @@ pub struct Streams {
     pub outputs: Vec<Output>,
     /// PTY master, kept for resizing.
     pub terminal: Option<OwnedFd>,
+    /// PTY slave, held by [`Streams::keep_terminal_open`].
+    slave: Option<OwnedFd>,
 }
 
 fn nonblocking(fd: &OwnedFd) -> io::Result<()> {
@@ -149,12 +152,12 @@ impl Streams {
             Output { fd: stderr_reader, kind: FrameKind::Stderr, ended: false },
         ];
         let input = Input { fd: writer, ..Input::default() };
-        Ok((Streams { input, outputs, terminal: None }, Stdio::Given([stdin, stdout, stderr])))
+        Ok((Streams { input, outputs, terminal: None, slave: None }, Stdio::Given([stdin, stdout, stderr])))
     }
 
     /// Creates empty streams, to be connected to a PTY later.
     pub fn without_pipes() -> Streams {
-        Streams { input: Input::default(), outputs: Vec::new(), terminal: None }
+        Streams { input: Input::default(), outputs: Vec::new(), terminal: None, slave: None }
     }
 
     /// Connects the streams to the container's PTY master.
@@ -166,6 +169,14 @@ impl Streams {
         self.outputs = vec![Output { fd: master.try_clone()?, kind: FrameKind::Stdout, ended: false }];
         self.terminal = Some(master);
         Ok(())
+    }
+
+    /// Keeps the terminal's output from ending when the container closes it. A container can reopen
+    /// `/dev/console` at any time, as systemd does for each message.
+    pub fn keep_terminal_open(&mut self) {
+        let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
+        // The terminal of an external runtime may not allow this, and is still usable until it is closed.
+        self.slave = self.terminal.as_ref().and_then(|master| ioctl_tiocgptpeer(master, flags).ok());
     }
 
     /// Changes the terminal's size, if there is a terminal.

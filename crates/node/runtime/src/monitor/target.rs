@@ -99,6 +99,9 @@ pub fn make(config: &MonitorConfig, dir: &Path) -> Result<(Target, Streams)> {
     };
     if let Some(master) = terminal {
         join_terminal(&mut streams, master, config)?;
+        if !subject.is_exec() {
+            streams.keep_terminal_open();
+        }
     }
     Ok((subject, streams))
 }
