@@ -168,5 +168,7 @@ pub fn runtime_device_rules() -> Vec<DeviceRule> {
     rules.extend(numbers.iter().map(|(major, minor)| rule(true, Some("c"), Some(*major), *minor, "rwm")));
     rules.push(rule(true, Some("c"), Some(136), None, "rwm"));
     rules.push(rule(true, Some("c"), Some(5), Some(2), "rwm"));
+    // /dev/net/tun, which VPN images create themselves. Creating an interface still needs CAP_NET_ADMIN.
+    rules.push(rule(true, Some("c"), Some(10), Some(200), "rwm"));
     rules
 }
