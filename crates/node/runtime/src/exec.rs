@@ -337,13 +337,13 @@ fn await_ready(child: &Child, channel: &Channel, id: &str) -> Result<Option<Owne
 
 /// Runs in the new process until execve(2). On failure, reports the error and exits.
 fn run(job: Job, channel: &Channel) -> ! {
-    let Err(error) = become_program(job, channel) else { process::exit_now(1) };
+    let Err(error) = become_program(&job, channel) else { process::exit_now(1) };
     // Reporting fails only if the runtime has exited.
     let _ = channel.report(&FromInit::Failed((&error).into()));
     process::exit_now(1)
 }
 
-fn become_program(job: Job, channel: &Channel) -> Result<()> {
+fn become_program(job: &Job, channel: &Channel) -> Result<()> {
     process::reset_signals().context(|| "reset signals".to_owned())?;
     rustix::process::setsid().context(|| "create a session".to_owned())?;
     job.group.join_v1().map_err(|source| Error::Cgroup { id: "the container".to_owned(), source })?;
@@ -379,6 +379,8 @@ fn become_program(job: Job, channel: &Channel) -> Result<()> {
     }
     null::adopt(job.proc.as_fd())?;
     identity::label(&job.process, job.proc.as_fd())?;
+    // `close_others` invalidates all other descriptors, so their owners must not be dropped after it.
+    drop(slave);
     identity::close_others(job.inherited.count(), channel.as_fd())?;
     identity::become_user(&job.process, &job.capabilities, job.filter.as_ref(), channel)?;
     Err(program.exec())
