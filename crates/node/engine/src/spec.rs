@@ -279,8 +279,7 @@ fn device_rule(text: &str) -> Result<oci::DeviceRule> {
 
 /// Returns the effective cgroup namespace mode. Docker defaults to private on cgroup v2 and host on v1.
 fn cgroup_namespace(spec: &Spec, cgroup_v2: bool) -> CgroupNamespace {
-    let usual =
-        if cgroup_v2 && !spec.security.privileged { CgroupNamespace::Private } else { CgroupNamespace::Host };
+    let usual = if cgroup_v2 { CgroupNamespace::Private } else { CgroupNamespace::Host };
     spec.cgroup_namespace.unwrap_or(usual)
 }
 
@@ -405,6 +404,8 @@ mod tests {
         assert_eq!((seen.resources.memory_swap, seen.resources.memory_swappiness), (128 << 20, None));
         assert!(seen.security.masked_paths.unwrap().contains(&"/proc/kcore".to_owned()));
         spec.security.privileged = true;
+        assert_eq!(cgroup_namespace(&spec, true), CgroupNamespace::Private);
+        assert_eq!(cgroup_namespace(&spec, false), CgroupNamespace::Host);
         assert_eq!(shown(spec, true).security.masked_paths, None);
     }
 
