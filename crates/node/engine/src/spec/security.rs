@@ -1,7 +1,7 @@
 //! Container capabilities and seccomp filters.
 
 use crate::error::{Result, invalid, parameter};
-use gantry_linux::capability::CapSet;
+use gantry_linux::capability::{CapSet, Capability};
 use gantry_model::container::{Seccomp, Security, SecurityOptions};
 use gantry_runtime::oci::{self, SeccompAction, SyscallArg, SyscallRule, defaults, docker_seccomp};
 use serde::Deserialize;
@@ -52,21 +52,30 @@ pub(crate) fn granted(spec: &gantry_model::container::Spec) -> Result<Vec<String
 
 /// Applies `cap_drop` and `cap_add` to Docker's default capabilities.
 pub(crate) fn capabilities(security: &Security) -> Result<Vec<String>> {
-    let all = defaults::all_capabilities();
+    capabilities_among(security, &grantable())
+}
+
+fn capabilities_among(security: &Security, available: &[String]) -> Result<Vec<String>> {
     if security.privileged {
-        return Ok(grantable());
+        return Ok(available.to_vec());
     }
-    let added = security.cap_add.iter().map(|name| normal(name, &all)).collect::<Result<Vec<_>>>()?;
-    let dropped = security.cap_drop.iter().map(|name| normal(name, &all)).collect::<Result<Vec<_>>>()?;
+    let added = security.cap_add.iter().map(|name| normal(name)).collect::<Result<Vec<_>>>()?;
+    let dropped = security.cap_drop.iter().map(|name| normal(name)).collect::<Result<Vec<_>>>()?;
     let has = |list: &[String], name: &str| list.iter().any(|n| n == name);
     let base = match (has(&added, ALL), has(&dropped, ALL)) {
         // An explicitly dropped capability stays dropped even with `--cap-add ALL`.
-        (true, _) => grantable().into_iter().filter(|n| !has(&dropped, n)).collect(),
+        (true, _) => available.iter().filter(|n| !has(&dropped, n)).cloned().collect(),
         (false, true) => Vec::new(),
         (false, false) => defaults::capabilities().into_iter().filter(|n| !has(&dropped, n)).collect(),
     };
     let mut set: Vec<String> = base;
     for name in added.into_iter().filter(|n| n != ALL) {
+        if !has(available, &name) {
+            return Err(parameter(format!(
+                "capability {name} is not available on this node, because the daemon does not have it. \
+                 Remove it from --cap-add, or grant it to the daemon"
+            )));
+        }
         if !has(&set, &name) {
             set.push(name);
         }
@@ -78,23 +87,26 @@ pub(crate) fn capabilities(security: &Security) -> Result<Vec<String>> {
 /// capabilities that it holds itself. It may lack some capabilities, for example if it runs inside a
 /// container.
 pub(crate) fn grantable() -> Vec<String> {
-    let own: Vec<&str> = CapSet::permitted().iter().map(|cap| cap.name()).collect();
-    let all = defaults::all_capabilities();
+    let own = defaults::all_capabilities();
     // Without any capabilities no container can start anyway. Return all of them so that unit tests can run
     // unprivileged.
-    if own.is_empty() { all } else { all.into_iter().filter(|name| own.contains(&name.as_str())).collect() }
+    if own.is_empty() { CapSet::all().iter().map(|cap| cap.name().to_owned()).collect() } else { own }
 }
 
 const ALL: &str = "ALL";
 
 /// Normalizes a capability name, such as `net_admin` to `CAP_NET_ADMIN`.
-fn normal(name: &str, all: &[String]) -> Result<String> {
+fn normal(name: &str) -> Result<String> {
     let upper = name.trim().to_ascii_uppercase();
     if upper == ALL || upper == "CAP_ALL" {
         return Ok(ALL.to_owned());
     }
     let full = if upper.starts_with("CAP_") { upper } else { format!("CAP_{upper}") };
-    if all.contains(&full) { Ok(full) } else { Err(parameter(format!("unknown capability: \"{name}\""))) }
+    if Capability::from_name(&full).is_some() {
+        Ok(full)
+    } else {
+        Err(parameter(format!("unknown capability: \"{name}\"")))
+    }
 }
 
 /// A seccomp profile in Docker's format, which extends the OCI format with conditional rules.
@@ -243,5 +255,13 @@ mod tests {
         };
         assert_eq!(names(&[]), ["read", "old"]);
         assert_eq!(names(&["CAP_SYS_ADMIN".to_owned()]), ["read", "mount"]);
+    }
+
+    #[test]
+    fn a_capability_that_the_daemon_lacks_can_be_dropped_but_not_added() {
+        let available = defaults::capabilities();
+        assert_eq!(capabilities_among(&with(&[], &["SYS_RESOURCE"]), &available).unwrap(), available);
+        let error = capabilities_among(&with(&["SYS_RESOURCE"], &[]), &available).unwrap_err().to_string();
+        assert!(error.contains("CAP_SYS_RESOURCE is not available on this node"), "{error}");
     }
 }
