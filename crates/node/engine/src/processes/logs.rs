@@ -13,7 +13,7 @@ use crate::context::blocking;
 use crate::error::{Error, Result, io};
 use crate::request::{LogLine, LogOptions, StdStream};
 use feed::Feed;
-use file::{CHUNK_SIZE, LogFile};
+use file::{CHUNK_SIZE, LogFile, Tail};
 use gantry_runtime::monitor::rotation::{Form, name};
 use jiff::Timestamp;
 use rustix::fs::inotify;
@@ -91,7 +91,7 @@ impl Log {
         Ok(None)
     }
 
-    /// Opens the log for reading. If `tail` is set, reading starts that many records before the end. If
+    /// Opens the log for reading. If `tail` is set, reading starts that many lines before the end. If
     /// `tail` is not set, reading starts at the oldest record.
     pub async fn open(&self, options: &LogOptions) -> Result<Reader> {
         // Subscribe to the feed first. Any file that it does not deliver already exists and can be opened by
@@ -265,10 +265,9 @@ impl Reader {
 
 /// Seeks to the start of the last `wanted` lines and returns the index of the first file to read.
 fn tail_start(all: &mut [LogFile], wanted: usize) -> std::io::Result<usize> {
-    let mut missing = wanted;
+    let mut tail = Tail::new(wanted);
     for (index, opened) in all.iter_mut().enumerate().rev() {
-        missing -= opened.keep_last(missing)?;
-        if missing == 0 {
+        if opened.seek_tail(&mut tail)? {
             return Ok(index);
         }
     }

@@ -13,6 +13,10 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 
 /// Read size in bytes.
 pub(super) const CHUNK_SIZE: usize = 64 * 1024;
+/// The possible sizes of a record that holds part of a line. The monitor splits lines at 16 KiB.
+const PARTIAL_RECORD_BYTES: std::ops::Range<usize> = 16 * 1024..super::MAX_LINE_BYTES;
+/// A line counts once per MiB, so that the tail of output without newlines is not the entire log.
+const MAX_RECORDS_PER_LINE: usize = 64;
 
 /// Identifies an uncompressed log file by its inode number and mtime. The inode number alone is not enough,
 /// because a later file could reuse the number.
@@ -82,25 +86,58 @@ impl LogFile {
         Ok(self.unpacked.insert(unpacked))
     }
 
-    /// Seeks to the start of the last `wanted` lines. Returns the number of lines left to read, which is less
-    /// than `wanted` if the file is too short.
-    pub fn keep_last(&mut self, wanted: usize) -> io::Result<usize> {
+    /// Seeks to the first record that belongs to `tail`. Returns false if the tail may extend into an older
+    /// file.
+    pub fn seek_tail(&mut self, tail: &mut Tail) -> io::Result<bool> {
         if self.form == Form::Plain {
-            let (offset, found) = backwards(&self.file, self.length()?, wanted)?;
-            self.file.seek(SeekFrom::Start(offset))?;
-            return Ok(found);
+            let offset = backwards(&self.file, self.length()?, tail)?;
+            self.file.seek(SeekFrom::Start(offset.unwrap_or(0)))?;
+            return Ok(offset.is_some());
         }
-        let (mut lines, mut buffer) = (0, vec![0; CHUNK_SIZE]);
-        while let length @ 1.. = self.read(&mut buffer)? {
-            lines += memchr::memchr_iter(b'\n', &buffer[..length]).count();
+        let (mut partial, mut record) = (Vec::new(), Vec::new());
+        while end_at_damage(self.unpacked()?.read_until(b'\n', &mut record))? > 0 && record.ends_with(b"\n") {
+            partial.push(is_partial(&record));
+            record.clear();
         }
         self.unpacked = None;
         self.file.rewind()?;
-        for _ in wanted..lines {
+        let skipped = partial.iter().rposition(|partial| !tail.includes(*partial)).map_or(0, |last| last + 1);
+        for _ in 0..skipped {
             end_at_damage(self.unpacked()?.skip_until(b'\n'))?;
         }
-        Ok(lines.min(wanted))
+        Ok(skipped > 0)
     }
+}
+
+/// Selects the last lines of a log, given its records from newest to oldest.
+pub(super) struct Tail {
+    missing_lines: usize,
+    /// Number of records included for the current line.
+    records: usize,
+}
+
+impl Tail {
+    pub fn new(lines: usize) -> Tail {
+        Tail { missing_lines: lines, records: 0 }
+    }
+
+    /// Returns whether the next older record belongs to the tail.
+    fn includes(&mut self, is_partial: bool) -> bool {
+        if is_partial && (1..MAX_RECORDS_PER_LINE).contains(&self.records) {
+            self.records += 1;
+        } else if self.missing_lines > 0 {
+            (self.missing_lines, self.records) = (self.missing_lines - 1, 1);
+        } else {
+            return false;
+        }
+        true
+    }
+}
+
+/// Returns whether a record holds part of a long line, which continues in a later record.
+fn is_partial(record: &[u8]) -> bool {
+    PARTIAL_RECORD_BYTES.contains(&record.len())
+        && super::record::parse_all(record).first().is_some_and(|line| !line.bytes.ends_with(b"\n"))
 }
 
 impl Read for LogFile {
@@ -118,24 +155,31 @@ fn end_at_damage(read: io::Result<usize>) -> io::Result<usize> {
     read.or_else(|error| if error.raw_os_error().is_none() { Ok(0) } else { Err(error) })
 }
 
-/// Returns the offset of the last `wanted` lines and the number of lines found.
-fn backwards(file: &File, length: u64, wanted: usize) -> io::Result<(u64, usize)> {
-    if wanted == 0 {
-        return Ok((length, 0));
+/// Returns the offset at which `tail` starts, or `None` if it includes the whole file.
+fn backwards(file: &File, length: u64, tail: &mut Tail) -> io::Result<Option<u64>> {
+    if (tail.missing_lines, tail.records) == (0, 0) {
+        return Ok(Some(length));
     }
-    let (mut found, mut end, mut buffer) = (0, length, vec![0; CHUNK_SIZE]);
+    let mut next_record: Option<u64> = None;
+    // Returns the end of the record at `start` if that record precedes the tail.
+    let mut visit = |start: u64| -> io::Result<Option<u64>> {
+        let Some(end) = next_record.replace(start) else { return Ok(None) };
+        let size = usize::try_from(end - start).ok().filter(|size| PARTIAL_RECORD_BYTES.contains(size));
+        let mut record = vec![0; size.unwrap_or(0)];
+        file.read_exact_at(&mut record, start)?;
+        Ok((!tail.includes(is_partial(&record))).then_some(end))
+    };
+    let (mut end, mut buffer) = (length, vec![0; CHUNK_SIZE]);
     while end > 0 {
         let start = end.saturating_sub(CHUNK_SIZE as u64);
         let part = &mut buffer[..usize::try_from(end - start).unwrap_or(CHUNK_SIZE)];
         file.read_exact_at(part, start)?;
         for at in memchr::memrchr_iter(b'\n', part) {
-            // The requested lines start right after this newline.
-            if found == wanted {
-                return Ok((start + at as u64 + 1, found));
+            if let Some(offset) = visit(start + at as u64 + 1)? {
+                return Ok(Some(offset));
             }
-            found += 1;
         }
         end = start;
     }
-    Ok((0, found))
+    visit(0)
 }

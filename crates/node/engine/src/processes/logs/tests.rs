@@ -213,3 +213,26 @@ async fn who_follows_when_the_daemon_stops_is_told() {
     assert!(lines.next().await.unwrap().is_err());
     assert!(lines.next().await.is_none());
 }
+
+#[tokio::test]
+async fn tail_counts_a_split_line_once_across_rotated_files() {
+    let scratch = Scratch::new("split");
+    let part = "x".repeat(16 * 1024);
+    let write = |number: u32, texts: &[&str]| {
+        let mut file = File::create(rotated(&scratch.0, number)).unwrap();
+        for text in texts {
+            let record = serde_json::json!({"log": text, "stream": "stdout", "time": "2026-01-01T00:00:00Z"});
+            writeln!(file, "{record}").unwrap();
+        }
+    };
+    write(1, &["first\n", &part]);
+    write(0, &[&part, "end\n", "last\n"]);
+    for _form in [Form::Plain, Form::Packed] {
+        for (lines, records) in [(0, 0), (1, 1), (2, 4), (3, 5), (4, 5)] {
+            assert_eq!(read(&scratch, LogOptions { tail: Some(lines), ..BOTH }).await.len(), records);
+        }
+        scratch.log().compress().unwrap();
+    }
+    write(0, &[part.as_str(); 70]);
+    assert_eq!(read(&scratch, LogOptions { tail: Some(1), ..BOTH }).await.len(), 64);
+}
