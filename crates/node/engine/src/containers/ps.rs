@@ -7,9 +7,18 @@ use jiff::tz::TimeZone;
 
 /// A column's header and value formatter.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Column {
+struct Column {
     title: &'static str,
     value: fn(&Process, &Host) -> String,
+}
+
+/// The table that `ps` arguments ask for.
+#[derive(Debug)]
+pub(crate) struct Format {
+    /// Each column with its header.
+    columns: Vec<(String, Column)>,
+    /// Whether each thread gets a row.
+    threads: bool,
 }
 
 /// Host information shared by all rows.
@@ -20,13 +29,19 @@ struct Host {
     page: u64,
     memory: u64,
     passwd: String,
+    group: String,
 }
 
 /// Process information read from /proc/PID.
 #[derive(Debug, Default)]
 struct Process {
     pid: i32,
+    tid: i32,
     ppid: i32,
+    pgid: u64,
+    session: u64,
+    processor: u64,
+    priority: i64,
     uid: u32,
     gid: u32,
     state: String,
@@ -47,7 +62,20 @@ const COLUMNS: &[(&[&str], Column)] = &[
     (&["ppid"], Column { title: "PPID", value: |p, _| p.ppid.to_string() }),
     (&["uid"], Column { title: "UID", value: |p, _| p.uid.to_string() }),
     (&["gid"], Column { title: "GID", value: |p, _| p.gid.to_string() }),
-    (&["user", "euser", "uname"], Column { title: "USER", value: user }),
+    (&["user", "euser", "uname"], Column { title: "USER", value: |p, h| name_of(p.uid, &h.passwd) }),
+    (&["group", "egroup"], Column { title: "GROUP", value: |p, h| name_of(p.gid, &h.group) }),
+    (&["lwp"], Column { title: "LWP", value: |p, _| p.tid.to_string() }),
+    (&["spid"], Column { title: "SPID", value: |p, _| p.tid.to_string() }),
+    (&["tid"], Column { title: "TID", value: |p, _| p.tid.to_string() }),
+    (&["pgid", "pgrp"], Column { title: "PGID", value: |p, _| p.pgid.to_string() }),
+    (&["sid", "sess", "session"], Column { title: "SID", value: |p, _| p.session.to_string() }),
+    (&["psr"], Column { title: "PSR", value: |p, _| p.processor.to_string() }),
+    // ps(1) inverts the kernel's scale, so that a higher number means a higher priority.
+    (&["pri"], Column { title: "PRI", value: |p, _| (39 - p.priority).to_string() }),
+    (&["sz"], Column { title: "SZ", value: |p, h| (p.virtual_bytes / h.page).to_string() }),
+    (&["wchan", "wname"], Column { title: "WCHAN", value: |p, _| wait_channel(p) }),
+    (&["lstart"], Column { title: "STARTED", value: |p, h| start_time(p, h, "%a %b %e %H:%M:%S %Y") }),
+    (&["etimes"], Column { title: "ELAPSED", value: |p, h| alive_seconds(p, h).to_string() }),
     (&["c"], Column { title: "C", value: |p, h| format!("{:.0}", cpu_percent(p, h)) }),
     (&["%cpu", "pcpu"], Column { title: "%CPU", value: |p, h| format!("{:.1}", cpu_percent(p, h)) }),
     (&["%mem", "pmem"], Column { title: "%MEM", value: |p, h| format!("{:.1}", memory_percent(p, h)) }),
@@ -67,81 +95,53 @@ const COLUMNS: &[(&[&str], Column)] = &[
     (&["cmd", "args", "command"], Column { title: "CMD", value: |p, _| p.command.clone() }),
 ];
 
-fn known(name: &str) -> Option<Column> {
-    COLUMNS.iter().find(|(names, _)| names.contains(&name)).map(|(_, column)| *column)
+/// Parses `NAME` or `NAME=HEADER`.
+fn column(text: &str) -> Result<(String, Column)> {
+    let (name, title) = text.split_once('=').map_or((text, None), |(name, title)| (name, Some(title)));
+    let found = COLUMNS.iter().find(|(names, _)| names.iter().any(|known| known.eq_ignore_ascii_case(name)));
+    let (_, column) = found.ok_or_else(|| {
+        let known: Vec<&str> = COLUMNS.iter().map(|(names, _)| names[0]).collect();
+        parameter(format!("unknown ps column {name:?}: use one of {}", known.join(", ")))
+    })?;
+    Ok((title.unwrap_or(column.title).to_owned(), *column))
 }
 
-fn named(names: &[(&str, &'static str)]) -> Vec<Column> {
-    names.iter().filter_map(|(name, title)| known(name).map(|c| Column { title, ..c })).collect()
-}
-
-/// Parses `ps` arguments into columns. Selection options are ignored because all container processes are
-/// listed.
-pub(crate) fn columns(arguments: &str) -> Result<Vec<Column>> {
+/// Parses `ps` arguments. Selection options are ignored because all container processes are listed.
+pub(crate) fn columns(arguments: &str) -> Result<Format> {
     let mut words = arguments.split_whitespace();
-    let mut chosen = Vec::new();
-    let mut long = false;
+    let (mut lists, mut user_oriented, mut thread_flag) = (Vec::new(), false, None);
     while let Some(word) = words.next() {
-        let list = if matches!(word, "-o" | "o" | "--format" | "-eo" | "-Ao" | "axo" | "-axo") {
-            words.next().unwrap_or_default()
-        } else if let Some(list) = word.strip_prefix("--format=").or_else(|| word.strip_prefix("-o")) {
-            list
-        } else {
-            let plain = word.trim_start_matches('-');
-            if plain.is_empty() || !plain.chars().all(|c| "aefuxAlwjdHT".contains(c)) {
-                return Err(parameter(format!(
-                    "unsupported ps argument {word:?}: use -ef, aux or -o with a list of columns"
-                )));
-            }
-            // BSD-style `aux` has different columns from `-ef`.
-            long |= plain.contains('u') && !word.starts_with('-');
-            continue;
+        let (flags, list) = match word.strip_prefix("--format") {
+            Some(list) => ("", Some(list.trim_start_matches('='))),
+            None => word.split_once('o').map_or((word, None), |(flags, list)| (flags, Some(list))),
         };
-        for name in list.split(',') {
-            let (name, title) = name.split_once('=').unwrap_or((name, ""));
-            let column = known(&name.to_ascii_lowercase())
-                .ok_or_else(|| parameter(format!("unknown ps column {name:?}")))?;
-            if !title.is_empty() {
-                return Err(parameter(format!(
-                    "invalid ps column {name:?}: custom headers are not supported"
-                )));
-            }
-            chosen.push(column);
+        let unix_flags = flags.strip_prefix('-');
+        if !unix_flags.unwrap_or(flags).chars().all(|flag| "aefuxAlwjdHLT".contains(flag)) {
+            return Err(parameter(format!(
+                "unsupported ps argument {word:?}: use -ef, -eLf, aux or -o with a list of columns"
+            )));
         }
+        match unix_flags {
+            Some(flags) => thread_flag = thread_flag.or(flags.chars().find(|flag| "LT".contains(*flag))),
+            None => user_oriented |= flags.contains('u'),
+        }
+        lists.extend(list.map(|list| if list.is_empty() { words.next().unwrap_or_default() } else { list }));
     }
-    if !chosen.is_empty() {
-        return Ok(chosen);
+    if lists.is_empty() {
+        lists.push(match (user_oriented, thread_flag) {
+            (true, None) => "user,pid,%cpu,%mem,vsz,rss,tty,stat,start=START,time,args=COMMAND",
+            (true, Some(_)) => "user,pid,lwp,%cpu,nlwp,%mem,vsz,rss,tty,stat,start=START,time,args=COMMAND",
+            (false, None) => "user=UID,pid,ppid,c,stime,tty,time,cmd",
+            (false, Some('L')) => "user=UID,pid,ppid,lwp,c,nlwp,stime,tty,time,cmd",
+            (false, Some(_)) => "user=UID,pid,spid,ppid,c,stime,tty,time,cmd",
+        });
     }
-    Ok(if long {
-        named(&[
-            ("user", "USER"),
-            ("pid", "PID"),
-            ("%cpu", "%CPU"),
-            ("%mem", "%MEM"),
-            ("vsz", "VSZ"),
-            ("rss", "RSS"),
-            ("tty", "TTY"),
-            ("stat", "STAT"),
-            ("start", "START"),
-            ("time", "TIME"),
-            ("args", "COMMAND"),
-        ])
-    } else {
-        named(&[
-            ("user", "UID"),
-            ("pid", "PID"),
-            ("ppid", "PPID"),
-            ("c", "C"),
-            ("stime", "STIME"),
-            ("tty", "TTY"),
-            ("time", "TIME"),
-            ("cmd", "CMD"),
-        ])
-    })
+    let columns = lists.iter().flat_map(|list| list.split(',')).map(column).collect::<Result<_>>()?;
+    Ok(Format { columns, threads: thread_flag.is_some() })
 }
 
 /// Builds the table for `pids`, skipping processes that have exited.
-pub(crate) fn table(columns: &[Column], pids: &[i32]) -> ProcessList {
+pub(crate) fn table(Format { columns, threads }: &Format, pids: &[i32]) -> ProcessList {
     let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let booted = stat.lines().find_map(|l| l.strip_prefix("btime ")?.trim().parse().ok()).unwrap_or(0);
     let host = Host {
@@ -151,16 +151,17 @@ pub(crate) fn table(columns: &[Column], pids: &[i32]) -> ProcessList {
         page: u64::try_from(rustix::param::page_size()).unwrap_or(4096),
         memory: host_memory().max(1),
         passwd: std::fs::read_to_string("/etc/passwd").unwrap_or_default(),
+        group: std::fs::read_to_string("/etc/group").unwrap_or_default(),
     };
     let mut pids = pids.to_vec();
     pids.sort_unstable();
     pids.dedup();
     let rows = pids
         .into_iter()
-        .filter_map(read)
-        .map(|process| columns.iter().map(|column| (column.value)(&process, &host)).collect())
+        .flat_map(|pid| if *threads { read_threads(pid) } else { Vec::from_iter(read(pid, None)) })
+        .map(|process| columns.iter().map(|(_, column)| (column.value)(&process, &host)).collect())
         .collect();
-    ProcessList { titles: columns.iter().map(|c| c.title.to_owned()).collect(), rows }
+    ProcessList { titles: columns.iter().map(|(title, _)| title.clone()).collect(), rows }
 }
 
 /// Returns the host's total memory in bytes.
@@ -171,12 +172,20 @@ pub(crate) fn host_memory() -> u64 {
     kib.unwrap_or(0) * 1024
 }
 
-fn read(pid: i32) -> Option<Process> {
+fn read_threads(pid: i32) -> Vec<Process> {
+    let entries = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    entries.filter_map(|entry| read(pid, Some(entry.file_name().to_str()?.parse().ok()?))).collect()
+}
+
+/// Reads a process, or one of its threads.
+fn read(pid: i32, tid: Option<i32>) -> Option<Process> {
     use std::os::unix::fs::MetadataExt;
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let task = tid.map(|tid| format!("/task/{tid}")).unwrap_or_default();
+    let stat = std::fs::read_to_string(format!("/proc/{pid}{task}/stat")).ok()?;
     let owner = std::fs::metadata(format!("/proc/{pid}")).ok()?;
     let mut process = parse(&stat)?;
     (process.pid, process.uid, process.gid) = (pid, owner.uid(), owner.gid());
+    process.tid = tid.unwrap_or(pid);
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let line = String::from_utf8_lossy(&line).trim_end_matches('\0').replace('\0', " ");
     process.command = if line.is_empty() { format!("[{}]", process.comm) } else { line };
@@ -193,6 +202,10 @@ fn parse(stat: &str) -> Option<Process> {
         comm: stat.get(open + 1..close)?.to_owned(),
         state: (*fields.first()?).to_owned(),
         ppid: fields.get(1)?.parse().ok()?,
+        pgid: number(5),
+        session: number(6),
+        processor: number(39),
+        priority: fields.get(15).and_then(|f| f.parse().ok()).unwrap_or(0),
         tty: number(7),
         user_ticks: number(14),
         system_ticks: number(15),
@@ -205,13 +218,20 @@ fn parse(stat: &str) -> Option<Process> {
     })
 }
 
-fn user(process: &Process, host: &Host) -> String {
-    let name = host.passwd.lines().find_map(|line| {
+/// Looks up an ID in the contents of /etc/passwd or /etc/group.
+fn name_of(id: u32, database: &str) -> String {
+    let name = database.lines().find_map(|line| {
         let mut fields = line.split(':');
-        let (name, uid) = (fields.next()?, fields.nth(1)?);
-        (uid.parse() == Ok(process.uid)).then(|| name.to_owned())
+        let (name, number) = (fields.next()?, fields.nth(1)?);
+        (number.parse() == Ok(id)).then(|| name.to_owned())
     });
-    name.unwrap_or_else(|| process.uid.to_string())
+    name.unwrap_or_else(|| id.to_string())
+}
+
+/// Returns the kernel function in which the thread sleeps, or `-` if there is none.
+fn wait_channel(process: &Process) -> String {
+    let name = std::fs::read_to_string(format!("/proc/{}/task/{}/wchan", process.pid, process.tid));
+    name.ok().filter(|name| !matches!(name.as_str(), "" | "0")).unwrap_or_else(|| "-".to_owned())
 }
 
 fn start_second(process: &Process, host: &Host) -> i64 {
@@ -252,9 +272,12 @@ fn elapsed(process: &Process, host: &Host) -> String {
 /// Formats when a process started, in UTC. If the process started within the last 24 hours, returns the time
 /// of day. For an older process, returns the date.
 fn started(process: &Process, host: &Host) -> String {
+    start_time(process, host, if alive_seconds(process, host) < 86_400 { "%H:%M" } else { "%b%d" })
+}
+
+fn start_time(process: &Process, host: &Host, format: &str) -> String {
     let Ok(time) = Timestamp::from_second(start_second(process, host)) else { return "?".to_owned() };
     let zoned = time.to_zoned_datetime(TimeZone::UTC);
-    let format = if alive_seconds(process, host) < 86_400 { "%H:%M" } else { "%b%d" };
     zoned.strftime(format).to_string()
 }
 
@@ -275,13 +298,13 @@ mod tests {
 
     #[test]
     fn arguments_choose_columns() {
-        let titles =
-            |arguments: &str| columns(arguments).unwrap().iter().map(|c| c.title).collect::<Vec<_>>();
+        let titles = |arguments: &str| table(&columns(arguments).unwrap(), &[]).titles;
         assert_eq!(titles(""), ["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"]);
         assert_eq!(titles("-ef"), titles(""));
         assert_eq!(titles("aux")[..3], ["USER", "PID", "%CPU"]);
         assert_eq!(titles("-o pid,comm"), ["PID", "COMMAND"]);
         assert_eq!(titles("-eo pid,args"), ["PID", "CMD"]);
+        assert_eq!(titles("-eLo tid --format=comm=NAME"), ["TID", "NAME"]);
         assert!(columns("-o nonsense").is_err() && columns("; rm -rf").is_err());
     }
 
