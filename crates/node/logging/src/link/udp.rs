@@ -8,7 +8,7 @@ use rustix::io::Errno;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::fd::AsFd;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Maximum number of GSO batches per system call. A call of this size takes 1 to 2 ms.
 const MAX_GSO_BATCHES: usize = 256;
@@ -19,16 +19,28 @@ const MAX_GSO_SEGMENTS: usize = 50;
 const MAX_SEGMENT_BYTES: usize = 1232;
 /// Retry delay when the send buffer is full.
 const FULL_SOCKET_BACKOFF: Duration = Duration::from_millis(1);
+/// How long the receiver's address is used before its name is resolved again.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a slow name server may delay a batch.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A connected UDP socket. The socket is not registered with Tokio. If it were, every sent datagram would
 /// wake a runtime thread.
-pub(crate) struct Udp(UdpSocket);
+pub(crate) struct Udp {
+    socket: UdpSocket,
+    host: Host,
+    resolve_at: Instant,
+}
 
 impl Udp {
     /// Connects to `host`, preferring IPv4. UDP gives no feedback on which address works, and most receivers
     /// listen only on IPv4.
     pub async fn connect(host: &Host) -> io::Result<Udp> {
-        let found = tokio::net::lookup_host((host.0.as_str(), host.1)).await?.min_by_key(SocketAddr::is_ipv6);
+        Udp::open(host, &resolve(host).await?)
+    }
+
+    fn open(host: &Host, addresses: &[SocketAddr]) -> io::Result<Udp> {
+        let found = addresses.iter().copied().min_by_key(SocketAddr::is_ipv6);
         let target = found.ok_or_else(|| io::Error::other("the hostname did not resolve to any address"))?;
         let own: SocketAddr = if target.is_ipv4() {
             (Ipv4Addr::UNSPECIFIED, 0).into()
@@ -37,16 +49,33 @@ impl Udp {
         };
         let socket = UdpSocket::bind(own)?;
         socket.set_nonblocking(true)?;
-        socket.connect(target).map(|()| Udp(socket))
+        socket.connect(target)?;
+        Ok(Udp { socket, host: host.clone(), resolve_at: Instant::now() + RESOLVE_INTERVAL })
+    }
+
+    /// Reconnects if the name no longer has the current address. Unlike with TCP, no error would reveal that
+    /// the receiver has moved. If the lookup fails, the current address stays in use.
+    async fn resolve_again(&mut self) -> io::Result<()> {
+        self.resolve_at = Instant::now() + RESOLVE_INTERVAL;
+        let resolved = tokio::time::timeout(RESOLVE_TIMEOUT, resolve(&self.host)).await;
+        if let Ok(Ok(addresses)) = resolved
+            && !addresses.contains(&self.socket.peer_addr()?)
+        {
+            *self = Udp::open(&self.host, &addresses)?;
+        }
+        Ok(())
     }
 
     /// Sends a batch. Returns the number of messages that were too large for a datagram.
-    pub async fn send(&self, batch: &Batch) -> io::Result<u64> {
+    pub async fn send(&mut self, batch: &Batch) -> io::Result<u64> {
+        if Instant::now() >= self.resolve_at {
+            self.resolve_again().await?;
+        }
         let (trains, mut too_large) = (gso_batches(batch), 0);
         let mut rest = trains.as_slice();
         while !rest.is_empty() {
             let group = &rest[..rest.len().min(MAX_GSO_BATCHES)];
-            let mut done = match send_batches(self.0.as_fd(), group) {
+            let mut done = match send_batches(self.socket.as_fd(), group) {
                 Err(error) if Errno::from_io_error(&error) == Some(Errno::CONNREFUSED) => return Err(error),
                 other => other.unwrap_or(0),
             };
@@ -67,7 +96,7 @@ impl Udp {
         let (each, mut too_large) = (if train.each == 0 { usize::MAX } else { train.each.into() }, 0);
         for message in train.bytes.chunks(each) {
             too_large += loop {
-                match self.0.send(message) {
+                match self.socket.send(message) {
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                         tokio::time::sleep(FULL_SOCKET_BACKOFF).await
                     }
@@ -81,8 +110,12 @@ impl Udp {
     /// Fails if the socket has a pending error. With UDP, the kernel reports that the receiver's port is
     /// closed only after a datagram has been sent to that port.
     fn check_refused(&self) -> io::Result<()> {
-        self.0.take_error()?.map_or(Ok(()), Err)
+        self.socket.take_error()?.map_or(Ok(()), Err)
     }
+}
+
+async fn resolve(host: &Host) -> io::Result<Vec<SocketAddr>> {
+    Ok(tokio::net::lookup_host((host.0.as_str(), host.1)).await?.collect())
 }
 
 /// Groups consecutive messages of equal length into GSO batches. The last message of a batch may be shorter.
@@ -125,7 +158,7 @@ mod tests {
     #[tokio::test]
     async fn each_datagram_arrives_once_and_in_order_around_one_that_is_too_large() {
         for place in [0, 7, MAX_GSO_BATCHES, MAX_GSO_BATCHES + 7] {
-            let (link, receiver) = pair().await;
+            let (mut link, receiver) = pair().await;
             rustix::net::sockopt::set_socket_recv_buffer_size_force(&receiver, 4 << 20).unwrap();
             let mut messages: Vec<_> = (0..4 * MAX_GSO_BATCHES)
                 .map(|number| (number * number % 1009).to_string().into_bytes())
@@ -154,10 +187,22 @@ mod tests {
         for count in
             [1, 2, MAX_GSO_SEGMENTS + 1, 2 * MAX_GSO_SEGMENTS + 1, MAX_GSO_SEGMENTS * MAX_GSO_BATCHES + 1]
         {
-            let (link, receiver) = pair().await;
+            let (mut link, receiver) = pair().await;
             drop(receiver);
             let error = link.send(&batch(&vec![b"line".to_vec(); count])).await.unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused, "{count}");
+        }
+    }
+
+    #[tokio::test]
+    async fn datagrams_follow_a_changed_address_and_survive_a_failed_lookup() {
+        let ((mut link, _old), (moved, receiver)) = (pair().await, pair().await);
+        // A name with a NUL byte fails without a query to a name server.
+        for host in [moved.host, Host("\0".to_owned(), 1)] {
+            (link.host, link.resolve_at) = (host, Instant::now());
+            link.send(&batch(&[b"line".to_vec()])).await.unwrap();
+            let length = tokio::time::timeout(Duration::from_secs(20), receiver.recv(&mut [0; 16])).await;
+            assert_eq!(length.unwrap().unwrap(), 4);
         }
     }
 }
