@@ -1,6 +1,6 @@
 //! Service endpoint allocation: virtual IPs on each network, and dynamic published ports.
 
-use super::{is_of_node, network_of, targets};
+use super::{is_of_node, needs_ingress_address, network_of, targets};
 use crate::draft::Draft;
 use crate::object::ClusterNetwork;
 use crate::state::State;
@@ -37,6 +37,14 @@ pub fn allocate_endpoint(draft: &mut Draft<'_>, service: &Service) -> Result<(),
                 virtual_ips.extend(virtual_ips_in(&draft.state, service, network)?);
             }
         }
+    }
+    // Tools such as Prometheus discover published ports through a service's virtual IPs. The routing mesh
+    // does not use this address, so a full ingress network must not block the ports.
+    if ports.iter().any(|port| port.publish_mode == PublishMode::Ingress)
+        && needs_ingress_address(&draft.state, service)
+        && let Some(ingress) = draft.state.ingress_network()
+    {
+        virtual_ips.extend(virtual_ips_in(&draft.state, service, ingress).unwrap_or_default());
     }
     let endpoint = Endpoint { spec, ports, virtual_ips };
     if endpoint != service.endpoint {
