@@ -18,7 +18,7 @@
 //!
 //! - Only one daemon uses a data directory at a time.
 //! - The API is served only after the engine and cluster state have been loaded.
-//! - Containers keep running when the daemon exits.
+//! - Containers keep running when the daemon exits, unless it is PID 1 and has to stop them.
 
 pub mod lock;
 mod logging;

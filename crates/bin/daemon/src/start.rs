@@ -21,6 +21,7 @@ mod api;
 mod configs;
 mod format;
 pub mod halt;
+mod nested;
 mod parts;
 
 use crate::lock::{DataLock, LockError};
@@ -186,8 +187,12 @@ pub fn run(settings: Settings) -> Result<(), StartError> {
         .map_err(|source| StartError::System { operation: "inherit the sockets from systemd", source })?;
     if let Some(dir) = settings.rootless() {
         dir.enter()?;
+    } else {
+        let root = Path::new("/sys/fs/cgroup");
+        nested::vacate_root_cgroup(root).map_err(file("move the processes out of the cgroup", root))?;
     }
-    on_threads(serve(settings, activated))
+    on_threads(serve(settings, activated))?;
+    if std::process::id() == 1 { Err(nested::halt()) } else { Ok(()) }
 }
 
 fn on_threads(work: impl Future<Output = Result<(), StartError>>) -> Result<(), StartError> {
@@ -248,7 +253,8 @@ async fn serve(settings: Settings, activated: Vec<OwnedFd>) -> Result<(), StartE
     let hosts: Vec<String> = settings.hosts.iter().map(ToString::to_string).collect();
     tracing::info!(version = env!("CARGO_PKG_VERSION"), api = %hosts.join(" "), "daemon is ready");
     serve_until_shutdown(&settings, &daemon, listeners, metrics, helper_cgroup).await?;
-    tracing::info!("daemon is shutting down; containers keep running");
+    let containers = if std::process::id() == 1 { "are stopped next" } else { "keep running" };
+    tracing::info!("daemon is shutting down; containers {containers}");
     if let Some(registry) = registry {
         registry.end(SHUTDOWN_GRACE_PERIOD).await;
     }
