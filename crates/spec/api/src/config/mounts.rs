@@ -77,7 +77,11 @@ fn bind(text: &str, driver: &str, read_only: ReadOnlyDepth) -> Result<ContainerM
     let destination = mount_point(target)?;
     let options = BindMode::parse(mode).map_err(|reason| bad(&reason.to_string()))?;
     if source.is_empty() {
-        return Ok(ContainerMount::anonymous_volume(destination, driver.to_owned()));
+        let mut mount = ContainerMount::anonymous_volume(destination, driver.to_owned());
+        if let MountSource::Volume { no_copy, .. } = &mut mount.source {
+            *no_copy = options.no_copy;
+        }
+        return Ok(ContainerMount { rw: options.rw, mode: mode.to_owned(), ..mount });
     }
     let mut default_mode = "";
     let source = if source.starts_with('/') {
