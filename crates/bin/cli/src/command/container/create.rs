@@ -29,7 +29,17 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
 
 /// Creates a container, pulling its image according to `--pull`, and returns its ID.
 pub async fn create(settings: &Settings, request: &CreateBody, context: &Context) -> Result<String> {
-    let reserved = settings.cidfile.as_deref().map(reserve_id_file).transpose()?;
+    let Some(path) = &settings.cidfile else { return pull_and_create(settings, request, context).await };
+    reserve_id_file(path)?;
+    let id = pull_and_create(settings, request, context).await.inspect_err(|_| {
+        // The empty file would make the next attempt fail. The original error matters more than this one.
+        let _ = std::fs::remove_file(path);
+    })?;
+    std::fs::write(path, &id).map_err(Error::io(format!("write the container ID to {}", path.display())))?;
+    Ok(id)
+}
+
+async fn pull_and_create(settings: &Settings, request: &CreateBody, context: &Context) -> Result<String> {
     match settings.pull.as_str() {
         "always" => pull_for_run(settings, context).await?,
         "missing" | "never" => {}
@@ -64,12 +74,7 @@ pub async fn create(settings: &Settings, request: &CreateBody, context: &Context
     for warning in &answer.warnings {
         eprintln!("WARNING: {warning}");
     }
-    let id = answer.id;
-    if let (Some(()), Some(path)) = (reserved, &settings.cidfile) {
-        std::fs::write(path, &id)
-            .map_err(Error::io(format!("write the container ID to {}", path.display())))?;
-    }
-    Ok(id)
+    Ok(answer.id)
 }
 
 /// Creates the `--cidfile`. Fails if the file already exists, because it may belong to another container.
