@@ -64,6 +64,9 @@ pub enum SpecError {
     /// the API only over the network.
     #[error("cannot mount the API socket: this node does not serve its API on a Unix socket")]
     NoSocket,
+    /// The custom seccomp profile cannot be decoded.
+    #[error("invalid seccomp profile: Privileges.Seccomp.Profile must be base64-encoded JSON")]
+    SeccompProfile,
     /// A line for /etc/hosts is invalid.
     #[error(transparent)]
     Host(#[from] InvalidHostAddress),
@@ -187,7 +190,7 @@ pub fn request(
             dns: spec.dns_config.as_ref().map(dns).transpose()?.unwrap_or_default(),
             hosts: spec.hosts.iter().map(|line| hosts(line)).collect::<Result<Vec<_>, _>>()?.concat(),
             mounts: mounts.chain(sockets).collect::<Result<_, _>>()?,
-            security: security(spec, host.security),
+            security: security(spec, host.security)?,
             groups: spec.groups.clone(),
             sysctls: spec.sysctls.clone(),
             oom_score_adj: spec.oom_score_adj,
@@ -215,7 +218,7 @@ pub const COMPANION: &str = "(companion)";
 ///
 /// # Errors
 ///
-/// Fails if the host options or a mount are invalid.
+/// Fails if the host options, the seccomp profile or a mount are invalid.
 pub fn outline(template: &TaskSpec, spec: &ContainerSpec) -> Result<Spec, SpecError> {
     let mut host = match &spec.host {
         Some(options) => gantry_api::config::host_options(
@@ -227,7 +230,7 @@ pub fn outline(template: &TaskSpec, spec: &ContainerSpec) -> Result<Spec, SpecEr
         host.mounts.push(outline_of_mount(mount)?);
     }
     Ok(Spec {
-        security: security(spec, host.security),
+        security: security(spec, host.security)?,
         oom_score_adj: spec.oom_score_adj,
         resources: Resources { ulimits: spec.ulimits.clone(), ..host.resources },
         log: template.log_driver.as_ref().map(log).unwrap_or_default(),
@@ -374,16 +377,17 @@ fn log(driver: &LogDriver) -> Log {
 
 /// Merges the service's security settings with the settings from the `host` options. On conflict, the
 /// service's settings take precedence.
-fn security(spec: &ContainerSpec, host: Security) -> Security {
+fn security(spec: &ContainerSpec, host: Security) -> Result<Security, SpecError> {
     let asked = spec.privileges.clone().unwrap_or_default();
-    let seccomp = asked.seccomp.and_then(|filter| match filter.mode.as_str() {
-        "unconfined" => Some(Seccomp::Unconfined),
-        "custom" => {
-            let profile = base64::engine::general_purpose::STANDARD.decode(&filter.profile).ok()?;
-            String::from_utf8(profile).ok().map(Seccomp::Profile)
+    let seccomp = match asked.seccomp {
+        Some(filter) if filter.mode == "unconfined" => Some(Seccomp::Unconfined),
+        Some(filter) if filter.mode == "custom" => {
+            let bytes = base64::engine::general_purpose::STANDARD.decode(&filter.profile).ok();
+            let profile = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+            Some(Seccomp::Profile(profile.ok_or(SpecError::SeccompProfile)?))
         }
         _ => None,
-    });
+    };
     let no_new_privileges = asked.no_new_privileges.then_some(true).or(host.options.no_new_privileges);
     let seccomp = seccomp.or(host.options.seccomp);
     let is_unconfined = asked.app_armor.is_some_and(|wish| wish.mode == "disabled");
@@ -396,13 +400,13 @@ fn security(spec: &ContainerSpec, host: Security) -> Security {
         file_type: String::new(),
         level: wish.level,
     });
-    Security {
+    Ok(Security {
         cap_add: spec.capability_add.clone(),
         cap_drop: spec.capability_drop.clone(),
         options: SecurityOptions { no_new_privileges, seccomp, apparmor, label, ..host.options },
         readonly_rootfs: spec.read_only,
         ..host
-    }
+    })
 }
 
 fn resources(context: &TaskContext, spec: &ContainerSpec, host: Resources) -> Resources {
