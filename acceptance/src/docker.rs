@@ -1,11 +1,14 @@
 //! Runs the Docker CLI, or Gantry's compatible CLI, against one node.
 
-use crate::http;
+use crate::{fixtures, forky, http};
 use serde_json::Value;
 use std::ffi::OsStr;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+
+/// Pinned, because new client versions may change the protocol and need review.
+const PACKAGES: &[&str] = &["docker-cli=29.5.2", "docker-buildx=0.34.1", "docker-compose=5.5.1"];
 
 /// A CLI client bound to one daemon.
 #[derive(Debug, Clone)]
@@ -186,9 +189,29 @@ impl Docker {
     }
 }
 
-/// Returns the path of the Docker CLI in the fixture cache, independent of any version installed on the host.
+/// Returns the directory with the reference clients. Callers must require [`fixtures::micromamba`].
+pub fn reference_clients() -> PathBuf {
+    fixtures::conda(PACKAGES).join("bin")
+}
+
+/// Returns the path of the reference Docker CLI, or of the older one on a machine without micromamba.
 pub fn executable() -> PathBuf {
-    crate::forky::unpacked("docker-cli", &["docker-cli"]).join("usr/bin/docker")
+    if fixtures::micromamba().is_ok() { reference_clients().join("docker") } else { older_executable() }
+}
+
+/// Like [`executable`], for Docker Compose.
+pub fn compose() -> PathBuf {
+    if fixtures::micromamba().is_ok() { reference_clients().join("docker-compose") } else { older_compose() }
+}
+
+/// Returns the path of Debian forky's Docker CLI.
+pub fn older_executable() -> PathBuf {
+    forky::unpacked("docker-cli", &["docker-cli"]).join("usr/bin/docker")
+}
+
+/// Returns the path of Debian forky's Docker Compose.
+pub fn older_compose() -> PathBuf {
+    forky::docker().join("usr/libexec/docker/cli-plugins/docker-compose")
 }
 
 /// Converts a finished process's output to a [`CommandOutput`].

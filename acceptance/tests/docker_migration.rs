@@ -190,7 +190,8 @@ fn settings((): &()) {
 
     machine.migrate("--yes");
     for (name, before) in names.iter().zip(before) {
-        let mut after = asked(&docker.inspect(name));
+        // Use the API version of Docker 20.10. Version 1.52 removed `Config.MacAddress`.
+        let mut after = asked(&docker.with("DOCKER_API_VERSION", "1.41").inspect(name));
         if *name == "frozen" || after["Status"] == "running" {
             after.as_object_mut().map(|all| all.remove("Exit"));
         }

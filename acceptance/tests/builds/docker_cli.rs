@@ -2,15 +2,9 @@
 
 use acceptance::fixtures;
 use std::os::unix::fs::{PermissionsExt, symlink};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-/// Pinned, because new client versions may change the protocol and need review.
-const PACKAGES: &[&str] = &["docker-cli=29.5.2", "docker-buildx=0.34.1", "docker-compose=5.5.1"];
-
-/// Returns the directory containing the client executables.
-pub fn clients() -> PathBuf {
-    fixtures::conda(PACKAGES).join("bin")
-}
+pub use acceptance::docker::reference_clients as clients;
 
 /// Configures the client's plugin directory.
 pub fn configure(config: &Path, programs: &Path) {

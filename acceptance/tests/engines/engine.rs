@@ -101,7 +101,7 @@ impl Engine {
         let (first, rest) = args.split_first().unwrap_or((&"version", &[]));
         let mut command = match self.kind {
             Kind::Dockerd => {
-                let mut command = self.pen.command(docker::executable());
+                let mut command = self.pen.command(docker::older_executable());
                 command
                     .env("DOCKER_HOST", format!("unix://{}", at("sock")))
                     .env("DOCKER_CONFIG", at("config"));

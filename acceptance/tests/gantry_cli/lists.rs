@@ -86,13 +86,21 @@ fn images_and_history_look_as_dockers(nodes: &Nodes) {
     for line in [
         "images",
         "images -a",
-        "images -q",
-        "images --no-trunc",
-        "images --digests",
         "images looks/like",
         "images --filter reference=looks/*",
         "images --filter dangling=true",
         "image ls",
+    ] {
+        // Docker CLI 29 prints this table only on request.
+        wait::until(&format!("gantry {line} prints Docker's table"), AGES_STABLE, || {
+            let (own, stock) = (gantry.ok(line), nodes.docker(1).ok(&format!("{line} --format table")));
+            wait::that(own == stock, format!("\n{own}\n--- docker:\n{stock}"))
+        });
+    }
+    for line in [
+        "images -q",
+        "images --no-trunc",
+        "images --digests",
         "history looks/like:2",
         "history -q looks/like:2",
     ] {

@@ -1,9 +1,9 @@
 //! API details that third-party clients rely on: stream start, inspect and event fields, and user-supplied
 //! names.
 
-use acceptance::http;
 use acceptance::nodes::{IMAGE, Nodes};
 use acceptance::suite::{Case, case, full};
+use acceptance::{docker, http};
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
@@ -20,6 +20,10 @@ pub const CASES: &[Case<Nodes>] = &[
     full("ended_execs_are_not_listed", ended_execs_are_not_listed),
     full("events_of_images_name_them_by_id", events_of_images_name_them_by_id),
     full("images_have_all_fields_for_older_clients", images_have_all_fields_for_older_clients),
+    case(
+        "older_and_reference_clients_run_containers_and_projects",
+        older_and_reference_clients_run_containers_and_projects,
+    ),
 ];
 
 /// docker-py and others read response headers through a buffer that they then discard, along with any output
@@ -136,5 +140,25 @@ fn images_have_all_fields_for_older_clients(nodes: &Nodes) {
     for config in [old, new] {
         assert!(config.get("Entrypoint").is_some_and(serde_json::Value::is_null), "{config}");
         assert_eq!(config["User"], "");
+    }
+}
+
+fn older_and_reference_clients_run_containers_and_projects(nodes: &Nodes) {
+    let file = nodes.path("compose.yaml");
+    let project = format!("services: {{web: {{image: '{IMAGE}', command: sleep 300, volumes: [/data]}}}}");
+    std::fs::write(&file, project).expect("write the Compose file");
+    for (cli, plugin) in
+        [(docker::older_executable(), docker::older_compose()), (docker::executable(), docker::compose())]
+    {
+        let (cli, plugin) = (nodes.docker(1).by(cli), nodes.docker(1).by(plugin));
+        let compose = |line: &str| plugin.ok(&format!("-p shop -f {} {line}", file.display()));
+        assert_eq!(cli.ok(&format!("run --rm {IMAGE} echo hello")), "hello");
+        compose("up -d");
+        assert_eq!(compose("exec -T web echo inside"), "inside");
+        assert_eq!(cli.ok("ps --format {{.Names}}"), "shop-web-1");
+        assert_eq!(cli.ok("system df --format {{.Active}}"), "1\n1\n1\n0");
+        assert!(cli.ok("network inspect shop_default").contains("shop-web-1"));
+        compose("down -v -t 0");
+        assert_eq!(cli.ok("ps -aq"), "");
     }
 }

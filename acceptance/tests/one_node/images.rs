@@ -23,7 +23,7 @@ fn images_tag_inspect_history_rmi(nodes: &Nodes) {
     docker.ok(&format!("tag {IMAGE} copy:one"));
     docker.ok(&format!("tag {IMAGE} copy:two"));
     assert_eq!(docker.ok("images -q copy").lines().count(), 2);
-    let table = docker.ok("images");
+    let table = docker.ok("images --format table");
     assert!(table.contains("REPOSITORY") && table.contains("copy"), "{table}");
     let seen = docker.inspect("copy:one");
     assert_eq!(seen["Os"], "linux");

@@ -103,6 +103,7 @@ fn versions_are_negotiated(nodes: &Nodes) {
     }
     let old = nodes
         .docker(1)
+        .by(acceptance::docker::older_executable())
         .command(["version", "--format", "{{.Client.APIVersion}}"])
         .env("DOCKER_API_VERSION", "1.24")
         .output();

@@ -92,7 +92,8 @@ fn create_start_stop_restart_rm_go_through_the_states(nodes: &Nodes) {
     let refused = docker.fails("rm states");
     assert!(refused.err.contains("container is running"), "{}", refused.err);
     docker.ok("rm -f states");
-    assert!(docker.fails("inspect states").err.contains("No such object: states"));
+    // The capitalization depends on the version of the CLI.
+    assert!(docker.fails("inspect states").err.to_lowercase().contains("no such object: states"));
 }
 
 fn kill_pause_unpause_wait(nodes: &Nodes) {

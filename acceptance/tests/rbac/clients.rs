@@ -179,7 +179,7 @@ volumes:
 
 fn applications(site: &Fixture) {
     let socket = site.socket("ci", "deployer,label=team=ci");
-    let compose = forky::docker().join("usr/libexec/docker/cli-plugins/docker-compose");
+    let compose = acceptance::docker::compose();
     let (good, bad) = (site.path("good.yml"), site.path("bad.yml"));
     std::fs::write(&good, APPLICATION).expect("a file");
     std::fs::write(&bad, APPLICATION.replace("data:/data", "/:/data")).expect("a file");

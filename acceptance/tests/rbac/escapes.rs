@@ -159,7 +159,7 @@ fn neighbours(site: &Fixture) {
     ] {
         refused(&a, &format!("create {flags} {IMAGE}"), right);
     }
-    has(&a.fails("inspect nothing").err, &["No such object"]);
+    has(&a.fails("inspect nothing").err.to_lowercase(), &["no such object"]);
     b.ok(&format!("run -d --name shared -e KEY=theirs {IMAGE}"));
     let linked = json!({"NetworkMode": a.ok("network inspect -f {{.Id}} bridge"), "Links": ["shared:x"]});
     has(
@@ -446,7 +446,7 @@ fn sockets(site: &Fixture) {
         &["gantry user update carol --grant-add create,kind=container"],
     );
     site.cli(1).ok("user rm carol");
-    shows(&hers, "ps", "Cannot connect");
+    shows(&hers, "ps", "connect to the");
 }
 
 fn images(site: &Fixture) {
