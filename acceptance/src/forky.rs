@@ -12,6 +12,11 @@ const SOURCE: &str =
 /// apt's unprivileged user cannot write to our directories.
 const AS_ROOT: &str = "APT::Sandbox::User=root";
 
+/// Returns the URL of the Debian archive, which has the other releases too.
+pub fn mirror() -> &'static str {
+    SOURCE.split(' ').nth(1).expect("the source has a URL")
+}
+
 /// Returns a root directory with Docker. Its runc needs a newer C library, so it uses the system's runc.
 pub fn docker() -> PathBuf {
     unpacked("docker", &["docker.io", "containerd", "docker-cli", "docker-buildx", "docker-compose"])

@@ -1,5 +1,6 @@
 //! Single-node tests of every command listed in the README, driven by the Docker CLI.
 
+mod api_versions;
 mod clients;
 mod dockerd_compat;
 mod environment;
@@ -10,9 +11,11 @@ mod images;
 mod invalid_requests;
 mod lifecycle;
 mod logs;
+mod nesting;
 mod networks;
 mod options;
 mod registries;
+mod runtime_behavior;
 mod s3;
 mod signatures;
 mod streams;
@@ -50,6 +53,9 @@ pub fn register(suite: &mut Suite) {
             s3::CASES,
             invalid_requests::CASES,
             clients::CASES,
+            api_versions::CASES,
+            runtime_behavior::CASES,
+            nesting::CASES,
             faults::CASES,
         ],
     );
