@@ -4,7 +4,7 @@ use bytes::Bytes;
 use gantry_api::auth::AuthConfig;
 use gantry_api::auth::decode_auth;
 use gantry_cluster::executor::ImageArchive;
-use gantry_images::{Image, PullOptions, Registries, RegistryAuth, Store};
+use gantry_images::{Image, LayerFormat, PullOptions, Registries, RegistryAuth, Store};
 use gantry_model::digest::Digest;
 use gantry_model::error::chain;
 use gantry_model::pull_auth::PullAuth;
@@ -113,7 +113,7 @@ impl Puller {
         let archive = fetch(known).await?;
         let images = Arc::clone(&self.images);
         let reader = SyncIoBridge::new(StreamReader::new(archive));
-        gantry_task::spawn_blocking(move || images.load(reader, None)).await??;
+        gantry_task::spawn_blocking(move || images.load(reader, &[])).await??;
         self.images.get(id).map(drop).map_err(|_| PullError::OtherImage)
     }
 
@@ -132,7 +132,9 @@ impl Puller {
         let found = self.images.resolve(id)?;
         let name = Reference::parse(name).ok().map(Reference::with_default_tag);
         let known = known.iter().filter_map(|chain| Digest::parse(chain).ok()).collect();
-        self.images.save_as(&[found], &name.into_iter().collect::<Vec<_>>(), known).map_err(PullError::from)
+        self.images
+            .save_as(&[found], &name.into_iter().collect::<Vec<_>>(), LayerFormat::Stored, known)
+            .map_err(PullError::from)
     }
 
     /// Ensures that a task's image is available locally. With [`PullPolicy::Always`], pulls the tag even if a

@@ -45,7 +45,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         }
         ("load", [file]) => {
             let loaded = store
-                .load(BufReader::new(std::fs::File::open(file)?), None)
+                .load(BufReader::new(std::fs::File::open(file)?), &[])
                 .map_err(|error| gantry_model::error::chain(&error))?;
             println!("{loaded:?}");
         }

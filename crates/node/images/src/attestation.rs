@@ -44,6 +44,17 @@ pub struct Statements {
     pub are_asked: bool,
 }
 
+/// A serialized in-toto statement about an image.
+#[derive(Clone, Debug)]
+pub struct Attestation {
+    /// The in-toto predicate type.
+    pub predicate_type: String,
+    /// The descriptor of `content`.
+    pub descriptor: Descriptor,
+    /// The statement as JSON.
+    pub content: Vec<u8>,
+}
+
 /// An archive's attestation manifest with all its blobs.
 pub(crate) struct AttestationManifest {
     pub entry: Descriptor,
@@ -152,10 +163,22 @@ impl Store {
         record: &ImageRecord,
         names: &BTreeSet<Reference>,
     ) -> Result<Option<AttestationManifest>> {
-        let statements = self.statements(record);
-        if statements.is_empty() {
-            return Ok(None);
-        }
+        let attestations = self.attestations(image, record, names)?;
+        Ok((!attestations.is_empty()).then(|| attested(&record.manifest.digest, attestations)))
+    }
+
+    /// Returns an image's attestations, with the manifest of `record` and the repositories of `names` as
+    /// their subject. Performs blocking I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the image's config is unreadable.
+    pub fn attestations(
+        &self,
+        image: &ImageId,
+        record: &ImageRecord,
+        names: &BTreeSet<Reference>,
+    ) -> Result<Vec<Attestation>> {
         let platform = self.config_of(image)?.0.platform();
         let subjects: BTreeSet<String> =
             names.iter().map(|name| package_url(&name.repository(), &platform)).collect();
@@ -164,19 +187,21 @@ impl Store {
             // in-toto's placeholder for a subject identified only by its digest.
             subjects.push("_".to_owned());
         }
-        let manifest = &record.manifest.digest;
-        Ok(Some(attested(manifest, statements.iter().map(|statement| statement.about(&subjects, manifest)))))
+        let serialize = |statement: Statement| {
+            let Attachment { media_type, annotations, content } =
+                statement.about(&subjects, &record.manifest.digest);
+            let blob = Descriptor::new(&media_type, Digest::from_content(&content), content.len() as u64);
+            let descriptor = Descriptor { annotations: Some(annotations), ..blob };
+            Attestation { predicate_type: statement.kind, descriptor, content }
+        };
+        Ok(self.statements(record).into_iter().map(serialize).collect())
     }
 }
 
 /// Builds a BuildKit-style attestation manifest, with platform `unknown/unknown` and one layer per statement.
-fn attested(subject: &Digest, statements: impl Iterator<Item = Attachment>) -> AttestationManifest {
-    let (mut documents, mut layers) = (Vec::new(), Vec::new());
-    for Attachment { media_type, annotations, content } in statements {
-        let layer = Descriptor::new(&media_type, Digest::from_content(&content), content.len() as u64);
-        layers.push(Descriptor { annotations: Some(annotations), ..layer });
-        documents.push(content);
-    }
+fn attested(subject: &Digest, attestations: Vec<Attestation>) -> AttestationManifest {
+    let (mut documents, layers): (Vec<_>, Vec<_>) =
+        attestations.into_iter().map(|one| (one.content, one.descriptor)).unzip();
     let mut add = |media_type: &str, document: Value| {
         let text = document.to_string().into_bytes();
         let added = Descriptor::new(media_type, Digest::from_content(&text), text.len() as u64);

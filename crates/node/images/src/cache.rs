@@ -125,7 +125,7 @@ impl Store {
         for (key, mut record) in known {
             let Some((chain, layer)) = record.chain().pop().zip(record.layers.last_mut()) else { continue };
             if self.is_plain(layer) {
-                layer.blob = self.packed_blob(&chain, layer)?;
+                layer.blob = self.gzip_blob(&chain, layer)?;
                 changes.push((key, layer.clone()));
             }
             let layer = layer.clone();

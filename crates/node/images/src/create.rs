@@ -302,9 +302,15 @@ impl Store {
         name: Option<Reference>,
         statements: &Statements,
     ) -> Result<ImageId> {
-        let (id, config_size) = self.put_config(config)?;
+        let (id, config_size) = self.put_config(&with_complete_history(config.clone()))?;
+        // A cached build must not discard the blobs and the manifest that a push has created.
+        let pushed = self.catalog.read().images.get(&id).filter(|known| !known.remote.is_empty()).cloned();
+        let (manifest, layers) = match pushed {
+            Some(known) => (known.manifest, known.layers),
+            None => (self.make_manifest(id, config_size, &layers)?, layers),
+        };
         let record = ImageRecord {
-            manifest: self.make_manifest(id, config_size, &layers)?,
+            manifest,
             config_size,
             layers,
             stored: Timestamp::now(),
@@ -324,14 +330,19 @@ impl Store {
         Ok((self.content.put(&text)?, text.len() as u64))
     }
 
-    /// Stores a manifest for an existing configuration and existing layers.
+    /// Stores an OCI manifest for an existing configuration and existing layers.
     pub(crate) fn make_manifest(&self, config: Digest, size: u64, layers: &[LayerRef]) -> Result<Descriptor> {
+        // An image whose blob is lost can still run from the unpacked layer, and be the base of a build.
+        let describe = |layer: &LayerRef| match self.compression_of(layer) {
+            Ok(compression) => layer.blob.to_oci_layer(compression),
+            Err(_) => layer.blob.clone(),
+        };
         let manifest = Manifest {
             schema_version: 2,
             media_type: Some(OCI_MANIFEST.to_owned()),
             artifact_type: None,
             config: Descriptor::new(OCI_CONFIG, config, size),
-            layers: layers.iter().map(|layer| layer.blob.clone()).collect(),
+            layers: layers.iter().map(describe).collect(),
             subject: None,
             annotations: None,
         };
@@ -364,6 +375,18 @@ impl Store {
             Ok::<_, Error>((changes, ()))
         })
     }
+}
+
+/// Adds history entries for base layers that have none. The history is optional, but buildah rejects one that
+/// covers only some layers, and scanners attribute its commands to the wrong layers.
+fn with_complete_history(mut config: ImageConfig) -> ImageConfig {
+    if let Some(history) = &mut config.history {
+        let listed = history.iter().filter(|entry| entry.empty_layer != Some(true)).count();
+        let missing = config.rootfs.diff_ids.len().saturating_sub(listed);
+        let entry = History { created: config.created.clone(), ..History::default() };
+        history.splice(0..0, std::iter::repeat_n(entry, missing));
+    }
+    config
 }
 
 fn document(document: &'static str, error: &serde_json::Error) -> Error {

@@ -19,6 +19,7 @@
 //! - Files are created before their records and deleted after them, so a crash leaves only garbage.
 //! - Archives and registry responses are untrusted: digests are verified, and extraction cannot write outside
 //!   its root.
+//! - Pushes and archives pass through `convert`, which makes any mix of layers readable by other tools.
 //! - Only one process can open a store at a time.
 //!
 //! # Examples
@@ -42,6 +43,7 @@ pub mod catalog;
 pub mod changes;
 pub mod client;
 pub mod content;
+mod convert;
 pub mod create;
 pub mod error;
 pub mod eviction;
@@ -69,10 +71,11 @@ pub mod trash;
 pub mod unpack;
 mod upload;
 
-pub use attestation::{Statement, Statements, package_url};
+pub use attestation::{Attestation, Statement, Statements, package_url};
 pub use cache::{BlobDir, PackedCache};
 pub use changes::{ChangeKind, PathChange};
 pub use client::{Mirror, Registries, RegistryAuth, login};
+pub use convert::LayerFormat;
 pub use create::{LayerSource, NewImage, NewLayer};
 pub use error::{Error, ErrorKind};
 pub use images::{ContainerUse, HistoryEntry, Image, PruneOptions, Pruned, Removed, Summary};

@@ -59,18 +59,14 @@ pub(crate) struct ArchivedImage {
 }
 
 impl Store {
-    /// Loads the images in an optionally compressed archive, restricted to `platform` if given. Performs
-    /// blocking I/O.
+    /// Loads the images in an optionally compressed archive, restricted to `platforms` unless that is empty.
+    /// Performs blocking I/O.
     ///
     /// # Errors
     ///
     /// Fails if the archive is unreadable, malformed, incomplete or exceeds the limits, a layer fails
-    /// verification, no image matches `platform`, or the store cannot be written.
-    pub fn load(
-        self: &Arc<Self>,
-        archive: impl Read,
-        platform: Option<&Platform>,
-    ) -> Result<Vec<LoadedImage>> {
+    /// verification, no image matches `platforms`, or the store cannot be written.
+    pub fn load(self: &Arc<Self>, archive: impl Read, platforms: &[Platform]) -> Result<Vec<LoadedImage>> {
         let lease = self.lease();
         lease.collect_after();
         let files = self.take_files(archive)?;
@@ -78,7 +74,7 @@ impl Store {
         let loaded = match files.document(self, "manifest.json")? {
             Some(list) => {
                 let list: Vec<ArchivedImage> = parse(&list, "manifest.json")?;
-                self.load_list(&files, &list, &manifests, platform)
+                self.load_list(&files, &list, &manifests, platforms)
             }
             None if manifests.is_empty() => self.load_old(&files)?.ok_or_else(|| {
                 Error::archive(
@@ -86,7 +82,7 @@ impl Store {
                     "the archive contains no manifest.json or index.json that lists images",
                 )
             }),
-            None => self.load_layout(&manifests, platform),
+            None => self.load_layout(&manifests, platforms),
         }?;
         self.unite_loaded(loaded)
     }
@@ -106,34 +102,47 @@ impl Store {
         Ok(loaded)
     }
 
-    /// Loads the images listed in `manifest.json`, optionally filtered by platform.
+    /// Loads the images listed in `manifest.json` and their variants, optionally filtered by platform.
     fn load_list(
         &self,
         files: &Files,
         list: &[ArchivedImage],
         manifests: &[IndexEntry],
-        platform: Option<&Platform>,
+        platforms: &[Platform],
     ) -> Result<Vec<LoadedImage>> {
-        let (mut loaded, mut others) = (Vec::new(), BTreeSet::new());
+        let (mut loaded, mut available) = (Vec::new(), BTreeSet::new());
+        let mut select = |platform: &Platform| {
+            available.insert(platform.to_string());
+            is_selected(platforms, platform)
+        };
         for image in list {
             let config = files.find(&image.config).ok_or_else(|| missing(&image.config))?;
-            if let Some(wanted) = platform {
-                let found = self.config_document(&config.digest)?.platform();
-                if wanted.rank(&found).is_none() {
-                    others.insert(found.to_string());
-                    continue;
-                }
+            if select(&self.config_document(&config.digest)?.platform()) {
+                loaded.push(self.load_archived(files, image, config, manifests)?);
             }
-            loaded.push(self.load_archived(files, image, config, manifests)?);
         }
-        match platform {
-            Some(wanted) if loaded.is_empty() && !others.is_empty() => Err(no_such_platform(wanted, &others)),
-            _ => Ok(loaded),
+        // `manifest.json` lists only one variant of a multi-platform image.
+        for entry in manifests.iter().filter(|entry| entry.is_variant) {
+            let name = entry.tag().map(|tag| tag.familiar());
+            let is_loaded = loaded.iter().any(|known| {
+                known.image.digest() == entry.manifest.config.digest
+                    && name.as_ref().is_none_or(|name| known.names.contains(name))
+            });
+            if !is_loaded
+                && let Some(image) = self.complete(entry)?
+                && select(&image.platform)
+            {
+                loaded.push(self.load_complete(&image)?);
+            }
         }
+        if loaded.is_empty() && !available.is_empty() {
+            return Err(no_such_platform(platforms, &available));
+        }
+        Ok(loaded)
     }
 
     /// Loads the images of an OCI layout that has no `manifest.json`, optionally filtered by platform.
-    fn load_layout(&self, manifests: &[IndexEntry], platform: Option<&Platform>) -> Result<Vec<LoadedImage>> {
+    fn load_layout(&self, manifests: &[IndexEntry], platforms: &[Platform]) -> Result<Vec<LoadedImage>> {
         let mut complete = Vec::new();
         for entry in manifests {
             complete.extend(self.complete(entry)?);
@@ -145,11 +154,9 @@ impl Store {
             ));
         }
         let others = complete.iter().map(|image| image.platform.to_string()).collect();
-        if let Some(wanted) = platform {
-            complete.retain(|image| wanted.rank(&image.platform).is_some());
-            if complete.is_empty() {
-                return Err(no_such_platform(wanted, &others));
-            }
+        complete.retain(|image| is_selected(platforms, &image.platform));
+        if complete.is_empty() {
+            return Err(no_such_platform(platforms, &others));
         }
         complete.iter().map(|image| self.load_complete(image)).collect()
     }
@@ -227,7 +234,7 @@ impl Store {
                 let manifest: Manifest = parse(&text, "a manifest")?;
                 let own = manifest.media_type.clone().unwrap_or_else(|| entry.media_type.clone());
                 let descriptor = Descriptor::new(&own, entry.digest, text.len() as u64);
-                found.push(IndexEntry { descriptor, manifest, name });
+                found.push(IndexEntry { descriptor, manifest, name, is_variant: depth > 0 });
             }
         }
         Ok(found)
@@ -294,8 +301,7 @@ impl Store {
 
     fn load_complete(&self, image: &CompleteImage<'_>) -> Result<LoadedImage> {
         let entry = image.entry;
-        let name = entry.name.as_deref().and_then(|name| Reference::parse(name).ok());
-        let names = name.filter(|name| name.digest().is_none()).into_iter().collect();
+        let names = entry.tag().into_iter().collect();
         let layers: Vec<_> = entry.manifest.layers.iter().cloned().map(Some).collect();
         self.load_layers(image.config, &layers, Some(&entry.descriptor), names)
     }
@@ -452,7 +458,13 @@ fn missing(path: &str) -> Error {
     Error::archive(OPERATION, format!("file {path:?} is missing"))
 }
 
-fn no_such_platform(wanted: &Platform, others: &BTreeSet<String>) -> Error {
+/// Returns whether `platform` matches one of `wanted`. An empty list selects all platforms.
+fn is_selected(wanted: &[Platform], platform: &Platform) -> bool {
+    wanted.is_empty() || wanted.iter().any(|wanted| wanted.rank(platform).is_some())
+}
+
+fn no_such_platform(wanted: &[Platform], others: &BTreeSet<String>) -> Error {
+    let wanted = wanted.iter().map(ToString::to_string).collect::<Vec<_>>().join(" or ");
     let list: Vec<&str> = others.iter().map(String::as_str).take(50).collect();
     Error::archive(OPERATION, format!("no image matches platform {wanted} (available: {})", list.join(", ")))
 }
@@ -479,6 +491,16 @@ struct IndexEntry {
     descriptor: Descriptor,
     manifest: Manifest,
     name: Option<String>,
+    /// Whether the manifest is listed in a nested index.
+    is_variant: bool,
+}
+
+impl IndexEntry {
+    /// Returns the entry's name, unless it is invalid or contains a digest.
+    fn tag(&self) -> Option<Reference> {
+        let name = Reference::parse(self.name.as_deref()?).ok()?;
+        name.digest().is_none().then(|| name.with_default_tag())
+    }
 }
 
 /// Returns the image name in an index entry. containerd writes the full name, while other tools may write

@@ -90,6 +90,18 @@ impl Descriptor {
         self.media_type.is_empty() || kinds.iter().any(|kind| self.media_type.contains(kind))
     }
 
+    /// Returns this layer descriptor with the OCI media type for `compression`, if there is one.
+    pub(crate) fn to_oci_layer(&self, compression: Compression) -> Descriptor {
+        let media_type = match compression.layer_media_type() {
+            Some(known) if self.is_non_distributable() => {
+                known.replace(".layer.", ".layer.nondistributable.")
+            }
+            Some(known) => known.to_owned(),
+            None => self.media_type.clone(),
+        };
+        Descriptor { media_type, ..self.clone() }
+    }
+
     /// Returns whether this is a non-distributable (foreign) layer, which registries need not store.
     pub fn is_non_distributable(&self) -> bool {
         self.media_type.contains(".foreign.") || self.media_type.contains(".nondistributable.")

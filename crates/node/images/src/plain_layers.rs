@@ -2,7 +2,7 @@
 //!
 //! Compression would dominate the time of `docker commit`, `docker import` and build steps, and most images
 //! never leave their node. The manifest therefore describes the uncompressed tar, whose digest is the diff
-//! ID. The tar is generated when the image is saved, and is compressed only when the image is pushed. For an
+//! ID. The tar is generated, and compressed if necessary, only when the image is saved or pushed. For an
 //! imported layer, [`crate::tar_split`] reproduces the original tar.
 //!
 //! Packing is deterministic. If the generated tar has the wrong digest, the directory must have been
@@ -10,7 +10,7 @@
 
 use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -18,13 +18,14 @@ use std::thread::JoinHandle;
 
 use flate2::{Compression as Level, GzBuilder};
 use gantry_linux::root::Root;
-use gantry_model::digest::{Digest, ImageId};
+use gantry_model::digest::Digest;
 
-use crate::catalog::{Change, ImageRecord, LayerRef};
+use crate::catalog::LayerRef;
 use crate::content::Ingest;
 use crate::error::{Error, Result};
 use crate::hasher::Hasher;
-use crate::oci::{Descriptor, OCI_LAYER_GZIP};
+use crate::layer::DecompressedReader;
+use crate::oci::{Compression, Descriptor, OCI_LAYER_GZIP};
 use crate::pack::{PackError, pack_layer, pack_new_layer, write_tar};
 use crate::store::Store;
 
@@ -80,54 +81,44 @@ impl Store {
         if found == layer.diff_id { Ok(()) } else { Err(Error::LayerChanged(layer.diff_id, diff)) }
     }
 
-    /// Creates a compressed blob for each of the image's layers that exists only as a directory. Then stores
-    /// an updated manifest that references the new blobs. Performs blocking I/O.
-    pub(crate) fn pack_layers(&self, id: ImageId) -> Result<ImageRecord> {
-        let record = self.catalog.read().images.get(&id.digest()).cloned();
-        let mut record = record.ok_or_else(|| Error::NoSuchImage(id.to_string()))?;
-        let chains = record.chain();
-        let mut is_packed = false;
-        for (chain, layer) in chains.iter().zip(&mut record.layers) {
-            if self.is_plain(layer) {
-                layer.blob = self.packed_blob(chain, layer)?;
-                is_packed = true;
-            }
+    /// Detects a layer's compression from its content, because media types can be wrong.
+    pub(crate) fn compression_of(&self, layer: &LayerRef) -> Result<Compression> {
+        let digest = &layer.blob.digest;
+        if *digest == layer.diff_id {
+            return Ok(Compression::None);
         }
-        if !is_packed {
-            return Ok(record);
-        }
-        record.manifest = self.make_manifest(id.digest(), record.config_size, &record.layers)?;
-        let packed = record.clone();
-        self.catalog.change(|state| {
-            // Re-read the record, because names and timestamps may have changed concurrently.
-            let Some(now) = state.images.get(&id.digest()) else { return Ok((Vec::new(), ())) };
-            let record = ImageRecord { manifest: packed.manifest, layers: packed.layers, ..now.clone() };
-            Ok::<_, Error>((vec![Change::PutImage(id.digest(), Box::new(record))], ()))
-        })?;
-        Ok(record)
+        let mut magic = Vec::new();
+        let read = self.content.open_blob(digest)?.take(Compression::MAGIC_LEN).read_to_end(&mut magic);
+        read.map_err(Error::io("read", self.content.path(digest)))?;
+        Ok(Compression::detect(&magic))
     }
 
-    /// Returns a compressed blob for a layer that is stored as a directory, creating the blob if necessary.
-    /// Performs blocking I/O.
-    pub(crate) fn packed_blob(&self, chain: &Digest, layer: &LayerRef) -> Result<Descriptor> {
+    /// Returns a gzip-compressed blob for a layer, creating the blob if necessary. Performs blocking I/O.
+    pub(crate) fn gzip_blob(&self, chain: &Digest, layer: &LayerRef) -> Result<Descriptor> {
         self.known_blob(layer).map_or_else(|| self.compress(chain, layer), Ok)
     }
 
-    /// Searches all images and build steps for a layer with the same diff ID as `layer`. If the matching
-    /// layer has a stored blob, returns that blob's descriptor.
+    /// Searches all images and build steps for a gzip-compressed blob with the same diff ID as `layer`.
     fn known_blob(&self, layer: &LayerRef) -> Option<Descriptor> {
         let state = self.catalog.read();
         let of_steps = state.steps.values().flat_map(|step| &step.layers);
         let mut layers = state.images.values().flat_map(|image| &image.layers).chain(of_steps);
-        let is_same =
-            |other: &&LayerRef| other.diff_id == layer.diff_id && self.content.has(&other.blob.digest);
-        layers.find(is_same).map(|other| other.blob.clone())
+        let is_same = |other: &&LayerRef| {
+            other.diff_id == layer.diff_id && matches!(self.compression_of(other), Ok(Compression::Gzip))
+        };
+        layers.find(is_same).map(|other| Descriptor::new(OCI_LAYER_GZIP, other.blob.digest, other.blob.size))
     }
 
     fn compress(&self, chain: &Digest, layer: &LayerRef) -> Result<Descriptor> {
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         let mut out = Compressor::start(self.content.ingest()?, threads);
-        self.write_plain(chain, layer, &mut out)?;
+        if self.is_plain(layer) {
+            self.write_plain(chain, layer, &mut out)?;
+        } else {
+            DecompressedReader::new(self.content.open_blob(&layer.blob.digest)?, self.limits)
+                .and_then(|mut tar| io::copy(&mut tar, &mut out))
+                .map_err(Error::io("compress", self.content.path(&layer.blob.digest)))?;
+        }
         let stored = out.finish().map_err(Error::io("compress", "layer"))?.commit(None, None)?;
         Ok(Descriptor::new(OCI_LAYER_GZIP, stored.digest, stored.size))
     }
@@ -208,7 +199,8 @@ impl Compressor {
     }
 
     fn finish(mut self) -> io::Result<Ingest> {
-        if !self.buffer.is_empty() {
+        // Empty input still needs one gzip member.
+        if !self.buffer.is_empty() || self.pending.is_empty() {
             self.send()?;
         }
         while !self.pending.is_empty() {

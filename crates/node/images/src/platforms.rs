@@ -60,12 +60,8 @@ impl Store {
     ///
     /// Fails if `images` is empty, an image does not exist, or the catalog cannot be written.
     pub fn unite(&self, images: &[ImageId], names: &[Reference]) -> Result<ImageId> {
-        let host = Platform::host();
-        let runs = |image: &ImageId| {
-            self.config_of(image).is_ok_and(|(config, _)| host.rank(&config.platform()).is_some())
-        };
         let mut ordered = images.to_vec();
-        ordered.sort_by_key(|image| !runs(image));
+        ordered.sort_by_key(|image| !self.runs_on_host(image));
         ordered.dedup();
         let main = *ordered.first().ok_or_else(|| Error::NoSuchImage(String::new()))?;
         self.catalog.change_unsynced(FLUSH_IMMEDIATELY, |state| {
@@ -116,6 +112,10 @@ impl Store {
             true if self.is_named(&image) => Ok(Vec::new()),
             true => self.remove(&image.to_string(), force, in_use),
         }
+    }
+
+    pub(crate) fn runs_on_host(&self, image: &ImageId) -> bool {
+        self.config_of(image).is_ok_and(|(config, _)| Platform::host().rank(&config.platform()).is_some())
     }
 
     fn is_named(&self, image: &ImageId) -> bool {

@@ -1,4 +1,4 @@
-//! Pushes an image's layers, config and manifest to a registry in their original form.
+//! Pushes an image's layers, config and manifest to a registry.
 //!
 //! Blobs that the repository already has are skipped. Blobs known to exist in another repository of the same
 //! registry are mounted from there.
@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use crate::catalog::{Change, FLUSH_IMMEDIATELY, ImageRecord, lead, source_changes};
 use crate::client::{Access, Client, ClientError, Registries, RegistryAuth, backoff};
 use crate::content::ContentStore;
+use crate::convert::LayerFormat;
 use crate::error::{Error, Result};
 use crate::oci::{Descriptor, MAX_MANIFEST, OCI_INDEX};
 use crate::progress::{LayerStatus, Progress, ProgressSink};
@@ -123,13 +124,32 @@ impl Store {
         })
     }
 
-    /// Ensures that every layer of an image has a blob, and returns its record and manifest.
+    /// Converts an image for a registry, and returns its record and manifest.
     pub(crate) async fn packed(self: &Arc<Self>, image: ImageId) -> Result<(ImageRecord, Vec<u8>)> {
         let store = Arc::clone(self);
-        let packing = gantry_task::spawn_blocking(move || store.pack_layers(image));
+        let packing = gantry_task::spawn_blocking(move || store.convert_for_push(image));
         let record = packing.await.map_err(|_| Error::Interrupted("packing the image's layers"))??;
         let manifest = self.content.read(&record.manifest.digest, MAX_MANIFEST)?;
         Ok((record, manifest))
+    }
+
+    /// Converts an image and stores the result, so that the next push can reuse it. Performs blocking I/O.
+    fn convert_for_push(self: &Arc<Self>, id: ImageId) -> Result<ImageRecord> {
+        let lease = self.narrow_lease();
+        let stored = self.image(&id)?.record;
+        // Recompressing a pulled zstd image would change its digest and invalidate its signatures.
+        let format = if stored.remote.is_empty() { LayerFormat::Gzip } else { LayerFormat::Compressed };
+        let record = self.convert(&id, stored.clone(), format, &lease)?;
+        if record != stored {
+            let (manifest, layers) = (record.manifest.clone(), record.layers.clone());
+            self.catalog.change(|state| {
+                // Re-read the record, because names and timestamps may have changed concurrently.
+                let Some(now) = state.images.get(&id.digest()) else { return Ok((Vec::new(), ())) };
+                let record = ImageRecord { manifest, layers, ..now.clone() };
+                Ok::<_, Error>((vec![Change::PutImage(id.digest(), Box::new(record))], ()))
+            })?;
+        }
+        Ok(record)
     }
 
     pub(crate) async fn push_blobs(

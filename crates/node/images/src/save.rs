@@ -11,6 +11,7 @@ use gantry_model::reference::Reference;
 use tokio::sync::mpsc;
 
 use crate::catalog::ImageRecord;
+use crate::convert::LayerFormat;
 use crate::error::{Error, Result};
 use crate::load::ArchivedImage;
 use crate::oci::{Descriptor, Index, OCI_INDEX};
@@ -42,27 +43,28 @@ impl Store {
     /// Fails if a name is unknown or ambiguous, a layer is unreadable or was modified, or writing to `out`
     /// fails.
     pub fn save(self: &Arc<Self>, names: &[String], out: &mut dyn Write) -> Result<()> {
-        let _lease = self.lease();
-        self.write_archive(&self.choose_saved(names, None)?, &BTreeSet::new(), out)
+        let lease = self.lease();
+        let groups = self.convert_groups(self.choose_saved(names, &[])?, LayerFormat::Uniform, &lease)?;
+        self.write_archive(&groups, &BTreeSet::new(), out)
     }
 
-    /// Streams an archive like [`Store::save`], optionally restricted to one platform. Dropping the receiver
-    /// cancels the export.
+    /// Streams an archive like [`Store::save`], restricted to `platforms` unless that is empty. Dropping the
+    /// receiver cancels the export.
     ///
     /// # Errors
     ///
-    /// Fails if a name is unknown or ambiguous or has no image for `platform`. Later errors are sent through
-    /// the stream.
+    /// Fails if a name is unknown or ambiguous or has no image for one of `platforms`. Later errors are sent
+    /// through the stream.
     pub fn save_stream(
         self: &Arc<Self>,
         names: &[String],
-        platform: Option<&Platform>,
+        platforms: &[Platform],
     ) -> Result<mpsc::Receiver<io::Result<Bytes>>> {
         // Take the lease first, so that the selected images cannot be garbage-collected before they are
         // written.
         let lease = self.lease();
-        let chosen = self.choose_saved(names, platform)?;
-        Ok(self.stream(chosen, BTreeSet::new(), lease))
+        let chosen = self.choose_saved(names, platforms)?;
+        Ok(self.stream(chosen, LayerFormat::Uniform, BTreeSet::new(), lease))
     }
 
     /// Streams an archive that contains one multi-platform image. `images` lists the platform variants, and
@@ -76,6 +78,7 @@ impl Store {
         self: &Arc<Self>,
         images: &[ImageId],
         names: &[Reference],
+        format: LayerFormat,
         known: BTreeSet<Digest>,
     ) -> Result<mpsc::Receiver<io::Result<Bytes>>> {
         let lease = self.lease();
@@ -84,12 +87,13 @@ impl Store {
             Ok(SelectedImage { id: *id, record: self.image(id)?.record, names })
         };
         let chosen = images.iter().map(choose).collect::<Result<Group>>()?;
-        Ok(self.stream(vec![chosen], known, lease))
+        Ok(self.stream(vec![chosen], format, known, lease))
     }
 
     fn stream(
         self: &Arc<Self>,
         chosen: Vec<Group>,
+        format: LayerFormat,
         known: BTreeSet<Digest>,
         lease: Lease,
     ) -> mpsc::Receiver<io::Result<Bytes>> {
@@ -99,22 +103,37 @@ impl Store {
         drop(lease);
         let store = Arc::clone(self);
         in_chunks(move |out| {
-            let _lease = narrow;
-            let written = store.write_archive(&chosen, &known, out);
+            let groups = store.convert_groups(chosen, format, &narrow);
+            let written = groups.and_then(|groups| store.write_archive(&groups, &known, out));
             written.map_err(|error| io::Error::other(gantry_model::error::chain(&error)))
         })
     }
 
-    fn choose_saved(&self, names: &[String], platform: Option<&Platform>) -> Result<Vec<Group>> {
+    fn convert_groups(
+        &self,
+        mut groups: Vec<Group>,
+        format: LayerFormat,
+        lease: &Lease,
+    ) -> Result<Vec<Group>> {
+        for image in groups.iter_mut().flatten() {
+            image.record = self.convert(&image.id, image.record.clone(), format, lease)?;
+        }
+        Ok(groups)
+    }
+
+    fn choose_saved(&self, names: &[String], platforms: &[Platform]) -> Result<Vec<Group>> {
         let mut chosen: BTreeMap<Vec<ImageId>, BTreeSet<Reference>> = BTreeMap::new();
         for name in names {
             for (id, reference) in self.choose_named(name)? {
                 let text = reference.as_ref().map_or_else(|| id.to_string(), ToString::to_string);
-                let images = match (platform, &reference) {
-                    (Some(platform), _) => vec![self.for_platform(&text, platform)?],
-                    (None, Some(reference)) => self.catalog.read().images_of(reference),
-                    (None, None) => vec![id],
+                let mut images = match (platforms, &reference) {
+                    ([], Some(reference)) => self.catalog.read().images_of(reference),
+                    ([], None) => vec![id],
+                    _ => platforms.iter().map(|one| self.for_platform(&text, one)).collect::<Result<_>>()?,
                 };
+                // Several platforms can select the same variant.
+                let mut seen = BTreeSet::new();
+                images.retain(|image| seen.insert(*image));
                 chosen.entry(images).or_default().extend(reference);
             }
         }
@@ -152,9 +171,7 @@ impl Store {
         write_dir(out, "blobs/sha256", 0).map_err(failed)?;
         let mut written = BTreeSet::new();
         let (mut index, mut list) = (Vec::new(), Vec::new());
-        // Docker assigns a tag to the last image that lists it, so write the host's variant last.
-        for image in groups.iter().flat_map(|group| group.iter().rev()) {
-            let layers: Vec<Digest> = image.record.layers.iter().map(|layer| layer.blob.digest).collect();
+        for image in groups.iter().flatten() {
             let chains = image.record.chain();
             let needed = chains.iter().zip(&image.record.layers).filter(|(chain, _)| !known.contains(chain));
             for (chain, layer) in needed.clone() {
@@ -171,13 +188,15 @@ impl Store {
                     write_file(out, &blob_path(digest), size, &mut blob).map_err(failed)?;
                 }
             }
-            list.push(ArchivedImage {
-                config: blob_path(&image.id.digest()),
-                repo_tags: image.names.iter().map(Reference::familiar).collect(),
-                layers: layers.iter().map(blob_path).collect(),
-            });
         }
         for group in groups {
+            // `manifest.json` has no platforms, and its readers expect one image per name.
+            let default = group.iter().find(|image| self.runs_on_host(&image.id)).or(group.first());
+            list.extend(default.map(|image| ArchivedImage {
+                config: blob_path(&image.id.digest()),
+                repo_tags: image.names.iter().map(Reference::familiar).collect(),
+                layers: image.record.layers.iter().map(|layer| blob_path(&layer.blob.digest)).collect(),
+            }));
             index.extend(self.write_entries(group, &mut written, out)?);
         }
         let index = Index {

@@ -13,6 +13,7 @@ use gantry_builder::error::Cause;
 use gantry_builder::progress::StepProgress;
 use gantry_builder::{BuiltImage, CacheLocation, ProgressWriter, Result};
 use gantry_buildkit::{Build, Exported, Exporter, Failure, Target};
+use gantry_images::LayerFormat;
 use gantry_images::oci::Descriptor;
 use gantry_images::pack::{Branch, pack_branches};
 use gantry_images::save::in_chunks;
@@ -159,7 +160,7 @@ impl Export<'_> {
     ) -> Result<Option<Digest>> {
         let lent =
             self.node.store_temporary(self.pass, images, &attest::wanted(self.client.options())?).await?;
-        let content = self.node.images.save_as(&lent.ids, names, BTreeSet::new())?;
+        let content = self.node.images.save_as(&lent.ids, names, LayerFormat::Gzip, BTreeSet::new())?;
         self.send_file(number, content).await?;
         Ok(lent.ids.first().map(|id| id.digest()))
     }
@@ -169,7 +170,8 @@ impl Export<'_> {
         let session = self.build.session().await.map_err(|error| of_session(&error))?;
         let lent =
             self.node.store_temporary(self.pass, images, &attest::wanted(self.client.options())?).await?;
-        blobs::send(self.node.images.save_as(&lent.ids, names, BTreeSet::new())?, session).await
+        blobs::send(self.node.images.save_as(&lent.ids, names, LayerFormat::Gzip, BTreeSet::new())?, session)
+            .await
     }
 
     async fn send_file(&self, number: u32, content: mpsc::Receiver<io::Result<Bytes>>) -> Result<()> {

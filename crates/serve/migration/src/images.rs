@@ -29,7 +29,7 @@ pub async fn copy(node: &Node, docker: &Inventory, images: &[Image], reports: &R
             match docker.api().filter(|_| image.is_hidden()) {
                 Some(api) => {
                     let archive = SyncIoBridge::new(api.save(&image.docker_id).await?);
-                    blocking(move || store.load(archive, None).map(drop).map_err(failed("load the archive")))
+                    blocking(move || store.load(archive, &[]).map(drop).map_err(failed("load the archive")))
                         .await
                 }
                 None => blocking(move || load(&store, &own, &told)).await,
@@ -50,7 +50,7 @@ fn load(store: &Arc<Store>, image: &Image, reports: &Reporter) -> Result<()> {
     std::thread::scope(|scope| {
         let written =
             scope.spawn(|| write(image, &known, io::BufWriter::with_capacity(256 << 10, writer), reports));
-        let loaded = store.load(reader, None).map(drop).map_err(failed("load the archive"));
+        let loaded = store.load(reader, &[]).map(drop).map_err(failed("load the archive"));
         let is_cut =
             |error: &Error| gantry_model::error::errno(error) == Some(rustix::io::Errno::PIPE.raw_os_error());
         match written

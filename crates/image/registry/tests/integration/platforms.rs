@@ -125,7 +125,7 @@ async fn what_happens_to_the_name_happens_to_all_platforms() {
         let mut saved = Vec::new();
         store.save(&["copy:1".to_owned()], &mut saved).expect("save");
         let (_to, to) = support::store();
-        to.load(Cursor::new(&saved), None).expect("load");
+        to.load(Cursor::new(&saved), &[]).expect("load");
         assert_eq!(to.for_platform("copy:1", &foreign()).expect("the other"), other);
         assert_eq!(to.resolve("copy:1").expect("that for this host"), own);
         let options = PruneOptions { dangling_only: true, until: None, filter: &|_| true };

@@ -78,7 +78,7 @@ fn an_archive_has_statements_where_buildkit_puts_them() {
     let mut archive = Vec::new();
     store.save(&["app:1".to_owned()], &mut archive).expect("saved");
     let (_other, to) = support::store();
-    assert_eq!(to.load(Cursor::new(archive), None).expect("loaded").len(), 1);
+    assert_eq!(to.load(Cursor::new(archive), &[]).expect("loaded").len(), 1);
     assert_eq!(to.resolve("app:1").expect("the image"), id);
 }
 

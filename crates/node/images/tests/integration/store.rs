@@ -104,7 +104,7 @@ fn saved_images_load_as_they_were() {
     let packed = zstd::encode_all(Cursor::new(&archive), 1).expect("zstd");
     for archive in [archive, packed] {
         let (_b, to) = store();
-        let loaded = to.load(Cursor::new(archive), None).expect("load");
+        let loaded = to.load(Cursor::new(archive), &[]).expect("load");
         assert_eq!(loaded.len(), 2);
         assert_eq!(names(&to).len(), 2);
         assert_eq!(to.resolve("app:1").expect("name"), one);
@@ -126,7 +126,9 @@ fn layers_that_the_reader_has_stay_out_of_the_archive() {
     image(&to, vec![base()], Some("app:1"));
     let archive = |known| {
         let _inside = runtime.enter();
-        let mut parts = from.save_as(&[id], &[reference("app:2")], known).expect("save");
+        let mut parts = from
+            .save_as(&[id], &[reference("app:2")], gantry_images::LayerFormat::Stored, known)
+            .expect("save");
         let mut whole = Vec::new();
         while let Some(part) = parts.blocking_recv() {
             whole.extend_from_slice(&part.expect("a part"));
@@ -136,14 +138,14 @@ fn layers_that_the_reader_has_stay_out_of_the_archive() {
     let (whole, part) = (archive(Default::default()), archive(to.known_chains()));
     assert_eq!(files_of(&whole).len(), files_of(&part).len() + 1);
     let (_c, empty) = store();
-    let refused = empty.load(Cursor::new(&part), None).expect_err("a layer is missing");
+    let refused = empty.load(Cursor::new(&part), &[]).expect_err("a layer is missing");
     assert!(refused.to_string().contains("missing"), "{refused}");
-    to.load(Cursor::new(&part), None).expect("load");
+    to.load(Cursor::new(&part), &[]).expect("load");
     assert_eq!(to.resolve("app:2").expect("name"), id);
     assert_eq!(to.image(&id).expect("image").layer_dirs.len(), 2);
     let mut again = Vec::new();
     to.save(&["app:2".to_owned()], &mut again).expect("save");
-    empty.load(Cursor::new(again), None).expect("it is whole again");
+    empty.load(Cursor::new(again), &[]).expect("it is whole again");
 }
 
 /// Builds an archive in the format before Docker 25: one directory per layer, uncompressed tars and links
@@ -168,7 +170,7 @@ fn legacy(tar: &[u8], diff_id: &Digest) -> Vec<u8> {
 fn old_archives_load_too() {
     let (_dir, store) = store();
     let tar = base();
-    let loaded = store.load(Cursor::new(legacy(&tar, &Digest::from_content(&tar))), None).expect("load");
+    let loaded = store.load(Cursor::new(legacy(&tar, &Digest::from_content(&tar))), &[]).expect("load");
     assert_eq!(loaded[0].names, ["old:1", "old:2"]);
     let image = store.get("old:2").expect("image");
     assert_eq!(image.record.layers.len(), 2);
@@ -194,7 +196,7 @@ fn archives_from_before_images_had_a_list_load_as_well() {
             .done()
     };
     let loaded =
-        store.load(Cursor::new(archive(r#"{"oldest":{"1":"bb","latest":"bb"}}"#)), None).expect("load");
+        store.load(Cursor::new(archive(r#"{"oldest":{"1":"bb","latest":"bb"}}"#)), &[]).expect("load");
     assert_eq!(
         (loaded.len(), loaded[0].names.as_slice()),
         (1, ["oldest:1".to_owned(), "oldest:latest".to_owned()].as_slice())
@@ -203,10 +205,10 @@ fn archives_from_before_images_had_a_list_load_as_well() {
     assert_eq!(image.record.layers.len(), 2);
     assert_eq!(image.config.config.as_ref().expect("config").cmd, Some(vec!["/bin/x".to_owned()]));
     assert_eq!(store.history("oldest").expect("history")[0].created_by, "/bin/sh -c make x");
-    let unnamed = store.load(Cursor::new(archive("{}")), None).expect("load by id");
+    let unnamed = store.load(Cursor::new(archive("{}")), &[]).expect("load by id");
     assert_eq!((unnamed[0].image, unnamed[0].names.len()), (loaded[0].image, 0));
     let lost = Archive::new().file("repositories", br#"{"a":{"1":"cc"}}"#).done();
-    assert!(store.load(Cursor::new(lost), None).expect_err("no layer").to_string().contains("cc/json"));
+    assert!(store.load(Cursor::new(lost), &[]).expect_err("no layer").to_string().contains("cc/json"));
 }
 
 /// Builds an OCI layout with one image per architecture, whose layer names that architecture. `bend` may
@@ -240,7 +242,7 @@ fn a_layout_gives_the_images_of_the_platform() {
     let loads = |architectures: &[&str], platform: Option<&str>| {
         let (_dir, store) = store();
         let platform = platform.map(|text| Platform::parse(text).expect("platform"));
-        let loaded = store.load(Cursor::new(layout(architectures, |_| {})), platform.as_ref());
+        let loaded = store.load(Cursor::new(layout(architectures, |_| {})), platform.as_slice());
         loaded.map(|loaded| loaded.into_iter().flat_map(|image| image.names).collect::<Vec<_>>())
     };
     let host = Platform::host().architecture;
@@ -259,10 +261,9 @@ fn dockers_list_is_loaded_for_the_platform_that_is_wanted() {
     let tar = base();
     let archive = legacy(&tar, &Digest::from_content(&tar));
     let platform = |text: &str| Platform::parse(text).expect("platform");
-    let error =
-        store.load(Cursor::new(&archive), Some(&platform("linux/s390x"))).expect_err("none").to_string();
+    let error = store.load(Cursor::new(&archive), &[platform("linux/s390x")]).expect_err("none").to_string();
     assert!(error.contains("linux/s390x") && error.contains("linux/amd64"), "{error}");
-    store.load(Cursor::new(&archive), Some(&platform("linux/amd64"))).expect("load");
+    store.load(Cursor::new(&archive), &[platform("linux/amd64")]).expect("load");
     store.for_platform("old:1", &platform("linux/amd64")).expect("it is");
     let error = store.for_platform("old:1", &platform("linux/s390x")).expect_err("it is not");
     assert_eq!(error.kind(), ErrorKind::NotFound);
@@ -273,14 +274,14 @@ fn archives_that_lie_about_sizes_and_digests_are_refused() {
     let (_dir, store) = store();
     let host = Platform::host().architecture;
     let lying = layout(&[&host], |index| index["manifests"][0]["size"] = json!(1));
-    let error = store.load(Cursor::new(lying), None).expect_err("size").to_string();
+    let error = store.load(Cursor::new(lying), &[]).expect_err("size").to_string();
     assert!(error.contains("instead of 1"), "{error}");
     let list =
         json!([{"Config": "c", "RepoTags": [format!("app@{}", Digest::from_content(b"x"))], "Layers": []}]);
     let archive = Archive::new()
         .file("manifest.json", list.to_string().as_bytes())
         .file("c", br#"{"os":"linux","architecture":"amd64"}"#);
-    let error = store.load(Cursor::new(archive.done()), None).expect_err("digest").to_string();
+    let error = store.load(Cursor::new(archive.done()), &[]).expect_err("digest").to_string();
     assert!(error.contains("app@sha256:"), "{error}");
     assert!(store.list().is_empty());
 }
@@ -299,7 +300,7 @@ fn bad_archives_are_refused_and_leave_nothing() {
     let (dir, store) = store();
     let tar = base();
     let lying = legacy(&tar, &Digest::from_content(b"other"));
-    let error = store.load(Cursor::new(lying), None).expect_err("diff id");
+    let error = store.load(Cursor::new(lying), &[]).expect_err("diff id");
     assert!(gantry_model::error::chain(&error).contains("diff id"));
     let cases = [
         (Archive::new().file("x", b"y").done(), "no manifest.json or index.json"),
@@ -314,7 +315,7 @@ fn bad_archives_are_refused_and_leave_nothing() {
         (vec![0x1f, 0x8b, 8, 0, 1, 2, 3], "the archive is unreadable"),
     ];
     for (archive, expected) in cases {
-        let text = gantry_model::error::chain(&store.load(Cursor::new(archive), None).expect_err(expected));
+        let text = gantry_model::error::chain(&store.load(Cursor::new(archive), &[]).expect_err(expected));
         assert!(text.contains(expected), "{text}");
     }
     assert!(store.list().is_empty());

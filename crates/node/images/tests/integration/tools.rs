@@ -124,7 +124,7 @@ fn tarballs_come_in_every_packing() {
         saved,
     ] {
         let (_other, to) = support::store();
-        assert_eq!(to.load(Cursor::new(packed), None).expect("load")[0].image, ids[2]);
+        assert_eq!(to.load(Cursor::new(packed), &[]).expect("load")[0].image, ids[2]);
     }
 }
 
@@ -154,7 +154,7 @@ fn a_plain_tar_comes_back_byte_for_byte() {
         store.save(&[id.to_string()], &mut saved).expect("save");
         assert!(saved.windows(tarball.len()).any(|part| part == tarball), "the archive has the same tar");
         let (_other, to) = support::store();
-        assert_eq!(to.load(Cursor::new(saved), None).expect("load")[0].image, id);
+        assert_eq!(to.load(Cursor::new(saved), &[]).expect("load")[0].image, id);
     }
 }
 
@@ -250,7 +250,7 @@ fn odd_documents_of_a_layout_are_understood() {
     let index = json!({"manifests": [{"digest": inner, "annotations": {"org.opencontainers.image.ref.name": "made:1"}}]});
     let archive = archive.file("index.json", index.to_string().as_bytes()).file("oci-layout", b"{}").done();
     let (_dir, store) = store();
-    let loaded = store.load(Cursor::new(archive), None).expect("load");
+    let loaded = store.load(Cursor::new(archive), &[]).expect("load");
     assert_eq!(loaded[0].names, ["made:1"]);
     let found = store.get("made:1").expect("image");
     assert_eq!((found.record.layers.len(), found.id), (3, ImageId::new(config)));

@@ -23,10 +23,9 @@ use tokio_util::io::SyncIoBridge;
 
 /// Exports the image to a single `--output` destination.
 pub async fn export(image: &BuiltImage, output: &Output, context: &Context) -> Result<()> {
-    let mut query = Query::new().set("names", &image.id);
-    if !image.others.is_empty() {
-        query = image.others.iter().fold(query.set("index", "1"), |query, id| query.set("names", id));
-    }
+    let query =
+        Query::new().set("names", &image.id).set("index", "1").flag("stored", !output.form.is_image());
+    let query = image.others.iter().fold(query, |query, id| query.set("names", id));
     let (call, names) = (Call::get("/images/get").query(query), &output.names);
     let answer = context.client.send(call).await?;
     let archive = frames::reader(answer);

@@ -13,9 +13,9 @@ pub struct Arguments {
     /// Read from tar archive file, instead of STDIN
     #[arg(short, long, value_name = "FILE")]
     input: Option<PathBuf>,
-    /// Load only the given platform variant
-    #[arg(long)]
-    platform: Option<String>,
+    /// Load only the given platform variants, separated by commas (e.g., linux/amd64,linux/arm64)
+    #[arg(long, value_delimiter = ',')]
+    platform: Vec<String>,
     /// Suppress the load output
     #[arg(short, long)]
     quiet: bool,
@@ -23,10 +23,9 @@ pub struct Arguments {
 
 /// Loads images from an archive.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
-    let query = Query::new()
-        .set("quiet", u8::from(arguments.quiet || !crate::terminal::stdout_is_terminal()))
-        .option("platform", arguments.platform);
-    let call = Call::post("/images/load").query(query);
+    let query =
+        Query::new().set("quiet", u8::from(arguments.quiet || !crate::terminal::stdout_is_terminal()));
+    let call = Call::post("/images/load").query(super::save::with_platforms(query, &arguments.platform)?);
     let call = match &arguments.input {
         Some(path) => {
             let file =

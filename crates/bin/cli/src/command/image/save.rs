@@ -5,6 +5,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::output_file::write_out;
 use clap::Args;
+use gantry_model::platform::Platform;
 use std::path::{Path, PathBuf};
 
 /// Arguments of `gantry save`.
@@ -13,9 +14,9 @@ pub struct Arguments {
     /// Write to a file, instead of STDOUT
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Save only the given platform variant
-    #[arg(long)]
-    platform: Option<String>,
+    /// Save only the given platform variants, separated by commas (e.g., linux/amd64,linux/arm64)
+    #[arg(long, value_delimiter = ',')]
+    platform: Vec<String>,
     /// Image names or IDs
     #[arg(required = true, value_name = "IMAGE")]
     images: Vec<String>,
@@ -27,8 +28,16 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     for image in &arguments.images {
         query = query.set("names", image);
     }
-    let query = query.option("platform", arguments.platform);
+    let query = with_platforms(query, &arguments.platform)?;
     to_file_or_stdout(context, Call::get("/images/get").query(query), arguments.output.as_deref()).await
+}
+
+/// Adds one JSON-encoded `platform` parameter for each value of `--platform`.
+pub fn with_platforms(query: Query, platforms: &[String]) -> Result<Query> {
+    platforms.iter().try_fold(query, |query, text| {
+        let platform = Platform::parse(text).map_err(|error| Error::invalid(error.to_string()))?;
+        Ok(query.set("platform", serde_json::json!(platform)))
+    })
 }
 
 /// Sends a request and writes the response body to a file or stdout. Fails if no file is given and stdout is

@@ -17,7 +17,7 @@ use gantry_http_client::fetch;
 use gantry_http_server::progress::{self, ProgressSender};
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, body, stream};
 use gantry_images::oci::{IndexPlatform, RunConfig};
-use gantry_images::{LayerStatus, Progress, ProgressSink, PullOptions, RegistryAuth, Store};
+use gantry_images::{LayerFormat, LayerStatus, Progress, ProgressSink, PullOptions, RegistryAuth, Store};
 use gantry_model::container::ProcessConfig;
 use gantry_model::error::chain;
 use gantry_model::platform::Platform;
@@ -109,13 +109,20 @@ pub(super) fn platform(call: &RequestContext) -> Result<Option<Platform>, ApiErr
 /// Parses the `platform` parameter of a request that operates on an existing image. Since API 1.48, the value
 /// is a JSON platform object in the format of an OCI index.
 pub(super) fn meant_platform(call: &RequestContext) -> Result<Option<Platform>, ApiError> {
-    if call.query.all("platform").count() > 1 {
+    let mut platforms = platforms(call)?;
+    if platforms.len() > 1 {
         return Err(ApiError::bad_request("multiple platform parameters not supported"));
     }
-    match call.query.text("platform") {
-        Some(text) if text.starts_with('{') => read_platform(text).map(Some),
-        _ => platform(call),
-    }
+    Ok(platforms.pop())
+}
+
+/// Parses the repeatable `platform` parameter. Each value is a JSON object or `os/arch[/variant]`.
+fn platforms(call: &RequestContext) -> Result<Vec<Platform>, ApiError> {
+    let parse = |text: &str| match text.starts_with('{') {
+        true => read_platform(text),
+        false => Platform::parse(text).map_err(|error| ApiError::bad_request(error.to_string())),
+    };
+    call.query.all("platform").filter(|text| !text.is_empty()).map(parse).collect()
 }
 
 /// Parses a JSON-encoded platform.
@@ -309,12 +316,12 @@ pub(super) async fn push(
 }
 
 pub(super) async fn load(daemon: Shared, call: RequestContext, request: Request) -> Reply {
-    let platform = meant_platform(&call)?;
+    let platforms = platforms(&call)?;
     let daemon = Arc::clone(&daemon);
     // Docker always responds with 200 and reports errors in the stream.
     progress::run_with_inline_error(move |reports| async move {
         let reader = body::blocking(body::reader(request.into_body()));
-        let loaded = blocking(&daemon, move |images| images.load(reader, platform.as_ref())).await?;
+        let loaded = blocking(&daemon, move |images| images.load(reader, &platforms)).await?;
         for image in loaded {
             let id = image.image.to_string();
             publish(&daemon, "load", &id, image.names.first().unwrap_or(&id));
@@ -348,16 +355,14 @@ pub(super) async fn save(
     principal.audit_event.is_about(Verb::Use.as_str(), Kind::Image.as_str(), &names.join(" "));
     let names = admission::save(&daemon.authorizer, principal, names)?;
     principal.record()?;
-    for name in &names {
-        meant(daemon, name, call).await?;
-    }
     // `gantry build` lists the platform variants of an untagged image individually, because no name groups
-    // them.
+    // them. It sets `stored` if it only extracts the files, so that no layer is compressed for nothing.
     let pieces = if call.query.flag("index") {
+        let format = if call.query.flag("stored") { LayerFormat::Stored } else { LayerFormat::Gzip };
         let ids = names.iter().map(|name| daemon.images.resolve(name)).collect::<Result<Vec<_>, _>>()?;
-        daemon.images.save_as(&ids, &[], Default::default())?
+        daemon.images.save_as(&ids, &[], format, Default::default())?
     } else {
-        daemon.images.save_stream(&names, meant_platform(call)?.as_ref())?
+        daemon.images.save_stream(&names, &platforms(call)?)?
     };
     for image in names.iter().filter_map(|name| daemon.images.get(name).ok()) {
         let id = image.id.to_string();
