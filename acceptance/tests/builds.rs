@@ -8,6 +8,7 @@ mod emulation;
 mod faults;
 mod flags;
 mod history;
+mod image_api;
 mod language;
 mod logins;
 mod machines;
@@ -78,6 +79,7 @@ pub fn register(suite: &mut Suite) {
         remote::CASES,
         faults::CASES,
         projects::CASES,
+        image_api::CASES,
     ];
     suite.add_with("builds", Fixture::new, cases, |case| case.requires(fixtures::micromamba));
     suite.add("builds", Fixture::new, &[emulation::CASES]);

@@ -42,7 +42,7 @@ pub struct ImageSummary {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ImageManifest {
-    /// Digest of the manifest.
+    /// ID of the image for this platform.
     #[serde(rename = "ID")]
     pub id: String,
     /// OCI descriptor of the manifest.
@@ -63,7 +63,7 @@ pub struct ImageManifest {
 pub struct ManifestSize {
     /// Total bytes stored on this node.
     pub total: i64,
-    /// Size of the metadata and compressed layers in bytes.
+    /// Size of the metadata and layer archives in bytes.
     pub content: i64,
 }
 
@@ -77,6 +77,25 @@ pub struct ImageData {
     pub containers: Vec<String>,
     /// Size of the unpacked layers.
     pub size: UnpackedSize,
+    /// Origin of the image, if known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<ImageIdentity>,
+}
+
+/// The origin of an image as recorded by the daemon. Tagging the image does not change it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ImageIdentity {
+    /// The repositories that the image was pulled from or pushed to.
+    pub pull: Vec<PullIdentity>,
+}
+
+/// A repository that an image was pulled from or pushed to.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct PullIdentity {
+    /// Fully qualified repository name.
+    pub repository: String,
 }
 
 /// The size of unpacked layers.
@@ -133,6 +152,9 @@ pub struct ImageInspect {
     /// Node-local metadata.
     #[serde(deserialize_with = "nullable")]
     pub metadata: ImageMetadata,
+    /// Origin of the image, if known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<ImageIdentity>,
     /// Per-platform manifests, if requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub manifests: Option<Vec<ImageManifest>>,

@@ -101,7 +101,13 @@ const KINDS: [(Kind, &str); 11] = [
 pub async fn object(kind: Kind, name: &str, details: bool, context: &Context) -> Result<Value> {
     let call = match kind {
         Kind::Container => Call::get(path(name, "/json")).query(Query::new().flag("size", details)),
-        Kind::Image => Call::get(format!("/images/{}/json", image_path(name))),
+        Kind::Image => {
+            return context
+                .client
+                .get(format!("/images/{}/json", image_path(name)))
+                .await
+                .map(with_empty_fields);
+        }
         Kind::Network => {
             Call::get(format!("/networks/{}", segment(name))).query(Query::new().set("verbose", details))
         }
@@ -124,6 +130,21 @@ pub async fn object(kind: Kind, name: &str, details: bool, context: &Context) ->
         Kind::Config => Call::get(format!("/configs/{}", segment(name))),
     };
     context.client.json(call).await
+}
+
+/// Adds the empty image fields that API 1.52 omits, so that templates such as `{{.Config.User}}` still work.
+fn with_empty_fields(mut image: Value) -> Value {
+    for (path, keys, empty) in [
+        ("", "Parent Comment DockerVersion Author", Value::from("")),
+        ("/Config", "User WorkingDir", Value::from("")),
+        ("/Config", "Cmd Entrypoint Env Labels OnBuild Volumes", Value::Null),
+    ] {
+        let Some(Value::Object(fields)) = image.pointer_mut(path) else { continue };
+        for key in keys.split(' ') {
+            fields.entry(key).or_insert_with(|| empty.clone());
+        }
+    }
+    image
 }
 
 /// Inspects objects of any type.

@@ -5,6 +5,7 @@
 //! the last path segment.
 
 mod artifact;
+mod attestations;
 pub(super) mod filter;
 mod manifests;
 mod search;
@@ -66,6 +67,10 @@ async fn by_name(
     match (request.method(), verb) {
         (&Method::GET, "json") => inspect(&daemon, &admitted(Verb::Read, name)?, &call).await,
         (&Method::GET, "history") => history(&daemon, &admitted(Verb::Read, name)?, &call).await,
+        // Provenance can contain build arguments, so it needs the same permission as saving the image.
+        (&Method::GET, "attestations") => {
+            attestations::list(&daemon, &admitted(Verb::Use, name)?, &call).await
+        }
         (&Method::GET, "get") => transfer::save(&daemon, &principal, vec![name.to_owned()], &call).await,
         (&Method::POST, "push") => transfer::push(&daemon, &principal, name, &call).await,
         (&Method::POST, "tag") => tag(&daemon, &principal, name, &call).await,
@@ -101,16 +106,20 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
     let parents: Vec<ImageId> = found.iter().filter_map(|image| image.parent).collect();
     // Intermediate images are listed only on request.
     found.retain(|image| all || !image.repo_tags.is_empty() || !parents.contains(&image.id));
-    let has_manifests = call.since(47) && call.query.flag("manifests");
+    let with_identity = call.query.flag("identity");
+    let has_manifests = call.since(47) && (call.query.flag("manifests") || with_identity);
     // A multi-platform image is listed only once.
     found.retain(|image| all && !has_manifests || !image.is_other);
-    let count = call.query.flag("shared-size") || call.query.flag("containers");
+    let count = call.since(51) || call.query.flag("shared-size") || call.query.flag("containers");
     let mut answer: Vec<ImageSummary> =
         found.iter().map(|image| summary(&daemon, image, &call, count)).collect();
     if has_manifests {
         let engine = daemon.engine.clone();
         let all = move |images: &Arc<Store>| {
-            Ok(found.iter().map(|image| manifests::for_image(images, &engine, &image.id)).collect::<Vec<_>>())
+            Ok(found
+                .iter()
+                .map(|image| manifests::for_image(images, &engine, &image.id, with_identity))
+                .collect::<Vec<_>>())
         };
         for (entry, manifests) in answer.iter_mut().zip(blocking(&daemon, all).await?) {
             entry.manifests = Some(manifests);
@@ -163,11 +172,30 @@ async fn inspect(daemon: &Daemon, name: &str, call: &RequestContext) -> Reply {
     let (engine, all) = (daemon.engine.clone(), call.since(48) && call.query.flag("manifests"));
     let (image, manifests) = blocking(daemon, move |images| {
         let image = images.get(&name)?;
-        let manifests = all.then(|| manifests::for_image(images, &engine, &image.id));
+        let manifests = all.then(|| manifests::for_image(images, &engine, &image.id, false));
         Ok((image, manifests))
     })
     .await?;
-    stream::json(&ImageInspect { manifests, ..view(&image, call) })
+    let inspect = ImageInspect { manifests, ..view(&image, call) };
+    if call.since(52) { stream::json(&without_empty_fields(&inspect)) } else { stream::json(&inspect) }
+}
+
+/// Removes the empty fields that API 1.52 and later omit.
+fn without_empty_fields(inspect: &ImageInspect) -> serde_json::Value {
+    use serde_json::{Value, json};
+    let empty = [Value::Null, json!(""), json!([]), json!({})];
+    let omit = |object: &mut Value, keys: &[&str]| {
+        if let Some(fields) = object.as_object_mut() {
+            fields.retain(|key, value| !(keys.contains(&key.as_str()) && empty.contains(value)));
+        }
+    };
+    let mut document = json!(inspect);
+    omit(&mut document, &["Parent", "Comment", "DockerVersion", "Author"]);
+    omit(
+        &mut document["Config"],
+        &["Cmd", "Entrypoint", "Env", "Labels", "OnBuild", "User", "Volumes", "WorkingDir"],
+    );
+    document
 }
 
 fn view(image: &Image, call: &RequestContext) -> ImageInspect {
@@ -195,6 +223,7 @@ fn view(image: &Image, call: &RequestContext) -> ImageInspect {
         graph_driver: GraphDriver { data: Some(dirs), name: STORAGE_DRIVER.to_owned() },
         root_fs: RootFs { r#type: "layers".to_owned(), layers: diff_ids.collect() },
         metadata: ImageMetadata { last_tag_time: time::format_or_never(image.record.tagged) },
+        identity: manifests::identity(image).filter(|_| call.since(53)),
         manifests: None,
     }
 }
@@ -448,6 +477,16 @@ fn publish(daemon: &Daemon, action: &str, id: &str, name: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn api_1_52_omits_only_empty_optional_fields() {
+        let config = serde_json::json!({"Cmd": ["sh"], "Env": [], "Labels": null, "User": ""});
+        let document =
+            without_empty_fields(&ImageInspect { author: "me".into(), config, ..Default::default() });
+        assert_eq!(document["Config"], serde_json::json!({"Cmd": ["sh"]}));
+        let present = ["Author", "RepoTags", "Parent", "Comment"].map(|key| document.get(key).is_some());
+        assert_eq!(present, [true, true, false, false]);
+    }
 
     #[test]
     fn a_prune_leaves_an_image_in_use_the_names_that_containers_were_made_by() {
