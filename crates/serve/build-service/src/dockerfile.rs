@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 /// Name of the default ignore file.
 pub(crate) const DOCKERIGNORE: &str = ".dockerignore";
-/// Maximum number of bytes read from a Dockerfile or ignore file, as in BuildKit.
+/// Maximum size in bytes of a Dockerfile or ignore file, as in BuildKit.
 pub(crate) const MAX_FILE_SIZE: u64 = 16 << 20;
 
 /// A parsed Dockerfile and its ignore patterns.

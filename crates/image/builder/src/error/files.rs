@@ -19,6 +19,14 @@ pub enum TreeError {
     /// Directory nesting exceeds the depth limit.
     #[error("{}: too many nested directories", .0.display())]
     TooDeep(PathBuf),
+    /// A file that must be read into memory is too large.
+    #[error("failed to read {}: the file is larger than the limit of {limit} bytes", path.display())]
+    TooLarge {
+        /// The path in the tree.
+        path: PathBuf,
+        /// Maximum size in bytes.
+        limit: u64,
+    },
     /// A system call failed.
     #[error("{operation} {}", path.display())]
     Refused {

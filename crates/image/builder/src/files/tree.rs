@@ -207,11 +207,12 @@ impl Tree {
         }
     }
 
-    /// Reads up to `limit` bytes of a file. Returns `None` if `path` is missing or is a directory.
+    /// Reads a whole file. Returns `None` if `path` is missing or is a directory.
     ///
     /// # Errors
     ///
-    /// Fails if `path` is a special file, exceeds the symlink or depth limit, or cannot be read.
+    /// Fails if `path` is a special file, is larger than `limit` bytes, exceeds the symlink or depth limit,
+    /// or cannot be read.
     pub fn read(&self, path: &str, limit: u64) -> Result<Option<Vec<u8>>> {
         use std::io::Read;
         let place = match self.find(path) {
@@ -221,8 +222,11 @@ impl Tree {
         let PathEnd::File(entry) = &place.end else { return Ok(None) };
         let dir = place.dir();
         let mut content = Vec::new();
-        let read = dir.open(entry)?.take(limit).read_to_end(&mut content);
+        let read = dir.open(entry)?.take(limit.saturating_add(1)).read_to_end(&mut content);
         read.map_err(dir.refused("read", &entry.name))?;
+        if content.len() as u64 > limit {
+            return Err(TreeError::TooLarge { path: path.into(), limit });
+        }
         Ok(Some(content))
     }
 }
