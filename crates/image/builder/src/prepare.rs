@@ -23,8 +23,6 @@ pub struct Analysis {
     pub stages: Vec<Arc<EvaluatedStage>>,
     /// The stage that produces the image.
     pub target: StageId,
-    /// Lint warnings.
-    pub warnings: Vec<gantry_dockerfile::Warning>,
 }
 
 impl Builder {
@@ -43,7 +41,8 @@ impl Builder {
         let images = Images::new(self.clone(), Arc::new(request), inputs, progress);
         // Protect the base image layers from garbage collection until the build uses them.
         let hold = self.inner.images.hold();
-        let (mut plan, stages) = evaluate(&images).await?;
+        let mut plan = Plan::new(Arc::clone(&images.request.file), images.request.options.clone())?;
+        let stages = evaluate(&mut plan, &images).await?;
         report_warnings(&plan, &images.request, &images.progress);
         plan.check()?;
         let target = plan.evaluate(plan.target())?;
@@ -52,7 +51,8 @@ impl Builder {
         Ok(PreparedBuild { stages, target, work: Arc::new(work) })
     }
 
-    /// Evaluates and lints a Dockerfile without building it. Warnings are never treated as errors.
+    /// Evaluates and lints a Dockerfile without building it. Warnings are never treated as errors, and are
+    /// returned even if the evaluation fails.
     ///
     /// # Errors
     ///
@@ -63,18 +63,23 @@ impl Builder {
         request: Request,
         inputs: Arc<dyn Inputs>,
         progress: ProgressWriter,
-    ) -> Result<Analysis> {
+    ) -> (Result<Analysis>, Vec<gantry_dockerfile::Warning>) {
         let images = Images::new(self.clone(), Arc::new(request), inputs, progress);
-        let (plan, stages) = evaluate(&images).await?;
-        Ok(Analysis { stages, target: plan.target(), warnings: plan.warnings().to_vec() })
+        let (request, mut warnings) = (&images.request, Vec::new());
+        let mut plan =
+            match Plan::new_or_warnings(Arc::clone(&request.file), request.options.clone(), &mut warnings) {
+                Ok(plan) => plan,
+                Err(error) => return (Err(error.into()), warnings),
+            };
+        let stages = evaluate(&mut plan, &images).await;
+        (stages.map(|stages| Analysis { stages, target: plan.target() }), plan.warnings().to_vec())
     }
 }
 
 /// Resolves the base images and evaluates the stages. Resolution repeats until no image is missing, because a
 /// base image's `ONBUILD` triggers can refer to further images.
-async fn evaluate(images: &Images) -> Result<(Plan, Vec<Arc<EvaluatedStage>>)> {
+async fn evaluate(plan: &mut Plan, images: &Images) -> Result<Vec<Arc<EvaluatedStage>>> {
     let options = &images.request.options;
-    let mut plan = Plan::new(Arc::clone(&images.request.file), options.clone())?;
     loop {
         let missing: Vec<(StageId, Source)> =
             plan.missing().into_iter().map(|(stage, source)| (stage, source.clone())).collect();
@@ -89,7 +94,7 @@ async fn evaluate(images: &Images) -> Result<(Plan, Vec<Arc<EvaluatedStage>>)> {
     }
     let order = plan.order();
     let stages = order.iter().map(|stage| plan.evaluate(*stage)).collect::<std::result::Result<_, _>>()?;
-    Ok((plan, stages))
+    Ok(stages)
 }
 
 /// Collects the paths that the stages read from each context.

@@ -5,10 +5,10 @@
 use crate::dockerfile::DockerfileSource;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use gantry_builder::{Analysis, Result};
+use gantry_builder::{Analysis, Error, Result};
 use gantry_buildkit::options::Subrequest;
 use gantry_dockerfile::instruction::{Command, Instruction};
-use gantry_dockerfile::{Lines, MountKind, Operation, excerpt};
+use gantry_dockerfile::{Lines, MountKind, Operation, Warning, excerpt};
 use gantry_model::build::Report;
 use serde_json::{Value, json};
 use std::fmt::Write;
@@ -19,12 +19,15 @@ use std::fmt::Write;
 pub(crate) async fn answer(
     question: Subrequest,
     recipe: &DockerfileSource,
-    examined: impl Future<Output = Result<Analysis>>,
+    examined: impl Future<Output = (Result<Analysis>, Vec<Warning>)>,
 ) -> Result<Report> {
     let (document, text, status) = match question {
-        Subrequest::Lint => lint(recipe, &examined.await?),
+        Subrequest::Lint => match examined.await {
+            (Err(error), warnings) if warnings.is_empty() => return Err(error),
+            (result, warnings) => lint(recipe, &warnings, result.err()),
+        },
         Subrequest::Targets => targets(recipe),
-        Subrequest::Outline => outline(recipe, &examined.await?),
+        Subrequest::Outline => outline(recipe, &examined.await.0?),
         Subrequest::Describe => questions(),
     };
     Ok(Report { json: document.to_string(), text, status })
@@ -35,10 +38,10 @@ fn location(lines: Lines) -> Value {
     json!({ "ranges": [{ "start": line(lines.first), "end": line(lines.last) }] })
 }
 
-fn lint(recipe: &DockerfileSource, examined: &Analysis) -> (Value, String, u8) {
+fn lint(recipe: &DockerfileSource, found: &[Warning], error: Option<Error>) -> (Value, String, u8) {
     let mut text = String::new();
     let mut warnings = Vec::new();
-    for warning in &examined.warnings {
+    for warning in found {
         let _ = writeln!(text, "{}\n{}\n", warning.short(), warning.rule.url());
         text += &excerpt(&recipe.name, &recipe.text, warning.lines);
         warnings.push(json!({
@@ -52,7 +55,12 @@ fn lint(recipe: &DockerfileSource, examined: &Analysis) -> (Value, String, u8) {
     let status = u8::from(!warnings.is_empty());
     let source =
         json!({ "fileName": recipe.name, "language": "Dockerfile", "data": STANDARD.encode(&recipe.text) });
-    (json!({ "warnings": warnings, "sources": [source] }), text, status)
+    let mut document = json!({ "warnings": warnings, "sources": [source] });
+    if let Some(error) = error {
+        let location = error.lines().map_or_else(|| json!({}), location);
+        document["buildError"] = json!({ "message": error.whole(), "location": location });
+    }
+    (document, text, status)
 }
 
 fn targets(recipe: &DockerfileSource) -> (Value, String, u8) {

@@ -40,21 +40,35 @@ impl Plan {
     /// Fails if the target stage does not exist, or if a global argument, `FROM`, `--from` or the check
     /// configuration is invalid.
     pub fn new(file: impl Into<Arc<Dockerfile>>, options: Options) -> Result<Plan, Error> {
-        let file = file.into();
+        Plan::new_or_warnings(file.into(), options, &mut Vec::new())
+    }
+
+    /// Like [`Plan::new`], but on failure stores the lint warnings found so far in `warnings`. They often
+    /// explain the error.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Plan::new`].
+    pub fn new_or_warnings(
+        file: Arc<Dockerfile>,
+        options: Options,
+        warnings: &mut Vec<Warning>,
+    ) -> Result<Plan, Error> {
         let checks = options.build_args.get("BUILDKIT_DOCKERFILE_CHECK").or(file.check.as_ref());
         let checks = Checks::parse(checks.map_or("", String::as_str)).map_err(Error::new)?;
         let (mut linter, mut budget) = (Linter::new(checks), Budget::default());
         structure::check(&file, &mut linter);
-        let global_scope = GlobalScope::new(file, options, &mut budget)?;
-        let stages = global_scope.stages(&mut budget, &mut linter)?;
-        let target = global_scope.target()?;
+        let resolved = GlobalScope::new(file, options, &mut budget)
+            .and_then(|scope| Ok((scope.stages(&mut budget, &mut linter)?, scope.target()?, scope)));
+        let (stages, target, global_scope) =
+            resolved.inspect_err(|_| warnings.clone_from(&linter.warnings))?;
         let evaluated = vec![None; stages.len()];
         let mut plan = Plan { global_scope, stages, evaluated, target, budget, linter };
         let wanted = match plan.global_scope.options.scope {
             Scope::Target => vec![target],
             Scope::All => (0..plan.stages.len()).map(StageId).collect(),
         };
-        plan.need(wanted)?;
+        plan.need(wanted).inspect_err(|_| warnings.clone_from(&plan.linter.warnings))?;
         Ok(plan)
     }
 

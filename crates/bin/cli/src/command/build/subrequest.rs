@@ -53,13 +53,18 @@ impl Subrequest {
     /// Prints the report and propagates its exit status, unless `ignorestatus` is set.
     pub fn answer(&self, report: &Report) -> Result<()> {
         let Report { json, text, status } = report;
+        let source =
+            |source| Error::Answer { operation: format!("analyze the Dockerfile ({})", self.id), source };
+        let document: Value = serde_json::from_str(json).map_err(source)?;
         if self.is_json {
             table::line(json.trim_end());
         } else {
-            let source =
-                |source| Error::Answer { operation: format!("analyze the Dockerfile ({})", self.id), source };
-            let document: Value = serde_json::from_str(json).map_err(source)?;
             table::out(&self.shown(&document, text));
+        }
+        if let Some(message) = document["buildError"]["message"].as_str() {
+            let line = document.pointer("/buildError/location/ranges/0/start/line");
+            let location = line.map(|line| format!(" (line {line})")).unwrap_or_default();
+            return Err(Error::Stream(format!("ERROR: {message}{location}")));
         }
         if self.ignores_status { Ok(()) } else { Error::exit((*status).into()) }
     }
