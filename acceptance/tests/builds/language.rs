@@ -12,6 +12,12 @@ pub const CASES: &[Case<Fixture>] = &[
     case("the_configuration_is_what_the_dockerfile_says", the_configuration_is_what_the_dockerfile_says),
     full("archives_and_texts_become_files", archives_and_texts_become_files),
     case("mounts_of_a_step_leave_nothing_in_the_image", mounts_of_a_step_leave_nothing_in_the_image),
+    case("no_cache_clears_cache_mounts_once", no_cache_clears_cache_mounts_once),
+    case("check_reports_warnings_with_the_error", check_reports_warnings_with_the_error),
+    full(
+        "oversized_dockerfiles_and_ignore_files_are_rejected",
+        oversized_dockerfiles_and_ignore_files_are_rejected,
+    ),
     case("a_mistake_is_shown_in_its_line", a_mistake_is_shown_in_its_line),
     full("a_dockerfile_has_its_own_list_of_ignored_files", a_dockerfile_has_its_own_list_of_ignored_files),
     full("only_dockers_front_end_can_be_named", only_dockers_front_end_can_be_named),
@@ -89,8 +95,52 @@ fn mounts_of_a_step_leave_nothing_in_the_image(bench: &Fixture) {
     project.build(&docker, "-t mounts --no-cache");
     assert_eq!(docker.ok("run --rm mounts cat /a /count"), "a1");
     assert!(!docker.ok("run --rm mounts ls /").lines().any(|name| matches!(name, "ctx" | "tmpfs" | "kept")));
-    project.build(&docker, "-t mounts --no-cache");
+    project.with("a", "changed").build(&docker, "-t mounts");
     assert_eq!(docker.ok("run --rm mounts cat /count"), "2", "the cache outlives the build");
+}
+
+fn no_cache_clears_cache_mounts_once(bench: &Fixture) {
+    let step =
+        |id: &str| format!("RUN --mount=type=cache,id={id},target=/c echo >>/c/n && wc -l </c/n >/{id}\n");
+    let (a, b) = (step("a"), step("b"));
+    let project = Project::new(&format!(
+        "FROM {IMAGE} AS first\n{a}{a}RUN head -c9 /dev/urandom >/new\nFROM first\n{b}"
+    ));
+    for (flag, counts) in [("", "2\n1"), ("--no-cache-filter first", "2\n2"), ("--no-cache", "2\n1")] {
+        project.build(&bench.gantry(), &format!("-t counts {flag}"));
+        assert_eq!(bench.gantry().ok("run --rm counts cat /a /b"), counts, "{flag}");
+    }
+}
+
+fn check_reports_warnings_with_the_error(bench: &Fixture) {
+    for (dockerfile, warning, error) in [
+        ("ARG B\nFROM $B\n", "InvalidDefaultArgInFrom", "should not be blank"),
+        ("FROM scratch as a\nEXPOSE nonsense\n", "FromAsCasing", "nonsense"),
+    ] {
+        for docker in [bench.docker(), bench.gantry()] {
+            let answer = Project::new(dockerfile).try_build(&docker, "--call check,ignorestatus=true");
+            assert!(
+                answer.code != 0 && answer.out.contains(warning) && answer.err.contains(error),
+                "{}{}",
+                answer.out,
+                answer.err
+            );
+        }
+    }
+}
+
+fn oversized_dockerfiles_and_ignore_files_are_rejected(bench: &Fixture) {
+    let padding = format!("#{}\n", "x".repeat(1023)).repeat(16 * 1024);
+    for project in [
+        Project::new(&format!("FROM {IMAGE}\n{padding}USER 1000\n")),
+        Project::new(&format!("FROM {IMAGE}\nCOPY . /\n")).with(".dockerignore", &format!("{padding}key\n")),
+    ] {
+        for buildkit in ["1", "0"] {
+            let docker = bench.docker().with("DOCKER_BUILDKIT", buildkit);
+            let error = docker.fails(&format!("build {}", project.path().display())).err;
+            assert!(error.contains("larger than the limit of 16777216 bytes"), "{error}");
+        }
+    }
 }
 
 fn a_mistake_is_shown_in_its_line(bench: &Fixture) {

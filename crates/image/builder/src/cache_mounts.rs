@@ -172,6 +172,17 @@ impl Caches {
         Ok(found)
     }
 
+    /// Removes all instances of the caches with these cache IDs, skipping those in use. Performs blocking
+    /// I/O.
+    pub fn clear(&self, ids: &[String]) -> Result<()> {
+        let entries = fs::read_dir(&self.dir).map_err(io("list", &self.dir))?.flatten();
+        let matching = entries
+            .filter(|entry| fs::read_to_string(entry.path().join("name")).is_ok_and(|id| ids.contains(&id)));
+        self.remove(
+            &matching.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect::<Vec<_>>(),
+        )
+    }
+
     /// Removes the given caches, skipping those in use. Performs blocking I/O.
     pub fn remove(&self, ids: &[String]) -> Result<()> {
         for id in ids {

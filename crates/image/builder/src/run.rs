@@ -3,7 +3,7 @@
 mod devices;
 mod run_mounts;
 
-pub(crate) use run_mounts::{RunMounts, digest_of_mounts};
+pub(crate) use run_mounts::{RunMounts, clear_bypassed_caches, digest_of_mounts};
 
 use crate::build_state::BuildState;
 use crate::error::{Cause, Error, Result, TreeError};

@@ -59,6 +59,7 @@ impl PreparedBuild {
                 return Err(Cause::TooManyStages { needed: self.stages.len(), most: MAX_STAGES }.into());
             }
             self.announce();
+            crate::run::clear_bypassed_caches(&self.work, &self.stages).await?;
             let finished = match self.run_stages(SkipPlan::for_build(&self).await).await {
                 Err(error) if matches!(error.cause(), Cause::NotInCache) => {
                     self.work.is_repeated.store(true, Ordering::Relaxed);

@@ -6,7 +6,7 @@ use crate::cache_mounts;
 use crate::error::{Cause, Error, Result, blocking, io};
 use crate::files::digest;
 use crate::relay::Relay;
-use gantry_dockerfile::{Access, Mount, MountKind, Run, Source};
+use gantry_dockerfile::{Access, EvaluatedStage, Mount, MountKind, Operation, Run, Source};
 use gantry_engine::InjectedFile;
 use gantry_model::container::{ContainerMount, MountSource, Propagation, ReadOnlyDepth};
 use std::os::unix::fs::chown;
@@ -41,6 +41,25 @@ pub(crate) fn digest_of_mounts(run: &Run, trees: &Trees) -> Result<String> {
         }
     }
     Ok(text)
+}
+
+/// Empties the cache mounts of the stages that bypass the build cache, as BuildKit does. Called once before
+/// any step runs, so that the steps of the build still share their caches.
+pub(crate) async fn clear_bypassed_caches(work: &BuildState, stages: &[Arc<EvaluatedStage>]) -> Result<()> {
+    let bypassed = stages.iter().filter(|stage| work.request.no_cache.has(work.name(stage.stage)));
+    let mut ids = Vec::new();
+    for step in bypassed.flat_map(|stage| &stage.steps) {
+        let Operation::Run(run) = &step.operation else { continue };
+        ids.extend(run.mounts.iter().filter_map(|mount| match &mount.kind {
+            MountKind::Cache { id, .. } => Some(work.tenant().key(id)),
+            _ => None,
+        }));
+    }
+    if ids.is_empty() {
+        return Ok(());
+    }
+    let builder = work.builder.clone();
+    blocking("clearing cache mounts", move || builder.inner.caches.clear(&ids)).await
 }
 
 impl RunMounts {
