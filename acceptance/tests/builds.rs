@@ -2,6 +2,7 @@
 //! `gantry build`.
 
 mod cache;
+mod debug;
 pub mod docker_cli;
 mod dockerfiles;
 mod emulation;
@@ -80,6 +81,7 @@ pub fn register(suite: &mut Suite) {
         faults::CASES,
         projects::CASES,
         image_api::CASES,
+        debug::CASES,
     ];
     suite.add_with("builds", Fixture::new, cases, |case| case.requires(fixtures::micromamba));
     suite.add("builds", Fixture::new, &[emulation::CASES]);

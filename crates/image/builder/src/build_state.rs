@@ -13,15 +13,16 @@ use crate::progress::ProgressWriter;
 use crate::request::Request;
 use crate::sources::{Images, OnceMap};
 use futures_util::future::{BoxFuture, Shared};
-use gantry_dockerfile::{Operation, RequiredPaths, Source, StageId};
+use gantry_dockerfile::{Lines, Operation, RequiredPaths, Run, Source, StageId};
 use gantry_images::catalog::LayerRef;
 use gantry_images::oci::{History, StageReads};
-use gantry_images::{BuildLease, RemoteCache};
+use gantry_images::{BuildLease, Draft, RemoteCache};
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tokio::sync::OnceCell;
@@ -48,8 +49,22 @@ pub(crate) struct BuildState {
     pub is_repeated: AtomicBool,
     /// Cache keys of the completed steps.
     done: Mutex<Vec<Digest>>,
+    /// The `RUN` steps that exited with an error, kept for debugging.
+    pub failed: Mutex<Vec<Arc<FailedStep>>>,
     /// Lease that prevents garbage collection of layers that nothing references yet.
     pub hold: Arc<BuildLease>,
+}
+
+/// A `RUN` step that exited with an error.
+pub(crate) struct FailedStep {
+    pub lines: Lines,
+    pub run: Run,
+    /// The sources of the step's mounts.
+    pub trees: Trees,
+    /// The directories of the layers below the step, topmost first.
+    pub dirs: Vec<PathBuf>,
+    /// The files that the step wrote.
+    pub draft: Draft,
 }
 
 /// The intermediate or final result of a stage.
@@ -97,6 +112,7 @@ impl BuildState {
             caches: OnceCell::new(),
             is_repeated: AtomicBool::new(false),
             done: Mutex::default(),
+            failed: Mutex::default(),
             hold: Arc::new(hold),
         }
     }

@@ -88,6 +88,7 @@ pub use progress::ProgressWriter;
 pub use relay::Relay;
 pub use remote_cache::{CacheLocation, CacheTarget};
 pub use request::{CacheSource, NamedImage, NoCache, Request, RunOptions};
+pub use run::{DebugProcess, DebugTarget, Debugger};
 pub use stages::PreparedBuild;
 pub use usage::{CacheRecord, CacheRecordKind, PruneRequest, StorageLimits};
 

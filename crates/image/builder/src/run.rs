@@ -1,8 +1,10 @@
 //! Executes `RUN` steps in transient containers.
 
+mod debug;
 mod devices;
 mod run_mounts;
 
+pub use debug::{DebugProcess, DebugTarget, Debugger};
 pub(crate) use run_mounts::{RunMounts, clear_bypassed_caches, digest_of_mounts};
 
 use crate::build_state::BuildState;
@@ -47,28 +49,19 @@ impl Drop for RunningProcess {
     }
 }
 
-/// Runs a command and returns the draft layer that contains its changes.
-pub(crate) async fn run(
+/// Starts a process that writes to `draft`. `spec` must have been admitted by the build policy.
+async fn start(
     work: &BuildState,
-    run: &Run,
+    spec: Spec,
     dirs: &[PathBuf],
     draft: Draft,
     mut around: RunMounts,
-    entry: &StepProgress,
-) -> Result<Draft> {
-    let places = around.mount_points();
-    let mut spec = spec(work, run, &mut around)?;
-    work.inputs.policy().run(&mut spec).await?;
-    let most = spec.resources.pids_limit;
+) -> gantry_engine::Result<RunningProcess> {
     let request = TransientRequest {
+        stdin: spec.open_stdin,
         spec,
         rootfs: Rootfs { lower: dirs.to_vec(), upper: draft.upper(), work: draft.work() },
-        stdin: false,
         files: std::mem::take(&mut around.files),
-    };
-    let command = run.arguments.join(" ");
-    let failed = |error: gantry_engine::Error| {
-        Error::from(Cause::Process { command: command.clone(), reason: error.full_message() })
     };
     let containers = work.builder.inner.engine.containers.clone();
     // Spawn so that cancellation cannot interrupt startup. Dropping `RunningProcess` then kills the process.
@@ -76,8 +69,29 @@ pub(crate) async fn run(
         let process = containers.run_transient(request).await?;
         Ok(RunningProcess { process: Some(process), held: Some((draft, around)) })
     });
-    let starting = starting.await.map_err(|_| Error::from(Cause::Cancelled("starting a command")))?;
-    let mut running: RunningProcess = starting.map_err(failed)?;
+    starting.await.map_err(|_| gantry_engine::Error::Cancelled("starting a command"))?
+}
+
+/// Runs a command and returns the draft layer that contains its changes. If the command exits with an error,
+/// the draft is passed to `keep_failed`.
+pub(crate) async fn run(
+    work: &BuildState,
+    run: &Run,
+    dirs: &[PathBuf],
+    draft: Draft,
+    mut around: RunMounts,
+    entry: &StepProgress,
+    keep_failed: impl FnOnce(Draft),
+) -> Result<Draft> {
+    let places = around.mount_points();
+    let mut spec = spec(work, run, &mut around)?;
+    work.inputs.policy().run(&mut spec).await?;
+    let most = spec.resources.pids_limit;
+    let command = run.arguments.join(" ");
+    let failed = |error: gantry_engine::Error| {
+        Error::from(Cause::Process { command: command.clone(), reason: error.full_message() })
+    };
+    let mut running = start(work, spec, dirs, draft, around).await.map_err(failed)?;
     let exit = match &mut running.process {
         Some(process) => {
             let mut look = tokio::time::interval_at(
@@ -109,7 +123,12 @@ pub(crate) async fn run(
             remove_mount_points(&places, dirs, &draft.upper())?;
             Ok(draft)
         }
-        (gantry_engine::Exit { code, .. }, _) => Err(Cause::Exit { command, code }.into()),
+        (gantry_engine::Exit { code, .. }, held) => {
+            if let Some((draft, _)) = held {
+                keep_failed(draft);
+            }
+            Err(Cause::Exit { command, code }.into())
+        }
     }
 }
 

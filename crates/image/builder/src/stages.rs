@@ -45,6 +45,11 @@ impl PreparedBuild {
         config(&self.target, self.platform(), Vec::new(), &[], self.work.epoch)
     }
 
+    /// Returns a handle that can run processes in the build's result or in a failed step.
+    pub fn debugger(&self) -> crate::run::Debugger {
+        crate::run::Debugger(Arc::clone(&self.work))
+    }
+
     /// Returns the image's platform. It can differ from the target stage's platform if that stage uses
     /// `FROM --platform=$BUILDPLATFORM`.
     fn platform(&self) -> &Platform {

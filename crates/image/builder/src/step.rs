@@ -5,7 +5,7 @@ mod key;
 use key::FileChange;
 pub(crate) use key::{DigestCache, Key, selected};
 
-use crate::build_state::{BuildState, EarlierStages, Trees};
+use crate::build_state::{BuildState, EarlierStages, FailedStep, Trees};
 use crate::error::{Cause, CopyError, Error, Result, TreeError, blocking};
 use crate::fetch::{self, Fetched};
 use crate::files::copy::{self, Input, Layer};
@@ -205,7 +205,17 @@ async fn make(
             // The host files have been copied by now, so later changes cannot affect the command.
             let since = key.since(work, &step.operation, &trees).await;
             let draft = with_working_dir(&command, &dirs, draft).await?;
-            let ran = run::run(work, &command, &dirs, draft, around, entry).await;
+            let keep_failed = |draft| {
+                let (run, dirs) = (Run::clone(&command), dirs.clone());
+                work.failed.lock().push(Arc::new(FailedStep {
+                    lines: step.lines,
+                    run,
+                    trees: trees.clone(),
+                    dirs,
+                    draft,
+                }));
+            };
+            let ran = run::run(work, &command, &dirs, draft, around, entry, keep_failed).await;
             (ran.map_err(|error| run::explain(error, &below.stage.platform))?, key.after(since))
         }
         other => {

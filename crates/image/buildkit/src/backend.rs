@@ -4,11 +4,13 @@ use crate::build::Build;
 use crate::failure::Failure;
 use crate::history::{Change, Query, Record};
 use crate::options::Options;
+use crate::process::Process;
 use crate::source::Source;
 use crate::usage::{Prune, Usage};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use gantry_model::build::{Event, Report};
+use gantry_model::container::ProcessConfig;
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
@@ -64,6 +66,24 @@ pub trait Backend: Send + Sync + 'static {
     ) -> impl Future<Output = Result<File, Failure>> + Send {
         let _ = (image, path);
         async { Err(Failure::unsupported("reading files from a build result is not supported")) }
+    }
+
+    /// Returns the entrypoint, user and working directory of the step that made [`Backend::evaluate`] fail,
+    /// if [`Backend::exec`] can run a process in that step.
+    fn failed_step(&self, image: &Image<Self::Output>) -> Option<ProcessConfig> {
+        let _ = image;
+        None
+    }
+
+    /// Runs a process in `image`, or in its failed step, and returns the exit code. Dropping the future must
+    /// kill the process.
+    fn exec(
+        &self,
+        image: &Image<Self::Output>,
+        process: Process,
+    ) -> impl Future<Output = Result<u32, Failure>> + Send {
+        let _ = (image, process);
+        async { Err(Failure::unsupported("running a process in a build result is not supported")) }
     }
 
     /// Lists the build cache entries that match `filters`.

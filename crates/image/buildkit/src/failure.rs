@@ -101,7 +101,7 @@ impl Failure {
 
     /// Appends a gRPC error detail in BuildKit's encoding. The value is JSON, and the type URL does not refer
     /// to a protobuf type.
-    fn with(mut self, name: &str, value: &Value) -> Failure {
+    pub(crate) fn with(mut self, name: &str, value: &Value) -> Failure {
         let type_url = format!("github.com/moby/buildkit/{name}+json");
         self.details.push(Detail { type_url, value: value.to_string().into_bytes() });
         self

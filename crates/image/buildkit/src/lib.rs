@@ -13,7 +13,7 @@
 //!
 //! | Module | Purpose |
 //! |---|---|
-//! | `backend`, `build` | The interface to the builder |
+//! | `backend`, `build`, `process` | The interface to the builder |
 //! | `server`, `registry` | gRPC services and the build lifecycle |
 //! | [`session`] | Calls to the client |
 //! | [`options`], `exporter`, `source` | Request parsing |
@@ -48,6 +48,7 @@ mod exporter;
 mod failure;
 mod history;
 pub mod options;
+mod process;
 mod progress;
 mod registry;
 mod server;
@@ -62,6 +63,7 @@ pub use exporter::{Exporter, InvalidExporter, Layout, Target};
 pub use failure::{Excerpt, Failure};
 pub use history::{Change, Query, Record, StepCounts};
 pub use options::Options;
+pub use process::{Process, ProcessInput};
 pub use progress::{CANCELED, Progress, Watcher};
 pub use registry::RegisterError;
 pub use server::http_build::{HttpBuildEvent, HttpBuildRequest, Origin};

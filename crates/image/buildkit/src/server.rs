@@ -9,6 +9,7 @@
 
 mod bridge;
 mod control;
+mod exec;
 pub mod http_build;
 mod results;
 mod running_build;

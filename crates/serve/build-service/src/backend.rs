@@ -12,10 +12,11 @@ use gantry_auth::admission::build::{AdmittedBuild, decide};
 use gantry_builder::ProgressWriter;
 use gantry_builder::files::contexts::Context;
 use gantry_buildkit::{
-    Build, Change, Exported, Failure, Image, Options, Prune, Query, Record, Request, SolveOutput,
+    Build, Change, Exported, Failure, Image, Options, Process, Prune, Query, Record, Request, SolveOutput,
     SolveTarget, Source, Target, Usage, Worker,
 };
 use gantry_model::build::Event;
+use gantry_model::container::ProcessConfig;
 use gantry_rbac::{Kind, Operation, Verb};
 use gantry_telemetry::span::SpanContext;
 use std::collections::BTreeMap;
@@ -201,6 +202,14 @@ impl gantry_buildkit::Backend for Backend {
             Output::Image(running, _) => running.image(build).await.map(drop),
             Output::Files(_) | Output::File(..) => Ok(()),
         }
+    }
+
+    fn failed_step(&self, image: &Image<Output>) -> Option<ProcessConfig> {
+        image.output.image().ok()?.0.failed_step()
+    }
+
+    async fn exec(&self, image: &Image<Output>, process: Process) -> Result<u32, Failure> {
+        image.output.image()?.0.exec(process).await
     }
 
     async fn open_file(&self, image: &Image<Output>, path: &str) -> Result<File, Failure> {

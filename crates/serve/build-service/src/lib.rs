@@ -19,6 +19,7 @@
 //! | `attest` | `--provenance` and `--sbom` |
 //! | `remote_cache` | `--cache-from` and `--cache-to` |
 //! | `check` | `--check` and `--call` |
+//! | `debug` | Processes of `buildx debug` |
 //! | `history` | Build history |
 //! | [`cache`] | Cache disk usage and pruning |
 //! | `step_spans` | Tracing spans for steps |
@@ -42,6 +43,7 @@ pub mod cache;
 mod check;
 pub mod classic;
 mod client;
+mod debug;
 mod dockerfile;
 mod export;
 mod failure;

@@ -4,7 +4,7 @@
 //! returns it for export.
 
 use super::running_build::{RunningBuild, SolveResult};
-use super::{Server, control, results};
+use super::{Server, control, exec, results};
 use crate::backend::{Backend, Image};
 use crate::failure::Failure;
 use crate::proto::gantry::buildkit::Empty;
@@ -12,9 +12,9 @@ use crate::proto::moby::buildkit::v1::VertexWarning;
 use crate::proto::moby::buildkit::v1::frontend::llb_bridge_server::LlbBridge;
 use crate::proto::moby::buildkit::v1::frontend::result::Result as Refs;
 use crate::proto::moby::buildkit::v1::frontend::{
-    Capability, EvaluateRequest, InputsResponse, PongResponse, ReadDirRequest, ReadDirResponse,
-    ReadFileRequest, ReadFileResponse, Ref, RefMap, Result as Wire, ReturnRequest, SolveRequest,
-    SolveResponse, StatFileRequest, StatFileResponse,
+    Capability, EvaluateRequest, ExecMessage, InputsResponse, NewContainerRequest, PongResponse,
+    ReadDirRequest, ReadDirResponse, ReadFileRequest, ReadFileResponse, Ref, RefMap, ReleaseContainerRequest,
+    Result as Wire, ReturnRequest, SolveRequest, SolveResponse, StatFileRequest, StatFileResponse,
 };
 use crate::proto::moby::filesync::v1::Stat;
 use gantry_model::build::Report;
@@ -23,7 +23,8 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::Arc;
-use tonic::{Request, Response, Status};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
 
 /// Header that identifies the build a call belongs to.
 const BUILD_ID_HEADER: &str = "buildkit-controlapi-buildid";
@@ -44,6 +45,8 @@ const FRONTEND_CAPS: &[&str] = &[
     "gateway.solve.metadata",
     "gateway.solve.evaluate",
     "gateway.evaluate",
+    "gateway.exec",
+    "gateway.exec.signals",
     "gateway.warnings",
     "readfile",
     "statfile",
@@ -133,11 +136,43 @@ impl<B: Backend> LlbBridge for Server<B> {
 
     async fn evaluate(&self, request: Request<EvaluateRequest>) -> Result<Response<Empty>, Status> {
         let running = self.running(&request).await?;
-        let image = self.0.space.results.get(&request.into_inner().r#ref)?;
+        let id = request.into_inner().r#ref;
+        let image = self.0.space.results.get(&id)?;
         let (shared, tasks) = (Arc::clone(&self.0), running.tasks.clone());
-        let work = async move { shared.evaluate(&running, image).await };
+        let work = async move {
+            let evaluated = shared.evaluate(&running, Arc::clone(&image)).await;
+            evaluated.map_err(|failure| match shared.backend.failed_step(&image) {
+                Some(step) => exec::with_failed_step(failure, &id, &step),
+                None => failure,
+            })
+        };
         tasks.spawn(work).await.map_err(|error| Status::internal(error.to_string()))??;
         Ok(Response::new(Empty {}))
+    }
+
+    async fn new_container(&self, request: Request<NewContainerRequest>) -> Result<Response<Empty>, Status> {
+        let running = self.running(&request).await?;
+        running.containers.create(request.into_inner())?;
+        Ok(Response::new(Empty {}))
+    }
+
+    async fn release_container(
+        &self,
+        request: Request<ReleaseContainerRequest>,
+    ) -> Result<Response<Empty>, Status> {
+        self.running(&request).await?.containers.release(&request.get_ref().container);
+        Ok(Response::new(Empty {}))
+    }
+
+    type ExecProcessStream = ReceiverStream<Result<ExecMessage, Status>>;
+
+    async fn exec_process(
+        &self,
+        request: Request<Streaming<ExecMessage>>,
+    ) -> Result<Response<Self::ExecProcessStream>, Status> {
+        let (metadata, extensions, incoming) = request.into_parts();
+        let running = self.running(&Request::from_parts(metadata, extensions, ())).await?;
+        Ok(Response::new(exec::serve(Arc::clone(&self.0), running, incoming)))
     }
 
     async fn r#return(&self, request: Request<ReturnRequest>) -> Result<Response<Empty>, Status> {

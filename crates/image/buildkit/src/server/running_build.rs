@@ -1,6 +1,7 @@
 //! The lifecycle of a build, and the state shared between its gRPC calls.
 
 use super::Shared;
+use super::exec::Containers;
 use super::results::Graph;
 use crate::backend::{Backend, Image, Request, SolveOutput, SolveTarget};
 use crate::build::{Archive, Build, BuildRequest};
@@ -41,6 +42,7 @@ pub(super) struct RunningBuild<O> {
     /// IDs of the results to release when the build finishes. `None` after the build has finished.
     results: Mutex<Option<Vec<String>>>,
     solves: Arc<Semaphore>,
+    pub(super) containers: Containers,
     /// The tasks that the client's calls have spawned. If the client aborts a call, the call's task still
     /// shuts down gracefully.
     pub(super) tasks: TaskTracker,
@@ -104,6 +106,7 @@ impl<B: Backend> Shared<B> {
             returned: Mutex::new(Some(returned)),
             results: Mutex::new(Some(Vec::new())),
             solves: Arc::new(Semaphore::new(SOLVE_CONCURRENCY)),
+            containers: Containers::default(),
             tasks: TaskTracker::new(),
         });
         let entry = self.space.builds.add(running.build.id(), Arc::clone(&running)).map_err(|refused| {

@@ -53,12 +53,38 @@ impl Transient {
         crate::devices::cgroup(&self.cgroup).is_ok_and(|group| group.refused_forks() > 0)
     }
 
+    /// Sends a signal, given by name or number. Does nothing if the process has exited.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the signal is unknown.
+    pub fn signal(&self, name: &str) -> Result<()> {
+        self.send(signal::parse(name)?);
+        Ok(())
+    }
+
+    /// Resizes the terminal. Does nothing if the process has no terminal or has exited.
+    pub fn resize(&self, rows: u16, columns: u16) -> impl Future<Output = ()> + Send + use<> {
+        let run = self.container.run();
+        async move {
+            if let Some(run) = run
+                && let Err(error) = monitor::resize(&run.dir, rows, columns).await
+            {
+                tracing::debug!(pid = run.pid, %error, "failed to resize the terminal");
+            }
+        }
+    }
+
     /// Kills the process and all its descendants.
     pub fn kill(&self) {
+        self.send(signal::KILL);
+    }
+
+    fn send(&self, signal: i32) {
         if let Some(run) = self.container.run()
-            && let Err(error) = run.signal(signal::KILL)
+            && let Err(error) = run.signal(signal)
         {
-            tracing::warn!(pid = run.pid, %error, "failed to kill transient process");
+            tracing::warn!(pid = run.pid, %error, "failed to signal transient process");
         }
     }
 }
