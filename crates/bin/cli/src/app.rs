@@ -186,8 +186,8 @@ pub fn main(mut args: Vec<OsString>) -> u8 {
 fn become_plugin(args: &[OsString]) -> Option<Error> {
     let word = args.get(command_index(args))?.to_str()?;
     // `docker compose` users have containers created by the plugin, whereas the built-in command creates
-    // services.
-    let prefers_plugin = word == "compose" && name::get() == Name::Docker;
+    // services. The built-in `buildx` has only some of the plugin's commands.
+    let prefers_plugin = word == "buildx" || word == "compose" && name::get() == Name::Docker;
     if Command::has_subcommand(word) && !prefers_plugin {
         return None;
     }

@@ -3,6 +3,7 @@
 pub mod alert;
 pub mod build;
 pub mod builder;
+pub mod buildx;
 pub mod cluster_data;
 pub mod completion;
 pub mod compose;
@@ -113,6 +114,9 @@ pub enum Command {
     /// Manage the build cache
     #[command(subcommand)]
     Builder(builder::Builder),
+    /// Build images with the daemon's builder, if the Buildx plugin is not installed
+    #[command(hide = true)]
+    Buildx(buildx::Arguments),
     /// Manage networks
     #[command(subcommand)]
     Network(network::Network),
@@ -285,6 +289,7 @@ impl Command {
             Command::Container(command) => command.run(context).await,
             Command::Image(command) => command.run(context).await,
             Command::Builder(command) => command.run(context).await,
+            Command::Buildx(arguments) => buildx::run(arguments, context).await,
             Command::Network(command) => command.run(context).await,
             Command::Plugin(command) => command.run(context).await,
             Command::Volume(command) => command.run(context).await,

@@ -11,6 +11,9 @@ pub use gantry_api::version::DOCKER_VERSION;
 /// appear in any message.
 static NAME: OnceLock<Name> = OnceLock::new();
 
+/// The Buildx release that the built-in `buildx` command is compatible with.
+pub const BUILDX_VERSION: &str = "0.34.1";
+
 /// A name under which the executable can be invoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Name {

@@ -56,9 +56,25 @@ pub fn find(config_dir: &Path, name: &str) -> Option<Plugin> {
     candidates(config_dir).remove(name)
 }
 
+/// Describes the plugins for `info`. Tools look for Buildx there, so the built-in command is listed unless
+/// the plugin is installed.
+pub fn all(config_dir: &Path) -> Vec<Value> {
+    let mut plugins = installed(config_dir);
+    if !plugins.iter().any(|plugin| plugin.text("Name") == "buildx") {
+        plugins.push(json!({
+            "Name": "buildx",
+            "SchemaVersion": "0.1.0",
+            "Vendor": "Gantry",
+            "Version": format!("v{}", crate::name::BUILDX_VERSION),
+            "ShortDescription": "Built-in Buildx commands",
+        }));
+    }
+    plugins
+}
+
 /// Returns a JSON object for each plugin, containing the plugin's metadata plus `Name` and `Path` fields. If
 /// the metadata cannot be read, the object has an `Err` field with the reason.
-pub fn all(config_dir: &Path) -> Vec<Value> {
+fn installed(config_dir: &Path) -> Vec<Value> {
     let describe = |(name, plugin): (String, Plugin)| {
         let mut about = plugin.metadata().unwrap_or_else(|error| json!({"Err": error.sentence()}));
         (about["Name"], about["Path"]) = (name.into(), plugin.0.display().to_string().into());
@@ -72,7 +88,7 @@ pub fn help(config_dir: &Path) -> String {
     let line = |about: &Value| {
         format!("  {:<9} {}{}\n", about.text("Name"), about.text("ShortDescription"), about.text("Err"))
     };
-    let lines: String = all(config_dir).iter().map(line).collect();
+    let lines: String = installed(config_dir).iter().map(line).collect();
     if lines.is_empty() { lines } else { format!("\nPlugins:\n{lines}") }
 }
 

@@ -83,6 +83,7 @@ const TABLE: &[(&str, Requirement)] = &[
     // Each build is admitted and audited individually, because buildx does not show why a connection was
     // rejected.
     ("POST /build /build/cancel /grpc /session /gantry/build /gantry/build/archive", Nothing),
+    ("GET /gantry/builder", Nothing),
     ("POST /build/prune", Handler),
     ("GET /volumes", Any(Read, Kind::Volume)),
     ("POST /volumes/create", Any(Create, Kind::Volume)),

@@ -15,6 +15,9 @@ endpoints! {
     /// `POST /gantry/build`, followed by one archive per directory.
     BuildFromArchives: POST "/gantry/build/archive" {} upload(Bytes) -> 200 JsonLines<BuildMessage>;
 
+    /// Describes the node's builder.
+    InspectBuilder: GET "/gantry/builder" {} -> 200 Json<BuilderInfo>;
+
     /// Verifies a registry image's signatures against this node's policy. Pass credentials in the
     /// `X-Registry-Auth` header.
     VerifyImage: GET "/gantry/signatures" {
@@ -42,6 +45,16 @@ endpoints! {
 
     /// Removes unreferenced blobs from the node's registry.
     PruneRegistry: POST "/gantry/registry/prune" {} -> 200 Json<PrunedBlobs>;
+}
+
+/// A node's builder.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct BuilderInfo {
+    /// The Gantry version of the node.
+    pub version: String,
+    /// The platforms on which `RUN` works, natively or through an emulator. The native platform is first.
+    pub platforms: Vec<String>,
 }
 
 /// The status of a node's built-in registry.

@@ -22,7 +22,7 @@ use gantry_build_service::classic::{self, BuildParams, ContextSource};
 use gantry_build_service::local::{self, Source};
 use gantry_builder::{CacheRecord, PruneRequest, StorageLimits};
 use gantry_buildkit::{HttpBuildEvent, HttpBuildRequest, Server, SessionHandshake};
-use gantry_endpoints::images::{BuildFromArchives, BuildLocal};
+use gantry_endpoints::images::{BuildFromArchives, BuildLocal, BuilderInfo, InspectBuilder};
 use gantry_http_server::hijack::Hijack;
 use gantry_http_server::peer::PeerPid;
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, body, progress, stream};
@@ -48,6 +48,12 @@ pub(super) fn routes() -> Routes {
         .route("/build/prune", post(prune))
         .raw_endpoint::<BuildLocal, _>(build_local)
         .raw_endpoint::<BuildFromArchives, _>(build_sent)
+        .endpoint(inspect_builder)
+}
+
+async fn inspect_builder(_: InspectBuilder) -> Result<BuilderInfo, ApiError> {
+    let platforms = gantry_builder::platforms().iter().map(ToString::to_string).collect();
+    Ok(BuilderInfo { version: env!("CARGO_PKG_VERSION").to_owned(), platforms })
 }
 
 /// Handles `POST /grpc`, which carries gRPC calls from the client to the builder.

@@ -25,7 +25,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         let mut whole = info;
         if let Value::Object(fields) = &mut whole {
             // Listing plugins spawns one process each, so skip it for scripts that query other fields.
-            let is_wanted = format == "json" || format.contains("ClientInfo") || format.contains("json .}");
+            let is_wanted = format == "json"
+                || format.contains("ClientInfo")
+                || format.replace(' ', "").contains("json.}");
             let plugins = if is_wanted { crate::plugin::all(&context.config_dir) } else { Vec::new() };
             let client = serde_json::json!({
                 "Version": DOCKER_VERSION,
