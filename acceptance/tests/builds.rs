@@ -21,6 +21,7 @@ mod remote;
 mod sessions;
 mod ssh_agent;
 mod stages;
+mod tools;
 
 use acceptance::docker::Docker;
 use acceptance::fixtures;
@@ -82,6 +83,7 @@ pub fn register(suite: &mut Suite) {
         projects::CASES,
         image_api::CASES,
         debug::CASES,
+        tools::CASES,
     ];
     suite.add_with("builds", Fixture::new, cases, |case| case.requires(fixtures::micromamba));
     suite.add("builds", Fixture::new, &[emulation::CASES]);

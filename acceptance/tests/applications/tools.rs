@@ -11,6 +11,7 @@ use std::time::Duration;
 pub const CASES: &[Case<Fixture>] = &[
     full("Ansible reports a change only when there is one, also in check mode", ansible),
     full("python-on-whales manages a project", python_on_whales),
+    full("python-on-whales and Ansible build images", builds),
     full("the Dev Containers CLI starts, reuses and rebuilds containers", dev_containers),
 ];
 
@@ -58,6 +59,10 @@ fn ansible(fixture: &Fixture) {
 
 fn python_on_whales(fixture: &Fixture) {
     run(fixture, "whales.py", "shop");
+}
+
+fn builds(fixture: &Fixture) {
+    run(fixture, "builds.py", nodes::IMAGE);
 }
 
 fn dev_containers(fixture: &Fixture) {
