@@ -3,7 +3,7 @@
 
 use crate::id::{NodeId, ServiceId, TaskId};
 use crate::list::Keyed;
-use crate::service::ServiceSpec;
+use crate::service::{LABEL_STACK, ServiceSpec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -36,6 +36,12 @@ pub struct HttpIngressService {
     pub name: String,
     /// Routing labels.
     pub labels: BTreeMap<String, String>,
+    /// The application (stack) that the service belongs to. Empty if there is none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub application: String,
+    /// The service's networks, each with the service's aliases on it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub aliases: BTreeMap<String, Vec<String>>,
     /// Declared TCP ports of the service's containers.
     #[serde(default)]
     pub ports: Vec<u16>,
@@ -72,10 +78,28 @@ pub struct HttpIngressService {
 const DEFAULT_PORT: u16 = 80;
 
 impl HttpIngressService {
-    /// Creates a partial service that has only the name and routing labels from `spec`. These fields are
+    /// Creates a partial service that has only the names and routing labels from `spec`. These fields are
     /// sufficient to parse the service's routes.
     pub fn from_labels(spec: &ServiceSpec) -> Self {
-        Self { name: spec.name.clone(), labels: labels(spec), ..Self::default() }
+        let networks = spec.task_template.networks.iter();
+        Self {
+            name: spec.name.clone(),
+            labels: labels(spec),
+            application: application(&spec.labels).to_owned(),
+            aliases: networks.map(|network| (network.target.clone(), network.aliases.clone())).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether the service has the alias `name` on a network that it shares with `peer`.
+    pub fn has_alias(&self, name: &str, peer: &Self) -> bool {
+        let shared = self.aliases.iter().filter(|(network, _)| peer.aliases.contains_key(*network));
+        shared.flat_map(|(_, aliases)| aliases).any(|alias| alias.eq_ignore_ascii_case(name))
+    }
+
+    /// Returns whether the service belongs to `application`. An empty name matches no service.
+    pub fn belongs_to(&self, application: &str) -> bool {
+        !application.is_empty() && self.application == application
     }
 
     /// Returns the container port to forward requests to. If `asked` is `None`, uses the first declared port,
@@ -110,6 +134,11 @@ pub struct HttpIngressTask {
     pub node: NodeId,
     /// Container addresses that are reachable from the task's node.
     pub addresses: Vec<IpAddr>,
+}
+
+/// Returns the application (stack) of the service with these labels, or an empty string.
+pub fn application(labels: &BTreeMap<String, String>) -> &str {
+    labels.get(LABEL_STACK).map_or("", String::as_str)
 }
 
 /// Returns a service's routing labels.

@@ -42,6 +42,7 @@ mod generic_resource;
 pub mod handover;
 pub mod http_ingress;
 pub mod id;
+pub mod ingress_config;
 pub mod job;
 pub mod json;
 mod lifecycle;

@@ -121,6 +121,18 @@ impl Subnet {
         }
     }
 
+    /// Parses CIDR notation or a single IP address, and clears the host bits.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `text` is neither.
+    pub fn parse_range(text: &str) -> Result<Self, InvalidSubnet> {
+        match text.parse::<IpAddr>() {
+            Ok(address) => Ok(Self::new(address, width(address))),
+            Err(_) => Self::parse(text).map(Self::network),
+        }
+    }
+
     /// Returns the address, including its host bits.
     pub fn address(self) -> IpAddr {
         self.address

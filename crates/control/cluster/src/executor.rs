@@ -26,8 +26,9 @@ use crate::rpc::dial::MAX_MESSAGE_BYTES;
 use crate::rpc::leader::LeaderClient;
 use crate::rpc::stream::StreamHandler;
 use futures_util::StreamExt;
-use gantry_model::http_ingress::{CERTIFICATE_LABEL, CHALLENGE_LABEL, HttpIngressService};
+use gantry_model::http_ingress::{CERTIFICATE_LABEL, CHALLENGE_LABEL, HttpIngressService, application};
 use gantry_model::id::{NodeId, ServiceId, TaskId};
+use gantry_model::ingress_config::IngressConfig;
 use gantry_model::job::RunId;
 use gantry_model::load::ServiceLoad;
 use gantry_model::network::Network;
@@ -36,7 +37,7 @@ use gantry_model::overlay::{OverlayState, Transport};
 use gantry_model::secret::{Config, Secret};
 use gantry_model::shared::Shared;
 use gantry_model::task::TaskCondition;
-use gantry_model::task::{Task, TaskContainerStatus};
+use gantry_model::task::{Task, TaskContainerStatus, TaskState};
 use gantry_model::task_volume::Inventory;
 use gantry_model::volume_move::MoveAssignment;
 use gantry_planner::Assignment;
@@ -199,6 +200,10 @@ pub(crate) async fn next_waiting(news: &mut Option<watch::Receiver<u64>>) {
 pub struct HttpIngressUpdate {
     /// Services to route requests to.
     pub services: Vec<Shared<HttpIngressService>>,
+    /// The cluster's ingress configuration.
+    pub config: Shared<IngressConfig>,
+    /// The TCP host ports of the node's tasks, each with the task's application.
+    pub host_ports: Vec<(u16, String)>,
     /// TLS certificates and their private keys.
     pub certificates: Vec<Shared<Secret>>,
     /// ACME challenge responses.
@@ -214,8 +219,15 @@ impl HttpIngressUpdate {
         let certificates =
             assignment.secrets.iter().filter(|s| s.spec.labels.contains_key(CERTIFICATE_LABEL));
         let challenges = assignment.configs.iter().filter(|c| c.spec.labels.contains_key(CHALLENGE_LABEL));
+        let tasks = assignment.tasks.iter().filter(|task| task.desired_state <= TaskState::Running);
+        let host_ports = tasks.flat_map(|task| {
+            let tcp = task.host_ports.iter().filter(|port| port.protocol == Transport::Tcp);
+            tcp.map(|port| (port.published_port, application(&task.service_labels).to_owned()))
+        });
         Self {
             services: assignment.front.clone(),
+            config: assignment.ingress_config.clone().unwrap_or_default(),
+            host_ports: host_ports.collect(),
             certificates: certificates.cloned().collect(),
             challenges: challenges.cloned().collect(),
         }

@@ -8,6 +8,7 @@ mod traffic;
 mod volume_moves;
 
 pub use crate::status::serves;
+pub use http_ingress::ingress_config;
 pub use mesh::MESH_VNI;
 pub use rbac::RbacRecords;
 
@@ -16,6 +17,7 @@ use crate::state::State;
 use crate::table::Keyed;
 use gantry_model::http_ingress::{CERTIFICATE_LABEL, CHALLENGE_LABEL, HttpIngressService};
 use gantry_model::id::{ConfigId, NetworkId, NodeId, SecretId, TaskId};
+use gantry_model::ingress_config::IngressConfig;
 use gantry_model::network::Network;
 use gantry_model::overlay::{IngressState, OverlayNetwork, OverlayState};
 use gantry_model::secret::{Config, Secret};
@@ -48,6 +50,9 @@ pub struct Assignment {
     /// Services that the node's reverse proxy routes to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub front: Vec<Shared<HttpIngressService>>,
+    /// The ingress configuration. It travels with the services, so that no route is served without it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ingress_config: Option<Shared<IngressConfig>>,
     /// Access control records.
     #[serde(skip_serializing_if = "RbacRecords::is_empty")]
     pub rights: RbacRecords,
@@ -84,6 +89,7 @@ pub struct Assigner {
     ingress: Option<Shared<IngressState>>,
     ingress_revision: u64,
     http_ingress: http_ingress::HttpIngressServices,
+    ingress_config: Option<Shared<IngressConfig>>,
     http_ingress_revision: u64,
     rbac: RbacRecords,
     volume_moves: VolumeMoves,
@@ -128,6 +134,7 @@ impl Assigner {
         let ingress = mesh::ingress(&state).map(Shared::from);
         Self {
             http_ingress: http_ingress::whole(&state),
+            ingress_config: ingress_config(&state),
             http_ingress_revision: 0,
             rbac: RbacRecords::from_state(&state),
             volume_moves: VolumeMoves::from_state(&state),
@@ -160,7 +167,11 @@ impl Assigner {
                 self.ingress_revision = self.revisions;
             }
         }
-        if http_ingress::follow(&mut self.http_ingress, &self.state, state) {
+        let is_config_changed = http_ingress::is_config_changed(&self.state, state);
+        if is_config_changed {
+            self.ingress_config = ingress_config(state);
+        }
+        if http_ingress::follow(&mut self.http_ingress, &self.state, state) || is_config_changed {
             self.revisions += 1;
             self.http_ingress_revision = self.revisions;
         }
@@ -265,6 +276,7 @@ impl Assigner {
                 .map(|network| network.network.clone())
                 .collect(),
             front: self.http_ingress.values().cloned().collect(),
+            ingress_config: self.ingress_config.clone(),
             rights: self.rbac.clone(),
             volume_moves: self.volume_moves.for_node(node),
             tasks,

@@ -13,6 +13,7 @@ use crate::quota::Quota;
 use crate::resource::{StoredResource, Typed};
 use crate::state::{State, upgrade};
 use crate::{edit, usage, validate, volume, volume_move};
+use gantry_model::ingress_config::IngressConfig;
 use gantry_model::volume_move::MovePhase;
 use gantry_resources::application::Application;
 use gantry_resources::certificate::Certificate;
@@ -30,6 +31,7 @@ pub static KINDS: &[Kind] = &[
     Kind::new::<Application>(),
     Kind::new::<Certificate>(),
     Kind::new::<FaultPolicy>(),
+    Kind::new::<IngressConfig>(),
     Kind::new::<Window>(),
     Kind::new::<Class>(),
     Kind::new::<Quota>(),
@@ -119,6 +121,19 @@ impl Admission for Volume {
 
     fn users(state: &State, name: &str) -> Vec<String> {
         usage::volume_record(state, name).iter().map(|user| user.service().to_owned()).collect()
+    }
+}
+
+impl Admission for IngressConfig {
+    fn admit(state: &State, _: Typed<'_, Self>, _: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
+        if state.feature_version() == 0 {
+            return Err(ValidationError::Precondition(
+                "cannot write the ingress configuration during a cluster upgrade, because nodes with the \
+                 previous release would serve routes without it. Run `gantry swarm finalize-upgrade` first"
+                    .to_owned(),
+            ));
+        }
+        Ok(Vec::new())
     }
 }
 

@@ -25,6 +25,7 @@
 pub mod application;
 pub mod certificate;
 pub mod constraint;
+pub mod ingress_config;
 mod raw;
 pub mod release;
 mod resource;

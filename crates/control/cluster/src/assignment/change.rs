@@ -2,6 +2,7 @@
 //! thousand services produces a delta with a single entry. This module performs no I/O.
 
 use gantry_model::http_ingress::HttpIngressService;
+use gantry_model::ingress_config::IngressConfig;
 use gantry_model::list::ListChange;
 use gantry_model::network::Network;
 use gantry_model::overlay::change::OverlayChange;
@@ -23,6 +24,9 @@ pub struct AssignmentChange {
     networks: ListChange<Network>,
     #[serde(default)]
     front: ListChange<Shared<HttpIngressService>>,
+    /// The new ingress configuration, if it changed. The tuple distinguishes a removal (`[null]`) in JSON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ingress_config: Option<(Option<Shared<IngressConfig>>,)>,
     /// The new RBAC index and the changed RBAC records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rights: Option<(u64, ListChange<Shared<Entry>>)>,
@@ -41,6 +45,7 @@ impl AssignmentChange {
             overlay: OverlayChange::between(old.overlay.as_ref(), new.overlay.as_ref()),
             networks: ListChange::between(&old.networks, &new.networks),
             front: ListChange::between(&old.front, &new.front),
+            ingress_config: (old.ingress_config != new.ingress_config).then(|| (new.ingress_config.clone(),)),
             rights: (old.rights != new.rights)
                 .then(|| (new.rights.index, ListChange::between(&old.rights.entries, &new.rights.entries))),
             volume_moves: (old.volume_moves != new.volume_moves).then(|| new.volume_moves.clone()),
@@ -61,6 +66,7 @@ impl AssignmentChange {
             overlay,
             networks,
             front: http_ingress,
+            ingress_config,
             rights,
             volume_moves,
         } = assignment;
@@ -70,6 +76,9 @@ impl AssignmentChange {
         self.overlay.apply(overlay);
         self.networks.apply(networks);
         self.front.apply(http_ingress);
+        if let Some((config,)) = self.ingress_config {
+            *ingress_config = config;
+        }
         if let Some((index, change)) = self.rights {
             rights.index = index;
             change.apply(&mut rights.entries);

@@ -10,14 +10,38 @@ use crate::status::serves;
 use crate::subnet::address_of;
 use crate::table::Keyed;
 use gantry_model::http_ingress::{self, Candidate, HttpIngressService, HttpIngressTask};
+use gantry_model::ingress_config::{DEFAULT_NAME, EntryPointConfig, IngressConfig};
 use gantry_model::overlay::Transport;
 use gantry_model::service::{PortConfig, PublishMode, Service};
 use gantry_model::shared::Shared;
 use gantry_model::task::Task;
+use gantry_resources::Resource;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// HTTP ingress services by ID.
 pub type HttpIngressServices = BTreeMap<String, Shared<HttpIngressService>>;
+
+/// Returns the cluster's ingress configuration, or `None` if it has none.
+///
+/// A stored configuration that does not parse may have restricted access. It is replaced by one with an
+/// undefined default middleware, for which the reverse proxies disable all HTTP routes.
+pub fn ingress_config(state: &State) -> Option<Shared<IngressConfig>> {
+    let config =
+        match state.resources().of_kind(IngressConfig::KIND).get(DEFAULT_NAME)?.typed::<IngressConfig>() {
+            Ok(config) => config.spec.clone(),
+            Err(_) => {
+                let middlewares = vec!["invalid-ingress-config".to_owned()];
+                let http = EntryPointConfig { middlewares, ..EntryPointConfig::default() };
+                IngressConfig { https: http.clone(), http, ..IngressConfig::default() }
+            }
+        };
+    Some(config.into())
+}
+
+/// Returns whether the ingress configuration was written or removed between two states.
+pub fn is_config_changed(old: &State, new: &State) -> bool {
+    !new.resources().changes(old.resources(), IngressConfig::KIND).is_empty()
+}
 
 /// Builds the HTTP ingress state from scratch.
 pub fn whole(state: &State) -> HttpIngressServices {
@@ -100,10 +124,14 @@ fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressS
     let meshed = service.endpoint.ports.iter().filter(meshed);
     let unfinished = state.tasks_of_service(&service.id).filter(|task| !task.status.state.is_terminal());
     let dead = unfinished.filter_map(|task| state.node(&task.node_id)).filter(|node| node.status.gone);
+    let HttpIngressService { name, labels, application, aliases, .. } =
+        HttpIngressService::from_labels(&service.spec);
     Some(HttpIngressService {
         id: service.id.clone(),
-        name: service.spec.name.clone(),
-        labels: if is_fronted { http_ingress::labels(&service.spec) } else { BTreeMap::new() },
+        name,
+        labels: if is_fronted { labels } else { BTreeMap::new() },
+        application,
+        aliases,
         ports: declared_ports(&service.spec),
         is_scaled,
         wakes,

@@ -61,6 +61,25 @@ pub fn write_config(world: &mut World, name: &str, labels: &[(&str, &str)], data
 }
 
 #[test]
+fn the_ingress_configuration_cannot_be_written_during_an_upgrade() {
+    let mut world = World::new(1);
+    world.lower_feature_version();
+    assert!(matches!(world.put("ingress-config", "default", ""), Err(ValidationError::Precondition(_))));
+}
+
+#[test]
+fn an_unreadable_ingress_configuration_is_not_ignored() {
+    let mut world = World::new(1);
+    let mut resource = RawResource::new("ingress-config", "default", &json!({"Unknown": 1}));
+    resource.metadata.id = world.ids.resource();
+    world.write(vec![Change::create(resource.into())]);
+    let config = gantry_planner::assignment::ingress_config(&world.state).unwrap();
+    for entry_point in [&config.http, &config.https] {
+        assert!(!config.middlewares.contains_key(&entry_point.middlewares[0]));
+    }
+}
+
+#[test]
 fn a_write_with_an_old_version_or_of_a_managed_kind_is_refused() {
     let mut world = World::new(1);
     world.put("quota", "a", "cpu=1").unwrap();

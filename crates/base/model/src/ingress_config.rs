@@ -1,0 +1,103 @@
+//! The cluster-wide configuration of HTTP ingress: defaults for all routes, and shared middlewares.
+
+use crate::subnet::Subnet;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The name of the cluster's only `ingress-config` resource, and of the default servers transport.
+pub const DEFAULT_NAME: &str = "default";
+
+/// The options of a middleware. The keys are those of the labels below `traefik.http.middlewares.NAME`.
+pub type MiddlewareOptions = BTreeMap<String, String>;
+
+/// Settings that apply to the reverse proxy of every node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
+pub struct IngressConfig {
+    /// The HTTP entry point.
+    #[serde(rename = "HTTP")]
+    pub http: EntryPointConfig,
+    /// The HTTPS entry point.
+    #[serde(rename = "HTTPS")]
+    pub https: EntryPointConfig,
+    /// Whether every HTTP request is redirected to HTTPS.
+    #[serde(rename = "HTTPSRedirect")]
+    pub https_redirect: HttpsRedirect,
+    /// Whether Traefik labels take effect without `traefik.enable=true`.
+    pub exposed_by_default: bool,
+    /// Middlewares that any route can use, by lowercase name. Options are written as in Traefik's labels,
+    /// such as `{"ipallowlist.sourcerange": "10.0.0.0/8"}`.
+    pub middlewares: BTreeMap<String, MiddlewareOptions>,
+    /// TLS settings for HTTPS backends, by lowercase name. `default` applies to Traefik services that name
+    /// no transport.
+    pub servers_transports: BTreeMap<String, ServersTransport>,
+}
+
+impl Default for IngressConfig {
+    fn default() -> Self {
+        Self {
+            http: EntryPointConfig::default(),
+            https: EntryPointConfig::default(),
+            https_redirect: HttpsRedirect::Off,
+            exposed_by_default: true,
+            middlewares: BTreeMap::new(),
+            servers_transports: BTreeMap::new(),
+        }
+    }
+}
+
+/// The settings of the HTTP or the HTTPS entry point.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
+pub struct EntryPointConfig {
+    /// The lowercase names by which Traefik labels select the entry point. If neither entry point has a
+    /// name, conventional names such as `web` and `websecure` apply.
+    pub names: Vec<String>,
+    /// Whether the entry point serves the Traefik routers that name no entry point.
+    pub as_default: bool,
+    /// The shared middlewares that run before the middlewares of every route.
+    pub middlewares: Vec<String>,
+    /// The networks whose `X-Forwarded-*` headers are trusted.
+    pub trusted_proxies: Vec<Subnet>,
+    /// The networks that may send a PROXY protocol header.
+    pub proxy_protocol: Vec<Subnet>,
+}
+
+impl Default for EntryPointConfig {
+    fn default() -> Self {
+        Self {
+            names: Vec::new(),
+            as_default: true,
+            middlewares: Vec::new(),
+            trusted_proxies: Vec::new(),
+            proxy_protocol: Vec::new(),
+        }
+    }
+}
+
+/// The cluster-wide redirect from HTTP to HTTPS.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum HttpsRedirect {
+    /// Each route decides.
+    #[default]
+    Off,
+    /// Redirects with status 307.
+    Temporary,
+    /// Redirects with status 308.
+    Permanent,
+}
+
+/// How the reverse proxy verifies an HTTPS backend.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
+pub struct ServersTransport {
+    /// The name to send (SNI) and to expect in the certificate. Empty keeps the default.
+    pub server_name: String,
+    /// Whether to accept any certificate.
+    pub insecure_skip_verify: bool,
+    /// The CA certificates to trust, in PEM format. Empty keeps the default.
+    #[serde(rename = "RootCAs")]
+    pub root_cas: Vec<String>,
+}
