@@ -350,22 +350,18 @@ fn matcher(name: &str, values: &[&str]) -> Result<Rule, RuleError> {
 ///
 /// Returns [`RuleError::Network`] if `text` is neither.
 pub fn network(text: &str) -> Result<Subnet, RuleError> {
-    let bad = || RuleError::Network(text.to_owned());
-    match text.parse::<IpAddr>() {
-        Ok(ip) => Ok(Subnet::new(ip, if ip.is_ipv4() { 32 } else { 128 })),
-        Err(_) => Subnet::parse(text).map(|subnet| subnet.network()).map_err(|_| bad()),
-    }
+    Subnet::parse_range(text).map_err(|_| RuleError::Network(text.to_owned()))
 }
 
 /// Compiles a Traefik pattern into a regular expression. If `text` contains `{name:expression}` or `{name}`
 /// placeholders (Traefik v2 syntax), everything outside the placeholders is matched literally. If `text` has
 /// no placeholders, all of `text` is a regular expression (Traefik v3 syntax).
 fn named_pattern(text: &str, any: &str) -> Result<Regex, RuleError> {
-    let is_part = |part: &str| part.split(':').next().is_some_and(|name| name.parse::<u32>().is_err());
-    let has_parts = text
-        .find('{')
-        .zip(text.rfind('}'))
-        .is_some_and(|(from, to)| from < to && is_part(&text[from + 1..to]));
+    // Braces also delimit repetitions (`{1,3}`) and the arguments of escapes (`\p{L}`).
+    let has_parts = text.match_indices('{').any(|(at, _)| {
+        !["\\", "\\p", "\\P", "\\x"].iter().any(|escape| text[..at].ends_with(escape))
+            && text[at + 1..].starts_with(|c: char| c.is_alphabetic() || c == '_')
+    });
     if !has_parts {
         return pattern(text);
     }
@@ -429,6 +425,9 @@ mod tests {
             ("HostRegexp(`^.+\\.example$`)", "b.example/", true),
             ("HostRegexp(`{sub:[a-z]+}.example`)", "b.example/", true),
             ("HostRegexp(`{sub:[a-z]{2,}}.example`)", "b.example/", false),
+            ("HostRegexp(`^[a-z]{1,3}\\.example$`)", "abc.example/", true),
+            ("HostRegexp(`^[a-z]{1,3}\\.example$`)", "abcd.example/", false),
+            ("HostRegexp(`^\\x{61}{2}\\.[a-z]{2,}$`)", "aa.example/", true),
             ("Path(`/users/{id}`)", "b.example/users/7", true),
             ("Path(`/users/{id:[0-9]+}`)", "b.example/users/x", false),
             ("PathPrefix(`/users/{id}`)", "b.example/users/x/y", true),
