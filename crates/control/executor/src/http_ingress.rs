@@ -2,12 +2,13 @@
 
 use gantry_cluster::HttpIngressUpdate;
 use gantry_model::http_ingress::{CHALLENGE_HOST_LABEL, CHALLENGE_LABEL};
-use gantry_model::overlay::{MESH_POOL, OverlayState};
+use gantry_model::overlay::{MESH_POOL, OverlayState, Transport};
 use gantry_model::secret::{Config, DataSpec};
-use gantry_router::http_ingress::DesiredRouterState;
+use gantry_router::http_ingress::{DesiredRouterState, HttpIngress};
 use gantry_router::protocol::{Challenge, NodeConfig};
+use std::sync::Arc;
 
-/// Updates the services, certificates and ACME challenges.
+/// Updates the services, their configuration, certificates and ACME challenges.
 pub fn learn(wanted: &mut DesiredRouterState, door: HttpIngressUpdate) {
     let text = |data: &DataSpec| String::from_utf8(data.content()?).ok();
     let challenge = |config: &Config| {
@@ -17,8 +18,18 @@ pub fn learn(wanted: &mut DesiredRouterState, door: HttpIngressUpdate) {
     };
     wanted.is_known = true;
     wanted.services = door.services.into_iter().map(|service| (service.id.clone(), service)).collect();
+    (wanted.config, wanted.host_ports) = (door.config, door.host_ports);
     wanted.certificates = door.certificates.iter().filter_map(|secret| text(&secret.spec)).collect();
     wanted.challenges = door.challenges.iter().filter_map(|config| challenge(config)).collect();
+}
+
+/// Closes the reverse proxy's listener on a port that a service publishes, before the service binds it.
+pub async fn release_ports(ingress: &Arc<HttpIngress>) {
+    if ingress.yields_port() {
+        let ingress = Arc::clone(ingress);
+        // The network update that follows tries again, and logs the error.
+        drop(gantry_task::spawn_blocking(move || ingress.follow()).await);
+    }
 }
 
 /// Updates the routing mesh addresses through which the nodes' reverse proxies reach each other.
@@ -27,6 +38,10 @@ pub fn set_location(wanted: &mut DesiredRouterState, overlay: &OverlayState) {
     let (own, others): (Vec<_>, Vec<_>) = nodes.partition(|node| node.id == overlay.node_id);
     // There is no routing mesh in single-node mode.
     wanted.relay = own.first().filter(|own| !own.address.is_loopback()).map(|own| own.gateway(MESH_POOL));
+    let ports = overlay.ingress.iter().flat_map(|ingress| &ingress.ports);
+    let ports = ports
+        .filter(|port| port.protocol == Transport::Tcp && port.host_ip.is_none_or(|ip| ip.is_unspecified()));
+    wanted.mesh_ports = ports.map(|port| port.published).collect();
     wanted.place = NodeConfig {
         node: overlay.node_id.clone(),
         others: others.iter().map(|node| (node.id.clone(), node.gateway(MESH_POOL))).collect(),

@@ -216,11 +216,13 @@ impl Executor for NodeExecutor {
 
     async fn learn_overlay(&self, overlay: OverlayState) {
         self.http_ingress.learn(|wanted| http_ingress::set_location(wanted, &overlay));
+        http_ingress::release_ports(&self.http_ingress).await;
         self.networks.learn_overlay(overlay);
     }
 
     async fn learn_http_ingress(&self, door: HttpIngressUpdate) {
         self.http_ingress.learn(|wanted| http_ingress::learn(wanted, door));
+        http_ingress::release_ports(&self.http_ingress).await;
     }
 
     async fn follow_overlay(&self) -> Result<(), TaskError> {

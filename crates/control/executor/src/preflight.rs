@@ -6,11 +6,13 @@ use gantry_cluster::executor::{TaskContext, TaskError};
 use gantry_compose::application::LABEL_PROJECT;
 use gantry_engine::{CreateRequest, Engine};
 use gantry_model::container::{ContainerStatus, IpcMode, NetworkMode, PidMode, Spec};
+use gantry_model::http_ingress::application;
 use gantry_model::overlay::Transport;
 use gantry_model::secret::{Config, Secret};
 use gantry_model::service::{PublishMode, ServiceSpec};
 use gantry_model::task::{NetworkAttachment, Task};
 use gantry_network::Networks;
+use gantry_router::HttpIngress;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -32,14 +34,25 @@ pub struct Candidate {
 impl Candidate {
     /// Returns why this node cannot run the service's tasks, or `None` if all checks pass. The image is not
     /// inspected.
-    pub async fn rejection_reason(self, engine: &Engine, networks: &Networks) -> Option<String> {
-        self.check(engine, networks).await.err().map(|error| error.to_string())
+    pub async fn rejection_reason(
+        self,
+        engine: &Engine,
+        networks: &Networks,
+        ingress: &HttpIngress,
+    ) -> Option<String> {
+        self.check(engine, networks, ingress).await.err().map(|error| error.to_string())
     }
 
-    async fn check(self, engine: &Engine, networks: &Networks) -> Result<(), TaskError> {
+    async fn check(
+        self,
+        engine: &Engine,
+        networks: &Networks,
+        ingress: &HttpIngress,
+    ) -> Result<(), TaskError> {
+        let application = application(&self.service.labels).to_owned();
         let request = request(self.service, engine.config().api_socket.as_deref())?;
         check_name(engine, &request)?;
-        check_ports(engine, networks, &request.spec)?;
+        check_ports(engine, networks, ingress, &application, &request.spec)?;
         self.containers.iter().try_for_each(|name| check_shared(engine, &request.spec, name))?;
         for name in &self.parent_links {
             networks.check_parent_link(name)?;
@@ -85,7 +98,13 @@ fn check_name(engine: &Engine, request: &CreateRequest) -> Result<(), TaskError>
 
 /// Checks that no host process or standalone container uses one of the published ports. Ports used by tasks
 /// are not checked here, because the managers track them.
-fn check_ports(engine: &Engine, networks: &Networks, spec: &Spec) -> Result<(), TaskError> {
+fn check_ports(
+    engine: &Engine,
+    networks: &Networks,
+    ingress: &HttpIngress,
+    application: &str,
+    spec: &Spec,
+) -> Result<(), TaskError> {
     if spec.published.is_empty() {
         return Ok(());
     }
@@ -96,10 +115,13 @@ fn check_ports(engine: &Engine, networks: &Networks, spec: &Spec) -> Result<(), 
             fixed_ports(&view.spec).map(|(protocol, port, _)| (protocol, port)).collect::<Vec<_>>()
         })
         .collect();
-    fixed_ports(spec)
-        .filter(|(protocol, port, _)| !of_tasks.contains(&(*protocol, *port)))
-        .try_for_each(|(protocol, port, address)| networks.check_mesh_port(protocol, port, address))
-        .map_err(TaskError::from)
+    for (protocol, port, address) in fixed_ports(spec) {
+        let is_released = protocol == Transport::Tcp && ingress.would_release(port, application)?;
+        if !is_released && !of_tasks.contains(&(protocol, port)) {
+            networks.check_mesh_port(protocol, port, address)?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the host ports that the spec requests by exact number.

@@ -1,6 +1,7 @@
 //! Accepts and serves incoming connections: plain HTTP, TLS, and relays from other nodes.
 
 mod http1_stream;
+mod proxy_header;
 mod sni;
 
 use crate::client::Client;
@@ -8,7 +9,6 @@ use crate::headers::Origin;
 use crate::limits::{MAX_HEADER_BYTES, MAX_HEADER_FIELDS};
 use crate::pool::LocalExecutor;
 use crate::protocol::EntryPoint;
-use crate::rate::client_key;
 use crate::worker::Worker;
 use crate::worker_load::LoadGuard;
 use crate::{dial, proxy, tcp};
@@ -55,7 +55,7 @@ pub async fn accept(
                     entry_point,
                 };
                 let guests = &worker.shared.connection_limiter;
-                let Some(open) = guests.try_acquire(Some(client_key(client.address.ip()))) else {
+                let Some(open) = guests.try_acquire(worker.shared.table().defaults.limit_key(client)) else {
                     tracing::debug!(client = %client.address, "rejecting a connection: too many open connections");
                     continue;
                 };
@@ -88,9 +88,18 @@ pub fn begin(worker: Rc<Worker>, stream: io::Result<TcpStream>, ticket: LoadGuar
     });
 }
 
-async fn serve(worker: Rc<Worker>, stream: TcpStream, client: Client) -> io::Result<()> {
+async fn serve(worker: Rc<Worker>, mut stream: TcpStream, mut client: Client) -> io::Result<()> {
     stream.set_nodelay(true)?;
     dial::enable_keepalive(&stream, KEEPALIVE_IDLE)?;
+    let mut _permit = None;
+    if worker.shared.table().defaults.accepts_proxy_header(client) {
+        let header = Box::pin(timeout(HEADER_READ_TIMEOUT, proxy_header::read(&mut stream)));
+        client.address = header.await??.unwrap_or(client.address);
+        // The load balancer is exempt from the connection limit, but its clients are not.
+        let key = worker.shared.table().defaults.limit_key(client);
+        _permit =
+            Some(worker.shared.connection_limiter.try_acquire(key).ok_or(io::ErrorKind::QuotaExceeded)?);
+    }
     // Large futures are boxed, or every connection would occupy as much memory as the largest of them.
     match client.entry_point {
         EntryPoint::Wake => Box::pin(tcp::wake(&worker, stream, client.address)).await,

@@ -2,10 +2,12 @@
 
 use crate::backend::{ServiceMap, Target};
 use crate::dial;
+use crate::forwarded::{self, RoutedHost};
 use crate::headers;
 use crate::local_response::LocalResponse;
 use crate::request_body::BoxError;
 use bytes::Bytes;
+use gantry_model::http_ingress::HttpIngressService;
 use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue, InvalidHeaderValue};
 use http::request::Parts;
 use http::{Request, StatusCode, Uri};
@@ -60,6 +62,10 @@ pub struct ForwardAuth {
     address: Uri,
     target: AuthTarget,
     port: u16,
+    /// The reason that the address leads to no service. Requests are then rejected.
+    pub unresolved: Option<String>,
+    /// Maximum size of the auth server's response body in bytes. It cannot raise the built-in limit.
+    pub max_response_bytes: usize,
     /// Request headers to send to the auth server. If empty, all are sent.
     pub request_headers: Vec<HeaderName>,
     /// Auth response headers to copy to the forwarded request.
@@ -106,10 +112,37 @@ impl ForwardAuth {
             address,
             target,
             port,
+            unresolved: None,
+            max_response_bytes: MAX_RESPONSE_BYTES,
             request_headers: Vec::new(),
             response_headers: Vec::new(),
             response_headers_regex: None,
         })
+    }
+
+    /// Looks for the auth server among `services`: by name, and else by its aliases on the networks of
+    /// `owner`, which defines the middleware.
+    pub fn resolve(&mut self, owner: &HttpIngressService, services: &[&HttpIngressService]) {
+        let AuthTarget::Service(names) = &mut self.target else { return };
+        if services.iter().any(|service| names.contains(&service.name)) {
+            return;
+        }
+        let host = self.address.host().unwrap_or_default();
+        let mut aliased = services.iter().filter(|service| service.has_alias(host, owner));
+        match (aliased.next(), aliased.next()) {
+            (Some(service), None) => *names = vec![service.name.clone()],
+            (Some(_), Some(_)) => {
+                self.unresolved = Some(format!(
+                    "forwardauth: several services have the alias {host}. Use the full service name"
+                ));
+            }
+            (None, _) => {
+                self.unresolved = Some(format!(
+                    "forwardauth: no service with routing labels is named {host}. Use the full service name, \
+                     and give that service a route or a loadbalancer.server.port label"
+                ));
+            }
+        }
     }
 
     /// Asks the auth server whether to allow a request. If the request is denied or the server is
@@ -153,7 +186,10 @@ impl ForwardAuth {
         tokio::task::spawn_local(async move { drop(connection.await) });
         let answer = sender.send_request(self.question(head)?).await?;
         let (answer, body) = answer.into_parts();
-        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(RequestError::Body)?;
+        let body = Limited::new(body, self.max_response_bytes.min(MAX_RESPONSE_BYTES))
+            .collect()
+            .await
+            .map_err(RequestError::Body)?;
         Ok((answer, body.to_bytes()))
     }
 
@@ -169,6 +205,10 @@ impl ForwardAuth {
         // The auth request has no body.
         headers::take_off(&mut headers);
         headers.remove(CONTENT_LENGTH);
+        // Auth servers select their policy by this header, which many CDNs pass on from the client.
+        if let Some(RoutedHost(host)) = head.extensions.get() {
+            headers.insert(forwarded::HOST, host.clone());
+        }
         let value = HeaderValue::from_str;
         headers.insert(FORWARDED_METHOD, value(head.method.as_str())?);
         headers.insert(FORWARDED_URI, value(head.uri.path_and_query().map_or("/", |path| path.as_str()))?);
@@ -199,5 +239,26 @@ impl ForwardAuth {
             }
         }
         Err(RequestError::NoTask(service.name.clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::Client;
+    use crate::forwarded::Forwarded;
+    use crate::protocol::EntryPoint;
+
+    #[test]
+    fn the_auth_server_sees_the_routed_host_behind_a_trusted_proxy() {
+        let request = Request::get("/").header(HOST, "private").header(forwarded::HOST, "public");
+        let (mut head, ()) = request.body(()).unwrap().into_parts();
+        let peer = Client { address: ([10, 0, 0, 1], 1).into(), entry_point: EntryPoint::Plain };
+        let reported = Forwarded::read(peer, &head.headers, |_| true).unwrap();
+        let _upgrade = headers::forward(&mut head, &peer.into());
+        reported.apply(&mut head);
+        let question = ForwardAuth::at("http://auth/", "web").unwrap().question(&head).unwrap();
+        assert_eq!(question.headers()[forwarded::HOST], "private");
+        assert_eq!(head.headers[forwarded::HOST], "public");
     }
 }

@@ -5,6 +5,10 @@
 //! the accept queue until a new proxy starts. If the daemon restarts, it recovers the sockets from the
 //! running proxy.
 
+mod published_ports;
+
+pub use published_ports::PortInUse;
+
 use crate::labels::{self, NamedMiddlewares};
 use crate::protocol::{
     Challenge, EntryPoint, IDENTITY, Metrics, NodeConfig, RELAY_PORT, Reply, Request, Update,
@@ -12,6 +16,7 @@ use crate::protocol::{
 use gantry_helper::Supervisor;
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::id::{ServiceId, TaskId};
+use gantry_model::ingress_config::IngressConfig;
 use gantry_model::load::ServiceLoad;
 use gantry_model::overlay::WAKE_PORT;
 use gantry_model::shared::Shared;
@@ -74,6 +79,12 @@ pub struct HttpIngressConfig {
 pub struct DesiredRouterState {
     /// The services that use HTTP ingress, keyed by ID.
     pub services: BTreeMap<ServiceId, Shared<HttpIngressService>>,
+    /// The cluster's ingress configuration.
+    pub config: Shared<IngressConfig>,
+    /// The TCP ports that the routing mesh publishes on all addresses.
+    pub mesh_ports: BTreeSet<u16>,
+    /// The TCP host ports of this node's tasks, each with the task's application.
+    pub host_ports: Vec<(u16, String)>,
     /// Certificates with their keys, in PEM form.
     pub certificates: Vec<String>,
     /// Pending ACME challenges.
@@ -225,9 +236,10 @@ impl HttpIngress {
         let services = || wanted.services.values();
         let has_routes = services().any(|service| service.has_routes());
         let wakes = services().any(|service| service.wakes);
+        let is_needed = |address: &SocketAddr| has_routes && !wanted.yields(address.port());
         let all = [
-            (EntryPoint::Plain, self.config.plain.filter(|_| has_routes)),
-            (EntryPoint::Secure, self.config.secure.filter(|_| has_routes)),
+            (EntryPoint::Plain, self.config.plain.filter(is_needed)),
+            (EntryPoint::Secure, self.config.secure.filter(is_needed)),
             (EntryPoint::Relay, wanted.relay.map(|ip| SocketAddr::new(ip, RELAY_PORT))),
             (
                 EntryPoint::Wake,
@@ -276,7 +288,8 @@ impl HttpIngress {
 
     /// Returns an error message for each required entry point that could not be opened.
     pub fn problems(&self) -> Vec<String> {
-        self.state.lock().closed.values().cloned().collect()
+        let displaced = self.displaced();
+        self.state.lock().closed.values().cloned().chain(displaced).collect()
     }
 
     /// Returns the name of a service that uses HTTP ingress.
@@ -287,12 +300,17 @@ impl HttpIngress {
     /// Returns the container ports on which a service's routes are being served. The list is empty if the
     /// service has no task that accepts requests.
     pub fn served_ports(&self, id: &ServiceId) -> Vec<u16> {
-        let service = self.wanted.lock().services.get(id).cloned();
-        let Some(service) = service.filter(|it| it.has_routes() && !it.tasks.is_empty()) else {
+        let wanted = self.wanted.lock();
+        let Some(service) =
+            wanted.services.get(id).filter(|it| it.has_routes() && !it.tasks.is_empty()).cloned()
+        else {
             return Vec::new();
         };
-        let parsed = labels::read(&service, &NamedMiddlewares::default());
-        let http = parsed.routes.iter().map(|route| route.target.port);
+        let (config, services) = (wanted.config.clone(), Vec::from_iter(wanted.services.values().cloned()));
+        drop(wanted);
+        let parsed = labels::read(&service, &NamedMiddlewares::new(&config, services.iter().map(|it| &**it)));
+        let own = parsed.routes.iter().filter(|route| route.closed.is_none() && route.backend.is_none());
+        let http = own.map(|route| route.target.port);
         http.chain(parsed.tcp.iter().map(|route| route.target.port)).map(|port| service.port(port)).collect()
     }
 
@@ -441,6 +459,8 @@ fn difference(told: Option<&DesiredRouterState>, wanted: &DesiredRouterState) ->
             .collect(),
         gone: gone.cloned().collect(),
         place: (told.map(|told| &told.place) != Some(&wanted.place)).then(|| wanted.place.clone()),
+        config: (told.map(|told| &told.config) != Some(&wanted.config))
+            .then(|| IngressConfig::clone(&wanted.config)),
         certificates: (told.map(|told| &told.certificates) != Some(&wanted.certificates))
             .then(|| wanted.certificates.clone()),
         challenges: (told.map(|told| &told.challenges) != Some(&wanted.challenges))

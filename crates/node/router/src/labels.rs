@@ -7,6 +7,7 @@
 mod error;
 mod links;
 mod middleware;
+mod named;
 mod native;
 mod traefik;
 mod tree;
@@ -14,14 +15,14 @@ mod tree;
 pub use crate::backend::{Scheme, Target};
 pub use crate::backend_tls::BackendTls;
 pub use links::Links;
+pub use named::NamedMiddlewares;
 
 use crate::middleware::Middleware;
 use crate::rule::Rule;
-use error::LabelError;
 use gantry_model::http_ingress::HttpIngressService;
+use gantry_model::id::ServiceId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tree::Tree;
 
 /// A route, which selects requests and defines how they are forwarded to a service.
 #[derive(Debug, Clone)]
@@ -38,6 +39,11 @@ pub struct Route {
     pub middlewares: Vec<Arc<Middleware>>,
     /// Settings for forwarding to the service's tasks.
     pub target: Target,
+    /// The service whose tasks receive the requests, if it is not the one that defines the route.
+    pub backend: Option<ServiceId>,
+    /// The reason that the route's auth server cannot be found. Unlike a disabled route, such a route still
+    /// guards the services that share it.
+    pub unresolved: Option<String>,
     /// The rule as written in the labels.
     pub text: String,
     /// If the route rejects all requests, the reason. A route rejects all requests when one of its labels is
@@ -80,60 +86,6 @@ pub struct ServiceRoutes {
     pub warnings: Vec<String>,
 }
 
-/// Named middleware definitions, which any service's routes can reference.
-#[derive(Debug, Default)]
-pub struct NamedMiddlewares {
-    middlewares: BTreeMap<String, Vec<Definition>>,
-}
-
-/// One service's definition of a middleware.
-#[derive(Debug)]
-struct Definition {
-    service: String,
-    labels: Tree,
-    middlewares: Result<Vec<Arc<Middleware>>, LabelError>,
-}
-
-impl NamedMiddlewares {
-    /// Collects the middleware definitions from the labels of `services`.
-    pub fn from_services<'s>(services: impl Iterator<Item = &'s HttpIngressService>) -> Self {
-        let mut middlewares: BTreeMap<String, Vec<Definition>> = BTreeMap::new();
-        for service in services {
-            for (name, labels) in
-                Tree::from_labels(&service.labels, "traefik").at("http.middlewares").branches()
-            {
-                let steps = middleware::read(name, labels, &service.name);
-                let definition =
-                    Definition { service: service.name.clone(), labels: labels.clone(), middlewares: steps };
-                middlewares.entry(name.to_owned()).or_default().push(definition);
-            }
-        }
-        Self { middlewares }
-    }
-
-    /// Looks up the middleware called `name`. If `service` defines the middleware in its own labels, that
-    /// definition is used. If not, a definition from another service is used. Fails if the other services
-    /// define the middleware differently.
-    fn resolve(&self, name: &str, service: &str) -> Result<&[Arc<Middleware>], LabelError> {
-        let all = self.middlewares.get(name).map_or(&[][..], Vec::as_slice);
-        let chosen = match (all.iter().rfind(|one| one.service == service), all) {
-            (Some(own), _) => own,
-            (None, []) => return Err(LabelError::UndefinedMiddleware(name.to_owned())),
-            (None, [first, rest @ ..]) => match rest.iter().find(|other| other.labels != first.labels) {
-                Some(other) => {
-                    return Err(LabelError::ConflictingMiddleware {
-                        name: name.to_owned(),
-                        first: first.service.clone(),
-                        second: other.service.clone(),
-                    });
-                }
-                None => first,
-            },
-        };
-        chosen.middlewares.as_deref().map_err(Clone::clone)
-    }
-}
-
 /// Lowercases a Traefik middleware or service reference and strips its provider, turning `Login@docker` into
 /// `login`.
 fn bare_name(reference: &str) -> String {
@@ -143,8 +95,31 @@ fn bare_name(reference: &str) -> String {
 /// Parses a service's routing labels.
 pub fn read(service: &HttpIngressService, named: &NamedMiddlewares) -> ServiceRoutes {
     let mut options = ServiceRoutes::default();
-    native::read(service, &mut options);
+    native::read(service, named, &mut options);
     traefik::read(service, named, &mut options);
+    let defaults = named.defaults();
+    for route in &mut options.routes {
+        for middleware in &mut route.middlewares {
+            if let Middleware::Limit(limit) = &**middleware {
+                *middleware = Arc::new(Middleware::Limit(limit.scoped(&service.name)));
+            }
+        }
+        match &defaults {
+            Ok([http, https]) => {
+                let lists = [
+                    Some(&route.middlewares),
+                    (route.entry_points != EntryPoints::Secure).then_some(http),
+                    (route.entry_points != EntryPoints::Plain).then_some(https),
+                ];
+                route.unresolved = lists.into_iter().flatten().find_map(|list| named::unresolved(list));
+            }
+            // The cause may quote an option, which only administrators may see.
+            Err(_) => route.closed = Some("the cluster's ingress configuration is invalid".to_owned()),
+        }
+        options
+            .warnings
+            .extend(route.unresolved.iter().map(|reason| format!("route {}: {reason}", route.name)));
+    }
     options
 }
 
@@ -160,12 +135,6 @@ pub fn secure_hosts(name: &str, labels: BTreeMap<String, String>) -> Vec<String>
     // CAs do not issue certificates for unqualified names.
     let is_public = |host: &&str| host.contains('.') && host.parse::<std::net::IpAddr>().is_err();
     hosts.filter(is_public).map(str::to_owned).collect()
-}
-
-/// Returns the warnings for the labels of `service`. These labels may reference middleware defined by the
-/// services in `others`.
-pub fn warnings(service: &HttpIngressService, others: &[HttpIngressService]) -> Vec<String> {
-    read(service, &NamedMiddlewares::from_services(others.iter().chain([service]))).warnings
 }
 
 #[cfg(test)]
@@ -359,7 +328,7 @@ mod tests {
 
     #[test]
     fn a_tcp_route_with_an_unsupported_option_is_disabled() {
-        for option in ["middlewares", "tls.options"] {
+        for option in ["middlewares", "tls.options", "midlewares"] {
             let options = service_routes(&[
                 ("traefik.tcp.routers.db.rule", "HostSNI(`db.example`)"),
                 ("traefik.tcp.routers.db.tls", "true"),

@@ -11,6 +11,7 @@
 //! | [`labels`], [`rule`], [`middleware`] | Routes, rules and middleware parsed from labels |
 //! | `table`, `backend` | The routing table and load balancing |
 //! | `worker_threads`, `worker`, `connection`, `proxy` | Threads, client connections and requests |
+//! | `entry_points`, `forwarded`, [`proxy_protocol`] | Cluster-wide defaults and trusted proxies |
 //! | `pool`, `dial`, `backend_tls`, `drain` | Connections to containers |
 //!
 //! Routes with invalid labels fail closed. A request is only retried if it never reached a container, or if
@@ -36,8 +37,10 @@ pub mod connection_limit;
 mod cors;
 mod dial;
 mod drain;
+mod entry_points;
 mod expect;
 mod forward_auth;
+mod forwarded;
 mod header_alias;
 mod headers;
 pub mod http_ingress;
@@ -50,6 +53,7 @@ mod path;
 mod pool;
 pub mod protocol;
 mod proxy;
+pub mod proxy_protocol;
 mod rate;
 mod request_body;
 mod response_body;

@@ -3,6 +3,7 @@
 use gantry_helper::Identity;
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::id::{NodeId, ServiceId, TaskId};
+use gantry_model::ingress_config::IngressConfig;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -62,13 +63,15 @@ pub struct Update {
     pub gone: Vec<ServiceId>,
     /// The configuration of this node and its peers.
     pub place: Option<NodeConfig>,
+    /// The cluster's ingress configuration.
+    pub config: Option<IngressConfig>,
     /// Certificates with their keys, in PEM form.
     pub certificates: Option<Vec<String>>,
     /// Pending ACME challenges.
     pub challenges: Option<Vec<Challenge>>,
 }
 
-/// Omits private keys.
+/// Omits private keys, and the credentials in shared middlewares.
 impl fmt::Debug for Update {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Update")

@@ -8,6 +8,7 @@ use crate::backend::{InFlightGuard, Scheme, Service, Task, WaitingGuard};
 use crate::backend_tls::TlsError;
 use crate::client::Client;
 use crate::expect::{self, Expectation};
+use crate::forwarded::Forwarded;
 use crate::headers::{self, Origin};
 use crate::local_response::LocalResponse;
 use crate::log::Line;
@@ -21,6 +22,7 @@ use crate::rule::MatchInput;
 use crate::table::{RouteEntry, Table, WeightedService};
 use crate::worker::Worker;
 use gantry_model::id::TaskId;
+use gantry_model::ingress_config::HttpsRedirect;
 use http::header::{
     CONNECTION, CONTENT_LENGTH, COOKIE, HOST, HeaderValue, ORIGIN, SET_COOKIE, TRANSFER_ENCODING, UPGRADE,
 };
@@ -64,12 +66,14 @@ pub async fn answer(
     origin: Rc<Origin>,
     request: Request<Incoming>,
 ) -> Result<Response<ResponseBody>, Infallible> {
-    let (begun, client) = (Instant::now(), origin.client);
+    let (begun, peer, table) = (Instant::now(), origin.client, worker.shared.table());
     let (mut head, body) = request.into_parts();
     headers::join_cookies(&mut head.headers);
+    let forwarded = Forwarded::read(peer, &head.headers, |ip| table.defaults.trusts(peer.entry_point, ip));
+    let client = forwarded.as_ref().map_or(peer, |forwarded| forwarded.client);
     let mut line = worker.shared.log.line(client, &head).map(Box::new);
     let is_head = head.method == Method::HEAD;
-    let passage = ProxyRequest { worker, client, begun };
+    let passage = ProxyRequest { worker, table, client, listener: peer.entry_point, forwarded, begun };
     let passed = passage.pass(&origin, head, body, &mut line).await;
     let mut response = passed.unwrap_or_else(|answer| {
         let (mut head, mut text) = answer.into_response().into_parts();
@@ -89,7 +93,12 @@ pub async fn answer(
 /// The state of a request being proxied.
 struct ProxyRequest {
     worker: Rc<Worker>,
+    table: Arc<Table>,
+    /// The client, which may be behind a trusted proxy.
     client: Client,
+    /// The entry point that accepted the connection.
+    listener: EntryPoint,
+    forwarded: Option<Box<Forwarded>>,
     begun: Instant,
 }
 
@@ -102,13 +111,17 @@ impl ProxyRequest {
         line: &mut Option<Box<Line>>,
     ) -> Result<Response<ResponseBody>, LocalResponse> {
         let host = checked(&mut head)?;
-        let table = self.worker.shared.table();
+        let table = &self.table;
         if let Some(token) = head.uri.path().strip_prefix(ACME_CHALLENGE_PATH)
             && let Some(answer) = table.challenges.iter().find(|challenge| challenge.token == token)
         {
             return Err(LocalResponse::new(StatusCode::OK, &answer.answer));
         }
-        let wanted = self.find(&table, &head, &host)?;
+        let redirect = table.defaults.https_redirect;
+        if redirect != HttpsRedirect::Off && self.client.entry_point == EntryPoint::Plain {
+            return Err(redirect_to_https(&head, &host, redirect == HttpsRedirect::Permanent));
+        }
+        let wanted = self.find(table, &head, &host)?;
         if let Some(reason) = wanted.closed() {
             tracing::debug!(host, reason, "rejected a request for a disabled route");
             let text = "this route is disabled because its service has invalid labels. For details, run `gantry service hosts`";
@@ -116,8 +129,7 @@ impl ProxyRequest {
         }
         let is_secure = self.client.entry_point == EntryPoint::Secure;
         if wanted.prefers_tls() && !is_secure && self.worker.shared.certificates.covers(&host) {
-            let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
-            return Err(LocalResponse::redirect(&format!("https://{host}{path}"), true));
+            return Err(redirect_to_https(&head, &host, true));
         }
         let seat =
             wanted.shares.iter().find_map(|share| cookie(&head.headers, share.target.sticky.as_deref()?));
@@ -139,7 +151,10 @@ impl ProxyRequest {
         let expects_continue = !body.is_end_stream() && expect::is_requested(&head.headers);
         // Do this before running middleware, so that clients cannot strip the headers it sets.
         let upgrade = headers::forward(&mut head, from);
-        for step in guards.chain(&share.middlewares) {
+        if let Some(forwarded) = &self.forwarded {
+            forwarded.apply(&mut head);
+        }
+        for step in self.defaults().iter().chain(guards).chain(&share.middlewares) {
             Box::pin(step.before(&mut head, context, &self.worker.shared.limits)).await?;
         }
         if let Some(line) = line
@@ -147,14 +162,33 @@ impl ProxyRequest {
         {
             line.user = user;
         }
-        let origin = if share.middlewares.is_empty() { None } else { head.headers.get(ORIGIN).cloned() };
+        let origin = self.middlewares(share).next().and_then(|_| head.headers.get(ORIGIN).cloned());
         let mut body = self.body(body, share, may_pause);
         body.expects_continue = expects_continue;
         let mut response = self.ask(Request::from_parts(head, body), &host, share, seat, upgrade).await?;
-        for step in share.middlewares.iter().rev() {
+        for step in self.middlewares(share).rev() {
             step.after(response.headers_mut(), origin.as_ref());
         }
         Ok(response)
+    }
+
+    fn defaults(&self) -> &[Arc<Middleware>] {
+        self.table.defaults.middlewares(self.listener, self.client)
+    }
+
+    fn middlewares<'a>(
+        &'a self,
+        share: &'a WeightedService,
+    ) -> impl DoubleEndedIterator<Item = &'a Arc<Middleware>> {
+        self.defaults().iter().chain(&share.middlewares)
+    }
+
+    fn lookup<'t>(&self, table: &'t Table, asked: &MatchInput<'_>) -> Option<&'t RouteEntry> {
+        if self.listener == self.client.entry_point {
+            table.find(asked, self.listener)
+        } else {
+            table.find_offloaded(asked)
+        }
     }
 
     fn find<'t>(&self, table: &'t Table, head: &Parts, host: &str) -> Result<&'t RouteEntry, LocalResponse> {
@@ -166,11 +200,11 @@ impl ProxyRequest {
             headers: &head.headers,
             client: self.client.address.ip(),
         };
-        let route = table.find(&asked, self.client.entry_point).ok_or_else(|| {
+        let route = self.lookup(table, &asked).ok_or_else(|| {
             LocalResponse::new(StatusCode::NOT_FOUND, &format!("no route matches this request for {host}"))
         })?;
         if let Some(path) = path::lenient(asked.path)
-            && let Some(other) = table.find(&MatchInput { path: &path, ..asked }, self.client.entry_point)
+            && let Some(other) = self.lookup(table, &MatchInput { path: &path, ..asked })
             && !std::ptr::eq(route, other)
             && is_restricted(other)
         {
@@ -180,11 +214,11 @@ impl ProxyRequest {
     }
 
     fn body(&self, body: Incoming, share: &WeightedService, may_pause: bool) -> RequestBody {
-        let most = share.middlewares.iter().find_map(|step| match &**step {
+        let limits = self.middlewares(share).filter_map(|step| match &**step {
             Middleware::MaxBody(most) => usize::try_from(*most).ok(),
             _ => None,
         });
-        let content = match most {
+        let content = match limits.min() {
             _ if body.is_end_stream() => Content::Empty,
             Some(most) => Content::Limited(Limited::new(body, most)),
             None => Content::Whole(body),
@@ -447,6 +481,11 @@ fn checked(head: &mut Parts) -> Result<String, LocalResponse> {
 fn is_restricted(route: &RouteEntry) -> bool {
     let mut middlewares = route.shares.iter().flat_map(|share| &share.middlewares);
     route.closed().is_some() || middlewares.next().is_some()
+}
+
+fn redirect_to_https(head: &Parts, host: &str, is_permanent: bool) -> LocalResponse {
+    let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
+    LocalResponse::redirect(&format!("https://{host}{path}"), is_permanent)
 }
 
 /// Clones a request without its body.

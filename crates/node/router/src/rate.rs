@@ -34,6 +34,11 @@ impl RateLimit {
         }
         Ok(Self { name: name.into(), average, burst: burst.max(1.0) })
     }
+
+    /// Returns the same limit with buckets that only the routes of `service` use.
+    pub fn scoped(&self, service: &str) -> Self {
+        Self { name: format!("{service}/{}", self.name).into(), ..*self }
+    }
 }
 
 /// The token buckets of all clients.

@@ -1,12 +1,14 @@
 //! The routing table. It is immutable, and is rebuilt on every configuration change.
 
 use crate::backend::{Load, Service};
+use crate::entry_points::Defaults;
 use crate::labels::{self, EntryPoints, NamedMiddlewares, Route, ServiceRoutes, Target, TcpRoute};
 use crate::middleware::Middleware;
 use crate::protocol::{Challenge, EntryPoint, NodeConfig, Update};
 use crate::rule::MatchInput;
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::id::ServiceId;
+use gantry_model::ingress_config::{HttpsRedirect, IngressConfig};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -17,6 +19,8 @@ pub struct RouterState {
     services: BTreeMap<ServiceId, HttpIngressService>,
     /// The routes parsed from each service's labels.
     routes: BTreeMap<ServiceId, ServiceRoutes>,
+    config: IngressConfig,
+    defaults: Arc<Defaults>,
     /// The configuration of this node and its peers.
     pub place: NodeConfig,
     /// Pending ACME challenges.
@@ -26,14 +30,20 @@ pub struct RouterState {
 impl RouterState {
     /// Applies an update and returns the new certificates if they changed.
     pub fn follow(&mut self, update: Update) -> Option<Vec<String>> {
-        let Update { afresh, services, gone, place, certificates, challenges } = update;
+        let Update { afresh, services, gone, place, config, certificates, challenges } = update;
         if afresh {
             *self = Self::default();
         }
         let is_known = |new: &HttpIngressService| {
-            self.services.get(&new.id).is_some_and(|old| old.name == new.name && old.labels == new.labels)
+            self.services.get(&new.id).is_some_and(|old| {
+                (&old.name, &old.labels, &old.application, &old.aliases)
+                    == (&new.name, &new.labels, &new.application, &new.aliases)
+            })
         };
-        let has_same_labels = gone.is_empty() && services.iter().all(is_known);
+        let has_same_labels = config.is_none() && gone.is_empty() && services.iter().all(is_known);
+        if let Some(config) = config {
+            self.config = config;
+        }
         for id in gone {
             self.services.remove(&id);
         }
@@ -49,7 +59,8 @@ impl RouterState {
     /// Parses the labels of every service again. Parsing only the changed services is not enough, because a
     /// route may use middleware that another service defines.
     fn parse_labels(&mut self) {
-        let named = NamedMiddlewares::from_services(self.services.values());
+        let named = NamedMiddlewares::new(&self.config, self.services.values());
+        self.defaults = Arc::new(Defaults::new(&named));
         self.routes.clear();
         for (id, service) in &self.services {
             let routes = labels::read(service, &named);
@@ -75,12 +86,16 @@ pub struct Table {
     by_host: HashMap<String, Vec<usize>>,
     /// Indexes of the routes that are not restricted to specific hostnames.
     of_any: Vec<usize>,
+    /// The services that have a route for HTTPS only.
+    https_services: HashSet<ServiceId>,
     tcp: HashMap<String, Arc<TcpRouteEntry>>,
     /// Services that scale up from zero on demand, keyed by virtual IP.
     by_vip: HashMap<IpAddr, Arc<Service>>,
     /// Maps a routing mesh port to the service and container port that receive its traffic. Contains only
     /// services that scale up from zero on demand.
     by_port: HashMap<u16, (Arc<Service>, u16)>,
+    /// The cluster-wide defaults.
+    pub defaults: Arc<Defaults>,
     /// All services, including those without routes.
     pub services: BTreeMap<ServiceId, Arc<Service>>,
     /// Pending ACME challenges.
@@ -125,7 +140,11 @@ pub struct TcpRouteEntry {
 impl Table {
     /// Builds the table, carrying over counters from `before`.
     pub fn new(known: &RouterState, before: &Self) -> Self {
-        let mut table = Self { challenges: known.challenges.clone(), ..Self::default() };
+        let mut table = Self {
+            challenges: known.challenges.clone(),
+            defaults: Arc::clone(&known.defaults),
+            ..Self::default()
+        };
         let mut routes: Vec<(Route, Arc<Service>)> = Vec::new();
         for wanted in known.services.values() {
             let old = before.services.get(&wanted.id).map(AsRef::as_ref);
@@ -146,6 +165,14 @@ impl Table {
                 table.tcp.extend(names.into_iter().map(|name| (name, Arc::clone(&wanted))));
             }
             table.services.insert(wanted.id.clone(), service);
+        }
+        for (route, service) in &mut routes {
+            if let Some(backend) = route.backend.as_ref().and_then(|id| table.services.get(id)) {
+                *service = Arc::clone(backend);
+            }
+            if route.entry_points == EntryPoints::Secure {
+                table.https_services.insert(service.id.clone());
+            }
         }
         // Break ties by name, so that all nodes use the same order.
         routes.sort_by(|(a, _), (b, _)| b.priority.cmp(&a.priority).then_with(|| a.name.cmp(&b.name)));
@@ -199,6 +226,19 @@ impl Table {
         let of_any =
             self.of_any.iter().find(|place| of_host.is_none_or(|other| *place < other) && takes(place));
         of_any.or(of_host).map(|place| &self.routes[*place])
+    }
+
+    /// Returns the route for a request that a trusted proxy received over TLS and forwarded to the HTTP port.
+    ///
+    /// HTTP routes are a fallback, and only for services without HTTPS routes. Next to an HTTPS route, an
+    /// HTTP route usually just redirects, and so has no authentication.
+    pub fn find_offloaded(&self, asked: &MatchInput<'_>) -> Option<&RouteEntry> {
+        let is_eligible = |route: &&RouteEntry| {
+            self.defaults.https_redirect == HttpsRedirect::Off
+                && route.shares.iter().all(|share| !self.https_services.contains(&share.service.id))
+        };
+        self.find(asked, EntryPoint::Secure)
+            .or_else(|| self.find(asked, EntryPoint::Plain).filter(is_eligible))
     }
 
     /// Returns the TCP route for a TLS server name, falling back to the `*` route.

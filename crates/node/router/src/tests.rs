@@ -3,6 +3,7 @@
 mod backend_tls;
 mod drain;
 mod forwarding;
+mod ingress_config;
 mod middleware;
 
 use crate::protocol::{EntryPoint, NodeConfig, RELAY_PORT, Update};

@@ -29,6 +29,7 @@ mod gc;
 mod history;
 mod hosts;
 mod images;
+mod ingress_config;
 mod jobs;
 mod live_migration;
 mod maintenance;
@@ -112,6 +113,7 @@ fn table() -> Routes {
         .merge(tasks::routes())
         .merge(live_migration::routes())
         .merge(jobs::routes())
+        .merge(ingress_config::routes())
         .merge(qos_classes::routes())
         .merge(resources::routes())
         .merge(bound_volumes::routes())

@@ -148,6 +148,7 @@ const TABLE: &[(&str, Requirement)] = &[
         Any(Read, Kind::Setting),
     ),
     ("GET /gantry/maintenance /gantry/maintenance/{name}", Any(Read, Kind::Setting)),
+    ("POST /gantry/ingress/check", All(Update, Kind::Setting)),
     ("POST /gantry/classes /gantry/quotas /gantry/maintenance", All(Create, Kind::Setting)),
     (
         "PUT /gantry/classes/{name} /gantry/quotas/{owner} /gantry/maintenance/{name}",

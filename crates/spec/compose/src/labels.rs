@@ -87,8 +87,11 @@ pub const GROUPS: &[Group] = &[
             "Rate limit per client, in requests per second"),
         label("gantry.http.max-body", &["max-body"], "10m",
             "Maximum size of a request body"),
+        label("gantry.http.middlewares", &["middlewares"], "office,login",
+            "Shared middlewares to apply, in order. See `gantry ingress middleware`"),
         label("gantry.http.maintenance", &["maintenance"], "Back soon",
-            "Maintenance mode: respond to every request with this text and status 503. Default: `false`"),
+            "Maintenance mode: respond to every request with this text and status 503. `true` selects a \
+             standard text. Default: `false`"),
     ] },
     Group { title: "Autoscaling", applies_to: "services", guide: "guides/autoscaling.md", labels: &[
         label("gantry.scale.max", &["autoscale.max"], "10",

@@ -4,12 +4,14 @@
 use crate::content::{Empty, Json};
 use gantry_api::filters::Filters;
 use gantry_model::id::NodeId;
+use gantry_model::ingress_config::IngressConfig;
 use gantry_model::node::WindowView;
 use gantry_model::qos_class::QosClassSpec;
 use gantry_model::team::QuotaStatus;
 use gantry_resources::{KindInfo, RawResource, Settings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 endpoints! {
     /// Lists the kinds of resources.
@@ -50,6 +52,9 @@ endpoints! {
         /// The resource name.
         name: String,
     } -> 204 Empty;
+
+    /// Checks the shared middlewares of an ingress configuration, without storing it.
+    CheckIngressConfig: POST "/gantry/ingress/check" {} body(IngressConfig) -> 200 Json<IngressCheck>;
 
     /// Lists the owners of services, with their usage and their quotas.
     ListQuotas: GET "/gantry/quotas" {} -> 200 Json<Vec<QuotaStatus>>;
@@ -125,6 +130,16 @@ endpoints! {
 
     /// Lists the volumes that are bound to nodes, with the services that use them.
     ListBoundVolumes: GET "/gantry/volumes" {} -> 200 Json<Vec<BoundVolume>>;
+}
+
+/// The problems in an ingress configuration.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct IngressCheck {
+    /// The error of each invalid or unsupported middleware, by name.
+    pub invalid_middlewares: BTreeMap<String, String>,
+    /// Problems that do not prevent storing the configuration.
+    pub warnings: Vec<String>,
 }
 
 /// A volume resource and the services that use it.

@@ -28,8 +28,10 @@ pub enum LabelError {
     UnsupportedOption { kind: String, option: String },
     #[error("{kind} requires {option}")]
     MissingOption { kind: String, option: String },
-    #[error("unknown entry point {0}: expected web (port 80) or websecure (port 443)")]
-    UnknownEntryPoint(String),
+    #[error("unknown entry point {name}: expected {expected}. To add a name, use `gantry ingress update`")]
+    UnknownEntryPoint { name: String, expected: String },
+    #[error("the router names no entry point, and the ingress configuration has no default entry point")]
+    NoEntryPoint,
     #[error("rule {text}")]
     Rule { text: String, source: RuleError },
 
@@ -37,13 +39,25 @@ pub enum LabelError {
     Middleware { name: String, source: Box<LabelError> },
     #[error("middleware {0} is not defined by any service")]
     UndefinedMiddleware(String),
+    #[error(
+        "shared middleware {0} does not exist. Add it with `gantry ingress import` or `gantry ingress middleware set`"
+    )]
+    UndefinedSharedMiddleware(String),
+    #[error("middleware {0} has no options")]
+    EmptyMiddleware(String),
     #[error("{first} and {second} have conflicting definitions of middleware {name}")]
     ConflictingMiddleware { name: String, first: String, second: String },
     #[error("middleware chain {name} is cyclic, or the chain has more than {limit} entries")]
     ChainTooLong { name: String, limit: usize },
 
-    #[error("service {0} is not defined in the labels")]
+    #[error("service {0} is not defined in the labels of this application")]
     UndefinedService(String),
+    #[error("service {0} is defined in the labels of several other services")]
+    ConflictingService(String),
+    #[error("servers transport {0} does not exist. Add it with `gantry ingress import`")]
+    UndefinedTransport(String),
+    #[error("RootCAs must hold certificates in PEM format, and no private keys")]
+    TransportCa,
     #[error("multiple services are defined, but the router does not specify which service to use")]
     AmbiguousService,
     #[error("{option} of service {service} is not supported")]

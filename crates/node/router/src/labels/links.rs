@@ -4,6 +4,7 @@
 use super::tree::Tree;
 use crate::forward_auth::AuthTarget;
 use gantry_model::http_ingress::HttpIngressService;
+use gantry_model::ingress_config::IngressConfig;
 use std::collections::BTreeSet;
 
 /// The cross-service references in a service's labels.
@@ -29,13 +30,27 @@ impl Links {
         for (name, middleware) in labels.at("http.middlewares").branches() {
             links.defined.insert(name.to_owned());
             links.used.extend(middleware.list("chain.middlewares").into_iter().map(super::bare_name));
-            let Some(address) = middleware.text("forwardauth.address") else { continue };
-            match AuthTarget::parse(address, &service.name) {
-                Ok((_, AuthTarget::Service(names))) => links.asked.extend(names),
-                Ok((_, AuthTarget::Host(_))) => drop(links.called.insert(address.to_owned())),
-                Err(_) => {}
-            }
+            links.add_forward_auth(middleware, &service.name);
         }
         links
+    }
+
+    /// Extracts the `forwardauth` references of the shared middlewares.
+    pub fn from_config(config: &IngressConfig) -> Self {
+        let mut links = Self::default();
+        config
+            .middlewares
+            .values()
+            .for_each(|options| links.add_forward_auth(&Tree::from_options(options), ""));
+        links
+    }
+
+    fn add_forward_auth(&mut self, middleware: &Tree, service: &str) {
+        let Some(address) = middleware.text("forwardauth.address") else { return };
+        match AuthTarget::parse(address, service) {
+            Ok((_, AuthTarget::Service(names))) => self.asked.extend(names),
+            Ok((_, AuthTarget::Host(_))) => drop(self.called.insert(address.to_owned())),
+            Err(_) => {}
+        }
     }
 }

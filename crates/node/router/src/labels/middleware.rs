@@ -8,6 +8,7 @@ use crate::forward_auth::ForwardAuth;
 use crate::middleware::{HeaderChanges, Middleware, Redirect};
 use crate::rate::RateLimit;
 use crate::rule;
+use gantry_model::http_ingress::HttpIngressService;
 use http::{HeaderName, HeaderValue};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +25,7 @@ const KNOWN_OPTIONS: &[(&str, &[&str])] = &[
         &[
             "address",
             "trustforwardheader",
+            "maxresponsebodysize",
             "authrequestheaders",
             "authresponseheaders",
             "authresponseheadersregex",
@@ -49,10 +51,16 @@ const SHARED_OPTIONS: [&str; 10] = [
     "ssltemporaryredirect",
 ];
 
-/// Parses the middleware `name` from the labels of `service`, yielding one entry per middleware type.
-pub fn read(name: &str, tree: &Tree, service: &str) -> Result<Vec<Arc<Middleware>>, LabelError> {
+/// Parses the middleware `name` from the labels of `owner`, yielding one entry per middleware type. A
+/// `forwardauth` address may refer to any of `services`.
+pub fn read(
+    name: &str,
+    tree: &Tree,
+    owner: &HttpIngressService,
+    services: &[&HttpIngressService],
+) -> Result<Vec<Arc<Middleware>>, LabelError> {
     tree.branches()
-        .map(|(kind, tree)| parse_middleware(name, kind, tree, service).map(Arc::new))
+        .map(|(kind, tree)| parse_middleware(name, kind, tree, owner, services).map(Arc::new))
         .collect::<Result<_, _>>()
         .map_err(|error: LabelError| LabelError::Middleware {
             name: name.to_owned(),
@@ -60,7 +68,13 @@ pub fn read(name: &str, tree: &Tree, service: &str) -> Result<Vec<Arc<Middleware
         })
 }
 
-fn parse_middleware(name: &str, kind: &str, tree: &Tree, service: &str) -> Result<Middleware, LabelError> {
+fn parse_middleware(
+    name: &str,
+    kind: &str,
+    tree: &Tree,
+    owner: &HttpIngressService,
+    services: &[&HttpIngressService],
+) -> Result<Middleware, LabelError> {
     if let Some((_, known)) = KNOWN_OPTIONS.iter().find(|(one, _)| *one == kind)
         && let Some((key, _)) = tree.branches().find(|(key, _)| !known.contains(key))
     {
@@ -73,7 +87,7 @@ fn parse_middleware(name: &str, kind: &str, tree: &Tree, service: &str) -> Resul
     let owned = |list: Vec<&str>| -> Vec<String> { list.into_iter().map(str::to_owned).collect() };
     let is_permanent = tree.flag("permanent");
     Ok(match kind {
-        "chain" => Middleware::Chain(tree.list("middlewares").into_iter().map(super::bare_name).collect()),
+        "chain" => Middleware::Chain(owned(tree.list("middlewares"))),
         "redirectscheme" => {
             let port = tree
                 .text("port")
@@ -118,7 +132,12 @@ fn parse_middleware(name: &str, kind: &str, tree: &Tree, service: &str) -> Resul
                 let name = |text: &str| text.parse().map_err(|_| LabelError::value(text, "header name"));
                 tree.list(key).into_iter().map(name).collect()
             };
-            let mut forward_auth = ForwardAuth::at(needed("address")?, service)?;
+            let mut forward_auth = ForwardAuth::at(needed("address")?, &owner.name)?;
+            forward_auth.resolve(owner, services);
+            if let Some(size) = tree.text("maxresponsebodysize").filter(|size| *size != "-1") {
+                forward_auth.max_response_bytes =
+                    size.parse().map_err(|_| LabelError::value(size, "number of bytes"))?;
+            }
             (forward_auth.request_headers, forward_auth.response_headers) =
                 (names("authrequestheaders")?, names("authresponseheaders")?);
             // Header names are case-insensitive.
@@ -144,7 +163,8 @@ fn parse_middleware(name: &str, kind: &str, tree: &Tree, service: &str) -> Resul
                     "ratelimit has no effect unless ratelimit.average is set to a nonzero value".to_owned(),
                 ));
             }
-            Middleware::Limit(RateLimit::new(name, average / period.as_secs_f64(), number("burst", 1.0)?)?)
+            let (name, burst) = (format!("{name}@{}", owner.name), number("burst", 1.0)?.max(1.0));
+            Middleware::Limit(RateLimit::new(&name, average / period.as_secs_f64(), burst)?)
         }
         "inflightreq" => {
             let amount = needed("amount")?;
@@ -152,7 +172,8 @@ fn parse_middleware(name: &str, kind: &str, tree: &Tree, service: &str) -> Resul
                 amount.parse().map_err(|_| LabelError::value(amount, "non-negative integer"))?,
             )
         }
-        "buffering" => match tree.text("maxrequestbodybytes") {
+        // Zero means no limit.
+        "buffering" => match tree.text("maxrequestbodybytes").filter(|size| *size != "0") {
             Some(size) => {
                 Middleware::MaxBody(size.parse().map_err(|_| LabelError::value(size, "number of bytes"))?)
             }
@@ -227,6 +248,10 @@ fn headers(tree: &Tree) -> Result<HeaderChanges, LabelError> {
         change.response.push(pair(key, leaf.value().unwrap_or_default())?);
     }
     for (key, leaf) in tree.branches() {
+        // These tell Traefik how to detect a proxy in front of it. Trusted proxies take their place.
+        if matches!(key, "sslproxyheaders" | "hostsproxyheaders") {
+            continue;
+        }
         let Some(text) = leaf.value() else {
             match key {
                 "customrequestheaders" | "customresponseheaders" => continue,
@@ -242,10 +267,15 @@ fn headers(tree: &Tree) -> Result<HeaderChanges, LabelError> {
             }
             "stsincludesubdomains" | "stspreload" | "forcestsheader" | "isdevelopment" => continue,
             key if SHARED_OPTIONS.contains(&key) => continue,
-            "framedeny" if is_on => ("x-frame-options", "DENY".to_owned()),
+            "framedeny" if is_on && tree.text("customframeoptionsvalue").is_none() => {
+                ("x-frame-options", "DENY".to_owned())
+            }
             "customframeoptionsvalue" => ("x-frame-options", text.to_owned()),
             "contenttypenosniff" if is_on => ("x-content-type-options", "nosniff".to_owned()),
             "browserxssfilter" if is_on => ("x-xss-protection", "1; mode=block".to_owned()),
+            "custombrowserxssvalue" => ("x-xss-protection", text.to_owned()),
+            "featurepolicy" => ("feature-policy", text.to_owned()),
+            "contentsecuritypolicyreportonly" => ("content-security-policy-report-only", text.to_owned()),
             "referrerpolicy" => ("referrer-policy", text.to_owned()),
             "permissionspolicy" => ("permissions-policy", text.to_owned()),
             "contentsecuritypolicy" => ("content-security-policy", text.to_owned()),

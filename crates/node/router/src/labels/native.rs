@@ -1,7 +1,8 @@
 //! Parses Gantry's native `gantry.http.*` labels.
 
 use super::error::LabelError;
-use super::{EntryPoints, Route, Scheme, ServiceRoutes, Target};
+use super::named::Scope;
+use super::{EntryPoints, NamedMiddlewares, Route, Scheme, ServiceRoutes, Target};
 use crate::auth::Users;
 use crate::backend_tls;
 use crate::middleware::{Middleware, Redirect};
@@ -18,7 +19,7 @@ const BASE_PRIORITY: u64 = 1;
 
 /// Parses a service's `gantry.http.*` labels. If even one label is invalid, every route defined by these
 /// labels rejects all requests.
-pub fn read(service: &HttpIngressService, options: &mut ServiceRoutes) {
+pub fn read(service: &HttpIngressService, named: &NamedMiddlewares, options: &mut ServiceRoutes) {
     let mut form = RouteOptions::default();
     let mut closed = None;
     for (key, value) in &service.labels {
@@ -36,6 +37,14 @@ pub fn read(service: &HttpIngressService, options: &mut ServiceRoutes) {
                 options.warnings.push(format!("{reason}; the route is disabled until you fix the label"));
                 closed = Some(reason);
             }
+        }
+    }
+    match named.expand(&form.shared, Scope::Shared, &mut options.warnings) {
+        Ok(shared) => form.middlewares.extend(shared),
+        Err(error) => {
+            let reason = format!("label {PREFIX}middlewares: {}", chain(&error));
+            options.warnings.push(format!("{reason}; the route is disabled until then"));
+            closed = Some(reason);
         }
     }
     if form.places.is_empty() {
@@ -72,6 +81,8 @@ pub fn read(service: &HttpIngressService, options: &mut ServiceRoutes) {
             entry_points: form.entry_points,
             middlewares,
             target: form.target.clone(),
+            backend: None,
+            unresolved: None,
             text: place.clone(),
             closed: closed.clone(),
         });
@@ -84,6 +95,8 @@ struct RouteOptions {
     target: Target,
     entry_points: EntryPoints,
     middlewares: Vec<Arc<Middleware>>,
+    /// Names of shared middlewares.
+    shared: Vec<String>,
     strips: bool,
     is_used: bool,
 }
@@ -96,6 +109,7 @@ impl Default for RouteOptions {
             target: Target::default(),
             entry_points: EntryPoints::Best,
             middlewares,
+            shared: Vec::new(),
             strips: false,
             is_used: false,
         }
@@ -180,7 +194,12 @@ impl RouteOptions {
             }
             "strip" => self.strips = value == "true",
             "maintenance" if value == "false" => {}
-            "maintenance" => self.middlewares.insert(0, Arc::new(Middleware::Maintenance(value.to_owned()))),
+            "maintenance" => {
+                let text =
+                    if matches!(value, "true" | "") { "this site is down for maintenance" } else { value };
+                self.middlewares.insert(0, Arc::new(Middleware::Maintenance(text.to_owned())));
+            }
+            "middlewares" => self.shared = list().map(str::to_owned).collect(),
             "users" => self.middlewares.push(Arc::new(Middleware::Login(Users::parse(list(), service)?))),
             "allow" => {
                 let networks = list().map(rule::network).collect::<Result<Vec<_>, _>>()?;

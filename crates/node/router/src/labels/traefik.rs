@@ -1,20 +1,21 @@
 //! Parses Traefik v2 and v3 labels.
 
 use super::error::LabelError;
+use super::named::Scope;
 use super::tree::Tree;
-use super::{EntryPoints, NamedMiddlewares, Route, Scheme, ServiceRoutes, Target, TcpRoute, bare_name};
+use super::{
+    BackendTls, EntryPoints, NamedMiddlewares, Route, Scheme, ServiceRoutes, Target, TcpRoute, bare_name,
+};
 use crate::middleware::Middleware;
 use crate::rule::Rule;
 use gantry_model::error::chain as describe;
 use gantry_model::http_ingress::HttpIngressService;
+use gantry_model::ingress_config::{DEFAULT_NAME, IngressConfig};
 use std::sync::Arc;
 
 /// Parses the Traefik routers in a service's labels.
 pub fn read(service: &HttpIngressService, named: &NamedMiddlewares, options: &mut ServiceRoutes) {
-    let labels = Tree::from_labels(&service.labels, "traefik");
-    if labels.is_empty() || labels.text("enable").is_some_and(|value| value.eq_ignore_ascii_case("false")) {
-        return;
-    }
+    let Some(labels) = named.traefik_labels(service) else { return };
     let routers = labels.at("http.routers");
     for (name, router) in routers.branches() {
         match route(name, router, &labels, service, named, &mut options.warnings) {
@@ -38,7 +39,7 @@ pub fn read(service: &HttpIngressService, named: &NamedMiddlewares, options: &mu
     }
     let tcp = labels.at("tcp.routers");
     for (name, router) in tcp.branches() {
-        match tcp_route(name, router, &labels) {
+        match tcp_route(name, router, &labels, named.config()) {
             Ok(route) => options.tcp.push(route),
             Err(error) => options.warnings.push(format!("TCP route {name}: {}", describe(&error))),
         }
@@ -50,15 +51,18 @@ pub fn read(service: &HttpIngressService, named: &NamedMiddlewares, options: &mu
     }
     // Like Traefik, create a default route for an enabled service that defines none.
     if routers.is_empty() && tcp.is_empty() && labels.flag("enable") {
-        let target = target(&labels, None);
-        match target {
-            Ok(target) => options.routes.push(Route {
+        let entry_points = entry_points(&[], false, named.config());
+        match entry_points.and_then(|entry_points| Ok((entry_points, target(&labels, None, named.config())?)))
+        {
+            Ok((entry_points, target)) => options.routes.push(Route {
                 name: service.name.clone(),
                 rule: Rule::Host(service.name.to_ascii_lowercase().replace('_', "-")),
                 priority: 0,
-                entry_points: EntryPoints::Both,
+                entry_points,
                 middlewares: Vec::new(),
                 target,
+                backend: None,
+                unresolved: None,
                 text: service.name.clone(),
                 closed: None,
             }),
@@ -90,10 +94,12 @@ fn route(
         entry_points: EntryPoints::Both,
         middlewares: Vec::new(),
         target: Target::default(),
+        backend: None,
+        unresolved: None,
         text,
         closed: None,
     };
-    let made = complete(open.clone(), router, labels, (named, &service.name), warnings);
+    let made = complete(open.clone(), router, labels, (named, service), warnings);
     Ok(made.unwrap_or_else(|error| {
         let reason = describe(&error);
         warnings.push(format!("route {name}: {reason}; the route is disabled until you fix its labels"));
@@ -107,31 +113,53 @@ fn complete(
     route: Route,
     router: &Tree,
     labels: &Tree,
-    named: (&NamedMiddlewares, &str),
+    (named, service): (&NamedMiddlewares, &HttpIngressService),
     warnings: &mut Vec<String>,
 ) -> Result<Route, LabelError> {
     for leaf in router.leaves() {
         let is_known =
-            matches!(leaf.as_str(), "rule" | "entrypoints" | "middlewares" | "service" | "priority" | "tls")
-                || leaf == "rulesyntax"
-                || leaf == "tls.certresolver"
-                || leaf.starts_with("tls.domains")
-                || leaf.starts_with("observability");
+            is_common_option(router, &leaf) || leaf == "middlewares" || leaf.starts_with("observability");
         if !is_known {
             return Err(LabelError::Unsupported(leaf));
         }
     }
     priority(router)?;
-    let has_tls = !router.at("tls").is_empty()
-        && router.text("tls").is_none_or(|value| !value.eq_ignore_ascii_case("false"));
-    let (mut middlewares, mut left) = (Vec::new(), MAX_MIDDLEWARES);
-    for reference in router.list("middlewares") {
-        for step in chain(&bare_name(reference), named, warnings, &mut left)? {
-            middlewares.push(step);
-        }
+    let mut middlewares =
+        named.expand(&router.list("middlewares"), Scope::Service(&service.name), warnings)?;
+    let entry_points = entry_points(&router.list("entrypoints"), has_tls(router), named.config())?;
+    let name = router.text("service");
+    if name.is_some_and(|name| bare_name(name) == "noop") {
+        // A request that the middlewares do not redirect must not reach the containers.
+        middlewares.push(Arc::new(Middleware::Maintenance("this route has no service".to_owned())));
     }
-    let doors = entry_points(&router.list("entrypoints"), has_tls)?;
-    Ok(Route { entry_points: doors, middlewares, target: target(labels, router.text("service"))?, ..route })
+    let (backend, target) = match target(labels, name, named.config()) {
+        Err(LabelError::UndefinedService(missing)) if name.is_some_and(is_from_labels) => {
+            let (id, labels) = named.backend(&service.application, missing)?;
+            (Some(id.clone()), target(labels, name, named.config())?)
+        }
+        own => (None, own?),
+    };
+    Ok(Route { entry_points, middlewares, target, backend, ..route })
+}
+
+/// Returns whether a reference names a provider that reads labels, unlike `api@internal`.
+fn is_from_labels(reference: &str) -> bool {
+    reference.split_once('@').is_none_or(|(_, provider)| matches!(provider, "docker" | "swarm"))
+}
+
+/// Returns whether HTTP and TCP routers both support the option `leaf`. Other options must not be ignored,
+/// because they may restrict access.
+fn is_common_option(router: &Tree, leaf: &str) -> bool {
+    matches!(
+        leaf,
+        "rule" | "rulesyntax" | "entrypoints" | "service" | "priority" | "tls" | "tls.certresolver"
+    ) || leaf.starts_with("tls.domains")
+        || leaf == "tls.options" && router.text(leaf).is_some_and(|name| bare_name(name) == "default")
+}
+
+fn has_tls(router: &Tree) -> bool {
+    !router.at("tls").is_empty()
+        && router.text("tls").is_none_or(|value| !value.eq_ignore_ascii_case("false"))
 }
 
 fn priority(router: &Tree) -> Result<Option<u64>, LabelError> {
@@ -141,47 +169,29 @@ fn priority(router: &Tree) -> Result<Option<u64>, LabelError> {
     router.text("priority").filter(|value| *value != "0").map(number).transpose()
 }
 
-/// Maximum number of middleware per route, including the members of chains. The limit is needed because
-/// nested chains can expand exponentially.
-const MAX_MIDDLEWARES: usize = 100;
-
-/// Resolves a middleware name, expanding chains recursively.
-fn chain(
-    name: &str,
-    (named, service): (&NamedMiddlewares, &str),
-    warnings: &mut Vec<String>,
-    left: &mut usize,
-) -> Result<Vec<Arc<Middleware>>, LabelError> {
-    *left = left
-        .checked_sub(1)
-        .ok_or_else(|| LabelError::ChainTooLong { name: name.to_owned(), limit: MAX_MIDDLEWARES })?;
-    let mut all = Vec::new();
-    for step in named.resolve(name, service)? {
-        match &**step {
-            Middleware::Chain(names) => {
-                for name in names {
-                    all.extend(chain(name, (named, service), warnings, left)?);
-                }
-            }
-            Middleware::Nothing(reason) => warnings.push(format!("middleware {name}: {reason}")),
-            _ => all.push(Arc::clone(step)),
-        }
+/// Maps Traefik entry point names to the HTTP and HTTPS listeners. An unknown name is an error, because that
+/// entry point may have been private.
+fn entry_points(names: &[&str], has_tls: bool, config: &IngressConfig) -> Result<EntryPoints, LabelError> {
+    let [mut http, mut https] =
+        [&config.http, &config.https].map(|it| Vec::from_iter(it.names.iter().map(String::as_str)));
+    if http.is_empty() && https.is_empty() {
+        http = vec!["web", "http", "insecure"];
+        https = vec!["websecure", "web-secure", "web_secure", "https", "secure"];
     }
-    Ok(all)
-}
-
-/// Maps Traefik entry point names to the HTTP and HTTPS listeners. Traefik users can choose any names, but
-/// only conventional names such as `web` and `websecure` are recognized here. Any other name is an error.
-fn entry_points(names: &[&str], has_tls: bool) -> Result<EntryPoints, LabelError> {
-    let mut entry_points = (false, false);
+    let mut entry_points =
+        if names.is_empty() { (config.http.as_default, config.https.as_default) } else { (false, false) };
     for name in names {
-        match name.to_ascii_lowercase().as_str() {
-            "web" | "http" | "insecure" => entry_points.0 = true,
-            "websecure" | "web-secure" | "web_secure" | "https" | "secure" => entry_points.1 = true,
-            _ => return Err(LabelError::UnknownEntryPoint((*name).to_owned())),
+        match name.to_ascii_lowercase() {
+            name if http.contains(&name.as_str()) => entry_points.0 = true,
+            name if https.contains(&name.as_str()) => entry_points.1 = true,
+            name => {
+                let known: Vec<&str> = http.first().into_iter().chain(https.first()).copied().collect();
+                return Err(LabelError::UnknownEntryPoint { name, expected: known.join(" or ") });
+            }
         }
     }
     Ok(match entry_points {
+        (false, false) => return Err(LabelError::NoEntryPoint),
         // A route with TLS is never served over plain HTTP.
         _ if has_tls => EntryPoints::Secure,
         (true, false) => EntryPoints::Plain,
@@ -191,7 +201,7 @@ fn entry_points(names: &[&str], has_tls: bool) -> Result<EntryPoints, LabelError
 }
 
 /// Parses the backend settings. `name` selects a Traefik service, since the labels may define several.
-fn target(labels: &Tree, name: Option<&str>) -> Result<Target, LabelError> {
+fn target(labels: &Tree, name: Option<&str>, config: &IngressConfig) -> Result<Target, LabelError> {
     let services = labels.at("http.services");
     let own = match name.map(bare_name) {
         Some(name) if name == "noop" => return Ok(Target::default()),
@@ -216,6 +226,7 @@ fn target(labels: &Tree, name: Option<&str>) -> Result<Target, LabelError> {
                     | "loadbalancer.server.weight"
                     | "loadbalancer.passhostheader"
                     | "loadbalancer.responseforwarding.flushinterval"
+                    | "loadbalancer.serverstransport"
                     | "loadbalancer.strategy"
             );
         if leaf.starts_with("weighted.") {
@@ -245,8 +256,22 @@ fn target(labels: &Tree, name: Option<&str>) -> Result<Target, LabelError> {
         passes_host: service.text("passhostheader").is_none_or(|value| !value.eq_ignore_ascii_case("false")),
         // Scale the weight, because Traefik's default is 1.
         weight: u32::from(weight) * Target::default().weight,
-        ..Target::default()
+        tls: backend_tls(service.text("serverstransport").unwrap_or(DEFAULT_NAME), config)?,
     })
+}
+
+/// Returns the settings of the servers transport that `reference` names.
+fn backend_tls(reference: &str, config: &IngressConfig) -> Result<BackendTls, LabelError> {
+    let name = bare_name(reference);
+    match config.servers_transports.get(&name) {
+        Some(transport) => Ok(BackendTls {
+            server_name: Some(transport.server_name.clone()).filter(|name| !name.is_empty()),
+            root_cas: transport.root_cas.clone(),
+            insecure_skip_verify: transport.insecure_skip_verify,
+        }),
+        None if name == DEFAULT_NAME => Ok(BackendTls::default()),
+        None => Err(LabelError::UndefinedTransport(name)),
+    }
 }
 
 fn port(service: &Tree) -> Result<Option<u16>, LabelError> {
@@ -254,10 +279,15 @@ fn port(service: &Tree) -> Result<Option<u16>, LabelError> {
     service.text("server.port").map(number).transpose()
 }
 
-fn tcp_route(name: &str, router: &Tree, labels: &Tree) -> Result<TcpRoute, LabelError> {
-    // These can restrict access (an IP allowlist, client certificates), so they must not be ignored.
-    if let Some(option) = ["middlewares", "tls.options"].into_iter().find(|key| !router.at(key).is_empty()) {
-        return Err(LabelError::Unsupported(option.to_owned()));
+fn tcp_route(
+    name: &str,
+    router: &Tree,
+    labels: &Tree,
+    config: &IngressConfig,
+) -> Result<TcpRoute, LabelError> {
+    let is_known = |leaf: &str| is_common_option(router, leaf) || leaf == "tls.passthrough";
+    if let Some(option) = router.leaves().into_iter().find(|leaf| !is_known(leaf)) {
+        return Err(LabelError::Unsupported(option));
     }
     let text = router.text("rule").ok_or(LabelError::NoTcpRule)?;
     let mut names = Vec::new();
@@ -266,15 +296,23 @@ fn tcp_route(name: &str, router: &Tree, labels: &Tree) -> Result<TcpRoute, Label
         let inner = inner.ok_or_else(|| LabelError::TcpRule(text.to_owned()))?;
         names.extend(inner.split(',').map(|name| name.trim().trim_matches(['`', '"']).to_ascii_lowercase()));
     }
-    if router.at("tls").is_empty() {
+    if !has_tls(router) {
         return Err(LabelError::TcpWithoutTls);
     }
+    entry_points(&router.list("entrypoints"), true, config)?;
     let services = labels.at("tcp.services");
-    let wanted = router.text("service").map(str::to_ascii_lowercase);
+    let wanted = router.text("service").map(bare_name);
     let mut fitting =
         services.branches().filter(|(own, _)| wanted.as_ref().is_none_or(|wanted| wanted == own));
     let port = match (fitting.next(), fitting.next()) {
-        (Some((_, service)), None) => port(service.at("loadbalancer"))?,
+        (Some((name, service)), None) => {
+            let is_known =
+                |leaf: &str| matches!(leaf, "loadbalancer.server.port" | "loadbalancer.terminationdelay");
+            if let Some(option) = service.leaves().into_iter().find(|leaf| !is_known(leaf)) {
+                return Err(LabelError::UnsupportedServiceOption { service: name.to_owned(), option });
+            }
+            port(service.at("loadbalancer"))?
+        }
         _ => None,
     };
     let port = Some(port.ok_or_else(|| LabelError::NoTcpPort(name.to_owned()))?);

@@ -11,20 +11,28 @@ const MAX_DEPTH: usize = 16;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tree {
     value: Option<String>,
+    /// The list elements that were given as `key[N]`. Unlike those in `value`, they may contain commas.
+    items: BTreeMap<usize, String>,
     branches: BTreeMap<String, Tree>,
 }
 
 impl Tree {
     /// Builds a tree from the labels whose first key segment is `first`.
     pub fn from_labels(labels: &BTreeMap<String, String>, first: &str) -> Self {
+        let mut root = Self::from_options(labels);
+        root.branches.remove(first).unwrap_or_default()
+    }
+
+    /// Builds a tree from dotted keys.
+    pub fn from_options(options: &BTreeMap<String, String>) -> Self {
         let mut root = Self::default();
-        for (key, value) in labels {
-            let mut words = key.splitn(MAX_DEPTH, '.');
-            if !words.next().is_some_and(|word| word.eq_ignore_ascii_case(first)) {
-                continue;
-            }
+        for (key, value) in options {
+            let indexed = key.strip_suffix(']').and_then(|key| key.rsplit_once('['));
+            let indexed = indexed.and_then(|(key, index)| Some((key, index.parse::<usize>().ok()?)));
+            let words = indexed.map_or(key.as_str(), |(key, _)| key).splitn(MAX_DEPTH, '.');
             let leaf = words
                 .fold(&mut root, |tree, word| tree.branches.entry(word.to_ascii_lowercase()).or_default());
+            leaf.items.extend(indexed.map(|(_, index)| (index, value.trim().to_owned())));
             leaf.value = Some(value.trim().to_owned());
         }
         root
@@ -32,7 +40,7 @@ impl Tree {
 
     /// Returns the subtree at the dotted `path`, or an empty tree if there is none.
     pub fn at(&self, path: &str) -> &Self {
-        static NONE: Tree = Tree { value: None, branches: BTreeMap::new() };
+        static NONE: Tree = Tree { value: None, items: BTreeMap::new(), branches: BTreeMap::new() };
         path.split('.').fold(self, |tree, word| tree.branches.get(word).unwrap_or(&NONE))
     }
 
@@ -51,8 +59,12 @@ impl Tree {
         self.text(path).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// Returns the comma-separated values at `path`.
+    /// Returns the indexed or comma-separated values at `path`.
     pub fn list(&self, path: &str) -> Vec<&str> {
+        let items = &self.at(path).items;
+        if !items.is_empty() {
+            return items.values().map(String::as_str).collect();
+        }
         let all = self.text(path).unwrap_or_default().split(',').map(str::trim);
         all.filter(|value| !value.is_empty()).collect()
     }

@@ -2,6 +2,8 @@
 
 use super::forwarding::{proxy, read_until, send};
 use super::{ONE, here};
+use crate::protocol::Update;
+use gantry_model::ingress_config::{IngressConfig, ServersTransport};
 use http_body_util::Either;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -94,6 +96,34 @@ fn the_certificate_is_verified_unless_that_is_turned_off() {
             response.starts_with(&format!("HTTP/1.1 {status}")) && response.contains(text),
             "{labels:?}: {response}"
         );
+    }
+}
+
+#[test]
+fn a_servers_transport_verifies_the_backend_of_a_traefik_service() {
+    let (router, backend) = (super::Router::start(), backend("web.internal", &[]));
+    let transport = ServersTransport {
+        server_name: "web.internal".into(),
+        root_cas: vec![backend.certificate.clone()],
+        insecure_skip_verify: false,
+    };
+    let config = IngressConfig {
+        servers_transports: [("own".to_owned(), transport)].into(),
+        ..IngressConfig::default()
+    };
+    router.shared.follow(Update { config: Some(config), ..Update::default() });
+    for (name, status) in [("own@file", 200), ("default@internal", 502), ("missing@file", 503)] {
+        let mut web = here("web", backend.port, &[ONE]);
+        web.labels = [
+            ("enable", "true"),
+            ("http.services.s.loadbalancer.server.scheme", "https"),
+            ("http.routers.r.service", "s"),
+            ("http.services.s.loadbalancer.serverstransport", name),
+        ]
+        .map(|(key, value)| (format!("traefik.{key}"), value.to_owned()))
+        .into();
+        router.follow(vec![web]);
+        assert!(router.get("web", "/").starts_with(&format!("HTTP/1.1 {status}")), "{name}");
     }
 }
 

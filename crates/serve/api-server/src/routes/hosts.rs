@@ -9,7 +9,7 @@ use gantry_executor::certificates::certificates;
 use gantry_http_server::ApiError;
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_planner::State;
-use gantry_planner::assignment::http_ingress_services;
+use gantry_planner::assignment::{http_ingress_services, ingress_config};
 use gantry_resources::certificate::Certificate;
 use gantry_router::labels::{self, NamedMiddlewares};
 
@@ -27,7 +27,10 @@ fn why_no_task(state: &State, service: &HttpIngressService) -> Option<String> {
 async fn list(daemon: Shared, principal: Principal, _: ListRoutes) -> Result<Vec<IngressRoute>, ApiError> {
     let state = daemon.cluster.state().await?;
     let services = http_ingress_services(&state);
-    let named = NamedMiddlewares::from_services(services.iter().map(|service| &**service));
+    let named = NamedMiddlewares::new(
+        &ingress_config(&state).unwrap_or_default(),
+        services.iter().map(|service| &**service),
+    );
     let certificates = certificates(&state);
     let certified_until = |host: &&str| {
         let of_host = certificates.iter().filter(|certificate| certificate.covers(host));
@@ -38,11 +41,15 @@ async fn list(daemon: Shared, principal: Principal, _: ListRoutes) -> Result<Vec
         state.service(&http_ingress.id).is_some_and(|it| sees_service(&principal, &it.spec))
     }) {
         for route in labels::read(service, &named).routes {
+            let backend = route.backend.as_ref().and_then(|id| services.iter().find(|other| other.id == *id));
+            let service = backend.unwrap_or(service);
             let hosts = route.rule.hosts().unwrap_or_default();
             let mut ordered = hosts.iter().filter_map(|host| state.resources().get::<Certificate>(host));
             let no_certificate = ordered.find(|certificate| certificate.status.failures > 0);
-            let trouble =
-                route.closed.or_else(|| no_certificate.map(|certificate| certificate.status.error.clone()));
+            let trouble = route
+                .closed
+                .or(route.unresolved)
+                .or_else(|| no_certificate.map(|certificate| certificate.status.error.clone()));
             let trouble = trouble.or_else(|| why_no_task(&state, service));
             rows.push(IngressRoute {
                 port: service.port(route.target.port),

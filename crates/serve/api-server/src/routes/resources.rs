@@ -11,9 +11,11 @@ use gantry_cluster::ErrorKind;
 use gantry_endpoints::cluster::FinalizeUpgrade;
 use gantry_endpoints::resources::{InspectResource, ListKinds, ListResources, PutResource, RemoveResource};
 use gantry_http_server::{ApiError, Reply, stream};
+use gantry_model::ingress_config::IngressConfig;
 use gantry_planner::State;
 use gantry_planner::kinds::{self, KINDS, Kind, PutMode};
-use gantry_rbac::Verb;
+use gantry_rbac::{Operation, Verb};
+use gantry_resources::ingress_config::redact_middlewares;
 use gantry_resources::release::Release;
 use gantry_resources::silence::Silence;
 use gantry_resources::{KindInfo, RawResource, Resource as _, ResourceKey, WatchEvent};
@@ -55,6 +57,10 @@ impl Selection {
 fn redacted(principal: &Principal, kind: &Kind, resource: &RawResource) -> RawResource {
     let mut resource = resource.clone();
     (kind.redact)(&mut resource.spec);
+    // Those who may update it need the values, because a write replaces the whole spec.
+    if kind.name == IngressConfig::KIND && !principal.may(&Operation::on_all(Verb::Update, kind.rbac)) {
+        redact_middlewares(&mut resource.spec);
+    }
     if kind.name == Release::KIND {
         filter_release(principal, &mut resource);
     }
@@ -148,6 +154,9 @@ async fn put(
         None => (Verb::Create, PutMode::Create, StatusCode::CREATED),
     };
     require_for_resource(&principal, verb, kind, &resource.metadata)?;
+    if kind.name == IngressConfig::KIND {
+        super::ingress_config::validate(&resource)?;
+    }
     if kind.name == Silence::KIND
         && let Some(spec) = resource.spec.as_object_mut()
     {

@@ -21,7 +21,7 @@ use gantry_endpoints::applications::{AbortServiceUpdate, PromoteService, WaitUnt
 use gantry_endpoints::internal::CheckTask;
 use gantry_http_server::{ApiError, JsonWithWarnings, Reply, RequestContext, stream};
 use gantry_model::container::Log;
-use gantry_model::http_ingress::{self, HttpIngressService};
+use gantry_model::http_ingress;
 use gantry_model::service::{LogDriver, Service, ServiceSpec, TaskRestartPolicy, UpdateConfig};
 use gantry_model::{function, job, team};
 use gantry_planner::status::service_status;
@@ -160,16 +160,11 @@ fn without_effect(spec: &ServiceSpec) -> Vec<String> {
 
 /// Returns warnings for unknown `gantry.*` labels and for labels that the reverse proxy does not support.
 fn http_ingress_warnings(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
-    let wanted = HttpIngressService::from_labels(spec);
-    let state = daemon.cluster.known_state();
-    let known = state
-        .iter()
-        .flat_map(|state| state.persistent_services())
-        .filter(|other| other.spec.name != spec.name);
-    let others: Vec<HttpIngressService> = known
-        .map(|other| HttpIngressService::from_labels(&other.spec))
-        .filter(|other| !other.labels.is_empty())
-        .collect();
+    let state = daemon.cluster.known_state().unwrap_or_default();
+    [unknown_labels(spec), super::ingress_config::label_warnings(&state, &[spec])].concat()
+}
+
+fn unknown_labels(spec: &ServiceSpec) -> Vec<String> {
     let is_unknown = |key: &&String| {
         key.starts_with("gantry.")
             && !key.starts_with("gantry.http.")
@@ -188,9 +183,11 @@ fn http_ingress_warnings(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
             ]
             .contains(&key.as_str())
     };
-    let unknown =
-        spec.labels.keys().filter(is_unknown).map(|key| format!("label {key} is not recognized by Gantry"));
-    unknown.chain(gantry_router::labels::warnings(&wanted, &others)).collect()
+    spec.labels
+        .keys()
+        .filter(is_unknown)
+        .map(|key| format!("label {key} is not recognized by Gantry"))
+        .collect()
 }
 
 /// Generates a random name for an unnamed service or socket.

@@ -7,16 +7,24 @@ use crate::resource::Resource;
 use gantry_http_server::ApiError;
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::service::{Service, ServiceSpec, UpdateState};
-use gantry_planner::State;
 use gantry_planner::application::ownership;
+use gantry_planner::assignment::ingress_config;
+use gantry_planner::{State, find};
 use gantry_rbac::{Kind, Operation, Verb};
 use gantry_router::labels::{self, Links, NamedMiddlewares, Route, ServiceRoutes};
 use std::collections::BTreeSet;
 
 fn ingress_options(spec: &ServiceSpec) -> ServiceRoutes {
-    let service = HttpIngressService::from_labels(spec);
+    let mut service = HttpIngressService::from_labels(spec);
     if service.labels.is_empty() {
         return ServiceRoutes::default();
+    }
+    // A hostname is reserved even if its entry point is unknown, since an administrator may add that later.
+    for (key, value) in &mut service.labels {
+        if key.split('.').nth(4).is_some_and(|option| option.to_ascii_lowercase().starts_with("entrypoints"))
+        {
+            "websecure".clone_into(value);
+        }
     }
     labels::read(&service, &NamedMiddlewares::from_services([&service].into_iter()))
 }
@@ -106,12 +114,24 @@ fn admit_links(
     if !now.called.is_subset(&before.called) {
         host.part(Kind::HostNetwork, "download")?;
     }
+    if old.is_none()
+        && ingress_config(state).is_some_and(|config| Links::from_config(&config).asked.contains(&spec.name))
+    {
+        host.principal.require(&Operation::on_all(Verb::Update, Kind::Setting)).map_err(|mut refusal| {
+            refusal.message +=
+                &format!(". A shared middleware would send forwardauth requests to {}", spec.name);
+            refusal
+        })?;
+    }
+    let (own, previous) =
+        (with_network_ids(state, spec), old.map(|old| with_network_ids(state, old)).unwrap_or_default());
     let (defined, asked) = (&now.defined - &before.defined, &now.asked - &before.asked);
-    if old.is_some() && defined.is_empty() && asked.is_empty() {
+    if old.is_some() && defined.is_empty() && asked.is_empty() && own.aliases == previous.aliases {
         return Ok(());
     }
     for (other, labelled) in others(state, spec) {
-        let theirs = Links::from_service(&HttpIngressService::from_labels(labelled));
+        let peer = with_network_ids(state, labelled);
+        let theirs = Links::from_service(&peer);
         let reason =
             match defined.iter().find(|name| theirs.defined.contains(*name) || theirs.used.contains(*name)) {
                 Some(name) => format!("has the middleware {name}"),
@@ -119,11 +139,32 @@ fn admit_links(
                 None if old.is_none() && theirs.asked.contains(&spec.name) => {
                     format!("would send forwardauth requests to {}", spec.name)
                 }
+                None if asks_alias(&own, &now, &peer) && !asks_alias(&previous, &before, &peer) => {
+                    "would receive forwardauth requests through its network alias".to_owned()
+                }
+                None if asks_alias(&peer, &theirs, &own) && !asks_alias(&peer, &theirs, &previous) => {
+                    format!("would send forwardauth requests to a network alias of {}", spec.name)
+                }
                 None => continue,
             };
         on_overlap(other, &reason)?;
     }
     Ok(())
+}
+
+/// Returns the routing view of a spec, whose networks may be given by name, with network IDs.
+fn with_network_ids(state: &State, spec: &ServiceSpec) -> HttpIngressService {
+    let mut service = HttpIngressService::from_labels(spec);
+    for (target, aliases) in std::mem::take(&mut service.aliases) {
+        let id = find::network(state, &target).map(|found| found.network.id.to_string());
+        service.aliases.entry(id.unwrap_or(target)).or_default().extend(aliases);
+    }
+    service
+}
+
+/// Returns whether a `forwardauth` address in `links`, which are those of `client`, is an alias of `server`.
+fn asks_alias(client: &HttpIngressService, links: &Links, server: &HttpIngressService) -> bool {
+    links.asked.iter().any(|name| server.has_alias(name, client))
 }
 
 /// Iterates over the services other than the one that `spec` describes. Yields each service with its current

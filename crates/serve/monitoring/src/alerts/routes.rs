@@ -2,7 +2,10 @@
 
 use super::{Alert, Severity};
 use gantry_model::http_ingress::{self, HttpIngressService};
+use gantry_model::ingress_config::IngressConfig;
+use gantry_model::shared::Shared;
 use gantry_planner::State;
+use gantry_planner::assignment::ingress_config;
 use gantry_router::labels::{self, NamedMiddlewares};
 
 /// The delay before the alert fires, in seconds. A deployment may create a route before it creates the
@@ -14,6 +17,7 @@ const PENDING_SECS: u64 = 30;
 #[derive(Debug, Default)]
 pub struct InvalidRoutes {
     services: Vec<HttpIngressService>,
+    config: Shared<IngressConfig>,
     alerts: Vec<Alert>,
     secure_hosts: Vec<(String, Vec<String>)>,
 }
@@ -21,16 +25,18 @@ pub struct InvalidRoutes {
 impl InvalidRoutes {
     pub fn evaluate(&mut self, state: &State) -> Vec<Alert> {
         let specs = state.persistent_services().map(|service| &service.spec);
-        let routed = specs.filter(|spec| http_ingress::uses_http_ingress(spec));
+        let routed =
+            specs.filter(|spec| http_ingress::uses_http_ingress(spec) || http_ingress::is_scaled(spec));
         let services: Vec<_> = routed.map(HttpIngressService::from_labels).collect();
-        if services != self.services {
-            let named = NamedMiddlewares::from_services(services.iter());
+        let config = ingress_config(state).unwrap_or_default();
+        if services != self.services || config != self.config {
+            let named = NamedMiddlewares::new(&config, services.iter());
             self.alerts = services.iter().filter_map(|service| alert(service, &named)).collect();
             let hosts =
                 |service: &HttpIngressService| labels::secure_hosts(&service.name, service.labels.clone());
             self.secure_hosts =
                 services.iter().map(|service| (service.name.clone(), hosts(service))).collect();
-            self.services = services;
+            (self.services, self.config) = (services, config);
         }
         self.alerts.clone()
     }
@@ -46,7 +52,7 @@ fn alert(service: &HttpIngressService, named: &NamedMiddlewares) -> Option<Alert
     let reason = if parsed.routes.is_empty() && parsed.tcp.is_empty() {
         parsed.warnings.into_iter().next()?
     } else {
-        parsed.routes.into_iter().find_map(|route| route.closed)?
+        parsed.routes.into_iter().find_map(|route| route.closed.or(route.unresolved))?
     };
     let name = &service.name;
     let summary = format!("The reverse proxy has disabled a route of service {name}: {reason}.");

@@ -6,7 +6,7 @@
 
 use super::dry_run::DryRun;
 use super::preflight::Preflight;
-use super::{check_host, clean, conflicts, http_ingress_warnings, without_effect};
+use super::{check_host, clean, conflicts, unknown_labels, without_effect};
 use crate::daemon::{Daemon, Shared};
 use crate::routes::jobs::refused;
 use crate::routes::settings::state;
@@ -329,6 +329,15 @@ impl<'a> Admission<'a> {
             // Yield so that an application with hundreds of services does not starve other requests.
             tokio::task::yield_now().await;
         }
+        // Routes may refer to services that are written after their own.
+        let after = &self.copy.state;
+        let changed = request
+            .services
+            .iter()
+            .filter(|(key, _)| self.response.services.get(*key) != Some(&ServiceChange::Keep));
+        let changed: Vec<_> =
+            changed.filter_map(|(_, service)| Some(&after.service_named(&service.spec.name)?.spec)).collect();
+        self.response.warnings.extend(crate::routes::ingress_config::label_warnings(after, &changed));
         for service in last {
             self.copy.admit_removal(service).map_err(about(ObjectKind::Service, &service.spec.name))?;
             self.spec.remove_last.push(service.id.clone());
@@ -540,12 +549,7 @@ impl<'a> Admission<'a> {
         let stored = self.copy.write(spec.clone(), old.map(|old| &old.id))?;
         let (after, warnings) = (&self.copy.state, &mut self.response.warnings);
         warnings.extend(
-            [
-                without_effect(spec),
-                http_ingress_warnings(self.daemon, spec),
-                validate::service_warnings(after, &stored),
-            ]
-            .concat(),
+            [without_effect(spec), unknown_labels(spec), validate::service_warnings(after, &stored)].concat(),
         );
         let has_same_tasks = |old: &ServiceSpec| {
             !old.is_stopped() && old.task_template == stored.task_template && old.ports() == stored.ports()

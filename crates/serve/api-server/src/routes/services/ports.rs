@@ -3,6 +3,7 @@
 
 use crate::daemon::Daemon;
 use gantry_http_server::ApiError;
+use gantry_model::http_ingress::application;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{PortConfig, PublishMode, Service, ServiceSpec};
 use gantry_planner::State;
@@ -91,7 +92,19 @@ fn check(daemon: &Daemon, spec: &ServiceSpec, except: &[PortConfig]) -> Result<(
     for port in
         meshed.filter(|port| port.published_port != 0 && !except.iter().any(|other| key(other) == key(port)))
     {
-        daemon.networks.check_mesh_port(port.protocol, port.published_port, port.host_ip)?;
+        let Err(error) = daemon.networks.check_mesh_port(port.protocol, port.published_port, port.host_ip)
+        else {
+            continue;
+        };
+        let is_released = port.protocol == Transport::Tcp
+            && daemon
+                .monitor
+                .http_ingress
+                .would_release(port.published_port, application(&spec.labels))
+                .map_err(|error| ApiError::conflict(error.to_string()))?;
+        if !is_released {
+            return Err(error.into());
+        }
     }
     Ok(())
 }

@@ -24,7 +24,9 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Handles `POST /gantry/tasks/check`. If this node cannot run the task, responds with the reason. If this
 /// node can run the task, responds with `null`.
 pub(super) async fn answer(daemon: Shared, Json(candidate): Json<Candidate>) -> Reply {
-    stream::json(&candidate.rejection_reason(&daemon.engine, &daemon.networks).await)
+    stream::json(
+        &candidate.rejection_reason(&daemon.engine, &daemon.networks, &daemon.monitor.http_ingress).await,
+    )
 }
 
 /// Builds the preflight request for a service: its spec, plus the containers and parent interfaces that must
@@ -87,9 +89,16 @@ impl<'a> Preflight<'a> {
         let (refusal, rest) = match others.split_first() {
             Some((first, rest)) if own.is_empty() => (self.ask(state, &[first], spec).await, rest),
             None if own.is_empty() && !self.here.is_empty() => return Ok(()),
-            _ => {
-                (spec.clone().rejection_reason(&self.daemon.engine, &self.daemon.networks).await, &others[..])
-            }
+            _ => (
+                spec.clone()
+                    .rejection_reason(
+                        &self.daemon.engine,
+                        &self.daemon.networks,
+                        &self.daemon.monitor.http_ingress,
+                    )
+                    .await,
+                &others[..],
+            ),
         };
         // An unreachable node might be able to run the task.
         let Some(refusal) = refusal.filter(|_| !is_unknown) else { return Ok(()) };

@@ -1,0 +1,60 @@
+//! Checks of the ingress configuration and of routing labels. They need the reverse proxy's parser, which
+//! the planner cannot use.
+
+use super::settings::state;
+use crate::daemon::Shared;
+use crate::routing::Routes;
+use gantry_endpoints::resources::{CheckIngressConfig, IngressCheck};
+use gantry_http_server::ApiError;
+use gantry_model::http_ingress::{HttpIngressService, uses_http_ingress};
+use gantry_model::ingress_config::IngressConfig;
+use gantry_model::service::ServiceSpec;
+use gantry_planner::State;
+use gantry_planner::assignment::{http_ingress_services, ingress_config};
+use gantry_resources::{RawResource, Resource};
+use gantry_router::labels::{self, NamedMiddlewares};
+
+pub(super) fn routes() -> Routes {
+    Routes::default().endpoint(check)
+}
+
+async fn check(
+    daemon: Shared,
+    CheckIngressConfig { body }: CheckIngressConfig,
+) -> Result<IngressCheck, ApiError> {
+    let services = http_ingress_services(&*state(&daemon).await?);
+    let named = NamedMiddlewares::new(&body, services.iter().map(|service| &**service));
+    let (invalid_middlewares, warnings) = named.check_shared();
+    Ok(IngressCheck { invalid_middlewares, warnings })
+}
+
+/// Rejects a configuration that the reverse proxies could not apply.
+pub(super) fn validate(resource: &RawResource) -> Result<(), ApiError> {
+    let invalid = |reason: String| {
+        ApiError::bad_request(format!("invalid {} {}: {reason}", IngressConfig::NOUN, resource.metadata.name))
+    };
+    let config = IngressConfig::parse(&resource.metadata, &resource.spec)
+        .map_err(|error| invalid(error.to_string()))?;
+    let named = NamedMiddlewares::new(&config, std::iter::empty());
+    if let Some((name, reason)) = named.invalid_transport() {
+        return Err(invalid(format!("ServersTransports.{name}: {reason}")));
+    }
+    match named.check_shared().0.pop_first() {
+        Some((name, reason)) => Err(invalid(format!("Middlewares.{name}: {reason}"))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the warnings for the routing labels of `specs`, which replace the services of the same names.
+pub(super) fn label_warnings(state: &State, specs: &[&ServiceSpec]) -> Vec<String> {
+    let routed = specs.iter().filter(|spec| uses_http_ingress(spec));
+    let new: Vec<_> = routed.map(|spec| HttpIngressService::from_labels(spec)).collect();
+    if new.is_empty() {
+        return Vec::new();
+    }
+    let stored = http_ingress_services(state);
+    let others =
+        stored.iter().map(|other| &**other).filter(|other| specs.iter().all(|spec| spec.name != other.name));
+    let named = NamedMiddlewares::new(&ingress_config(state).unwrap_or_default(), others.chain(&new));
+    new.iter().flat_map(|service| labels::read(service, &named).warnings).collect()
+}
