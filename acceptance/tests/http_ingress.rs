@@ -3,10 +3,12 @@
 mod autoscaling;
 mod browser;
 pub mod certificates;
+mod config;
 mod draining;
 mod forwarding;
 mod functions;
 mod grpc;
+mod load_balancer;
 mod node_failure;
 mod python;
 mod renewal;
@@ -54,6 +56,8 @@ pub fn register(suite: &mut Suite) {
             draining::CASES,
             functions::CASES,
             certificates::CASES,
+            config::CASES,
+            load_balancer::CASES,
             renewal::CASES,
             websocket::CASES,
             grpc::CASES,

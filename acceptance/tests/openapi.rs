@@ -78,6 +78,7 @@ fn create_objects(nodes: &Nodes) {
         &format!("compose -f {} up -d", file.display()),
         &format!("job create --no-resolve-image --name sample --schedule @daily {IMAGE}"),
         "job run -d sample",
+        "ingress middleware set sample addprefix.prefix=/sample",
         "quota create sample --memory 1g",
         "qos-class create sample --cpu-shares 512",
         "maintenance create sample --schedule 2099-01-01T00:00 --duration 1h --node node1",
@@ -116,6 +117,10 @@ fn reads(nodes: &Nodes) {
         [[operations]]
         include-operation-id = "InspectReleaseResource"
         parameters = { name = "sample.release-1" }
+
+        [[operations]]
+        include-operation-id = "InspectIngressConfigResource"
+        parameters = { name = "default" }
 
         [[operations]]
         include-operation-id = "BackUpVolume"

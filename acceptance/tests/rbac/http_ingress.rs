@@ -12,6 +12,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("no team decides who comes in at another's door", doors),
     full("root's rollback does not give a team the host name of another", rollback),
     full("promoting or aborting an update needs permission to update the service", promotion),
+    full("only administrators control the ingress configuration and its auth servers", ingress_config),
 ];
 
 const SERVICE: &str = "service create -d --no-resolve-image";
@@ -94,6 +95,29 @@ fn doors(site: &Fixture) {
         "service update -d --label-add traefik.http.routers.x.rule=PathPrefix(`/`) wild",
         "update,kind=service",
     );
+}
+
+fn ingress_config(site: &Fixture) {
+    let (a, b) = (site.socket("a", "deployer,label=team=a"), site.socket("b", "deployer,label=team=b"));
+    let (root, team) = (site.cli(1), site.cli(1).at(a.socket()));
+    root.ok("ingress middleware set login forwardauth.address=http://sso/?key=hunter2");
+    has(&root.ok("ingress inspect"), &["hunter2"]);
+    has(&team.ok("ingress inspect"), &["redacted"]);
+    assert!(!a.get("gantry/resources/ingress-config").expect("a list").to_string().contains("hunter2"));
+    for line in ["ingress update --trusted-proxy 0.0.0.0/0", "resource rm ingress-config default"] {
+        has(&team.fails(line).err, &["permission denied"]);
+    }
+    let create = |name: &str, flags: &str| format!("{SERVICE} --replicas 0 --name {name} {flags} {IMAGE}");
+    has(&a.fails(&create("sso", "")).err, &["A shared middleware would send"]);
+
+    b.ok("network create -d overlay common");
+    let login = |name: &str| {
+        format!("--network common -l traefik.http.middlewares.{name}.forwardauth.address=http://{name}/")
+    };
+    root.ok(&create("theirs", &login("first").replace("common", "name=common,alias=second")));
+    has(&b.fails(&create("x", "--network name=common,alias=first")).err, &["to a network alias of x"]);
+    has(&b.fails(&create("x", &login("second"))).err, &["through its network alias"]);
+    b.ok(&create("x", "--network name=common,alias=third"));
 }
 
 fn rollback(site: &Fixture) {

@@ -15,6 +15,7 @@ pub mod doctor;
 pub mod each;
 pub mod fault;
 pub mod image;
+pub mod ingress;
 pub mod inspect;
 pub mod job;
 pub mod live_migrate;
@@ -138,6 +139,9 @@ pub enum Command {
     /// Manage cluster services
     #[command(subcommand)]
     Service(service::Service),
+    /// Manage HTTP ingress: defaults for all routes, shared middlewares and trusted proxies
+    #[command(subcommand)]
+    Ingress(ingress::Ingress),
     /// Manage QoS classes: guarantees and limits for network, disk, CPU and memory
     #[command(subcommand)]
     QosClass(qos_class::QosClass),
@@ -296,6 +300,7 @@ impl Command {
             Command::System(command) => command.run(context).await,
             Command::Swarm(command) => command.run(context).await,
             Command::Node(command) => command.run(context).await,
+            Command::Ingress(command) => command.run(context).await,
             Command::QosClass(command) => command.run(context).await,
             Command::User(command) => command.run(context).await,
             Command::Group(command) => command.run(context).await,

@@ -20,7 +20,7 @@ const GROUPS: &[(&str, &str)] = &[
     ),
     (
         "Cluster Commands",
-        "config fault live-migrate maintenance node qos-class quota resource secret service swarm",
+        "config fault ingress live-migrate maintenance node qos-class quota resource secret service swarm",
     ),
     ("Access Control Commands", "audit can-i group provider role socket token user whoami"),
 ];

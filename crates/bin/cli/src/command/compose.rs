@@ -340,6 +340,11 @@ impl Files {
         Files { file: vec![file.display().to_string()], ..Files::named(name) }
     }
 
+    /// Selects a single Compose file, which also determines the application's name.
+    pub fn from_path(file: &Path) -> Files {
+        Files { file: vec![file.display().to_string()], ..Files::default() }
+    }
+
     /// Returns whether progress output is suppressed.
     pub fn is_quiet(&self) -> bool {
         self.progress.as_deref() == Some("quiet")
