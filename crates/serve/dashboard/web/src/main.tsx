@@ -10,6 +10,7 @@ import { Containers, ContainerPage } from "./pages/containers";
 import { Deploy } from "./pages/deploy";
 import { Events } from "./pages/events";
 import { ImagePage, Images } from "./pages/images";
+import { Ingress } from "./pages/ingress";
 import { NetworkPage, Networks } from "./pages/networks";
 import { NodePage, Nodes } from "./pages/nodes";
 import { Overview } from "./pages/overview";
@@ -31,6 +32,7 @@ const PAGES: [string, string, () => ComponentChild][] = [
   ["containers", "Containers", () => <Containers />],
   ["nodes", "Nodes", () => <Nodes />],
   ["traffic", "Traffic", () => <Traffic />],
+  ["ingress", "Ingress", () => <Ingress />],
   ["networks", "Networks", () => <Networks />],
   ["volumes", "Volumes", () => <Volumes />],
   ["images", "Images", () => <Images />],

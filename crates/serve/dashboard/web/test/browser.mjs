@@ -12,7 +12,7 @@ const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.mi
 /** Timeout for steps that start or stop containers. */
 const LONG = 60_000;
 
-const PAGES = ["Overview", "Applications", "Services", "Containers", "Nodes", "Traffic", "Networks", "Volumes", "Images", "Secrets", "Events"];
+const PAGES = ["Overview", "Applications", "Services", "Containers", "Nodes", "Traffic", "Ingress", "Networks", "Volumes", "Images", "Secrets", "Events"];
 
 function check(holds, otherwise) {
   if (!holds) throw new Error(otherwise);
