@@ -14,6 +14,7 @@ mod python;
 mod renewal;
 mod smuggling;
 mod staged_updates;
+mod waiting;
 mod websocket;
 
 use acceptance::cluster::{WAIT_TIMEOUT, image, values, with_image};
@@ -43,6 +44,7 @@ const CASES: &[Case<Nodes>] = &[
 
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
+    suite.add("http_ingress", waiting::up, &[waiting::CASES]);
     let up = || {
         let setup = Setup::new(3).flags(&["--acme-email=admin@shop.example", "--acme-server", PEBBLE]);
         with_image(setup.up())

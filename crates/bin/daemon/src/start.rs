@@ -240,6 +240,10 @@ async fn serve(settings: Settings, activated: Vec<OwnedFd>) -> Result<(), StartE
     let (clients, arrivals) = mpsc::channel(CLIENT_BACKLOG);
     let content = registry.as_ref().map(|running| Arc::clone(&running.registry));
     let daemon = parts::open(&settings, content, clients).await?;
+    if daemon.cluster.info().local_node_state == gantry_cluster::LocalNodeState::Locked {
+        let http_ingress = Arc::clone(&daemon.monitor.http_ingress);
+        blocking("updating the reverse proxy", move || http_ingress.report_locked()).await?;
+    }
     authorizer.serve(Arc::clone(&daemon.authorizer));
     let mut listeners = vec![Listener::Cluster(arrivals)];
     listeners.extend(

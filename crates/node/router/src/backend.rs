@@ -85,6 +85,8 @@ pub struct Service {
     /// Whether the service is a serverless function. When the proxy relays a TCP connection to a function, it
     /// also sends the client's address.
     pub is_function: bool,
+    /// How long clients wait for a task, or `None` for the protocol's default.
+    pub wait_timeout: Option<Duration>,
     port: u16,
 }
 
@@ -166,6 +168,7 @@ impl Service {
             allows_preview: candidate.is_some_and(|it| it.preview),
             counts: before.map_or_else(Arc::default, |before| Arc::clone(&before.counts)),
             is_function: service.is_function,
+            wait_timeout: crate::wait::timeout(service),
             port: service.port(None),
         }
     }
@@ -183,6 +186,12 @@ impl Service {
     /// Returns the tasks that run on this node.
     pub fn local_tasks(&self) -> impl Iterator<Item = &Task> {
         self.all_tasks().filter(|task| task.relay.is_none())
+    }
+
+    /// Removes the tasks that run on this node.
+    pub fn remove_local_tasks(&mut self) {
+        self.tasks.retain(|task| task.relay.is_some());
+        self.candidates.retain(|task| task.relay.is_some());
     }
 
     /// Returns the address used to connect to `task`.

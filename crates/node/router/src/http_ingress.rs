@@ -209,6 +209,18 @@ impl HttpIngress {
         Ok(())
     }
 
+    /// Tells a proxy that a previous daemon started that the swarm is locked, so that it rejects requests
+    /// that depend on the daemon. The next update reverts this.
+    pub fn report_locked(&self) {
+        let update = Update { is_locked: true, ..Update::default() };
+        if self.supervisor.find().is_some()
+            && let Err(error) = self.ask(&Request::Follow(Box::new(update)), &[])
+        {
+            let error = gantry_model::error::chain(&error);
+            tracing::warn!(error, "failed to tell the reverse proxy that the swarm is locked");
+        }
+    }
+
     fn ask(&self, request: &Request, fds: &[rustix::fd::BorrowedFd<'_>]) -> Result<Reply, HttpIngressError> {
         match self.supervisor.ask(request, fds).map_err(HttpIngressError::Ask)? {
             Reply::Failed(reason) => Err(HttpIngressError::Refused(reason)),
@@ -451,6 +463,7 @@ fn difference(told: Option<&DesiredRouterState>, wanted: &DesiredRouterState) ->
     let gone = known.into_iter().flatten().map(|(id, _)| id).filter(|id| !wanted.services.contains_key(*id));
     Update {
         afresh: told.is_none(),
+        is_locked: false,
         services: wanted
             .services
             .iter()

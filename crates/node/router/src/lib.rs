@@ -62,6 +62,7 @@ mod server;
 mod table;
 mod tcp;
 mod tls;
+mod wait;
 mod worker;
 mod worker_load;
 mod worker_threads;

@@ -57,6 +57,8 @@ pub enum EntryPoint {
 pub struct Update {
     /// Whether to discard all previous state first.
     pub afresh: bool,
+    /// Whether the daemon is waiting for the swarm's unlock key.
+    pub is_locked: bool,
     /// New and changed services.
     pub services: Vec<HttpIngressService>,
     /// IDs of removed services.

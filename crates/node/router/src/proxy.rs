@@ -39,7 +39,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Maximum time that a request waits for a task while its service is starting or being replaced.
+/// Default time that a request waits for a task while its service is starting or being replaced.
 const TASK_WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Initial and maximum backoff when no task accepts a connection. Both are short, because a new process
 /// usually starts listening quickly.
@@ -244,12 +244,11 @@ impl ProxyRequest {
             match failure {
                 Failure::NoTask(port) => {
                     let name = &share.service.name;
-                    let text = match port {
-                        Some(port) => format!("no container of service {name} listens on port {port}. If the service uses a different port, set the gantry.http.port label to that port"),
-                        None => format!("service {name} has no available tasks"),
-                    };
+                    let is_locked = self.worker.shared.table().is_locked;
+                    let text = crate::wait::failure_message(name, port, self.begun.elapsed(), is_locked);
                     tracing::warn!(service = name, "{text}");
-                    LocalResponse::new(StatusCode::SERVICE_UNAVAILABLE, &text).with(http::header::RETRY_AFTER, "5")
+                    LocalResponse::new(StatusCode::SERVICE_UNAVAILABLE, &text)
+                        .with(http::header::RETRY_AFTER, "5")
                 }
                 Failure::Tls(error) => {
                     let text = format!("failed to connect to service {} with TLS: {error}", share.service.name);
@@ -310,10 +309,11 @@ impl ProxyRequest {
             let service: &Service = later.as_deref().unwrap_or(&share.service);
             let Some(task) = service.choose(seat, &tried, self.worker.draw()) else {
                 waiting.get_or_insert_with(|| WaitingGuard::new(&service.counts));
+                let timeout = service.wait_timeout.unwrap_or(TASK_WAIT_TIMEOUT);
                 if !tried.is_empty() {
                     // All tasks failed. Back off, since the managers may soon report a new one.
                     tried.clear();
-                    if self.begun.elapsed() > TASK_WAIT_TIMEOUT {
+                    if self.begun.elapsed() > timeout {
                         return Err(Failure::NoTask(port));
                     }
                     Box::pin(tokio::time::sleep(pause)).await;
@@ -321,7 +321,7 @@ impl ProxyRequest {
                     later = self.present(service);
                     continue;
                 }
-                let left = TASK_WAIT_TIMEOUT.saturating_sub(self.begun.elapsed());
+                let left = timeout.saturating_sub(self.begun.elapsed());
                 later = Some(Box::pin(self.worker.wait(service, left)).await.ok_or(Failure::NoTask(None))?);
                 continue;
             };

@@ -16,6 +16,7 @@ use std::sync::Arc;
 /// The configuration received from the daemon.
 #[derive(Debug, Default)]
 pub struct RouterState {
+    is_locked: bool,
     services: BTreeMap<ServiceId, HttpIngressService>,
     /// The routes parsed from each service's labels.
     routes: BTreeMap<ServiceId, ServiceRoutes>,
@@ -30,10 +31,11 @@ pub struct RouterState {
 impl RouterState {
     /// Applies an update and returns the new certificates if they changed.
     pub fn follow(&mut self, update: Update) -> Option<Vec<String>> {
-        let Update { afresh, services, gone, place, config, certificates, challenges } = update;
+        let Update { afresh, is_locked, services, gone, place, config, certificates, challenges } = update;
         if afresh {
             *self = Self::default();
         }
+        self.is_locked = is_locked;
         let is_known = |new: &HttpIngressService| {
             self.services.get(&new.id).is_some_and(|old| {
                 (&old.name, &old.labels, &old.application, &old.aliases)
@@ -80,6 +82,8 @@ impl RouterState {
 /// An immutable snapshot of all routes and services.
 #[derive(Debug, Default)]
 pub struct Table {
+    /// Whether the daemon is waiting for the swarm's unlock key, and so cannot report new tasks.
+    pub is_locked: bool,
     /// HTTP routes, in descending order of priority.
     routes: Vec<RouteEntry>,
     /// Maps each hostname to the routes for that host. The values are indexes into `routes`.
@@ -142,13 +146,19 @@ impl Table {
     pub fn new(known: &RouterState, before: &Self) -> Self {
         let mut table = Self {
             challenges: known.challenges.clone(),
+            is_locked: known.is_locked,
             defaults: Arc::clone(&known.defaults),
             ..Self::default()
         };
         let mut routes: Vec<(Route, Arc<Service>)> = Vec::new();
         for wanted in known.services.values() {
             let old = before.services.get(&wanted.id).map(AsRef::as_ref);
-            let service = Arc::new(Service::new(wanted, &known.place, old));
+            let mut service = Service::new(wanted, &known.place, old);
+            if known.is_locked && service.is_function {
+                // The socket of a local function stays open, but only an unlocked daemon serves it.
+                service.remove_local_tasks();
+            }
+            let service = Arc::new(service);
             table.local.extend(service.local_tasks().map(|task| (task.ip, Arc::clone(&task.load))));
             table.reached.extend(service.all_tasks().map(|task| (task.ip, wanted.wakes)));
             table.dead.extend(wanted.dead.iter().filter_map(|node| known.place.others.get(node)));

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy_bidirectional_with_sizes};
 use tokio::net::TcpStream;
 
-/// Maximum time that a connection waits for a task to accept it.
+/// Default time that a connection waits for a task to accept it.
 const TASK_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Initial and maximum backoff between rounds of connection attempts.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
@@ -45,7 +45,7 @@ async fn connect(
     let (mut service, mut tried) = (Arc::clone(service), Vec::new());
     loop {
         let Some(task) = service.choose(None, &tried, worker.draw()) else {
-            let left = TASK_WAIT_TIMEOUT.saturating_sub(begun.elapsed());
+            let left = service.wait_timeout.unwrap_or(TASK_WAIT_TIMEOUT).saturating_sub(begun.elapsed());
             if left.is_zero() {
                 return Err(refused());
             }

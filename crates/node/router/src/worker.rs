@@ -128,13 +128,16 @@ impl Shared {
         }
     }
 
-    /// Waits until a service has tasks. Returns `None` if the service is removed.
+    /// Waits until a service has tasks. Returns `None` if the service is removed or the swarm is locked.
     pub async fn tasks_of(&self, id: &ServiceId) -> Option<Arc<Service>> {
         let mut changes = self.changes.subscribe();
         loop {
             let service = Arc::clone(self.table().services.get(id)?);
             if !service.tasks.is_empty() {
                 return Some(service);
+            }
+            if self.table().is_locked {
+                return None;
             }
             changes.changed().await.ok()?;
         }

@@ -89,6 +89,9 @@ pub const GROUPS: &[Group] = &[
             "Maximum size of a request body"),
         label("gantry.http.middlewares", &["middlewares"], "office,login",
             "Shared middlewares to apply, in order. See `gantry ingress middleware`"),
+        label("gantry.http.wait-timeout", &["wait-timeout"], "5m",
+            "How long a request waits for a task that accepts connections. Default: `2m` if the service \
+             scales to zero, otherwise `15s` (`1m` for TCP routes)"),
         label("gantry.http.maintenance", &["maintenance"], "Back soon",
             "Maintenance mode: respond to every request with this text and status 503. `true` selects a \
              standard text. Default: `false`"),

@@ -120,7 +120,8 @@ impl RouteOptions {
     /// Applies one label. Returns whether its name is recognized.
     fn set(&mut self, name: &str, value: &str, service: &str) -> Result<bool, LabelError> {
         let list = || value.split(',').map(str::trim).filter(|value| !value.is_empty());
-        self.is_used = true;
+        // The timeout also applies to Traefik routes, so it does not require a host label.
+        self.is_used |= name != "wait-timeout";
         match name {
             "host" => {
                 let is_host = |place: &&str| {
@@ -191,6 +192,10 @@ impl RouteOptions {
                     "both" => EntryPoints::Both,
                     _ => return Err(LabelError::TlsMode(value.to_owned())),
                 }
+            }
+            "wait-timeout" => {
+                crate::wait::parse_timeout(value)
+                    .ok_or_else(|| LabelError::value(value, "positive duration (for example, 5m)"))?;
             }
             "strip" => self.strips = value == "true",
             "maintenance" if value == "false" => {}
