@@ -4,6 +4,7 @@ mod autoscaling;
 mod browser;
 pub mod certificates;
 mod config;
+mod dns_challenges;
 mod draining;
 mod forwarding;
 mod functions;
@@ -44,6 +45,7 @@ const CASES: &[Case<Nodes>] = &[
 
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
+    suite.add("http_ingress", dns_challenges::up, &[dns_challenges::CASES]);
     suite.add("http_ingress", waiting::up, &[waiting::CASES]);
     let up = || {
         let setup = Setup::new(3).flags(&["--acme-email=admin@shop.example", "--acme-server", PEBBLE]);

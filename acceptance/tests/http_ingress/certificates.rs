@@ -24,9 +24,11 @@ pub const CASES: &[Case<Nodes>] = &[
     case("certificates come by themselves, and requests without TLS are sent on", by_themselves),
     full("a certificate comes by TLS-ALPN-01 where port 80 is closed", by_alpn),
     full("a certificate that the user brings is used", brought),
+    full("every TLS host gets a certificate or a reason", certificate_or_reason),
+    full("missing and differing ACME settings are reported", missing_settings),
 ];
 
-fn write(path: &Path, text: &str) {
+pub fn write(path: &Path, text: &str) {
     let dir = path.parent().unwrap_or(path);
     let written = std::fs::create_dir_all(dir).and_then(|()| std::fs::write(path, text));
     written.unwrap_or_else(|e| panic!("write {}: {e}", path.display()));
@@ -35,31 +37,6 @@ fn write(path: &Path, text: &str) {
 /// Starts Pebble on the first node, with a DNS server that resolves every name to node 2. Certificates are
 /// valid for `life` seconds.
 pub fn pebble(nodes: &Nodes, life: u32) -> ChildGuard {
-    let tree = forky::unpacked("pebble", &["pebble"]);
-    let key = KeyPair::generate().expect("a key");
-    let params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("a host");
-    let certificate = params.self_signed(&key).expect("a certificate");
-    let (pem, key_file) = (nodes.path("pebble.pem"), nodes.path("pebble.key"));
-    write(&pem, &certificate.pem());
-    write(&key_file, &key.serialize_pem());
-    write(&nodes.certificates().join("127.0.0.1:14000/ca.crt"), &certificate.pem());
-    let config = nodes.path("pebble.json");
-    let settings = serde_json::json!({"pebble": {
-        "listenAddress": "127.0.0.1:14000", "managementListenAddress": AUTHORITY,
-        "certificate": pem, "privateKey": key_file, "httpPort": 80, "tlsPort": 443,
-        "profiles": {"default": {"description": "", "validityPeriod": life}},
-        "retryAfter": {"authz": 1, "order": 1},
-    }});
-    write(&config, &settings.to_string());
-    let start = |program: &str, args: &[&str]| {
-        let mut command = Command::new(tree.join("usr/bin").join(program));
-        command.args(args).env("PEBBLE_VA_NOSLEEP", "1").env("PEBBLE_AUTHZREUSE", "0").stdin(Stdio::null());
-        let log =
-            std::fs::File::create(nodes.path(&format!("{program}.log"))).unwrap_or_else(|e| panic!("{e}"));
-        let errors = log.try_clone().unwrap_or_else(|e| panic!("{e}"));
-        command.stdout(log).stderr(errors);
-        nodes.spawn_on(1, command)
-    };
     let address = nodes.address(2).to_string();
     let dns = [
         "-defaultIPv4",
@@ -79,18 +56,46 @@ pub fn pebble(nodes: &Nodes, life: u32) -> ChildGuard {
         "-management",
         DNS,
     ];
-    let config = config.display().to_string();
-    let servers = ChildGuard(vec![
-        start("pebble-challtestsrv", &dns),
-        start("pebble", &["-config", &config, "-dnsserver", "127.0.0.1:8053"]),
-    ]);
-    for (program, word) in [("pebble-challtestsrv", "8053"), ("pebble", "14000")] {
-        wait::until(&format!("{program} listens"), WAIT_TIMEOUT, || {
-            let log = std::fs::read_to_string(nodes.path(&format!("{program}.log"))).unwrap_or_default();
-            wait::that(log.contains(word), log)
-        });
-    }
+    let mut servers = start(nodes, "pebble-challtestsrv", &dns, "8053");
+    servers.0.append(&mut pebble_with_dns(nodes, life, "127.0.0.1:8053").0);
     servers
+}
+
+/// Starts Pebble on the first node. It sends its DNS queries to `dns_server`.
+pub fn pebble_with_dns(nodes: &Nodes, life: u32, dns_server: &str) -> ChildGuard {
+    let key = KeyPair::generate().expect("a key");
+    let params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("a host");
+    let certificate = params.self_signed(&key).expect("a certificate");
+    let (pem, key_file) = (nodes.path("pebble.pem"), nodes.path("pebble.key"));
+    write(&pem, &certificate.pem());
+    write(&key_file, &key.serialize_pem());
+    write(&nodes.certificates().join("127.0.0.1:14000/ca.crt"), &certificate.pem());
+    let config = nodes.path("pebble.json");
+    let settings = serde_json::json!({"pebble": {
+        "listenAddress": "127.0.0.1:14000", "managementListenAddress": AUTHORITY,
+        "certificate": pem, "privateKey": key_file, "httpPort": 80, "tlsPort": 443,
+        "profiles": {"default": {"description": "", "validityPeriod": life}},
+        "retryAfter": {"authz": 1, "order": 1},
+    }});
+    write(&config, &settings.to_string());
+    let config = config.display().to_string();
+    start(nodes, "pebble", &["-config", &config, "-dnsserver", dns_server], "14000")
+}
+
+/// Starts one of Pebble's programs on the first node, and waits until it listens on `port`.
+fn start(nodes: &Nodes, program: &str, args: &[&str], port: &str) -> ChildGuard {
+    let mut command = Command::new(forky::unpacked("pebble", &["pebble"]).join("usr/bin").join(program));
+    command.args(args).env("PEBBLE_VA_NOSLEEP", "1").env("PEBBLE_AUTHZREUSE", "0").stdin(Stdio::null());
+    let path = nodes.path(&format!("{program}.log"));
+    let log = std::fs::File::create(&path).unwrap_or_else(|e| panic!("{e}"));
+    let errors = log.try_clone().unwrap_or_else(|e| panic!("{e}"));
+    command.stdout(log).stderr(errors);
+    let server = ChildGuard(vec![nodes.spawn_on(1, command)]);
+    wait::until(&format!("{program} listens"), WAIT_TIMEOUT, || {
+        let log = std::fs::read_to_string(&path).unwrap_or_default();
+        wait::that(log.contains(port), log)
+    });
+    server
 }
 
 /// Returns the `openssl s_client` output, including the PEM certificate, for `host` on a node.
@@ -183,4 +188,69 @@ fn brought(nodes: &Nodes) {
     assert!(nodes.docker(1).fails("secret rm own.example").err.contains("only certificate for own.example"));
     drop(own);
     nodes.docker(1).ok("secret rm own.example");
+}
+
+/// Creates a service that has routing labels but no tasks.
+pub fn create_route(nodes: &Nodes, name: &str, labels: &[&str]) {
+    let mut args = vec!["service", "create", "-d", "--replicas=0", "--no-resolve-image", "--name", name];
+    args.extend(labels.iter().flat_map(|label| ["--label", *label]));
+    args.push("unused");
+    nodes.docker(1).ok_args(&args);
+}
+
+/// Waits until the first node serves a certificate from Pebble for `host`, and returns its issuer.
+pub fn await_certificate(nodes: &Nodes, host: &str) -> String {
+    wait::until(&format!("{host} has a certificate"), 2 * WAIT_TIMEOUT, || {
+        let issuer = issuer(nodes, 1, host)?;
+        wait::that(issuer.contains("Pebble"), format!("{issuer}\n{}", log(nodes))).map(|()| issuer)
+    })
+}
+
+/// Waits until a line in the output of a `gantry` command contains all of `parts`.
+pub fn await_line(nodes: &Nodes, command: &str, parts: &[&str]) {
+    wait::until(&format!("gantry {command} prints {parts:?}"), 2 * WAIT_TIMEOUT, || {
+        let output = nodes.gantry(1, &Vec::from_iter(command.split(' '))).out;
+        wait::that(output.lines().any(|line| parts.iter().all(|part| line.contains(part))), output)
+    });
+}
+
+fn certificate_or_reason(nodes: &Nodes) {
+    let _servers = pebble(nodes, VALIDITY_SECS);
+    create_route(nodes, "only", &["gantry.http.host=only.example,*.wild.example", "gantry.http.tls=only"]);
+    create_route(
+        nodes,
+        "traefik",
+        &[
+            "traefik.enable=true",
+            "traefik.http.routers.a.rule=Host(`bare.example`)",
+            "traefik.http.routers.b.rule=HostRegexp(`^app-.+$`)",
+            "traefik.tcp.routers.c.rule=HostSNI(`db.example`)",
+            "traefik.tcp.routers.c.tls=true",
+            "traefik.tcp.services.c.loadbalancer.server.port=5432",
+        ],
+    );
+    for host in ["only.example", "bare.example", "db.example"] {
+        await_certificate(nodes, host);
+        await_line(nodes, "service hosts", &[host, "until 2"]);
+    }
+    await_line(nodes, "service hosts", &["HostRegexp", "tls.domains"]);
+    for command in ["service hosts", "status", "doctor"] {
+        await_line(nodes, command, &["*.wild.example", "requires a DNS provider"]);
+    }
+}
+
+fn missing_settings(_: &Nodes) {
+    let setup = Setup::new(2);
+    let config = setup.path("daemon.json");
+    write(&config, "{}");
+    let nodes = &setup.flags(&["--config-file", &config.display().to_string(), "--acme-server", PEBBLE]).up();
+    // The name must look public. It is never resolved.
+    create_route(nodes, "shop", &["gantry.http.host=shop.gantry-test"]);
+    for command in ["service hosts", "status", "doctor"] {
+        await_line(nodes, command, &["shop.gantry-test", "Set acme-email"]);
+    }
+    write(&config, r#"{"acme-email": "admin@shop.example"}"#);
+    nodes.kill_daemon(2);
+    nodes.start_daemon(2);
+    await_line(nodes, "status", &["has no acme-email", "but the leader"]);
 }

@@ -1,5 +1,6 @@
 //! Daemon settings. Flags take precedence over `daemon.json`, which takes precedence over the defaults.
 
+mod acme_dns;
 mod defaults;
 mod dockerd;
 pub(crate) mod embedded_registry;
@@ -97,6 +98,12 @@ pub enum SettingsError {
     /// TLS is enabled, but the CA, certificate or key is not set.
     #[error("--tlsverify needs --tlscacert, --tlscert and --tlskey")]
     IncompleteTls,
+    /// The settings for DNS-01 challenges are incomplete or conflict with each other.
+    #[error("invalid ACME settings: {0}")]
+    AcmeDns(&'static str),
+    /// The TSIG key file is unreadable or invalid.
+    #[error(transparent)]
+    AcmeDnsKey(#[from] gantry_controllers::acme::dns::KeyError),
     /// The alert rules file is unreadable or invalid.
     #[error(transparent)]
     AlertRules(#[from] RulesError),
@@ -545,6 +552,7 @@ fn finish(settings: &mut Settings, tls: Tls) -> Result<(), SettingsError> {
         return Err(SettingsError::TcpWithoutTls(host.to_string()));
     }
     settings.own_registry.check()?;
+    settings.http_ingress.acme_dns.check(settings.http_ingress.acme_email.as_deref())?;
     gc::check(&settings.gc)?;
     settings.alert_rules.as_deref().map(rules::read).transpose()?;
     let dashboard = &settings.dashboard;

@@ -408,16 +408,17 @@ fn register_controllers(settings: &Settings, daemon: &Daemon) {
     if settings.otlp_endpoint.is_some() {
         controllers.register(|_| UpdateSpans::default());
     }
-    if let Some(email) = settings.http_ingress.acme_email.clone() {
-        let acme = Arc::new(Acme {
+    let acme = settings.http_ingress.acme_email.clone().map(|email| {
+        Arc::new(Acme {
             cluster: daemon.cluster.clone(),
             server: settings.http_ingress.acme_server.clone(),
             email,
             is_http_off: settings.http_ingress.listen.is_none(),
             http: Arc::new(daemon.puller.registries().http.clone()),
-        });
-        controllers.register(move |_| AcmeController::new(Arc::clone(&acme)));
-    }
+            dns: settings.http_ingress.acme_dns.solver(),
+        })
+    });
+    controllers.register(move |_| AcmeController::new(acme.clone()));
 }
 
 /// Forwards cluster events to the node's event stream.

@@ -2,27 +2,31 @@
 //!
 //! The leader orders certificates for service hostnames, stores them as cluster secrets, and renews them
 //! after two thirds of their lifetime. Challenge responses are distributed to every reverse proxy as configs,
-//! so the ACME server can validate against any node.
+//! so the ACME server can validate against any node. With a [`dns`] provider, they are published as TXT
+//! records instead.
+
+pub mod dns;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use dns::{DnsError, DnsSolver};
 use gantry_cluster::controller::{Controller, Step, StoreWatch, Tasks, Term};
 use gantry_cluster::{Cluster, ErrorKind};
-use gantry_executor::certificates::{certificates, secure_hosts};
+use gantry_executor::certificates::{TlsHosts, certificates};
 use gantry_http_client::Config;
 use gantry_model::error::chain;
 use gantry_model::http_ingress::{ACME_LABEL, CERTIFICATE_LABEL, CHALLENGE_HOST_LABEL, CHALLENGE_LABEL};
-use gantry_model::secret::DataSpec;
+use gantry_model::secret::{DataSpec, Secret};
 use gantry_planner::acme::{PlaceOrder, decide};
 use gantry_planner::{Ids, State};
-use gantry_resources::certificate::{Certificate, CertificateStatus};
+use gantry_resources::certificate::{Certificate, CertificateStatus, ChallengeRecord};
 use http_body_util::BodyExt;
 use instant_acme::{
     Account, AccountCredentials, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeType, HttpClient,
     Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -30,6 +34,8 @@ use std::time::Duration;
 
 /// Interval between checks for missing certificates.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// Interval between attempts to remove what earlier orders left behind.
+const CLEANUP_INTERVAL: SignedDuration = SignedDuration::from_hours(1);
 /// Timeout for the ACME server to validate a hostname.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(90);
 /// Name of the secret that holds the ACME account credentials.
@@ -48,9 +54,21 @@ pub enum AcmeError {
         #[source]
         source: instant_acme::Error,
     },
-    /// The server offered no challenge type that the reverse proxy supports.
-    #[error("the server offers neither the http-01 nor the tls-alpn-01 challenge")]
+    /// The server offered no challenge type that this node can answer.
+    #[error("the ACME server offers no supported challenge type")]
     NoProof,
+    /// The response to a DNS-01 challenge could not be published.
+    #[error(transparent)]
+    Dns(Box<DnsError>),
+    /// The DNS provider failed, and so did the challenge that was tried instead.
+    #[error("{}; validation without DNS also failed", chain(.dns))]
+    Fallback {
+        /// The error from the DNS provider.
+        dns: Box<DnsError>,
+        /// The error from the other challenge.
+        #[source]
+        source: Box<AcmeError>,
+    },
     /// Challenge validation failed, with the reason given by the server.
     #[error("ACME challenge validation failed: {0}")]
     NotFound(String),
@@ -86,19 +104,87 @@ pub struct Acme {
     pub is_http_off: bool,
     /// HTTP client settings for requests to the ACME server.
     pub http: Arc<Config>,
+    /// The solver for DNS-01 challenges, if a DNS provider is configured.
+    pub dns: Option<DnsSolver>,
+}
+
+impl Acme {
+    /// Removes what earlier orders left behind after an error or a leader change.
+    async fn clean_up(self: Arc<Self>) {
+        let Ok(state) = self.cluster.state().await else { return };
+        self.remove_replaced_certificates(&state).await;
+        let resources: Vec<_> = state.resources().all::<Certificate>().collect();
+        for resource in resources {
+            for record in &resource.status.challenge_records {
+                self.remove_record(&resource.metadata.name, record).await;
+            }
+        }
+    }
+
+    /// Removes a challenge record from DNS, and then from the status of the certificate for `host`.
+    async fn remove_record(&self, host: &str, record: &ChallengeRecord) {
+        let Some(dns) = &self.dns else { return };
+        if let Err(error) = dns.remove(record).await {
+            return tracing::warn!(host, error = chain(&error), "failed to remove an ACME challenge record");
+        }
+        let forget = |_: &_, status: &mut CertificateStatus| {
+            status.challenge_records.retain(|other| other != record);
+            true
+        };
+        // If this fails, the record is removed a second time, which is harmless.
+        drop(self.cluster.update_status::<Certificate>(host, forget).await);
+    }
+
+    /// Removes all but the latest ACME certificate of each hostname.
+    async fn remove_replaced_certificates(&self, state: &State) {
+        let mut by_host: BTreeMap<&str, Vec<&Secret>> = BTreeMap::new();
+        for secret in state.secrets().iter().filter(|secret| secret.spec.labels.contains_key(ACME_LABEL)) {
+            if let Some(host) = secret.spec.labels.get(CERTIFICATE_LABEL) {
+                by_host.entry(host).or_default().push(secret);
+            }
+        }
+        for (host, mut secrets) in by_host {
+            secrets.sort_by_key(|secret| secret.created_at);
+            secrets.pop();
+            for old in secrets {
+                if let Err(error) = self.cluster.remove_secret(old.id.as_str()).await {
+                    tracing::warn!(host, %error, "failed to remove an old certificate");
+                }
+            }
+        }
+    }
+}
+
+/// Returns a node's ACME settings in the form in which the leader stores them. `server` is `None` if ACME is
+/// not configured.
+pub fn certificate_spec(server: Option<&str>, dns: Option<&DnsSolver>) -> Certificate {
+    let spec = |server: &str| Certificate { server: server.to_owned(), has_dns_provider: dns.is_some() };
+    server.map(spec).unwrap_or_default()
 }
 
 /// Maintains a [`Certificate`] resource and a valid certificate for each hostname that requires one.
 pub struct AcmeController {
-    acme: Arc<Acme>,
-    /// The order in progress. Orders run one at a time because they share the account.
+    acme: Option<Arc<Acme>>,
+    hosts: TlsHosts,
+    /// The effect in progress. Orders run one at a time because they share the account, and a cleanup must
+    /// not remove the record of a running order.
     orders: Tasks<()>,
+    last_cleanup: Option<Timestamp>,
+}
+
+/// An effect of the [`AcmeController`].
+pub enum Effect {
+    /// Orders a certificate.
+    Order(PlaceOrder),
+    /// Removes leftover challenge records and replaced certificates.
+    CleanUp,
 }
 
 impl AcmeController {
-    /// Creates the controller for one leadership term.
-    pub fn new(acme: Arc<Acme>) -> Self {
-        Self { acme, orders: Tasks::default() }
+    /// Creates the controller for one leadership term. Without `acme`, it only records that the leader
+    /// cannot order certificates.
+    pub fn new(acme: Option<Arc<Acme>>) -> Self {
+        Self { acme, hosts: TlsHosts::default(), orders: Tasks::default(), last_cleanup: None }
     }
 }
 
@@ -106,22 +192,34 @@ impl Controller for AcmeController {
     const NAME: &'static str = "acme";
     /// Whether an order is in progress, and an ID generator for new resources.
     type Observation = (bool, Ids);
-    type Effect = PlaceOrder;
+    type Effect = Effect;
 
     async fn observe(&mut self, term: &Term) -> gantry_cluster::Result<(bool, Ids)> {
         self.orders.take_finished();
         Ok((self.orders.running().next().is_some(), term.ids()?))
     }
 
-    fn plan(&mut self, state: &State, (is_busy, mut ids): (bool, Ids), now: Timestamp) -> Step<PlaceOrder> {
-        let (changes, due) =
-            decide(state, &hosts(state), &certificates(state), &self.acme.server, &mut ids, now);
-        let orders = due.into_iter().take(usize::from(!is_busy)).collect();
-        Step { changes, ..Step::polling(orders, now, POLL_INTERVAL) }
+    fn plan(&mut self, state: &State, (is_busy, mut ids): (bool, Ids), now: Timestamp) -> Step<Effect> {
+        let spec = self.acme.as_ref().map(|acme| certificate_spec(Some(&acme.server), acme.dns.as_ref()));
+        let (hosts, spec) = (self.hosts.all(state), spec.unwrap_or_default());
+        let (changes, due) = decide(state, &hosts, &certificates(state), &spec, &mut ids, now);
+        let needs_cleanup = self.last_cleanup.is_none_or(|last| now.duration_since(last) >= CLEANUP_INTERVAL);
+        let effects =
+            needs_cleanup.then_some(Effect::CleanUp).into_iter().chain(due.into_iter().map(Effect::Order));
+        Step { changes, ..Step::polling(effects.take(usize::from(!is_busy)).collect(), now, POLL_INTERVAL) }
     }
 
-    async fn apply(&mut self, _: &Term, orders: Vec<PlaceOrder>) -> gantry_cluster::Result<()> {
-        orders.into_iter().for_each(|order| self.orders.spawn((), place(Arc::clone(&self.acme), order)));
+    async fn apply(&mut self, _: &Term, effects: Vec<Effect>) -> gantry_cluster::Result<()> {
+        let Some(acme) = &self.acme else { return Ok(()) };
+        for effect in effects {
+            match effect {
+                Effect::Order(order) => self.orders.spawn((), place(Arc::clone(acme), order)),
+                Effect::CleanUp => {
+                    self.last_cleanup = Some(acme.cluster.now());
+                    self.orders.spawn((), Arc::clone(acme).clean_up());
+                }
+            }
+        }
         Ok(())
     }
 
@@ -133,7 +231,7 @@ impl Controller for AcmeController {
 /// Orders a certificate from the ACME server. If the order fails, records the failure in the store, so that
 /// the retry backoff still applies after a leader change.
 async fn place(acme: Arc<Acme>, PlaceOrder { host, failures }: PlaceOrder) {
-    let order = CertificateOrder { acme: &acme, host: &host, tries: failures };
+    let mut order = CertificateOrder { acme: &acme, host: &host, tries: failures, records: Vec::new() };
     let Err(error) = order.certificate().await else {
         return tracing::info!(host, "obtained a new certificate");
     };
@@ -154,19 +252,26 @@ async fn place(acme: Arc<Acme>, PlaceOrder { host, failures }: PlaceOrder) {
     }
 }
 
-/// Returns the service hostnames that need a certificate, sorted and deduplicated.
-fn hosts(state: &State) -> Vec<String> {
-    let mut hosts: Vec<String> =
-        state.persistent_services().flat_map(|service| secure_hosts(&service.spec)).collect();
-    hosts.sort_unstable();
-    hosts.dedup();
-    hosts
+/// Returns the challenge types to try, best first. They rotate with each failure, because the ACME server may
+/// be able to reach only one of the ports, or see different DNS records than this node.
+fn challenge_types(acme: &Acme, failures: u32) -> Vec<ChallengeType> {
+    let mut types = Vec::new();
+    types.extend(acme.dns.is_some().then_some(ChallengeType::Dns01));
+    types.extend((!acme.is_http_off).then_some(ChallengeType::Http01));
+    types.push(ChallengeType::TlsAlpn01);
+    let first = failures as usize % types.len();
+    types.rotate_left(first);
+    // Other nodes may still listen on port 80.
+    types.extend(acme.is_http_off.then_some(ChallengeType::Http01));
+    types
 }
 
 struct CertificateOrder<'d> {
     acme: &'d Acme,
     host: &'d str,
     tries: u32,
+    /// The DNS records that this order may have created.
+    records: Vec<ChallengeRecord>,
 }
 
 impl CertificateOrder<'_> {
@@ -174,7 +279,7 @@ impl CertificateOrder<'_> {
         &self.acme.cluster
     }
 
-    async fn certificate(&self) -> Result<(), AcmeError> {
+    async fn certificate(&mut self) -> Result<(), AcmeError> {
         let identifiers = [Identifier::Dns(self.host.to_owned())];
         let wanted = NewOrder::new(&identifiers);
         let mut order = self.account().await?.new_order(&wanted).await;
@@ -183,7 +288,7 @@ impl CertificateOrder<'_> {
             order = self.account().await?.new_order(&wanted).await;
         }
         let mut order = order.map_err(server("failed to order a certificate"))?;
-        let proved = self.solve_challenges(&mut order).await;
+        let proved = self.authorize(&mut order).await;
         self.remove_challenges().await;
         proved?;
         let key = order.finalize().await.map_err(server("failed to finalize the order"))?;
@@ -235,8 +340,26 @@ impl CertificateOrder<'_> {
             .map_err(store("failed to remove the old ACME account"))
     }
 
-    /// Completes the order's challenges and waits for validation.
-    async fn solve_challenges(&self, order: &mut Order) -> Result<(), AcmeError> {
+    /// Proves control of the hostname.
+    async fn authorize(&mut self, order: &mut Order) -> Result<(), AcmeError> {
+        let mut types = challenge_types(self.acme, self.tries);
+        match self.solve_challenges(order, &types).await {
+            // The hostname may be in a zone that the DNS provider does not manage.
+            Err(AcmeError::Dns(dns)) if !self.host.starts_with('*') => {
+                types.retain(|kind| *kind != ChallengeType::Dns01);
+                let solved = self.solve_challenges(order, &types).await;
+                solved.map_err(|source| AcmeError::Fallback { dns, source: Box::new(source) })
+            }
+            solved => solved,
+        }
+    }
+
+    /// Completes the first of the challenge `types` that the server offers, and waits for validation.
+    async fn solve_challenges(
+        &mut self,
+        order: &mut Order,
+        types: &[ChallengeType],
+    ) -> Result<(), AcmeError> {
         let mut authorizations = order.authorizations();
         while let Some(authorization) = authorizations.next().await {
             let mut authorization =
@@ -244,32 +367,15 @@ impl CertificateOrder<'_> {
             if authorization.status == AuthorizationStatus::Valid {
                 continue;
             }
-            // Alternate challenge types between attempts, in case only one of the ports is reachable.
-            let mut kinds = [ChallengeType::Http01, ChallengeType::TlsAlpn01];
-            if self.tries % 2 == 1 || self.acme.is_http_off {
-                kinds.reverse();
-            }
             let offered =
-                |kind: &ChallengeType| authorization.challenges.iter().any(|one| one.r#type == *kind);
-            let kind = kinds.into_iter().find(offered).ok_or(AcmeError::NoProof)?;
-            let mut challenge = authorization.challenge(kind).ok_or(AcmeError::NoProof)?;
-            let labels =
-                [(CHALLENGE_LABEL, challenge.token.clone()), (CHALLENGE_HOST_LABEL, self.host.to_owned())];
+                |kind: &&ChallengeType| authorization.challenges.iter().any(|one| one.r#type == **kind);
+            let kind = types.iter().find(offered).ok_or(AcmeError::NoProof)?;
+            let mut challenge = authorization.challenge(kind.clone()).ok_or(AcmeError::NoProof)?;
             let answer = challenge.key_authorization();
-            let spec = DataSpec {
-                name: self.name("challenge"),
-                labels: labels.map(|(key, value)| (key.to_owned(), value)).into(),
-                data: DataSpec::encoded(answer.as_str().as_bytes()),
-                ..DataSpec::default()
-            };
-            self.cluster()
-                .create_config(spec)
-                .await
-                .map_err(store("failed to publish the challenge response"))?;
-            // The ACME server may connect to any node.
-            self.cluster().settle().await.map_err(store(
-                "failed to confirm that all nodes have received the ACME challenge response",
-            ))?;
+            match kind {
+                ChallengeType::Dns01 => self.publish_record(answer.dns_value()).await?,
+                _ => self.publish_config(&challenge.token, answer.as_str()).await?,
+            }
             challenge.set_ready().await.map_err(server("failed to mark the challenge as ready"))?;
         }
         let policy = RetryPolicy::new().timeout(VALIDATION_TIMEOUT);
@@ -281,6 +387,44 @@ impl CertificateOrder<'_> {
             return Ok(());
         }
         Err(AcmeError::NotFound(self.reason(order).await))
+    }
+
+    /// Distributes the response to an HTTP-01 or TLS-ALPN-01 challenge to the reverse proxies.
+    async fn publish_config(&self, token: &str, answer: &str) -> Result<(), AcmeError> {
+        let labels = [(CHALLENGE_LABEL, token), (CHALLENGE_HOST_LABEL, self.host)];
+        let spec = DataSpec {
+            name: self.name("challenge"),
+            labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+            data: DataSpec::encoded(answer.as_bytes()),
+            ..DataSpec::default()
+        };
+        self.cluster()
+            .create_config(spec)
+            .await
+            .map_err(store("failed to publish the challenge response"))?;
+        // The ACME server may connect to any node.
+        self.cluster()
+            .settle()
+            .await
+            .map_err(store("failed to confirm that all nodes have received the ACME challenge response"))?;
+        Ok(())
+    }
+
+    /// Publishes the response to a DNS-01 challenge.
+    async fn publish_record(&mut self, value: String) -> Result<(), AcmeError> {
+        let dns = self.acme.dns.as_ref().ok_or(AcmeError::NoProof)?;
+        let failed = |error| AcmeError::Dns(Box::new(error));
+        let name = dns.record_name(self.host).await.map_err(failed)?;
+        let record = ChallengeRecord { name, value, created_at: self.cluster().now() };
+        // Store the record first, so that the next leader can remove it if this one fails.
+        let remember = |_: &_, status: &mut CertificateStatus| {
+            status.challenge_records.push(record.clone());
+            true
+        };
+        let stored = self.cluster().update_status::<Certificate>(self.host, remember).await;
+        stored.map_err(store("failed to store the challenge record"))?;
+        self.records.push(record.clone());
+        dns.publish(&record).await.map_err(failed)
     }
 
     /// Returns the validation error reported by the server.
@@ -301,6 +445,9 @@ impl CertificateOrder<'_> {
 
     /// Removes the hostname's challenge responses, which are single-use.
     async fn remove_challenges(&self) {
+        for record in &self.records {
+            self.acme.remove_record(self.host, record).await;
+        }
         let Ok(state) = self.cluster().state().await else { return };
         let of_host = |labels: &BTreeMap<String, String>| {
             labels.get(CHALLENGE_HOST_LABEL).is_some_and(|host| host == self.host)
@@ -321,18 +468,9 @@ impl CertificateOrder<'_> {
             data: DataSpec::encoded(pem.as_bytes()),
             ..DataSpec::default()
         };
-        let new =
-            self.cluster().create_secret(spec).await.map_err(store("failed to store the certificate"))?;
+        self.cluster().create_secret(spec).await.map_err(store("failed to store the certificate"))?;
         let state = self.cluster().state().await.map_err(store("failed to look up the old certificate"))?;
-        let is_old = |labels: &BTreeMap<String, String>| {
-            labels.contains_key(ACME_LABEL)
-                && labels.get(CERTIFICATE_LABEL).is_some_and(|host| host == self.host)
-        };
-        for old in state.secrets().iter().filter(|secret| secret.id != new && is_old(&secret.spec.labels)) {
-            if let Err(error) = self.cluster().remove_secret(old.id.as_str()).await {
-                tracing::warn!(host = self.host, %error, "failed to remove an old certificate");
-            }
-        }
+        self.acme.remove_replaced_certificates(&state).await;
         Ok(())
     }
 
@@ -340,7 +478,7 @@ impl CertificateOrder<'_> {
     fn name(&self, kind: &str) -> String {
         let time = Timestamp::now().as_millisecond();
         let room = MAX_SECRET_NAME_LEN.saturating_sub(kind.len() + time.to_string().len() + 2);
-        let host: String = self.host.chars().take(room).collect();
+        let host: String = self.host.replace('*', "_").chars().take(room).collect();
         format!("{kind}-{host}-{time}")
     }
 }

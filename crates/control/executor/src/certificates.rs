@@ -1,10 +1,14 @@
 //! HTTP ingress certificates, which are stored as labeled secrets.
 
-use gantry_model::http_ingress::{self, ACME_LABEL, CERTIFICATE_LABEL};
+use gantry_model::http_ingress::{self, ACME_LABEL, CERTIFICATE_LABEL, HttpIngressService};
+use gantry_model::ingress_config::IngressConfig;
 use gantry_model::secret::Secret;
-use gantry_model::service::ServiceSpec;
+use gantry_model::shared::Shared;
 use gantry_planner::State;
 use gantry_planner::acme::StoredCertificate;
+use gantry_planner::assignment::ingress_config;
+use gantry_router::labels::{self, NamedMiddlewares};
+use std::collections::{BTreeMap, BTreeSet};
 
 fn read(secret: &Secret) -> Option<StoredCertificate> {
     let pem = secret.spec.content()?;
@@ -17,9 +21,15 @@ fn read(secret: &Secret) -> Option<StoredCertificate> {
     });
     let time = certificate.validity();
     let (from, until) = (time.not_before.timestamp(), time.not_after.timestamp());
-    let is_ours = secret.spec.labels.contains_key(ACME_LABEL);
-    let renewed = is_ours.then(|| until - (until - from) / 3);
-    Some(StoredCertificate { secret: secret.spec.name.clone(), names: names.collect(), until, renewed })
+    let server = secret.spec.labels.get(ACME_LABEL).cloned();
+    let renewed = server.is_some().then(|| until - (until - from) / 3);
+    Some(StoredCertificate {
+        secret: secret.spec.name.clone(),
+        names: names.collect(),
+        until,
+        renewed,
+        server,
+    })
 }
 
 /// Returns the cluster's HTTP ingress certificates.
@@ -29,10 +39,33 @@ pub fn certificates(state: &State) -> Vec<StoredCertificate> {
     certificates.filter_map(|secret| read(secret)).collect()
 }
 
-/// Returns the hostnames for which a service needs a certificate.
-pub fn secure_hosts(spec: &ServiceSpec) -> Vec<String> {
-    if !http_ingress::uses_http_ingress(spec) {
-        return Vec::new();
+/// The hostnames for which services need certificates. Labels are reparsed only when they change, because
+/// parsing compiles regular expressions.
+#[derive(Debug, Default)]
+pub struct TlsHosts {
+    services: Vec<HttpIngressService>,
+    config: Shared<IngressConfig>,
+    by_service: BTreeMap<String, Vec<String>>,
+}
+
+impl TlsHosts {
+    /// Returns the hostnames of each service, keyed by service name.
+    pub fn by_service(&mut self, state: &State) -> &BTreeMap<String, Vec<String>> {
+        let specs = state.persistent_services().map(|service| &service.spec);
+        let routed = specs.filter(|spec| http_ingress::uses_http_ingress(spec));
+        let services: Vec<_> = routed.map(HttpIngressService::from_labels).collect();
+        let config = ingress_config(state).unwrap_or_default();
+        if services != self.services || config != self.config {
+            let named = NamedMiddlewares::new(&config, services.iter());
+            let hosts = services.iter().map(|it| (it.name.clone(), labels::read(it, &named).tls_hosts(it)));
+            self.by_service = hosts.collect();
+            (self.services, self.config) = (services, config);
+        }
+        &self.by_service
     }
-    gantry_router::labels::secure_hosts(&spec.name, http_ingress::labels(spec))
+
+    /// Returns the hostnames of all services, sorted and deduplicated.
+    pub fn all(&mut self, state: &State) -> Vec<String> {
+        BTreeSet::from_iter(self.by_service(state).values().flatten()).into_iter().cloned().collect()
+    }
 }

@@ -1,16 +1,24 @@
-//! Decides which ACME certificates to order and when.
+//! Decides which ACME certificates to order and when, and explains why a hostname has none.
 //!
 //! The backoff after a failed order is stored in the status of the hostname's [`Certificate`], so it survives
 //! leader changes.
+
+mod problem;
+
+pub use problem::{Problem, problem};
 
 use crate::change::Change;
 use crate::ids::Ids;
 use crate::object::ObjectRef;
 use crate::state::State;
-use gantry_resources::certificate::Certificate;
+use gantry_resources::certificate::{Certificate, CertificateStatus, ChallengeRecord};
 use gantry_resources::{Metadata, RawResource, Resource};
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
+use problem::obstacle;
 use std::collections::BTreeSet;
+
+/// How long the removal of a DNS-01 challenge record is retried.
+const CLEANUP_PERIOD: SignedDuration = SignedDuration::from_hours(24);
 
 /// A certificate stored in the cluster.
 #[derive(Debug)]
@@ -24,6 +32,8 @@ pub struct StoredCertificate {
     /// Renewal time, in Unix seconds. `None` for user-provided certificates, which are not renewed
     /// automatically.
     pub renewed: Option<i64>,
+    /// Directory URL of the ACME server that issued the certificate. `None` for user-provided certificates.
+    pub server: Option<String>,
 }
 
 impl StoredCertificate {
@@ -41,10 +51,30 @@ impl StoredCertificate {
         self.renewed.is_some()
     }
 
-    /// Returns whether the certificate needs replacing at `now`, in Unix seconds.
-    fn is_due(&self, now: i64) -> bool {
-        self.renewed.unwrap_or(self.until) <= now
+    /// Returns whether the certificate was issued by an ACME server other than the configured one.
+    fn is_from_other_server(&self, settings: &Certificate) -> bool {
+        !settings.server.is_empty() && self.server.as_ref().is_some_and(|server| *server != settings.server)
     }
+
+    /// Returns whether the certificate needs replacing at `now`.
+    fn is_due(&self, settings: &Certificate, now: Timestamp) -> bool {
+        self.renewed.unwrap_or(self.until) <= now.as_second() || self.is_from_other_server(settings)
+    }
+}
+
+/// Returns the certificates among which the reverse proxy chooses for `host`. It uses a wildcard certificate
+/// only if no certificate has the exact name.
+fn candidates<'s>(stored: &'s [StoredCertificate], host: &str) -> Vec<&'s StoredCertificate> {
+    let (exact, wildcards): (Vec<_>, Vec<_>) = stored
+        .iter()
+        .filter(|certificate| certificate.covers(host))
+        .partition(|certificate| certificate.names.iter().any(|name| name.eq_ignore_ascii_case(host)));
+    if exact.is_empty() { wildcards } else { exact }
+}
+
+/// Returns the certificate that the reverse proxy serves for `host`.
+pub fn served<'s>(stored: &'s [StoredCertificate], host: &str) -> Option<&'s StoredCertificate> {
+    candidates(stored, host).into_iter().max_by_key(|certificate| certificate.until)
 }
 
 /// A certificate order that is due.
@@ -57,35 +87,46 @@ pub struct PlaceOrder {
 }
 
 /// Updates the [`Certificate`] resources to match the hostnames in `hosts` and the existing certificates in
-/// `stored`. Returns the store changes and the ACME orders to place now.
+/// `stored`. `settings` are the leader's. Returns the store changes and the ACME orders to place now.
+///
+/// Orders for wildcards come first, because they may make other orders unnecessary.
 pub fn decide(
     state: &State,
     hosts: &[String],
     stored: &[StoredCertificate],
-    server: &str,
+    settings: &Certificate,
     ids: &mut Ids,
     now: Timestamp,
 ) -> (Vec<Change>, Vec<PlaceOrder>) {
     let (mut changes, mut due, mut managed) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let records_to_remove = |host: &str| -> Vec<ChallengeRecord> {
+        let resource = state.resources().get::<Certificate>(host);
+        let records = resource.into_iter().flat_map(|old| &old.status.challenge_records);
+        records.filter(|record| now.duration_since(record.created_at) < CLEANUP_PERIOD).cloned().collect()
+    };
     for host in hosts {
-        let covering = || stored.iter().filter(|certificate| certificate.covers(host));
-        let current = || covering().filter(|certificate| !certificate.is_due(now.as_second()));
-        if current().any(|certificate| !certificate.is_ordered()) {
+        let candidates = candidates(stored, host);
+        let current = || candidates.iter().filter(|certificate| !certificate.is_due(settings, now));
+        let (obstacle, newest) = (obstacle(host, settings), served(stored, host));
+        let is_ineligible = obstacle.as_ref().is_some_and(Problem::is_caused_by_name)
+            && !newest.is_some_and(StoredCertificate::is_ordered);
+        if is_ineligible || current().any(|certificate| !certificate.is_ordered()) {
             continue;
         }
         managed.insert(host.as_str());
-        let old = state.resources().get::<Certificate>(host).filter(|old| old.spec.server == server);
+        let old = state.resources().get::<Certificate>(host).filter(|old| old.spec == settings);
         let is_valid = current().next().is_some();
-        let mut status = old.filter(|_| !is_valid).map(|old| old.status.clone()).unwrap_or_default();
-        let newest = covering().max_by_key(|certificate| certificate.until);
-        status.secret = newest.map(|certificate| certificate.secret.clone()).unwrap_or_default();
-        status.not_after = newest.and_then(|certificate| Timestamp::from_second(certificate.until).ok());
-        if !is_valid && status.retry_at.is_none_or(|at| at <= now) {
+        let status = CertificateStatus {
+            secret: newest.map(|certificate| certificate.secret.clone()).unwrap_or_default(),
+            not_after: newest.and_then(|certificate| Timestamp::from_second(certificate.until).ok()),
+            challenge_records: records_to_remove(host),
+            ..old.filter(|_| !is_valid).map(|old| old.status.clone()).unwrap_or_default()
+        };
+        if !is_valid && obstacle.is_none() && status.retry_at.is_none_or(|at| at <= now) {
             due.push(PlaceOrder { host: host.clone(), failures: status.failures });
         }
         if old.is_none_or(|old| *old.status != status) {
-            let mut new =
-                RawResource::new(Certificate::KIND, host, &Certificate { server: server.to_owned() });
+            let mut new = RawResource::new(Certificate::KIND, host, settings);
             new.metadata = state.resources().raw(&new.key()).map_or_else(
                 || Metadata { id: ids.resource(), ..new.metadata.clone() },
                 |old| old.metadata.clone(),
@@ -97,15 +138,16 @@ pub fn decide(
         .resources()
         .of_kind(Certificate::KIND)
         .iter()
-        .filter(|old| !managed.contains(&*old.raw.metadata.name));
+        .filter(|old| !managed.contains(&*old.raw.metadata.name))
+        .filter(|old| records_to_remove(&old.raw.metadata.name).is_empty());
     changes.extend(unwanted.map(|old| Change::delete(ObjectRef::Resource(old.raw.key()))));
+    due.sort_by_key(|order| !order.host.starts_with('*'));
     (changes, due)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use jiff::SignedDuration;
 
     const SERVER: &str = "https://acme.test";
 
@@ -113,7 +155,8 @@ mod tests {
     /// order.
     fn step(state: &mut State, hosts: &[&str], server: &str, now: Timestamp) -> Vec<u32> {
         let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
-        let (changes, due) = decide(state, &hosts, &[], server, &mut Ids::new([1; 32]), now);
+        let settings = Certificate { server: server.to_owned(), has_dns_provider: false };
+        let (changes, due) = decide(state, &hosts, &[], &settings, &mut Ids::new([1; 32]), now);
         state.apply(state.index() + 1, now, &changes).unwrap();
         due.iter().map(|order| order.failures).collect()
     }

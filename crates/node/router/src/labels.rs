@@ -9,6 +9,7 @@ mod links;
 mod middleware;
 mod named;
 mod native;
+mod tls_hosts;
 mod traefik;
 mod tree;
 
@@ -21,7 +22,6 @@ use crate::middleware::Middleware;
 use crate::rule::Rule;
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::id::ServiceId;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A route, which selects requests and defines how they are forwarded to a service.
@@ -121,20 +121,6 @@ pub fn read(service: &HttpIngressService, named: &NamedMiddlewares) -> ServiceRo
             .extend(route.unresolved.iter().map(|reason| format!("route {}: {reason}", route.name)));
     }
     options
-}
-
-/// Returns the hostnames in a service's labels that need a certificate.
-pub fn secure_hosts(name: &str, labels: BTreeMap<String, String>) -> Vec<String> {
-    let service = HttpIngressService { name: name.to_owned(), labels, ..HttpIngressService::default() };
-    let options = read(&service, &NamedMiddlewares::from_services(std::iter::once(&service)));
-    let secure = options
-        .routes
-        .iter()
-        .filter(|route| matches!(route.entry_points, EntryPoints::Secure | EntryPoints::Best));
-    let hosts = secure.flat_map(|route| route.rule.hosts().unwrap_or_default());
-    // CAs do not issue certificates for unqualified names.
-    let is_public = |host: &&str| host.contains('.') && host.parse::<std::net::IpAddr>().is_err();
-    hosts.filter(is_public).map(str::to_owned).collect()
 }
 
 #[cfg(test)]

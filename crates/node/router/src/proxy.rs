@@ -251,7 +251,8 @@ impl ProxyRequest {
                         .with(http::header::RETRY_AFTER, "5")
                 }
                 Failure::Tls(error) => {
-                    let text = format!("failed to connect to service {} with TLS: {error}", share.service.name);
+                    let text =
+                        format!("failed to connect to service {} with TLS: {error}", share.service.name);
                     LocalResponse::new(StatusCode::BAD_GATEWAY, &text)
                 }
                 Failure::Broken(error) if is_too_large(&*error) => LocalResponse::too_large(),

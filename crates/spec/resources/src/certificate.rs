@@ -13,12 +13,29 @@ const MAX_BACKOFF: SignedDuration = SignedDuration::from_hours(12);
 /// An ACME certificate for one hostname. The resource is named after the hostname.
 ///
 /// The ACME controller creates this resource for each hostname that is not covered by a user-supplied
-/// certificate. The certificate chain and key are stored in a secret.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// certificate. The certificate chain and key are stored in a secret. The spec holds the leader's ACME
+/// settings.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Certificate {
-    /// The URL of the ACME server's directory.
+    /// The URL of the ACME server's directory. Empty if ACME is not configured.
     pub server: String,
+    /// Whether a DNS provider is configured for DNS-01 challenges, which wildcard certificates require.
+    #[serde(default)]
+    pub has_dns_provider: bool,
+}
+
+/// A TXT record that answers a DNS-01 challenge.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct ChallengeRecord {
+    /// Fully qualified name of the record, with a trailing dot.
+    pub name: String,
+    /// Text of the record.
+    pub value: String,
+    /// When the record was created.
+    #[schemars(with = "gantry_model::time::Time")]
+    pub created_at: Timestamp,
 }
 
 /// The state of a certificate and of its orders.
@@ -37,6 +54,8 @@ pub struct CertificateStatus {
     /// Earliest time for the next order.
     #[schemars(with = "Option<gantry_model::time::Time>")]
     pub retry_at: Option<Timestamp>,
+    /// DNS-01 challenge records that have yet to be removed.
+    pub challenge_records: Vec<ChallengeRecord>,
 }
 
 impl CertificateStatus {

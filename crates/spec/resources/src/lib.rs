@@ -14,7 +14,7 @@
 //! use gantry_resources::certificate::Certificate;
 //! use gantry_resources::{RawResource, Resource};
 //!
-//! let spec = Certificate { server: "https://acme.example.com/directory".into() };
+//! let spec = Certificate { server: "https://acme.example.com/directory".into(), has_dns_provider: false };
 //! let raw = RawResource::new(Certificate::KIND, "shop.example.com", &spec);
 //!
 //! let parsed = Certificate::parse(&raw.metadata, &raw.spec)?;

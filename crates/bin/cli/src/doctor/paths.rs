@@ -155,7 +155,10 @@ fn of_alert(alert: &Alert) -> Option<Finding> {
         "CertificateExpires" => {
             Some(Finding::warn("certificate", what, "clients reject expired certificates", &remedy))
         }
-        "CertificateOrderFailed" => {
+        "AcmeSettingsDiffer" => {
+            Some(Finding::warn("ACME", what, "certificates depend on which manager is the leader", &remedy))
+        }
+        "CertificateOrderFailed" | "CertificateMissing" => {
             let cost =
                 "if the host has no older certificate that is still valid, browsers show a security warning";
             Some(Finding::warn("HTTP ingress certificate", what, cost, &remedy))

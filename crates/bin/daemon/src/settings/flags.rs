@@ -338,6 +338,37 @@ fn http_ingress() -> Vec<Arg> {
             "ACME directory URL. If the ACME server uses a private CA, add the CA certificate to the \
              certificate directory (see --certs-dir) [default: Let's Encrypt]",
         ),
+        option(
+            "acme-dns-server",
+            "HOST[:PORT]",
+            "DNS server that accepts RFC 2136 updates for DNS-01 challenges, which wildcard certificates \
+             require (docs/guides/wildcard-certificates.md)",
+        ),
+        option(
+            "acme-dns-key-file",
+            "FILE",
+            "File with the TSIG key for --acme-dns-server: the output of tsig-keygen, or \
+             ALGORITHM:NAME:BASE64",
+        ),
+        option(
+            "acme-dns-hook",
+            "FILE",
+            "Executable that changes DNS records for DNS-01 challenges, instead of --acme-dns-server. Its \
+             arguments are 'present' or 'cleanup', the record's name, and its value",
+        ),
+        option(
+            "acme-dns-resolver",
+            "IP[:PORT]",
+            "Resolver for finding the zone and name servers of a DNS-01 challenge, repeatable [default: \
+             from /etc/resolv.conf]",
+        )
+        .id("acme-dns-resolvers"),
+        option(
+            "acme-dns-propagation-timeout",
+            "DURATION",
+            "Maximum time to wait until all name servers of the zone serve a DNS-01 challenge record. \
+             Specify 0s to skip the check [default: 2m]",
+        ),
     ]
 }
 

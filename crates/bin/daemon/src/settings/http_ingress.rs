@@ -1,5 +1,6 @@
 //! HTTP ingress settings: the reverse proxy's listen addresses and ACME configuration.
 
+use super::acme_dns::AcmeDnsSettings;
 use super::{SettingsError, bad};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
@@ -21,6 +22,8 @@ pub struct HttpIngressSettings {
     pub acme_email: Option<String>,
     /// The ACME directory URL.
     pub acme_server: String,
+    /// Settings for DNS-01 challenges.
+    pub acme_dns: AcmeDnsSettings,
 }
 
 impl Default for HttpIngressSettings {
@@ -31,6 +34,7 @@ impl Default for HttpIngressSettings {
             access_log: None,
             acme_email: None,
             acme_server: LETS_ENCRYPT.to_owned(),
+            acme_dns: AcmeDnsSettings::default(),
         }
     }
 }
@@ -46,7 +50,7 @@ impl HttpIngressSettings {
             "acme-email" => return Err(bad(name, value, "an email address such as admin@example.org")),
             "acme-server" if value.starts_with("https://") => value.clone_into(&mut self.acme_server),
             "acme-server" => return Err(bad(name, value, "https://…")),
-            _ => return Ok(false),
+            _ => return self.acme_dns.apply(name, value),
         }
         Ok(true)
     }

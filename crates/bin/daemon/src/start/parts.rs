@@ -209,6 +209,7 @@ impl<'s> Node<'s> {
             ("the registry", settings.own_registry.tls_cert.as_ref()),
             ("the dashboard", settings.dashboard.tls_cert.as_ref()),
         ];
+        let ingress = &settings.http_ingress;
         Arc::new(Monitor {
             settings: MonitorSettings {
                 data_root: settings.data_root.clone(),
@@ -219,6 +220,11 @@ impl<'s> Node<'s> {
                     .into_iter()
                     .filter_map(|(of, path)| Some((of, path?.clone())))
                     .collect(),
+                acme: gantry_controllers::acme::certificate_spec(
+                    ingress.acme_email.as_ref().map(|_| ingress.acme_server.as_str()),
+                    ingress.acme_dns.solver().as_ref(),
+                ),
+                serves_https: ingress.tls_listen.is_some(),
             },
             name: self.name.clone(),
             host: self.host.clone(),

@@ -3,6 +3,7 @@
 mod applications;
 mod bind_mounts;
 mod calendar;
+mod certificates;
 mod compat;
 mod controllers;
 mod failure_detector;

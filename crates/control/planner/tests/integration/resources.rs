@@ -39,8 +39,11 @@ impl World {
     }
 
     fn certificate(&mut self, name: &str, change: impl FnOnce(&mut RawResource)) {
-        let mut resource =
-            RawResource::new("certificate", name, &Certificate { server: "https://ca.test".into() });
+        let mut resource = RawResource::new(
+            "certificate",
+            name,
+            &Certificate { server: "https://ca.test".into(), has_dns_provider: false },
+        );
         resource.metadata.id = self.ids.resource();
         change(&mut resource);
         self.write(vec![Change::create(resource.into())]);

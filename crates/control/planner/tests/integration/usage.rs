@@ -97,6 +97,7 @@ fn a_route_holds_its_last_certificate_unless_the_cluster_can_order_it_again() {
         names: vec!["*.example".into()],
         until,
         renewed: None,
+        server: None,
     };
     let is_held = |stored: &[StoredCertificate], host: &str| {
         usage::certificate(&world.state, "own", stored, |_| vec![host.to_owned()], world.now).is_some()

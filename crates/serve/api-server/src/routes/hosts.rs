@@ -9,8 +9,8 @@ use gantry_executor::certificates::certificates;
 use gantry_http_server::ApiError;
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_planner::State;
+use gantry_planner::acme::{self, Problem};
 use gantry_planner::assignment::{http_ingress_services, ingress_config};
-use gantry_resources::certificate::Certificate;
 use gantry_router::labels::{self, NamedMiddlewares};
 
 pub(super) fn routes() -> Routes {
@@ -32,33 +32,41 @@ async fn list(daemon: Shared, principal: Principal, _: ListRoutes) -> Result<Vec
         services.iter().map(|service| &**service),
     );
     let certificates = certificates(&state);
-    let certified_until = |host: &&str| {
-        let of_host = certificates.iter().filter(|certificate| certificate.covers(host));
-        of_host.map(|certificate| certificate.until).max()
+    let certified_until = |host: &String| Some(acme::served(&certificates, host)?.until);
+    let certificate_problem = |host: &String| {
+        let problem = acme::problem(&state, &certificates, host, daemon.cluster.now())?;
+        (problem != Problem::Local).then(|| format!("certificate for {host}: {problem}"))
     };
     let mut rows = Vec::new();
     for service in services.iter().filter(|http_ingress| {
         state.service(&http_ingress.id).is_some_and(|it| sees_service(&principal, &it.spec))
     }) {
-        for route in labels::read(service, &named).routes {
-            let backend = route.backend.as_ref().and_then(|id| services.iter().find(|other| other.id == *id));
-            let service = backend.unwrap_or(service);
-            let hosts = route.rule.hosts().unwrap_or_default();
-            let mut ordered = hosts.iter().filter_map(|host| state.resources().get::<Certificate>(host));
-            let no_certificate = ordered.find(|certificate| certificate.status.failures > 0);
-            let trouble = route
-                .closed
-                .or(route.unresolved)
-                .or_else(|| no_certificate.map(|certificate| certificate.status.error.clone()));
-            let trouble = trouble.or_else(|| why_no_task(&state, service));
-            rows.push(IngressRoute {
-                port: service.port(route.target.port),
+        let row = |service: &HttpIngressService,
+                   route: String,
+                   port,
+                   hosts: Vec<String>,
+                   closed: Option<String>| {
+            let routing = closed.or_else(|| why_no_task(&state, service));
+            let problems = routing.into_iter().chain(hosts.iter().filter_map(certificate_problem));
+            IngressRoute {
+                port: service.port(port),
                 service: service.name.clone(),
                 tasks: service.tasks.len(),
                 certificate_until: hosts.iter().filter_map(certified_until).min(),
-                trouble: trouble.unwrap_or_default(),
-                route: route.text,
-            });
+                trouble: Vec::from_iter(problems).join("; "),
+                route,
+            }
+        };
+        let parsed = labels::read(service, &named);
+        for route in parsed.routes {
+            let hosts = route.tls_hosts(service);
+            let backend = route.backend.as_ref().and_then(|id| services.iter().find(|other| other.id == *id));
+            let (backend, problem) = (backend.unwrap_or(service), route.closed.or(route.unresolved));
+            rows.push(row(backend, route.text, route.target.port, hosts, problem));
+        }
+        for route in parsed.tcp {
+            let rule = format!("HostSNI(`{}`)", route.names.join("`, `"));
+            rows.push(row(service, rule, route.target.port, route.tls_hosts(service), None));
         }
     }
     rows.sort_by(|a, b| a.route.cmp(&b.route));

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use gantry_api::filters::Filters;
 use gantry_auth::resource::Resource;
 use gantry_auth::{PinnedId, Principal, admission};
-use gantry_executor::certificates::{certificates, secure_hosts};
+use gantry_executor::certificates::{TlsHosts, certificates};
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
 use gantry_model::http_ingress::CERTIFICATE_LABEL;
 use gantry_model::secret::{DataSpec, Secret};
@@ -96,10 +96,17 @@ async fn update(
 async fn remove(daemon: Shared, principal: Principal, PinnedId(id): PinnedId) -> Reply {
     let (state, now) = (daemon.cluster.state().await?, daemon.cluster.now());
     // The leader checks all other references, but its planner cannot parse certificates or routes.
+    let mut tls_hosts = TlsHosts::default();
     if let Ok(secret) = find::secret(&state, &id)
         && secret.spec.labels.contains_key(CERTIFICATE_LABEL)
-        && let Some((user, host)) =
-            usage::certificate(&state, &secret.spec.name, &certificates(&state), secure_hosts, now)
+        && let hosts = tls_hosts.by_service(&state)
+        && let Some((user, host)) = usage::certificate(
+            &state,
+            &secret.spec.name,
+            &certificates(&state),
+            |spec| hosts.get(&spec.name).cloned().unwrap_or_default(),
+            now,
+        )
     {
         return Err(ApiError::bad_request(format!(
             "secret '{}' is in use by {} and is the only certificate for {host}. First add another \

@@ -1,34 +1,45 @@
-//! Alerts for certificates that expire soon.
+//! Alerts for certificates that are missing or expire soon.
 
 use super::{Alert, Severity};
+use crate::MonitorSettings;
+use gantry_executor::certificates::TlsHosts;
 use gantry_model::http_ingress::CERTIFICATE_LABEL;
 use gantry_model::id::SecretId;
 use gantry_model::service::Version;
 use gantry_planner::State;
-use gantry_planner::acme::StoredCertificate;
+use gantry_planner::acme::{Problem, StoredCertificate, problem};
 use gantry_resources::certificate::Certificate;
 use jiff::Timestamp;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 /// How long an ACME renewal may take before it raises an alert.
 const RENEWAL_SECS: u64 = 60;
+/// How long an order may be pending before it raises an alert. Orders run one at a time.
+const PENDING_SECS: u64 = 600;
 
 /// A cache of parsed certificates. Entries are reparsed only when they change.
 #[derive(Debug, Default)]
 pub struct CertificateCache {
     secrets: Vec<(SecretId, Version)>,
     stored: Vec<StoredCertificate>,
+    hosts: TlsHosts,
     /// The modification time and the expiry of each file.
     files: HashMap<PathBuf, (SystemTime, i64)>,
 }
 
 impl CertificateCache {
-    /// Returns the certificates in the cluster's secrets.
-    pub fn stored(&mut self, state: &State) -> &[StoredCertificate] {
+    /// Returns the alerts for HTTP ingress certificates that are missing or expire within `limit` days.
+    pub fn evaluate(
+        &mut self,
+        state: &State,
+        settings: &MonitorSettings,
+        now: Timestamp,
+        limit: i64,
+    ) -> Vec<Alert> {
         let labelled =
             state.secrets().iter().filter(|secret| secret.spec.labels.contains_key(CERTIFICATE_LABEL));
         let secrets: Vec<_> = labelled.map(|secret| (secret.id.clone(), secret.version)).collect();
@@ -36,7 +47,14 @@ impl CertificateCache {
             self.stored = gantry_executor::certificates::certificates(state);
             self.secrets = secrets;
         }
-        &self.stored
+        let services = self.hosts.by_service(state);
+        let mut alerts = sites(state, &self.stored, services, now, limit);
+        for host in BTreeSet::from_iter(services.values().flatten()) {
+            let problem = problem(state, &self.stored, host, now)
+                .filter(|problem| settings.serves_https || matches!(problem, Problem::Failed(_)));
+            alerts.extend(problem.and_then(|problem| missing(host, &problem)));
+        }
+        alerts
     }
 
     /// Returns when the certificate in a PEM file expires, in seconds since the Unix epoch.
@@ -53,6 +71,55 @@ impl CertificateCache {
     }
 }
 
+/// Returns the alert for a hostname's certificate problem, unless no certificate can be expected.
+fn missing(host: &str, problem: &Problem) -> Option<Alert> {
+    let delay = match problem {
+        Problem::Pattern | Problem::Local | Problem::NotPublic => return None,
+        Problem::Failed(error) => return Some(failed_order(host, error)),
+        Problem::Pending => PENDING_SECS,
+        Problem::InvalidName | Problem::NotConfigured | Problem::NoDnsProvider => 0,
+    };
+    let alert = Alert::new("CertificateMissing", Severity::Warning, host)
+        .summary(format!("Cannot obtain or renew a certificate for {host}: {problem}."))
+        .advice(
+            "To see the affected routes, run `gantry service hosts`. You can also add your own \
+             certificate. If the host does not need HTTPS, set gantry.http.tls=off, or Traefik's \
+             entrypoints=web",
+        );
+    Some(alert.after(delay))
+}
+
+fn failed_order(host: &str, error: &str) -> Alert {
+    let requirement = match host.strip_prefix("*.") {
+        Some(domain) => format!("The DNS provider must be able to publish _acme-challenge.{domain}"),
+        None => format!("{host} must resolve to a node of this cluster, and port 80 or 443 must be open"),
+    };
+    Alert::new("CertificateOrderFailed", Severity::Warning, host)
+        .summary(format!("Failed to obtain a certificate for {host}: {error}."))
+        .advice(format!(
+            "{requirement}. Gantry retries the certificate request automatically. To retry now, run \
+             `gantry resource rm certificate '{host}'`"
+        ))
+}
+
+/// Returns an alert if the ACME settings of the manager `node` differ from the leader's. Certificates would
+/// then be replaced, or no longer renewed, after a leader change.
+pub fn settings_mismatch(state: &State, own: &Certificate, node: &str) -> Option<Alert> {
+    // A resource that is kept only for its challenge records may have an earlier leader's settings.
+    let leader =
+        state.resources().all::<Certificate>().find(|it| it.status.challenge_records.is_empty())?.spec;
+    let describe = |settings: &Certificate| match (settings.server.as_str(), settings.has_dns_provider) {
+        ("", _) => "has no acme-email".to_owned(),
+        (server, true) => format!("uses {server} with a DNS provider"),
+        (server, false) => format!("uses {server} without a DNS provider"),
+    };
+    (leader != own).then(|| {
+        Alert::new("AcmeSettingsDiffer", Severity::Warning, node)
+            .summary(format!("Manager {node} {}, but the leader {}.", describe(own), describe(leader)))
+            .advice("Use the same acme-* settings on every manager, and restart the daemons that you change")
+    })
+}
+
 /// If a certificate has fewer than `limit` days left, returns the alert severity and a phrase such as
 /// "expires in 5 days". `until` is the certificate's expiry time, in seconds since the Unix epoch.
 pub fn expiry(until: i64, now: Timestamp, limit: i64) -> Option<(Severity, String)> {
@@ -67,10 +134,10 @@ pub fn expiry(until: i64, now: Timestamp, limit: i64) -> Option<(Severity, Strin
 
 /// Returns alerts for HTTP ingress certificates that expire within `limit` days. `services` pairs each
 /// service name with its hostnames.
-pub fn sites(
+fn sites(
     state: &State,
     stored: &[StoredCertificate],
-    services: &[(String, Vec<String>)],
+    services: &BTreeMap<String, Vec<String>>,
     now: Timestamp,
     limit: i64,
 ) -> Vec<Alert> {
@@ -131,12 +198,13 @@ mod tests {
             names: vec![host.to_owned()],
             until: until * 86_400,
             renewed: renewed.map(|days| days * 86_400),
+            server: None,
         }
     }
 
     #[test]
     fn a_site_certificate_raises_an_alert_until_it_is_replaced() {
-        let services = ["shop", "blog"].map(|name| (name.to_owned(), vec![format!("{name}.test")]));
+        let services = ["shop", "blog"].map(|name| (name.to_owned(), vec![format!("{name}.test")])).into();
         let alerts = |stored: &[StoredCertificate]| sites(&State::default(), stored, &services, NOW, 14);
         let old = |days| certificate("old", "shop.test", days, None);
         let soon = alerts(&[old(5), certificate("other", "blog.test", 90, None)]);
@@ -158,10 +226,10 @@ mod tests {
         ];
         let (mut state, hosts) = (State::default(), ["a.test", "b.test"].map(str::to_owned));
         let mut ids = Ids::new([1; 32]);
-        let (changes, _) =
-            gantry_planner::acme::decide(&state, &hosts, &stored, "https://acme.test", &mut ids, NOW);
+        let settings = Certificate { server: "https://acme.test".into(), has_dns_provider: false };
+        let (changes, _) = gantry_planner::acme::decide(&state, &hosts, &stored, &settings, &mut ids, NOW);
         state.apply(state.index() + 1, NOW, &changes).unwrap();
-        let alerts = sites(&state, &stored, &[], NOW, 14);
+        let alerts = sites(&state, &stored, &BTreeMap::new(), NOW, 14);
         assert_eq!(Vec::from_iter(alerts.iter().map(|alert| alert.about.as_str())), ["secret overdue"]);
     }
 }

@@ -16,7 +16,6 @@ use gantry_planner::assignment::serves;
 use gantry_planner::job::{failed_runs, invalid_schedules, problems};
 use gantry_planner::status::{is_up_to_date, latest_tasks, service_status};
 use gantry_resources::application::{Application, DeploymentState, LABEL_STACK, service_key};
-use gantry_resources::certificate::Certificate;
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,14 +38,10 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         alerts.extend(nodes.iter().filter_map(|node| incomplete_drain(&state, node)));
         alerts.extend(nodes.iter().flat_map(paths));
         alerts.extend(nodes.iter().filter_map(clock));
-        alerts.extend(refused_certificates(&state));
-        let mut routes = monitor.alerts.invalid_routes.lock();
-        alerts.extend(routes.evaluate(&state));
-        let mut cache = monitor.alerts.certificates.lock();
-        alerts.extend(certificates::sites(
+        alerts.extend(monitor.alerts.invalid_routes.lock().evaluate(&state));
+        alerts.extend(monitor.alerts.certificates.lock().evaluate(
             &state,
-            cache.stored(&state),
-            routes.secure_hosts(),
+            &monitor.settings,
             now,
             rules.limits.certificate_expires,
         ));
@@ -69,24 +64,13 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         }
         *monitor.alerts.service_counts.lock() = Some(counts);
     }
-    alerts.retain(|alert| rules.has(&alert.rule));
     alerts.iter_mut().for_each(|alert| alert.is_of_cluster = true);
+    // Only this manager knows its own settings, so the alert belongs to the node.
+    if monitor.cluster.has_leader() && !monitor.cluster.is_leader() {
+        alerts.extend(certificates::settings_mismatch(&state, &monitor.settings.acme, &monitor.name));
+    }
+    alerts.retain(|alert| rules.has(&alert.rule));
     alerts
-}
-
-fn refused_certificates(state: &State) -> impl Iterator<Item = Alert> {
-    state.resources().all::<Certificate>().filter(|certificate| certificate.status.failures > 0).map(
-        |certificate| {
-            let host = &certificate.metadata.name;
-            let summary = format!("Failed to obtain a certificate for {host}: {}.", certificate.status.error);
-            let advice = format!(
-                "{host} must resolve to a node of this cluster, and port 80 or 443 must be open. Gantry \
-                 retries the certificate request automatically. To retry now, run `gantry resource rm \
-                 certificate {host}`"
-            );
-            Alert::new("CertificateOrderFailed", Severity::Warning, host).summary(summary).advice(advice)
-        },
-    )
 }
 
 fn invalid_resources(state: &State) -> impl Iterator<Item = Alert> {

@@ -19,7 +19,6 @@ pub struct InvalidRoutes {
     services: Vec<HttpIngressService>,
     config: Shared<IngressConfig>,
     alerts: Vec<Alert>,
-    secure_hosts: Vec<(String, Vec<String>)>,
 }
 
 impl InvalidRoutes {
@@ -32,18 +31,9 @@ impl InvalidRoutes {
         if services != self.services || config != self.config {
             let named = NamedMiddlewares::new(&config, services.iter());
             self.alerts = services.iter().filter_map(|service| alert(service, &named)).collect();
-            let hosts =
-                |service: &HttpIngressService| labels::secure_hosts(&service.name, service.labels.clone());
-            self.secure_hosts =
-                services.iter().map(|service| (service.name.clone(), hosts(service))).collect();
             (self.services, self.config) = (services, config);
         }
         self.alerts.clone()
-    }
-
-    /// Returns each service's name and TLS hostnames as of the last evaluation.
-    pub fn secure_hosts(&self) -> &[(String, Vec<String>)] {
-        &self.secure_hosts
     }
 }
 

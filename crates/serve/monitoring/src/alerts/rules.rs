@@ -42,6 +42,8 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("FaultInjected", "Fault injection is active on a container or node"),
     ("HttpIngressDown", "The reverse proxy cannot listen, usually because another process uses port 80 or 443"),
     ("CertificateOrderFailed", "The ACME server did not issue a certificate for a hostname"),
+    ("CertificateMissing", "A certificate cannot be ordered for a public hostname, for example because `acme-email` is not set, or its order has been pending for 10 minutes"),
+    ("AcmeSettingsDiffer", "A manager's ACME settings differ from the leader's"),
     ("ControllerFails", "A controller on the leader has been failing for one minute"),
     ("InvalidResource", "A stored resource or a service's labels cannot be parsed"),
     ("InvalidRoute", "A service's routing labels have been invalid for 30 seconds, so its route is disabled"),

@@ -7,6 +7,7 @@ use gantry_planner::acme::{PlaceOrder, StoredCertificate, decide};
 use gantry_resources::certificate::Certificate;
 use std::collections::BTreeMap;
 
+const SERVER: &str = "https://ca.test";
 const HOSTS: [&str; 3] = ["a.test", "b.test", "c.test"];
 /// A user's wildcard certificate covers this host.
 const OWN_HOST: &str = "www.own.test";
@@ -35,6 +36,7 @@ impl Acme {
             names: vec!["*.own.test".into()],
             until: 4_000_000_000,
             renewed: None,
+            server: None,
         };
         Self { hosts: HOSTS.map(|host| (host, History::default())).into(), stored: vec![own], ordering: None }
     }
@@ -61,6 +63,7 @@ impl Acme {
                 names,
                 until: renewed + 30,
                 renewed: Some(renewed),
+                server: Some(SERVER.into()),
             });
         }
     }
@@ -98,8 +101,8 @@ impl Scenario for Acme {
         let hosts: Vec<String> = self.hosts.keys().copied().chain([OWN_HOST]).map(str::to_owned).collect();
         let world = &mut cluster.world;
         let now = world.now.as_second();
-        let (changes, due) =
-            decide(&world.state, &hosts, &self.stored, "https://ca.test", &mut world.ids, world.now);
+        let settings = Certificate { server: SERVER.into(), has_dns_provider: false };
+        let (changes, due) = decide(&world.state, &hosts, &self.stored, &settings, &mut world.ids, world.now);
         world.write(changes);
 
         assert_eq!(due, self.expected_orders(now), "at second {}", cluster.second);

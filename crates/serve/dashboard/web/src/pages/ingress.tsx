@@ -17,6 +17,7 @@ type EntryPoint = Partial<Record<"Names" | "Middlewares" | "TrustedProxies" | "P
 
 const readRoutes = (signal: AbortSignal) => read("here", "ListRoutes", {}, signal);
 const readConfig = async (signal: AbortSignal): Promise<Config> => (await get("here", "/gantry/resources/ingress-config", signal))[0]?.Spec ?? {};
+const until = (seconds?: number | null) => (seconds ? `until ${new Date(seconds * 1000).toISOString().slice(0, 10)}` : "");
 const joined = (list?: string[]) => list?.join(", ") || "None";
 
 export function Ingress() {
@@ -26,11 +27,11 @@ export function Ingress() {
     <Page title="Ingress">
       <Trouble text={routesError || configError} />
       <Card title="Routes">
-        <List label="routes" none="No service has a route." head={["Route", "Service", "Port", "Tasks", "Problem"]}
+        <List label="routes" none="No service has a route." head={["Route", "Service", "Port", "Tasks", "Certificate", "Problem"]}
           rows={routes?.map((route, index) => ({
             key: String(index),
             text: `${route.Route} ${route.Service}`,
-            cells: [route.Route, route.Service, String(route.Port), String(route.Tasks), route.Trouble],
+            cells: [route.Route, route.Service, String(route.Port), String(route.Tasks), until(route.CertificateUntil), route.Trouble],
           }))} />
       </Card>
       {config && (
