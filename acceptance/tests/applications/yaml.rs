@@ -20,7 +20,7 @@ fn config(command: &mut Command, dir: &Path) -> Result<Value, String> {
 }
 
 fn compare(_: &()) {
-    let compose = fixtures::conda(&["docker-compose=5.5.1"]).join("bin/docker-compose");
+    let compose = docker::reference_clients().join("docker-compose");
     let dir = tempfile::tempdir().expect("create a directory");
     let read = |bytes: &[u8]| {
         std::fs::write(dir.path().join("compose.yaml"), bytes).expect("write the file");
