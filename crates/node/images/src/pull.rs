@@ -317,7 +317,10 @@ impl Store {
                 chain,
                 progress: Arc::clone(progress),
             };
-            task.report(LayerStatus::PullingFsLayer, 0);
+            // Clients such as Ansible take this status to mean that the image has changed.
+            if !self.catalog.read().layers.contains_key(&chain) {
+                task.report(LayerStatus::PullingFsLayer, 0);
+            }
             let in_flight = Arc::clone(&in_flight);
             tasks.spawn(async move {
                 let _turn = in_flight.acquire_owned().await.map_err(|_| Error::Interrupted("the pull"))?;
