@@ -202,7 +202,7 @@ impl Service {
 
     /// Selects a version of the service for a request, and then one of that version's tasks.
     pub fn choose(&self, seat: Option<&str>, tried: &[TaskId], draw: u64) -> Option<&Task> {
-        if self.allows_preview && seat == Some(PREVIEW_SESSION) {
+        if self.allows_preview && seat == Some(PREVIEW_SESSION) && !self.candidates.is_empty() {
             return Self::choose_from(&self.candidates, None, tried, draw);
         }
         if self.candidate_weight == 0 {
