@@ -112,6 +112,16 @@ pub fn backward(headers: &mut HeaderMap) {
     take_off(headers);
 }
 
+/// Copies header values out of the backend connection's read buffer. An HTTP/2 connection keeps the values
+/// that it has sent in its HPACK table, where each would keep a whole buffer alive.
+pub fn detach(headers: &mut HeaderMap) {
+    for value in headers.values_mut().filter(|value| !value.is_sensitive()) {
+        if let Ok(copy) = HeaderValue::from_bytes(value.as_bytes()) {
+            *value = copy;
+        }
+    }
+}
+
 /// Converts a request to HTTP/1.1.
 pub fn for_http1(request: &mut Request<impl hyper::body::Body>) {
     *request.version_mut() = Version::HTTP_11;

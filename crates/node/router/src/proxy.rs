@@ -72,7 +72,7 @@ pub async fn answer(
     let forwarded = Forwarded::read(peer, &head.headers, |ip| table.defaults.trusts(peer.entry_point, ip));
     let client = forwarded.as_ref().map_or(peer, |forwarded| forwarded.client);
     let mut line = worker.shared.log.line(client, &head).map(Box::new);
-    let is_head = head.method == Method::HEAD;
+    let (is_head, is_http2) = (head.method == Method::HEAD, head.version == Version::HTTP_2);
     let passage = ProxyRequest { worker, table, client, listener: peer.entry_point, forwarded, begun };
     let passed = passage.pass(&origin, head, body, &mut line).await;
     let mut response = passed.unwrap_or_else(|answer| {
@@ -85,6 +85,9 @@ pub async fn answer(
     });
     if let Some(line) = &mut line {
         line.status = response.status().as_u16();
+    }
+    if is_http2 {
+        headers::detach(response.headers_mut());
     }
     response.body_mut().line = line;
     Ok(response)
