@@ -97,6 +97,7 @@ fn disk_usage_totals_match_those_that_the_cli_computes(nodes: &Nodes) {
     docker.ok_args(&["run", "--rm", "-v", "unused:/data", IMAGE, "sh", "-c", "seq 5000 >/data/a"]);
     docker.ok("commit --no-pause done unused");
     assert_eq!(docker.ok("system df"), docker.with("DOCKER_API_VERSION", "1.51").ok("system df"));
+    assert!(get(nodes, "/images/json?shared-size=1")[0]["SharedSize"].as_i64() > Some(0));
     assert!(docker.ok("system df -v").contains("unused"));
 }
 

@@ -113,6 +113,13 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
     let count = call.since(51) || call.query.flag("shared-size") || call.query.flag("containers");
     let mut answer: Vec<ImageSummary> =
         found.iter().map(|image| summary(&daemon, image, &call, count)).collect();
+    if call.query.flag("shared-size") {
+        let shared = blocking(&daemon, |images| Ok(images.shared_sizes())).await?;
+        for (entry, image) in answer.iter_mut().zip(&found) {
+            entry.shared_size =
+                i64::try_from(shared.get(&image.id).copied().unwrap_or(0)).unwrap_or(i64::MAX);
+        }
+    }
     if has_manifests {
         let engine = daemon.engine.clone();
         let all = move |images: &Arc<Store>| {
