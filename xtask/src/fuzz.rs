@@ -6,10 +6,23 @@ use std::path::PathBuf;
 
 use crate::{Outcome, cargo, create_directory, root, run};
 
-/// The fuzz targets, each in `fuzz/targets/NAME.rs`. The parser harnesses are in
-/// crates/node/runtime/tests/integration/parsers.
-const TARGETS: [&str; 7] =
-    ["config", "state", "id_maps", "mount_options", "cgroup_path", "seccomp", "monitor"];
+/// The fuzz targets, each in `fuzz/targets/NAME.rs` with seeds in `fuzz/seeds/NAME`.
+const TARGETS: &[&str] = &[
+    "config",
+    "state",
+    "id_maps",
+    "mount_options",
+    "cgroup_path",
+    "seccomp",
+    "monitor",
+    "tar",
+    "yaml",
+    "dockerfile",
+    "jwt",
+    "dns",
+    "proxy_protocol",
+    "route_rules",
+];
 
 /// The target triple. With an explicit target, cargo builds the build scripts without instrumentation.
 const TRIPLE: &str = "x86_64-unknown-linux-gnu";
