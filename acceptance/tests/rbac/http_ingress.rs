@@ -10,6 +10,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a function and its calls belong to a team", owned),
     full("each call of a function counts in a quota", counted),
     full("no team decides who comes in at another's door", doors),
+    full("a team cannot order other certificates through an administrator's host pattern", tls_domains),
     full("root's rollback does not give a team the host name of another", rollback),
     full("promoting or aborting an update needs permission to update the service", promotion),
     full("only administrators control the ingress configuration and its auth servers", ingress_config),
@@ -95,6 +96,19 @@ fn doors(site: &Fixture) {
         "service update -d --label-add traefik.http.routers.x.rule=PathPrefix(`/`) wild",
         "update,kind=service",
     );
+}
+
+fn tls_domains(site: &Fixture) {
+    let team = site.socket("a", "deployer,label=team=a");
+    let (create, router) = (format!("{SERVICE} --replicas 0 -l team=a"), "traefik.http.routers.x");
+    let main = format!("-l {router}.tls.domains[0].main=a.test {IMAGE}");
+    site.docker(1).ok(&format!("{create} --name wild -l {router}.rule=HostRegexp(`^a-.+$`) {main}"));
+    team.ok(&format!("{create} --name fixed -l {router}.rule=Host(`a.test`) {main}"));
+    team.ok("service update -d --label-add version=2 wild");
+    for label in ["main=b.test", "sans=*.b.test"] {
+        let update = format!("service update -d --label-add {router}.tls.domains[0].{label} wild");
+        refused(&team, &update, "update,kind=service");
+    }
 }
 
 fn ingress_config(site: &Fixture) {

@@ -44,8 +44,8 @@ impl TcpRoute {
 
 /// Replaces the patterns in `hosts` with the names in the `tls.domains` labels below `prefix`, if any.
 ///
-/// Admission does not check these labels, so they count only for rules that are not limited to fixed
-/// hostnames. Such rules already require the permission to use every hostname.
+/// These labels count only for rules that are not limited to fixed hostnames. Admission checks them only in
+/// services that have such a rule.
 fn with_domains(mut hosts: Vec<String>, service: &HttpIngressService, prefix: &str) -> Vec<String> {
     let labels = service.labels.iter().filter(|(key, _)| {
         let key = key.to_ascii_lowercase();

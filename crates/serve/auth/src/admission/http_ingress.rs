@@ -35,14 +35,22 @@ fn tcp_names(options: &ServiceRoutes) -> impl Iterator<Item = String> {
 }
 
 /// Returns a service's hostnames. A route without a hostname is represented as `*` followed by its priority
-/// and rule.
+/// and rule. The `tls.domains` labels that such routes use are represented as `*` followed by the label.
 fn hosts_of(spec: &ServiceSpec) -> BTreeSet<String> {
     let options = ingress_options(spec);
     let of_route = |route: &Route| match route.rule.hosts() {
         Some(hosts) => hosts.into_iter().map(str::to_ascii_lowercase).collect(),
         None => vec![format!("* {} {}", route.priority, route.text)],
     };
-    options.routes.iter().flat_map(of_route).chain(tcp_names(&options)).collect()
+    let mut hosts: BTreeSet<String> = options.routes.iter().flat_map(of_route).collect();
+    hosts.extend(tcp_names(&options));
+    if hosts.iter().any(|host| host.contains('*')) {
+        // These labels order certificates for any names, including wildcards in other teams' domains.
+        let labels = HttpIngressService::from_labels(spec).labels;
+        let domains = labels.iter().filter(|(key, _)| key.to_ascii_lowercase().contains(".tls.domains"));
+        hosts.extend(domains.map(|(key, names)| format!("* {key}={names}")));
+    }
+    hosts
 }
 
 /// Returns whether one of a service's routes names `host`, either exactly or with a wildcard. Catch-all
