@@ -17,6 +17,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a name that a task's node finds later leads to nothing of another team", later),
     full("labels and releases order nothing that their maker may not do", orders),
     full("a team neither runs nor replaces the image of another", images),
+    full("a team cannot raise the limits of an init container", init_container_limits),
 ];
 
 const SERVICE: &str = "service create -d --no-resolve-image";
@@ -285,6 +286,15 @@ fn later(site: &Fixture) {
     for name in ["link", "image", "mount", "init", "companion"] {
         shows(&a, &format!("service ps --no-trunc {name}"), "belongs to another owner");
     }
+}
+
+fn init_container_limits(site: &Fixture) {
+    let [a, _] = teams(site);
+    once(&a, "slow", 1, json!({"GantryHooks": {"PreStart": [{"Command": ["sleep", "600"]}]}}));
+    let far = site.socket_on(2, "a");
+    shows(&far, "ps", ".init0");
+    let id = far.ok("ps -q --filter name=[.]init0");
+    has(&far.fails(&format!("update --cpus 1 {id}")).err, &["belongs to service"]);
 }
 
 fn orders(site: &Fixture) {

@@ -84,7 +84,9 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use volume_moves::VolumeMoves;
 
-pub use container::{COMPANION, LABEL_SERVICE_NAME, LABEL_TASK_ID, outline, outline_of_mount, restart_count};
+pub use container::{
+    COMPANION, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, LABEL_TASK_ID, outline, outline_of_mount, restart_count,
+};
 pub use describe::Description;
 pub use functions::LABEL_HOST as LABEL_FUNCTION_HOST;
 pub use init_containers::task_id;

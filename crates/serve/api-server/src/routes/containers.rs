@@ -301,7 +301,10 @@ async fn update(
     }
     if !principal.is_unlimited() && body.resources != Default::default() {
         // Quotas are computed from the service spec, so a direct update would bypass them.
-        if let Some(service) = container.spec.program.labels.get(gantry_executor::LABEL_SERVICE_NAME) {
+        let labels = &container.spec.program.labels;
+        // An init container has only the ID of its service.
+        let service_id = labels.get(gantry_executor::LABEL_SERVICE_ID);
+        if let Some(service) = labels.get(gantry_executor::LABEL_SERVICE_NAME).or(service_id) {
             return Err(ApiError::denied(format!(
                 "cannot update the resources of container {} because it belongs to service {service}. Use \
                  `gantry service update {service}` instead",
