@@ -6,6 +6,10 @@ use serde_json::Value;
 /// Start of the `COPY` instruction for files that are served publicly, which excludes every `.env*` file.
 pub const COPY_PUBLIC: &str = "COPY --exclude=**/.git --exclude=**/.env*";
 
+/// Copies a compiled project into the final stage, without the files that usually contain credentials.
+pub const COPY_BUILT: &str = "COPY --from=build --exclude=**/.env* --exclude=**/.netrc --exclude=**/.npmrc \
+    --exclude=.cargo --exclude=.m2 --exclude=.mvn --exclude=gradle.properties /app .";
+
 /// Copies the source without secrets and without `generated` paths, which may be stale or built for another
 /// platform.
 pub fn copy_source(generated: &[&str]) -> String {

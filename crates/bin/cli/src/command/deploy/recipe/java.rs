@@ -1,6 +1,6 @@
 //! The recipe for Java, with Maven or Gradle.
 
-use super::dockerfile::{copy_source, start};
+use super::dockerfile::{COPY_BUILT, copy_source, start};
 use super::tree::{Tree, capture, programs, regex};
 use super::{PORT, Recipe, Unsupported, version};
 
@@ -62,7 +62,7 @@ WORKDIR /app
 
 FROM eclipse-temurin:{version}-jre
 WORKDIR /app
-COPY --from=build /app .
+{COPY_BUILT}
 {}",
         copy_source(&[output]),
         start(&command)

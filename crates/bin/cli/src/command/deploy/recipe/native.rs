@@ -1,6 +1,6 @@
 //! Recipes for Go and Rust, whose executables run in an image without the compiler.
 
-use super::dockerfile::{apt_install, copy_source, start, word};
+use super::dockerfile::{COPY_BUILT, apt_install, copy_source, start, word};
 use super::tree::{Tree, capture, elements, programs, regex};
 use super::{PORT, Recipe, Unsupported, node, version};
 use gantry_dockerfile::glob::{Glob, has_wildcards};
@@ -173,7 +173,7 @@ fn runtime_stage(libraries: &[&str], dir: &str, command: &str) -> String {
     // ca-certificates also installs OpenSSL.
     let packages = apt_install(&[&["ca-certificates"][..], libraries].concat());
     format!(
-        "\nFROM debian:stable-slim\n{packages}WORKDIR /app\nCOPY --from=build /app .\nENV PATH=/app/{dir}:$PATH\n{}",
+        "\nFROM debian:stable-slim\n{packages}WORKDIR /app\n{COPY_BUILT}\nENV PATH=/app/{dir}:$PATH\n{}",
         start(command)
     )
 }
