@@ -14,6 +14,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("root's rollback does not give a team the host name of another", rollback),
     full("promoting or aborting an update needs permission to update the service", promotion),
     full("only administrators control the ingress configuration and its auth servers", ingress_config),
+    full("routes do not cross teams within an application", shared_application),
 ];
 
 const SERVICE: &str = "service create -d --no-resolve-image";
@@ -132,6 +133,25 @@ fn ingress_config(site: &Fixture) {
     has(&b.fails(&create("x", "--network name=common,alias=first")).err, &["to a network alias of x"]);
     has(&b.fails(&create("x", &login("second"))).err, &["through its network alias"]);
     b.ok(&create("x", "--network name=common,alias=third"));
+}
+
+fn shared_application(site: &Fixture) {
+    let a = site.socket("a", "deployer,label=team=a");
+    let backend = |name: &str| format!("traefik.http.services.{name}.loadbalancer.server.port=80");
+    let route = |name: &str| format!("traefik.http.routers.main.service={name}");
+    for (name, labels) in [
+        ("blog", "-l team=a".to_owned()),
+        ("assets", format!("-l team=a -l {}", backend("assets"))),
+        ("admin", format!("-l team=b -l {} -l {}", backend("admin"), route("later"))),
+    ] {
+        let application = "-l com.docker.stack.namespace=mixed";
+        site.docker(1)
+            .ok(&format!("{SERVICE} --replicas 0 --name mixed_{name} {application} {labels} {IMAGE}"));
+    }
+    let add = |label: String| format!("service update -d --label-add {label} mixed_blog");
+    has(&a.fails(&add(route("Admin@docker"))).err, &["defines the Traefik service admin"]);
+    has(&a.fails(&add(backend("later"))).err, &["routes to the Traefik service later"]);
+    a.ok(&add(route("assets")));
 }
 
 fn rollback(site: &Fixture) {

@@ -8,7 +8,7 @@ use gantry_model::ingress_config::IngressConfig;
 use std::collections::BTreeSet;
 
 /// The cross-service references in a service's labels.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct Links {
     /// Names of the middleware that the service defines. Any other service can reference these names.
     pub defined: BTreeSet<String>,
@@ -18,13 +18,21 @@ pub struct Links {
     pub asked: BTreeSet<String>,
     /// `forwardauth` addresses that the reverse proxy contacts directly from the node.
     pub called: BTreeSet<String>,
+    /// Names of the Traefik services that the service defines.
+    pub backends: BTreeSet<String>,
+    /// Names of the Traefik services that its routers expect another service of the application to define.
+    pub external_backends: BTreeSet<String>,
 }
 
 impl Links {
     /// Extracts a service's references, even from labels that contain errors.
     pub fn from_service(service: &HttpIngressService) -> Self {
         let (labels, mut links) = (Tree::from_labels(&service.labels, "traefik"), Self::default());
+        links.backends.extend(labels.at("http.services").branches().map(|(name, _)| name.to_owned()));
         for (_, router) in labels.at("http.routers").branches() {
+            let backend = router.text("service").map(super::bare_name);
+            let external = backend.filter(|name| !links.backends.contains(name));
+            links.external_backends.extend(external);
             links.used.extend(router.list("middlewares").into_iter().map(super::bare_name));
         }
         for (name, middleware) in labels.at("http.middlewares").branches() {

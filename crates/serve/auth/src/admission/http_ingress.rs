@@ -134,12 +134,29 @@ fn admit_links(
     let (own, previous) =
         (with_network_ids(state, spec), old.map(|old| with_network_ids(state, old)).unwrap_or_default());
     let (defined, asked) = (&now.defined - &before.defined, &now.asked - &before.asked);
-    if old.is_some() && defined.is_empty() && asked.is_empty() && own.aliases == previous.aliases {
+    if old.is_some()
+        && now == before
+        && own.aliases == previous.aliases
+        && own.application == previous.application
+    {
         return Ok(());
     }
     for (other, labelled) in others(state, spec) {
         let peer = with_network_ids(state, labelled);
         let theirs = Links::from_service(&peer);
+        // An application may contain the services of several teams.
+        let is_new_backend = |name: &String, known: &BTreeSet<String>| {
+            peer.belongs_to(&own.application)
+                && (own.application != previous.application || !known.contains(name))
+        };
+        let mut used = now.external_backends.intersection(&theirs.backends);
+        if let Some(name) = used.find(|name| is_new_backend(name, &before.external_backends)) {
+            on_overlap(other, &format!("defines the Traefik service {name}"))?;
+        }
+        let mut provided = now.backends.intersection(&theirs.external_backends);
+        if let Some(name) = provided.find(|name| is_new_backend(name, &before.backends)) {
+            on_overlap(other, &format!("routes to the Traefik service {name}"))?;
+        }
         let reason =
             match defined.iter().find(|name| theirs.defined.contains(*name) || theirs.used.contains(*name)) {
                 Some(name) => format!("has the middleware {name}"),
