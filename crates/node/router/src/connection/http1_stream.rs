@@ -1,9 +1,10 @@
-//! An HTTP/1.1 client connection, with two features that hyper lacks.
+//! An HTTP/1.1 client connection, with three features that hyper lacks.
 //!
 //! - hyper rejects request targets such as `/p?q="a"`, which curl sends and other proxies forward. The stream
 //!   percent-encodes the offending bytes before hyper sees them.
 //! - Closing a socket in the middle of an upload resets the connection, and the client loses the response.
 //!   The stream discards input for a while before it closes (RFC 9112, section 9.6).
+//! - A client that never reads its response would hold a backend connection forever. Writes time out.
 //!
 //! The stream never interprets header fields, so it cannot disagree with hyper about a body's length. It
 //! pauses after each header section and takes the length from hyper, through [`Framing`]. After a request
@@ -24,6 +25,8 @@ use tokio::time::Sleep;
 
 /// Maximum time for which input is discarded before the connection is closed.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time for which a client may accept no data. It is long because users pause videos and downloads.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// The position of the next input byte in its request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,13 +106,33 @@ pub struct Http1Stream<S> {
     /// Input that has been read but not examined.
     pending: Bytes,
     linger: Option<Pin<Box<Sleep>>>,
+    /// Set while output is blocked.
+    write_deadline: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> Http1Stream<S> {
     /// Wraps a connection from which no request has been read.
     pub fn new(inner: S, framing: Framing) -> Self {
         let (encoded, pending) = (Bytes::new(), Bytes::new());
-        Self { inner, framing, position: Position::Method, encoded, pending, linger: None }
+        Self {
+            inner,
+            framing,
+            position: Position::Method,
+            encoded,
+            pending,
+            linger: None,
+            write_deadline: None,
+        }
+    }
+
+    /// Passes on the result of a write or flush, unless output has been blocked for [`WRITE_TIMEOUT`].
+    fn with_deadline<T>(&mut self, cx: &mut Context<'_>, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if result.is_ready() {
+            self.write_deadline = None;
+            return result;
+        }
+        let deadline = self.write_deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(WRITE_TIMEOUT)));
+        deadline.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 
     fn apply_framing(&mut self) {
@@ -153,11 +176,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for Http1Stream<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Http1Stream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write(cx, data)
+        let result = Pin::new(&mut self.inner).poll_write(cx, data);
+        self.with_deadline(cx, result)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_flush(cx)
+        let result = Pin::new(&mut self.inner).poll_flush(cx);
+        self.with_deadline(cx, result)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -185,7 +210,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Http1Stream<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::io::AsyncReadExt;
+    use std::task::Waker;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    #[tokio::test]
+    async fn a_write_times_out_unless_the_client_reads() {
+        let (mut client, server) = tokio::io::duplex(1);
+        let mut stream = Http1Stream::new(server, Framing::default());
+        let mut cx = Context::from_waker(Waker::noop());
+        stream.write_all(b"a").await.expect("buffer space");
+        assert!(Pin::new(&mut stream).poll_write(&mut cx, b"b").is_pending());
+        client.read_u8().await.expect("a byte");
+        stream.write_all(b"b").await.expect("buffer space");
+        assert!(stream.write_deadline.is_none());
+
+        assert!(Pin::new(&mut stream).poll_write(&mut cx, b"c").is_pending());
+        stream.write_deadline.as_mut().expect("a deadline").as_mut().reset(tokio::time::Instant::now());
+        assert_eq!(stream.write_all(b"c").await.expect_err("a timeout").kind(), io::ErrorKind::TimedOut);
+    }
 
     #[tokio::test]
     async fn only_targets_are_encoded_however_the_input_is_split() {
