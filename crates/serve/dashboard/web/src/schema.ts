@@ -7,6 +7,7 @@ export const PATHS = {
   GetSecretKey: "/gantry/applications/{name}/secret-key",
   PullArtifact: "/gantry/artifacts",
   ReadAuditLog: "/gantry/audit",
+  InspectBuilder: "/gantry/builder",
   ReviewAccess: "/gantry/can-i",
   ListQosClasses: "/gantry/classes",
   InspectQosClass: "/gantry/classes/{name}",
@@ -42,6 +43,8 @@ export const PATHS = {
   InspectCertificateResource: "/gantry/resources/certificate/{name}",
   ListFaultResources: "/gantry/resources/fault",
   InspectFaultResource: "/gantry/resources/fault/{name}",
+  ListIngressConfigResources: "/gantry/resources/ingress-config",
+  InspectIngressConfigResource: "/gantry/resources/ingress-config/{name}",
   ListMaintenanceWindowResources: "/gantry/resources/maintenance-window",
   InspectMaintenanceWindowResource: "/gantry/resources/maintenance-window/{name}",
   ListQosClassResources: "/gantry/resources/qos-class",
@@ -79,6 +82,7 @@ export interface Operations {
   GetSecretKey: { parameters: { name: string; }; response: SecretKey };
   PullArtifact: { parameters: { name: string; }; response: Artifact };
   ReadAuditLog: { parameters: { since?: string; until?: string; limit?: number; filters?: string; local?: boolean; }; response: AuditPage };
+  InspectBuilder: { parameters: {  }; response: BuilderInfo };
   ReviewAccess: { parameters: { verb: string; kind: string; name?: string; label?: Array<string>; user?: string; socket?: string; }; response: AccessReview };
   ListQosClasses: { parameters: {  }; response: Array<QosClassSpec> };
   InspectQosClass: { parameters: { name: string; }; response: QosClassSpec };
@@ -114,6 +118,8 @@ export interface Operations {
   InspectCertificateResource: { parameters: { name: string; }; response: CertificateResource };
   ListFaultResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<FaultResource> };
   InspectFaultResource: { parameters: { name: string; }; response: FaultResource };
+  ListIngressConfigResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<IngressConfigResource> };
+  InspectIngressConfigResource: { parameters: { name: string; }; response: IngressConfigResource };
   ListMaintenanceWindowResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<MaintenanceWindowResource> };
   InspectMaintenanceWindowResource: { parameters: { name: string; }; response: MaintenanceWindowResource };
   ListQosClassResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<QosClassResource> };
@@ -166,10 +172,12 @@ export type BindOptions = { CreateMountpoint?: boolean; NonRecursive?: boolean; 
 export type BindOptionsInput = { CreateMountpoint?: boolean; NonRecursive?: boolean; Propagation?: string; ReadOnlyForceRecursive?: boolean; ReadOnlyNonRecursive?: boolean; };
 export type BlobUsage = { Blobs: number; Size: number; };
 export type BoundVolume = { Name: string; NodeID: string; Services: Array<string>; WaitingReason: string; };
+export type BuilderInfo = { Platforms: Array<string>; Version: string; };
 export type Cause = "schedule" | "dependency" | "request";
-export type CertificateInput = { Server: string; };
+export type CertificateInput = { HasDnsProvider?: boolean; Server: string; };
 export type CertificateResource = { Kind: "certificate"; Metadata: Metadata; Spec: CertificateInput; Status: CertificateStatus | null; };
-export type CertificateStatus = { Error: string; Failures: number; NotAfter: string | null; RetryAt: string | null; Secret: string; };
+export type CertificateStatus = { ChallengeRecords: Array<ChallengeRecord>; Error: string; Failures: number; NotAfter: string | null; RetryAt: string | null; Secret: string; };
+export type ChallengeRecord = { CreatedAt: string; Name: string; Value: string; };
 export type Charts = { CPU: Array<number>; Memory: Array<number>; Processes: Array<number>; Read: Array<number>; Received: Array<number>; Sent: Array<number>; Size?: Array<number>; Times: Array<number>; Written: Array<number>; };
 export type ClusterSummary = { CompleteServices: number; Nodes: number; ReadyNodes: number; Services: number; StoppedServices: number; };
 export type ComponentInput = { DependsOn?: Record<string, DependencyInput>; Recreate?: RecreateInput; Spec?: ServiceSpecInput; Write?: WriteInput; };
@@ -203,6 +211,7 @@ export type EndpointMode = "vip" | "dnsrr";
 export type EndpointModeInput = "vip" | "dnsrr";
 export type EndpointSpec = { Mode?: EndpointMode | ""; Ports?: Array<PortConfig>; };
 export type EndpointSpecInput = { Mode?: EndpointModeInput | ""; Ports?: Array<PortConfigInput>; };
+export type EntryPointConfigInput = { AsDefault?: boolean; Middlewares?: Array<string>; Names?: Array<string>; ProxyProtocol?: Array<SubnetInput>; TrustedProxies?: Array<SubnetInput>; };
 export type Failure = { Reason: string; RolledBack: boolean; Service: string; Task: string; };
 export type FailureAction = "pause" | "continue" | "rollback";
 export type FailureActionInput = "pause" | "continue" | "rollback";
@@ -233,13 +242,18 @@ export type HealthConfigInput = { Interval?: number; Retries?: number; StartInte
 export type HealthRow = { Desired: number; Last: number; Lowest: number; SecondsShort: number; Subject: string; };
 export type Hook = { Command: Array<string>; Env?: Array<string>; Privileged?: boolean; User?: string; WorkingDir?: string; };
 export type HookInput = { Command?: Array<string>; Env?: Array<string>; Privileged?: boolean; User?: string; WorkingDir?: string; };
-export type Hooks = { PostStart?: Array<Hook>; PreStop?: Array<Hook>; };
-export type HooksInput = { PostStart?: Array<HookInput>; PreStop?: Array<HookInput>; };
+export type Hooks = { PostStart?: Array<Hook>; PreStart?: Array<InitContainer>; PreStop?: Array<Hook>; };
+export type HooksInput = { PostStart?: Array<HookInput>; PreStart?: Array<InitContainerInput>; PreStop?: Array<HookInput>; };
 export type HostOptions = { APISockets?: Array<string>; Annotations?: Record<string, string>; BlkioDeviceReadBps: Array<ThrottleDevice>; BlkioDeviceReadIOps: Array<ThrottleDevice>; BlkioDeviceWriteBps: Array<ThrottleDevice>; BlkioDeviceWriteIOps: Array<ThrottleDevice>; BlkioWeight: number; BlkioWeightDevice: Array<WeightDevice>; CgroupParent: string; CgroupnsMode?: string; CpuPeriod: number; CpuQuota: number; CpuRealtimePeriod: number; CpuRealtimeRuntime: number; CpuShares: number; CpusetCpus: string; CpusetMems: string; DeviceCgroupRules: Array<string> | null; DeviceRequests: Array<DeviceRequest> | null; Devices: Array<DeviceMapping>; Domainname?: string; IpcMode?: string; Links?: Array<string>; Memory: number; MemoryReservation: number; MemorySwap: number; MemorySwappiness: number | null; NanoCpus: number; NetworkMode?: string; OomKillDisable: boolean | null; PidMode?: string; PidsLimit: number | null; Privileged?: boolean; Runtime?: string; SecurityOpt?: Array<string>; ShmSize?: number; StorageOpt?: Record<string, string>; Tmpfs?: Record<string, string>; UTSMode?: string; Ulimits: Array<Ulimit>; UsernsMode?: string; VolumesFrom?: Array<string>; };
 export type HostOptionsInput = { APISockets?: Array<string>; Annotations?: Record<string, string>; BlkioDeviceReadBps?: Array<ThrottleDeviceInput>; BlkioDeviceReadIOps?: Array<ThrottleDeviceInput>; BlkioDeviceWriteBps?: Array<ThrottleDeviceInput>; BlkioDeviceWriteIOps?: Array<ThrottleDeviceInput>; BlkioWeight?: number; BlkioWeightDevice?: Array<WeightDeviceInput>; CgroupParent?: string; CgroupnsMode?: string; CpuPeriod?: number; CpuQuota?: number; CpuRealtimePeriod?: number; CpuRealtimeRuntime?: number; CpuShares?: number; CpusetCpus?: string; CpusetMems?: string; DeviceCgroupRules?: Array<string> | null; DeviceRequests?: Array<DeviceRequestInput> | null; Devices?: Array<DeviceMappingInput>; Domainname?: string; IpcMode?: string; Links?: Array<string>; Memory?: number; MemoryReservation?: number; MemorySwap?: number; MemorySwappiness?: number | null; NanoCpus?: number; NetworkMode?: string; OomKillDisable?: boolean | null; PidMode?: string; PidsLimit?: number | null; Privileged?: boolean; Runtime?: string; SecurityOpt?: Array<string>; ShmSize?: number; StorageOpt?: Record<string, string>; Tmpfs?: Record<string, string>; UTSMode?: string; Ulimits?: Array<UlimitInput>; UsernsMode?: string; VolumesFrom?: Array<string>; };
+export type HttpsRedirectInput = "off" | "temporary" | "permanent";
 export type ImageOptions = { Subpath?: string; };
 export type ImageOptionsInput = { Subpath?: string; };
+export type IngressConfigInput = { ExposedByDefault?: boolean; HTTP?: EntryPointConfigInput; HTTPS?: EntryPointConfigInput; HTTPSRedirect?: HttpsRedirectInput; Middlewares?: Record<string, Record<string, string>>; ServersTransports?: Record<string, ServersTransportInput>; };
+export type IngressConfigResource = { Kind: "ingress-config"; Metadata: Metadata; Spec: IngressConfigInput; Status: null; };
 export type IngressRoute = { CertificateUntil?: number | null; Port: number; Route: string; Service: string; Tasks: number; Trouble: string; };
+export type InitContainer = { Command?: Array<string>; Env?: Array<string>; Image?: string; PerReplica?: boolean; Privileged?: boolean; User?: string; WorkingDir?: string; };
+export type InitContainerInput = { Command?: Array<string>; Env?: Array<string>; Image?: string; PerReplica?: boolean; Privileged?: boolean; User?: string; WorkingDir?: string; };
 export type Injection = { EndsAt: string; Fault: string; Name: string; Node: string; Peers: Array<Subnet> | null; Round: number; Settings: FaultSettings; Victim: Victim; };
 export type Job = { ID: string; Last: Run | null; Name: string; Next: string | null; Settings: JobSpec; Spec?: ServiceSpec | null; State: JobState; Trouble: JobProblem | null; };
 export type JobDependency = { Job: string; On: Condition; };
@@ -320,8 +334,8 @@ export type RequestRow = { InRounds: RequestCounts; Otherwise: RequestCounts; Su
 export type ResidentTrigger = "stdin" | { http: ResidentTriggerHttp; };
 export type ResidentTriggerHttp = { Path: string; Port: number; };
 export type ResourceKey = { Kind: string; Name: string; };
-export type ResourceRequirements = { Limits?: TaskResources | null; Reservations?: TaskResources | null; };
-export type ResourceRequirementsInput = { Limits?: TaskResourcesInput | null; Reservations?: TaskResourcesInput | null; };
+export type ResourceRequirements = { Limits?: TaskResources | null; MemorySwappiness?: number | null; Reservations?: TaskResources | null; SwapBytes?: number | null; };
+export type ResourceRequirementsInput = { Limits?: TaskResourcesInput | null; MemorySwappiness?: number | null; Reservations?: TaskResourcesInput | null; SwapBytes?: number | null; };
 export type RestartCondition = "none" | "on-failure" | "any";
 export type RestartConditionInput = "none" | "on-failure" | "any";
 export type RoleView = { CreatedAt?: string | null; Description: string; Grants: Array<Grant>; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
@@ -338,6 +352,7 @@ export type SecretReference = { File?: FileTarget | null; SecretID: string; Secr
 export type SecretReferenceInput = { File?: FileTargetInput | null; SecretID?: string; SecretName?: string; };
 export type SelinuxContext = { Disable: boolean; Level: string; Role: string; Type: string; User: string; };
 export type SelinuxContextInput = { Disable?: boolean; Level?: string; Role?: string; Type?: string; User?: string; };
+export type ServersTransportInput = { InsecureSkipVerify?: boolean; RootCAs?: Array<string>; ServerName?: string; };
 export type ServiceSpec = { EndpointSpec?: EndpointSpec | null; Labels: Record<string, string>; Mode: { Global?: Empty | null; GlobalJob?: Empty | null; Replicated?: Replicated | null; ReplicatedJob?: ReplicatedJob | null; }; Name: string; Networks?: Array<NetworkAttachmentConfig> | null; RollbackConfig?: UpdateConfig | null; TaskTemplate: TaskSpec; UpdateConfig?: UpdateConfig | null; };
 export type ServiceSpecInput = { EndpointSpec?: EndpointSpecInput | null; Labels?: Record<string, string>; Mode?: { Global?: EmptyInput | null; GlobalJob?: EmptyInput | null; Replicated?: ReplicatedInput | null; ReplicatedJob?: ReplicatedJobInput | null; }; Name?: string; Networks?: Array<NetworkAttachmentConfigInput> | null; RollbackConfig?: UpdateConfigInput | null; TaskTemplate?: TaskSpecInput; UpdateConfig?: UpdateConfigInput | null; };
 export type Severity = "critical" | "warning";
@@ -352,6 +367,7 @@ export type Stage = "release_ports" | "acquire_ports" | "services";
 export type StatusReport = { Alerts: Array<Alert>; Cluster: ClusterSummary | null; IsWorker: boolean; Status: OverallStatus; Unknown: Array<string>; };
 export type StoreInfo = { Generation: number; Managers: Array<ManagerInfo>; Prefix: string; URL: string; };
 export type Subnet = string;
+export type SubnetInput = string;
 export type TaskResources = { GenericResources?: Array<GenericResource>; MemoryBytes?: number; NanoCPUs?: number; Pids?: number; };
 export type TaskResourcesInput = { GenericResources?: Array<GenericResourceInput>; MemoryBytes?: number; NanoCPUs?: number; Pids?: number; };
 export type TaskRestartPolicy = { Condition: RestartCondition | ""; Delay?: number | null; MaxAttempts?: number | null; Window?: number | null; };
