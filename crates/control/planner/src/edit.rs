@@ -7,7 +7,7 @@ use gantry_model::id::{NetworkId, NodeId, ReportedContainerId, ServiceId, TaskId
 use gantry_model::job::is_transient;
 use gantry_model::service::{
     FailureAction, JobStatus, NetworkAttachmentConfig, NetworkAttachmentSpec, PortConfig, PublishMode,
-    Service, ServiceSpec, TaskRuntime, TaskSpec, UpdateState, UpdateStatus, Version,
+    STOPPED_CONSTRAINT, Service, ServiceSpec, TaskRuntime, TaskSpec, UpdateState, UpdateStatus, Version,
 };
 use gantry_model::task::{Task, TaskState, TaskStatus};
 use gantry_model::time::Time;
@@ -136,6 +136,14 @@ pub fn service_rolled_back(
         staged.awaits_promotion = false;
         // Otherwise a second rollback would release the version that was never promoted.
         back.previous_spec = Some(Box::new(back.spec.clone()));
+        if service.spec.is_stopped() {
+            // The previous spec keeps the replica count for the next start.
+            back.spec.mode = service.spec.mode;
+            if !back.spec.is_stopped() {
+                back.spec.task_template.placement.constraints.push(STOPPED_CONSTRAINT.to_owned());
+            }
+            return Ok(back);
+        }
     }
     if back.spec.mode.is_job() {
         back.job_status = Some(iteration(back.spec_version, Some(now)));

@@ -8,7 +8,8 @@ use gantry_model::network::NetworkSpec;
 use gantry_model::node::Availability;
 use gantry_model::secret::{DataSpec, Secret};
 use gantry_model::service::{
-    FailureAction, PublishMode, Scale, Service, ServiceMode, ServiceSpec, UpdateOrder, UpdateState,
+    FailureAction, PublishMode, STOPPED_CONSTRAINT, Scale, Service, ServiceMode, ServiceSpec, UpdateOrder,
+    UpdateState,
 };
 use gantry_model::task::{Task, TaskState};
 use gantry_model::update_strategy::{STRATEGY_LABEL, WEIGHT_LABEL};
@@ -245,6 +246,28 @@ fn a_failed_canary_gets_no_traffic_and_cannot_be_promoted() {
         web.world.steps(60);
         web.expect(if *action == FailureAction::Rollback { "11" } else { "112" }, "11");
         assert!(web.promote().is_err() && !web.service().is_updating());
+    }
+}
+
+#[test]
+fn an_abort_leaves_a_stopped_service_stopped() {
+    let stops: [fn(&mut ServiceSpec); 2] = [
+        |spec| spec.mode = ServiceMode::Replicated { replicas: 0 },
+        |spec| spec.task_template.placement.constraints.push(STOPPED_CONSTRAINT.to_owned()),
+    ];
+    for stop in stops {
+        let mut web = Web::staged("blue-green", 2);
+        web.update(stop);
+        web.roll_back();
+        web.world.steps(20);
+        assert!(web.service().spec.is_stopped() && web.service().staged_update.is_none());
+        assert_eq!(web.running(), "");
+        let mode = web.service().previous_spec.unwrap().mode;
+        web.update(|spec| {
+            spec.mode = mode;
+            spec.task_template.placement.constraints.clear();
+        });
+        web.expect("11", "11");
     }
 }
 
