@@ -89,7 +89,8 @@ pub fn advance(
             None => fill(draft, service, key, None, Start::Now),
         }
     }
-    if service.is_updating() || staged.awaits_promotion {
+    // Without replicas, nothing has tested the candidate. The autoscaler wakes a service that is updating.
+    if replicas > 0 && (service.is_updating() || staged.awaits_promotion) {
         monitor(draft, service);
     }
 }

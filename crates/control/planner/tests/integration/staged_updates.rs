@@ -306,6 +306,21 @@ fn the_autoscaler_scales_both_versions_and_ignores_the_memory_of_the_candidate()
 }
 
 #[test]
+fn a_service_that_is_scaled_to_zero_runs_its_candidate_before_promotion() {
+    let mut web = Web::new("blue-green", 0, |spec| {
+        spec.endpoint_spec = None;
+        label(spec, "gantry.scale.min", "0");
+        label(spec, "gantry.scale.max", "3");
+    });
+    web.update(|spec| set_image(spec, "app:2"));
+    assert!(web.service().is_updating() && web.promote().is_err());
+    web.put(Service { scale: Some(Scale { replicas: 1, ..Scale::default() }), ..web.service() });
+    web.world.steps(20);
+    assert_eq!(web.running(), "12");
+    web.promote().unwrap();
+}
+
+#[test]
 fn a_restart_and_a_return_to_rolling_updates_need_no_promotion() {
     let mut web = Web::new("blue-green", 2, |_| ());
     web.update(|spec| spec.task_template.force_update += 1);
