@@ -178,9 +178,11 @@ impl NodeLoad {
     }
 }
 
-/// Returns the service's published ports that have a requested or allocated number.
-fn published(service: &Service) -> impl Iterator<Item = &PortConfig> {
-    service.spec.ports().iter().chain(&service.endpoint.ports).filter(|port| port.published_port != 0)
+/// Returns the service's published ports that have a requested or allocated number. The stable version
+/// of a staged update keeps its ports, because an abort needs them.
+pub(crate) fn published(service: &Service) -> impl Iterator<Item = &PortConfig> {
+    let stable = service.staged_update.iter().flat_map(|staged| staged.stable_spec.ports());
+    stable.chain(service.spec.ports()).chain(&service.endpoint.ports).filter(|port| port.published_port != 0)
 }
 
 /// Updates `set` after the object identified by `handle` changes from `old` to `new`. If the object now

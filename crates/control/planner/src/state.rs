@@ -419,9 +419,7 @@ impl State {
         // Different services may publish the same port on different host IPs.
         let meets = |id: &ServiceId| {
             let service = self.service(id);
-            let ports = service
-                .into_iter()
-                .flat_map(|service| service.endpoint.ports.iter().chain(service.spec.ports()));
+            let ports = service.into_iter().flat_map(|service| crate::index::published(service));
             let mut same = ports.filter(|other| {
                 (other.protocol, other.published_port) == (port.protocol, port.published_port)
             });

@@ -296,6 +296,9 @@ impl Step<'_> {
             if let Some(previous) = &mut moved.previous_spec {
                 **previous = ports::with_ports(previous, wanted);
             }
+            if let Some(staged) = &mut moved.staged_update {
+                staged.stable_spec = ports::with_ports(&staged.stable_spec, wanted);
+            }
             self.push(Change::replace(Object::Service(moved))).map_err(refused)?;
         }
         Ok(())

@@ -619,6 +619,23 @@ fn a_service_that_is_rolled_back_keeps_the_port_that_moved_to_it() {
 }
 
 #[test]
+fn a_port_that_moves_to_a_staged_service_moves_to_both_versions() {
+    let service = |name: &str, image: &str, published_port: u16| {
+        let mut spec = replicated(name, 1);
+        spec.labels.extend(labels(&[("gantry.update.strategy", "blue-green")]));
+        let port = PortConfig { published_port, target_port: 80, ..PortConfig::default() };
+        spec.endpoint_spec.get_or_insert_default().ports.push(port);
+        component(spec, image, &[])
+    };
+    let mut cluster = Cluster::new(1);
+    for (image, a, b) in [("app:1", 8080, 8081), ("app:2", 8080, 8081), ("app:2", 8081, 8082)] {
+        cluster.deploy([service("a", image, a), service("b", "app:1", b)].into());
+    }
+    let staged = cluster.service("a").unwrap().staged_update.as_ref().unwrap();
+    assert_eq!(staged.stable_spec.ports()[0].published_port, 8081);
+}
+
+#[test]
 fn a_user_who_may_only_scale_does_not_undo_a_later_change() {
     let mut cluster = Cluster::new(1);
     cluster.deploy(single("web:1"));

@@ -349,6 +349,25 @@ fn the_image_and_secrets_of_the_stable_version_stay_in_use() {
 }
 
 #[test]
+fn the_published_ports_of_the_stable_version_stay_reserved_until_promotion() {
+    fn publish(spec: &mut ServiceSpec, port: u16) {
+        spec.endpoint_spec =
+            from_value(json!({"Ports": [{"TargetPort": 80, "PublishedPort": port}]})).unwrap();
+    }
+    let mut web = Web::new("blue-green", 1, |spec| publish(spec, 8080));
+    web.update(|spec| {
+        set_image(spec, "app:2");
+        publish(spec, 8081);
+    });
+    let mut other = replicated("other", 1);
+    publish(&mut other, 8080);
+    let result = validate::service_spec(&web.world.state, other.clone(), None);
+    assert!(matches!(result, Err(ValidationError::PortInUse { port: 8080, .. })));
+    web.promote().unwrap();
+    validate::service_spec(&web.world.state, other, None).unwrap();
+}
+
+#[test]
 fn versions_that_cannot_run_side_by_side_are_rejected() {
     let check = |web: &Web, reason: &str, change: fn(&mut ServiceSpec)| {
         let mut spec = web.service().spec;
