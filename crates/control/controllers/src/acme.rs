@@ -18,7 +18,7 @@ use gantry_http_client::Config;
 use gantry_model::error::chain;
 use gantry_model::http_ingress::{ACME_LABEL, CERTIFICATE_LABEL, CHALLENGE_HOST_LABEL, CHALLENGE_LABEL};
 use gantry_model::secret::{DataSpec, Secret};
-use gantry_planner::acme::{PlaceOrder, decide};
+use gantry_planner::acme::{PlaceOrder, SERVER_LABEL, decide};
 use gantry_planner::{Ids, State};
 use gantry_resources::certificate::{Certificate, CertificateStatus, ChallengeRecord};
 use http_body_util::BodyExt;
@@ -160,6 +160,11 @@ impl Acme {
 pub fn certificate_spec(server: Option<&str>, dns: Option<&DnsSolver>) -> Certificate {
     let spec = |server: &str| Certificate { server: server.to_owned(), has_dns_provider: dns.is_some() };
     server.map(spec).unwrap_or_default()
+}
+
+/// Returns the engine label, as `key=value`, that tells the leader which ACME server a node uses.
+pub fn server_label(server: &str) -> String {
+    format!("{SERVER_LABEL}={server}")
 }
 
 /// Maintains a [`Certificate`] resource and a valid certificate for each hostname that requires one.

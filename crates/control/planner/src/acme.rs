@@ -11,11 +11,15 @@ use crate::change::Change;
 use crate::ids::Ids;
 use crate::object::ObjectRef;
 use crate::state::State;
+use gantry_model::node::NodeRole;
 use gantry_resources::certificate::{Certificate, CertificateStatus, ChallengeRecord};
 use gantry_resources::{Metadata, RawResource, Resource};
 use jiff::{SignedDuration, Timestamp};
 use problem::obstacle;
 use std::collections::BTreeSet;
+
+/// The engine label in which a node reports its ACME server, if ACME is configured.
+pub const SERVER_LABEL: &str = "gantry.acme-server";
 
 /// How long the removal of a DNS-01 challenge record is retried.
 const CLEANUP_PERIOD: SignedDuration = SignedDuration::from_hours(24);
@@ -51,14 +55,21 @@ impl StoredCertificate {
         self.renewed.is_some()
     }
 
-    /// Returns whether the certificate was issued by an ACME server other than the configured one.
-    fn is_from_other_server(&self, settings: &Certificate) -> bool {
-        !settings.server.is_empty() && self.server.as_ref().is_some_and(|server| *server != settings.server)
+    /// Returns whether the certificate was issued by an ACME server other than the one that all managers use.
+    /// While they disagree, this is false, or every leader change would replace all certificates.
+    fn is_from_other_server(&self, state: &State, settings: &Certificate) -> bool {
+        !settings.server.is_empty()
+            && self.server.as_ref().is_some_and(|server| *server != settings.server)
+            && state
+                .nodes()
+                .iter()
+                .filter(|node| node.spec.role == NodeRole::Manager)
+                .all(|node| node.description.engine.labels.get(SERVER_LABEL) == Some(&settings.server))
     }
 
     /// Returns whether the certificate needs replacing at `now`.
-    fn is_due(&self, settings: &Certificate, now: Timestamp) -> bool {
-        self.renewed.unwrap_or(self.until) <= now.as_second() || self.is_from_other_server(settings)
+    fn is_due(&self, state: &State, settings: &Certificate, now: Timestamp) -> bool {
+        self.renewed.unwrap_or(self.until) <= now.as_second() || self.is_from_other_server(state, settings)
     }
 }
 
@@ -106,7 +117,7 @@ pub fn decide(
     };
     for host in hosts {
         let candidates = candidates(stored, host);
-        let current = || candidates.iter().filter(|certificate| !certificate.is_due(settings, now));
+        let current = || candidates.iter().filter(|certificate| !certificate.is_due(state, settings, now));
         let (obstacle, newest) = (obstacle(host, settings), served(stored, host));
         let is_ineligible = obstacle.as_ref().is_some_and(Problem::is_caused_by_name)
             && !newest.is_some_and(StoredCertificate::is_ordered);

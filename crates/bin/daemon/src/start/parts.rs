@@ -115,7 +115,7 @@ impl<'s> Node<'s> {
         let description = Description {
             hostname: self.name.clone(),
             host: self.host.clone(),
-            labels: settings.labels.clone(),
+            labels: engine_labels(settings),
             resources: settings.isolation.resources.iter().cloned().chain(link).collect(),
             addresses: addresses::addresses(settings, &self.name),
         };
@@ -310,4 +310,13 @@ fn identity(data_root: &Path) -> Result<String, StartError> {
         std::fs::read_to_string("/proc/sys/kernel/random/uuid").map_err(file("generate an ID for", &path))?;
     replace(&path, id.trim())?;
     Ok(id.trim().to_owned())
+}
+
+/// Returns the engine labels that the node reports to the managers.
+fn engine_labels(settings: &Settings) -> Vec<String> {
+    let mut labels = settings.labels.clone();
+    if settings.http_ingress.acme_email.is_some() {
+        labels.push(gantry_controllers::acme::server_label(&settings.http_ingress.acme_server));
+    }
+    labels
 }

@@ -100,6 +100,8 @@ pub fn problem(state: &State, stored: &[StoredCertificate], host: &str, now: Tim
         Some(Problem::InvalidName) if valid.is_some() => None,
         Some(obstacle) => Some(obstacle),
         None if resource.status.failures > 0 => Some(Problem::Failed(resource.status.error.clone())),
-        None => valid.is_none_or(|it| it.is_from_other_server(resource.spec)).then_some(Problem::Pending),
+        None => {
+            valid.is_none_or(|it| it.is_from_other_server(state, resource.spec)).then_some(Problem::Pending)
+        }
     }
 }
