@@ -14,7 +14,8 @@ use gantry_engine::{
     ContainerView, CreateRequest, Engine, ErrorKind, LogOptions, RemoveOptions, WaitCondition,
 };
 use gantry_model::container::{
-    ContainerStatus, HealthCheck, HealthTest, MountSource, ProcessConfig, Security, VolumesFrom,
+    ContainerStatus, HealthCheck, HealthTest, MountSource, ProcessConfig, Seccomp, Security, SecurityOptions,
+    VolumesFrom,
 };
 use gantry_model::id::ContainerId;
 use gantry_model::service::InitContainer;
@@ -144,8 +145,7 @@ impl<'a> InitContainers<'a> {
         }
         spec.program = program(init, std::mem::take(&mut spec.program));
         spec.program.labels.insert(LABEL_TASK_ID.to_owned(), self.label(index));
-        // Preparing a volume often takes capabilities that the service itself drops.
-        spec.security = Security { privileged: init.privileged, ..Security::default() };
+        spec.security = security(init.privileged, &spec.security.options);
         (spec.tty, spec.open_stdin) = (false, false);
         // Only the main container knows its anonymous volumes. A function's main container has no mounts.
         spec.volumes_from = vec![VolumesFrom { container: main.id.to_string(), rw: true }];
@@ -180,5 +180,37 @@ fn program(init: &InitContainer, main: ProcessConfig) -> ProcessConfig {
         stop_timeout,
         health: Some(HealthCheck { test: Some(HealthTest::Off), ..HealthCheck::default() }),
         ..ProcessConfig::default()
+    }
+}
+
+/// Returns an init container's security settings, given the options of the main container. Capabilities are
+/// not inherited, because preparing a volume often takes some that the service itself drops.
+fn security(privileged: bool, main: &SecurityOptions) -> Security {
+    if privileged {
+        return Security { privileged, ..Security::default() };
+    }
+    let options = SecurityOptions {
+        no_new_privileges: main.no_new_privileges.filter(|is_set| *is_set),
+        seccomp: main.seccomp.clone().filter(|seccomp| *seccomp != Seccomp::Unconfined),
+        ..SecurityOptions::default()
+    };
+    Security { options, ..Security::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unprivileged_init_containers_inherit_restrictions_but_not_relaxations() {
+        let options = |is_set, seccomp| SecurityOptions {
+            no_new_privileges: Some(is_set),
+            seccomp: Some(seccomp),
+            ..SecurityOptions::default()
+        };
+        let strict = options(true, Seccomp::Profile("{}".to_owned()));
+        assert_eq!(security(false, &strict).options, strict);
+        assert_eq!(security(false, &options(false, Seccomp::Unconfined)), Security::default());
+        assert_eq!(security(true, &strict), Security { privileged: true, ..Security::default() });
     }
 }
