@@ -39,14 +39,17 @@ fn compare(_: &()) {
     for line in corpus.expect("read the corpus").lines().filter(|it| !it.is_empty() && !it.starts_with("//"))
     {
         let stricter = line.strip_prefix("stricter ");
-        let text = symbols
-            .iter()
-            .fold(stricter.unwrap_or(line).to_owned(), |text, (from, to)| text.replace(*from, to));
+        let rejected = line.strip_prefix("rejected ");
+        let text =
+            symbols.iter().fold(stricter.or(rejected).unwrap_or(line).to_owned(), |text, (from, to)| {
+                text.replace(*from, to)
+            });
         let (expected, found) = read(text.as_bytes());
         // Gantry may accept more than Docker Compose, but must never read a different value.
         let is_correct = match stricter {
             Some(_) => expected.is_ok() && found.as_ref().is_err_and(|error| error.contains("invalid YAML")),
-            None => expected.is_err() || expected == found,
+            None if rejected.is_some() => expected.is_err(),
+            None => expected.is_ok() && expected == found,
         };
         if !is_correct {
             differences.push(format!("{line}\n  Compose: {expected:?}\n  Gantry: {found:?}"));
