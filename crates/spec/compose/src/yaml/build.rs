@@ -1,16 +1,19 @@
 //! Builds trees from YAML parser events.
 
+use super::event::{Content, Event, Events};
 use super::scalar::{self, Tag};
 use crate::budget::Budget;
 use crate::error::{Cause, Fault, Limit};
 use crate::position::Mark;
 use crate::tree::{Map, Node, Value};
-use granit_parser::{Event, Marker, Parser, ScalarStyle, ScanError, StrInput};
 use std::collections::HashMap;
 use std::sync::Arc;
 
 /// Maximum nesting depth. The Compose schema needs at most ten levels, but extensions can be deeper.
 const MAX_DEPTH: usize = 100;
+
+/// The prefix that `!!` stands for.
+const STANDARD_TAGS: &str = "tag:yaml.org,2002:";
 
 /// One YAML document.
 #[derive(Debug, Default)]
@@ -20,44 +23,26 @@ pub struct Document {
     pub forgets: Vec<Vec<Arc<str>>>,
 }
 
-/// Reads all documents of a file.
-pub fn read(text: &str, file: u32, budget: &Budget) -> Result<Vec<Document>, Fault> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let options = granit_parser::options! {
-        // Go's parser inherits both behaviors from libyaml.
-        block_scalar_eof_without_line_feed: true,
-        bom_inside_document_as_content: true,
-        // Go's parser also resolves aliases to the anchors of earlier documents.
-        emit_anchor_events: true,
-        emit_unresolved_aliases: true,
-    };
+/// An error, and how far the parser got.
+pub struct Failure {
+    pub fault: Fault,
+    /// The number of events before the error.
+    pub progress: usize,
+}
+
+/// Builds all documents of a stream.
+pub fn documents<'a>(events: &mut dyn Events<'a>, budget: &Budget) -> Result<Vec<Document>, Failure> {
     let mut builder = Builder {
-        parser: Parser::new_from_str_with_options(text, options),
-        file,
+        events,
+        progress: 0,
         budget,
         path: Vec::new(),
         item: "".into(),
         depth: 0,
         forgets: Vec::new(),
         anchors: HashMap::new(),
-        anchor_ids: HashMap::new(),
     };
-    let mut documents = Vec::new();
-    loop {
-        let (event, mark) = builder.next()?;
-        match event {
-            Event::StreamEnd { .. } => return Ok(documents),
-            Event::DocumentStart { .. } => {
-                let (event, mark) = builder.next()?;
-                let root = builder.node(event, mark)?.unwrap_or_default();
-                documents.push(Document { root, forgets: std::mem::take(&mut builder.forgets) });
-            }
-            _ if event.is_node() => {
-                return Err(Fault::new(mark, Cause::Syntax("content outside a document".to_owned())));
-            }
-            _ => {}
-        }
-    }
+    builder.stream().map_err(|fault| Failure { fault, progress: builder.progress })
 }
 
 /// The value of a YAML anchor.
@@ -69,18 +54,16 @@ struct Anchor {
     forgets: Vec<Vec<Arc<str>>>,
 }
 
-struct Builder<'a> {
-    parser: Parser<'a, StrInput<'a>>,
-    file: u32,
-    budget: &'a Budget,
+struct Builder<'a, 'b> {
+    events: &'b mut dyn Events<'a>,
+    progress: usize,
+    budget: &'b Budget,
     path: Vec<Arc<str>>,
     /// Placeholder path segment for list items.
     item: Arc<str>,
     depth: usize,
     forgets: Vec<Vec<Arc<str>>>,
     anchors: HashMap<usize, Anchor>,
-    /// The ID of the latest anchor with each name.
-    anchor_ids: HashMap<String, usize>,
 }
 
 /// Effect of a node's YAML tag.
@@ -92,24 +75,20 @@ enum TagAction {
     Typed(Tag),
 }
 
-/// Returns the name of a standard tag, for example `str` for `!!str`.
-fn standard_tag(event: &Event<'_>) -> Option<String> {
-    event.tag()?.suffix_in_namespace("tag:yaml.org,2002:").map(String::from)
-}
-
-fn tag_action(event: &Event<'_>) -> TagAction {
-    match event.tag().map(granit_parser::Tag::parts) {
+fn tag_action(tag: Option<&str>) -> TagAction {
+    match tag {
         None => TagAction::Nothing,
-        Some(("!", "reset")) => TagAction::Reset,
-        Some(("!", "override")) => TagAction::Override,
-        Some(_) => TagAction::Typed(Tag::standard(&standard_tag(event).unwrap_or_default())),
+        Some("!reset") => TagAction::Reset,
+        Some("!override") => TagAction::Override,
+        Some(tag) => TagAction::Typed(Tag::standard(tag.strip_prefix(STANDARD_TAGS).unwrap_or_default())),
     }
 }
 
 fn is_merge_key(event: &Event<'_>) -> bool {
-    match event.scalar() {
-        Some(("<<", ScalarStyle::Plain { .. })) if event.tag().is_none() => true,
-        Some(("<<", _)) => standard_tag(event).as_deref() == Some("merge"),
+    let Event::Node(properties, content) = event else { return false };
+    match (content, &properties.tag) {
+        (Content::Plain(key), None) => key == "<<",
+        (_, Some(tag)) => tag.strip_prefix(STANDARD_TAGS) == Some("merge"),
         _ => false,
     }
 }
@@ -136,47 +115,40 @@ impl Anchor {
     }
 }
 
-impl<'a> Builder<'a> {
+impl<'a> Builder<'a, '_> {
     fn next(&mut self) -> Result<(Event<'a>, Mark), Fault> {
+        self.events.next().inspect(|_| self.progress += 1)
+    }
+
+    fn stream(&mut self) -> Result<Vec<Document>, Fault> {
+        let mut documents = Vec::new();
         loop {
-            match self.parser.next_event() {
-                Some(Ok((Event::Anchor { anchor_id, name, .. }, _))) => {
-                    self.anchor_ids.insert(name.into_owned(), anchor_id);
-                }
-                Some(Ok((event, span))) => return Ok((event, self.mark(&span.start))),
-                Some(Err(error)) => return Err(self.syntax(&error)),
-                None => return Ok((Event::stream_end(), Mark::default())),
+            let (event, at) = self.next()?;
+            if matches!(event, Event::End) {
+                return Ok(documents);
             }
+            let root = self.node(event, at)?.unwrap_or_default();
+            documents.push(Document { root, forgets: std::mem::take(&mut self.forgets) });
         }
-    }
-
-    fn mark(&self, marker: &Marker) -> Mark {
-        let number = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        Mark { file: self.file, line: number(marker.line()), column: number(marker.col()).saturating_add(1) }
-    }
-
-    fn syntax(&self, error: &ScanError) -> Fault {
-        Fault::new(self.mark(error.marker()), Cause::Syntax(error.info()))
     }
 
     /// Builds the node that starts with `event`. Returns `None` if it is tagged `!reset`.
     fn node(&mut self, event: Event<'a>, at: Mark) -> Result<Option<Node>, Fault> {
-        let (anchor, tag) = match &event {
-            Event::Alias { anchor_id, .. } => return self.alias(*anchor_id, at),
-            Event::UnresolvedAlias { name, .. } => {
-                let unknown = || Fault::new(at, Cause::Syntax(format!("unknown anchor {name:?}")));
-                let id = *self.anchor_ids.get(&**name).ok_or_else(unknown)?;
-                return self.alias(id, at);
-            }
-            _ if event.is_node() => (event.anchor_id(), tag_action(&event)),
-            _ => return Err(Fault::new(at, Cause::Syntax("a value is missing".to_owned()))),
+        let (properties, content) = match event {
+            Event::Node(properties, content) => (properties, content),
+            Event::Alias(id) => return self.alias(id, at),
+            Event::End => return Err(Fault::new(at, Cause::Syntax("a value is missing".to_owned()))),
         };
+        let tag = tag_action(properties.tag.as_deref());
         let earlier = self.forgets.len();
-        let value = match event {
-            Event::Scalar { value, style, .. } => {
-                scalar(&value, style, tag).map_err(|e| Fault::new(at, e))?
+        let value = match (content, tag) {
+            (Content::List, _) => self.inside(Self::list, at)?,
+            (Content::Map, _) => self.inside(Self::map, at)?,
+            (Content::Plain(text) | Content::Text(text), TagAction::Typed(tag)) => {
+                scalar::tagged(&text, tag).map_err(|cause| Fault::new(at, cause))?
             }
-            _ => self.inside(event, at)?,
+            (Content::Plain(text), TagAction::Nothing) => scalar::plain(&text),
+            (Content::Plain(text) | Content::Text(text), _) => Value::text(&*text),
         };
         if matches!(tag, TagAction::Reset | TagAction::Override) {
             // Nested tags are redundant because the whole subtree is discarded.
@@ -184,7 +156,7 @@ impl<'a> Builder<'a> {
             self.forgets.push(self.path.clone());
         }
         let node = (tag != TagAction::Reset).then_some(Node { value, at, key: at });
-        if let Some(id) = anchor {
+        if let Some(id) = properties.anchor {
             let forgets =
                 self.forgets[earlier..].iter().map(|path| path[self.path.len()..].to_vec()).collect();
             let anchor = Anchor { node: node.clone(), forgets };
@@ -203,12 +175,12 @@ impl<'a> Builder<'a> {
         Ok(anchor.node.clone())
     }
 
-    fn inside(&mut self, event: Event<'a>, at: Mark) -> Result<Value, Fault> {
+    fn inside(&mut self, build: fn(&mut Self) -> Result<Value, Fault>, at: Mark) -> Result<Value, Fault> {
         if self.depth == MAX_DEPTH {
             return Err(Fault::new(at, Limit::Depth));
         }
         self.depth += 1;
-        let value = if matches!(event, Event::SequenceStart { .. }) { self.list() } else { self.map() };
+        let value = build(self);
         self.depth -= 1;
         value
     }
@@ -219,7 +191,7 @@ impl<'a> Builder<'a> {
         self.path.push(self.item.clone());
         loop {
             let (event, at) = self.next()?;
-            if matches!(event, Event::SequenceEnd { .. }) {
+            if matches!(event, Event::End) {
                 self.path.pop();
                 return Ok(Value::List(items));
             }
@@ -234,7 +206,7 @@ impl<'a> Builder<'a> {
         let mut merged = None;
         loop {
             let (event, at) = self.next()?;
-            if matches!(event, Event::MappingEnd { .. }) {
+            if matches!(event, Event::End) {
                 break;
             }
             let is_merge = is_merge_key(&event);
@@ -263,8 +235,8 @@ impl<'a> Builder<'a> {
 
     fn key(&mut self, event: Event<'a>, at: Mark) -> Result<Arc<str>, Fault> {
         let described = match &event {
-            Event::SequenceStart { .. } => "a list".to_owned(),
-            Event::MappingStart { .. } => "a map".to_owned(),
+            Event::Node(_, Content::List) => "a list".to_owned(),
+            Event::Node(_, Content::Map) => "a map".to_owned(),
             _ => String::new(),
         };
         if !described.is_empty() {
@@ -276,14 +248,6 @@ impl<'a> Builder<'a> {
             Some(other) => Err(Fault::new(at, Cause::Key(other.to_string()))),
             None => Err(Fault::new(at, Cause::Key("!reset".to_owned()))),
         }
-    }
-}
-
-fn scalar(text: &str, style: ScalarStyle, wish: TagAction) -> Result<Value, Cause> {
-    match wish {
-        TagAction::Typed(tag) => scalar::tagged(text, tag),
-        TagAction::Nothing if matches!(style, ScalarStyle::Plain { .. }) => Ok(scalar::plain(text)),
-        _ => Ok(Value::text(text)),
     }
 }
 
