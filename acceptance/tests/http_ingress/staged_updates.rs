@@ -2,10 +2,10 @@
 
 use super::draining::posts;
 use super::{answers, ask};
-use acceptance::cluster::{image, values};
+use acceptance::cluster::{WAIT_TIMEOUT, image, values};
 use acceptance::nodes::Nodes;
-use acceptance::request;
 use acceptance::suite::{Case, case, full};
+use acceptance::{request, wait};
 
 pub const CASES: &[Case<Nodes>] = &[
     case("a blue-green update gets traffic only after its promotion, and loses no request", blue_green),
@@ -70,20 +70,33 @@ fn canary(nodes: &Nodes) {
     assert!(up(1).contains("shop deployed"));
     answers(nodes, "web.example");
     let traffic = posts(nodes, "?ms=700");
-    for (version, command, after) in [
-        (2, "service abort shop_web", "1"),
-        (3, "rollback -p shop 1", "1"),
-        (4, "service promote shop_web", "4"),
+    let expect_releases = |expected: &str| {
+        wait::until("the releases are up to date", WAIT_TIMEOUT, || {
+            let states = cli.ok("releases -p shop --format {{.State}}").replace('\n', " ");
+            wait::that(states == expected, states)
+        });
+    };
+    for (version, command, after, releases) in [
+        (2, "service abort shop_web", "1", "aborted current"),
+        (2, "rollback -p shop", "1", "current aborted aborted succeeded"),
+        (4, "service promote shop_web", "4", "current succeeded aborted aborted succeeded"),
     ] {
         for output in [up(version), up(version)] {
             assert!(output.contains("shop staged") && output.contains("promote shop_web"), "{output}");
         }
+        assert!(cli.ok("releases -p shop --format {{.State}}").starts_with("staged\n"));
         // 60 are expected, with a standard deviation of 7. An even split between the tasks would give 200.
         let count = responses(nodes, 600).matches(&format!("version={version}")).count();
         assert!((20..=110).contains(&count), "the canary got {count} of 600 requests");
         cli.ok(command);
         assert_eq!(versions(&responses(nodes, 90)), after);
+        expect_releases(releases);
     }
+    cli.ok("rollback -p shop");
+    assert_eq!(versions(&responses(nodes, 90)), "1");
+    cli.ok("service rollback shop_web");
+    assert_eq!(versions(&responses(nodes, 90)), "4");
+    expect_releases("modified succeeded succeeded aborted aborted succeeded");
     let (count, failures) = traffic.stop();
     assert!(failures.is_empty(), "{count} requests, {failures:?}");
     cli.ok("compose -p shop down");

@@ -41,11 +41,12 @@ impl Controller for DeploymentController {
     }
 
     /// Waits for a store change that requires a new plan. If a deployment is running, any change qualifies.
-    /// If no deployment is running, only a change to a resource qualifies. Unnecessary plans are avoided
-    /// because planning blocks other writes.
+    /// If no deployment is running, only a change to a resource or to the outcome of a staged release
+    /// qualifies. Unnecessary plans are avoided because planning blocks other writes.
     async fn changed(&mut self, store: &mut StoreWatch) {
+        let is_idle = |state: &State| state.resources().is_same(&self.seen) && self.deployer.is_idle(state);
         store.changed().await;
-        while self.deployer.is_idle() && self.term.state().resources().is_same(&self.seen) {
+        while is_idle(&self.term.state()) {
             store.changed().await;
         }
     }

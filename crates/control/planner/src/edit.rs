@@ -7,7 +7,8 @@ use gantry_model::id::{NetworkId, NodeId, ReportedContainerId, ServiceId, TaskId
 use gantry_model::job::is_transient;
 use gantry_model::service::{
     FailureAction, JobStatus, NetworkAttachmentConfig, NetworkAttachmentSpec, PortConfig, PublishMode,
-    STOPPED_CONSTRAINT, Service, ServiceSpec, TaskRuntime, TaskSpec, UpdateState, UpdateStatus, Version,
+    STOPPED_CONSTRAINT, Service, ServiceSpec, StagedUpdate, TaskRuntime, TaskSpec, UpdateState, UpdateStatus,
+    Version,
 };
 use gantry_model::task::{Task, TaskState, TaskStatus};
 use gantry_model::time::Time;
@@ -39,10 +40,34 @@ pub fn service_updated(
     if !service.was_read_at(read) {
         return Err(ValidationError::OutOfSequence);
     }
+    let staged = staging::after_write(service, &spec);
+    with_spec(service, spec, staged, now)
+}
+
+/// Returns `service` updated to the `spec` of an earlier release. Whatever the update strategy, this starts a
+/// rolling update and discards any candidate.
+pub(crate) fn service_restored(
+    service: &Service,
+    spec: ServiceSpec,
+    now: Timestamp,
+) -> Result<Service, ValidationError> {
+    let Some(staged) = service.staged_update.as_deref() else { return with_spec(service, spec, None, now) };
+    // The orchestrator ends a staged update whose spec has returned to the stable version.
+    let abandoned = StagedUpdate { stable_spec: spec.clone(), awaits_promotion: false, ..staged.clone() };
+    let restored = with_spec(service, spec, Some(abandoned), now)?;
+    Ok(Service { previous_spec: Some(Box::new(staged.stable_spec.clone())), ..restored })
+}
+
+/// Returns `service` with a new spec, and with the staged update that follows from it.
+fn with_spec(
+    service: &Service,
+    spec: ServiceSpec,
+    staged: Option<StagedUpdate>,
+    now: Timestamp,
+) -> Result<Service, ValidationError> {
     if discriminant(&spec.mode) != discriminant(&service.spec.mode) {
         return Err(ValidationError::Spec("service mode change is not allowed".to_owned()));
     }
-    let staged = staging::after_write(service, &spec);
     // The tasks of an abandoned candidate must not count as progress of a rolling update.
     let is_abandoned = staged.as_ref().is_some_and(|it| !staging::needs_promotion(&it.stable_spec, &spec));
     let new_tasks = is_abandoned || asks_for_new_tasks(&service.spec, &spec);

@@ -16,6 +16,7 @@ pub use data::{config_remove, config_spec, secret_remove, secret_spec};
 pub use job::job_times;
 pub use network::{network_remove, network_spec};
 pub use node::{node_remove, node_update};
+pub(crate) use service::restored_spec;
 pub use service::{returned_spec, service_spec, service_warnings};
 pub use swarm::swarm_spec;
 

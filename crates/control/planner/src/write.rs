@@ -15,6 +15,8 @@ pub enum Target<'s> {
     New(ServiceId),
     /// An existing service and the version the caller last read.
     Existing(&'s Service, Version),
+    /// An existing service that returns to an earlier release. The update is never staged.
+    Rollback(&'s Service),
 }
 
 /// Checks a spec, and returns the service to store.
@@ -30,12 +32,16 @@ pub fn service(
 ) -> Result<Service, ValidationError> {
     let old = match target {
         Target::New(_) => None,
-        Target::Existing(old, _) => Some(old),
+        Target::Existing(old, _) | Target::Rollback(old) => Some(old),
     };
-    let spec = validate::service_spec(state, spec, old)?;
+    let spec = match target {
+        Target::Rollback(old) => validate::restored_spec(state, spec, old)?,
+        Target::New(_) | Target::Existing(..) => validate::service_spec(state, spec, old)?,
+    };
     validate::job_times(&spec, old, now)?;
     match target {
         Target::New(id) => Ok(edit::service_created(id, spec)),
         Target::Existing(old, read) => edit::service_updated(old, read, spec, now),
+        Target::Rollback(old) => edit::service_restored(old, spec, now),
     }
 }

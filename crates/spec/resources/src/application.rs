@@ -60,6 +60,9 @@ pub struct Application {
     /// User under whose permissions the deployment was admitted; unset for root. The deployment is canceled
     /// if this user is removed or disabled.
     pub submitter: Option<String>,
+    /// Whether the deployment restores an earlier release. It then uses rolling updates, whatever the
+    /// services' update strategies.
+    pub is_rollback: bool,
     /// The W3C trace context of the request, or empty.
     pub trace: String,
 }

@@ -1,12 +1,12 @@
 //! Releases: snapshots of the services deployed by one `gantry up`, which `gantry rollback` can redeploy.
 
-use crate::application::{Dependencies, DeploymentState};
+use crate::application::Dependencies;
 use crate::{FieldError, Metadata, Resource, from_value};
 use gantry_model::service::ServiceSpec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum length of [`Release::source`], in bytes.
 pub const MAX_SOURCE_LEN: usize = 4096;
@@ -29,14 +29,54 @@ pub struct Release {
     pub dependencies: BTreeMap<String, Dependencies>,
 }
 
+/// The state of a release. It follows the release's deployment, and then any blue-green or canary updates.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ReleaseState {
+    /// The deployment is in progress.
+    #[default]
+    Running,
+    /// The deployment succeeded, but a blue-green or canary update has not finished.
+    Staged,
+    /// The deployment succeeded, and all of its updates have finished.
+    Succeeded,
+    /// The deployment failed.
+    Failed,
+    /// The deployment was canceled.
+    Cancelled,
+    /// A blue-green or canary update was aborted, rolled back or replaced before it finished.
+    Aborted,
+}
+
+impl ReleaseState {
+    /// Returns the name that the API uses.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Staged => "staged",
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+            Self::Cancelled => "cancelled",
+            Self::Aborted => "aborted",
+        }
+    }
+
+    /// Returns whether the state can no longer change.
+    pub fn is_final(self) -> bool {
+        !matches!(self, Self::Running | Self::Staged)
+    }
+}
+
 /// The outcome of a release's deployment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ReleaseStatus {
     /// Current or final state.
-    pub state: DeploymentState,
-    /// Reason the deployment did not succeed.
+    pub state: ReleaseState,
+    /// Why the release has not succeeded.
     pub reason: String,
+    /// The keys of the services that a staged release is waiting for.
+    pub staged_services: BTreeSet<String>,
 }
 
 impl Resource for Release {

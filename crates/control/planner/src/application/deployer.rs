@@ -18,6 +18,7 @@ use gantry_rbac::record::{RecordType, User};
 use gantry_resources::application::{
     Application, Component, DeploymentState, DeploymentStatus, Failure, Stage, Write, service_key,
 };
+use gantry_resources::release::{Release, ReleaseState};
 use jiff::{SignedDuration, Timestamp};
 use std::collections::BTreeMap;
 
@@ -43,6 +44,8 @@ const MAX_WRITES: usize = 100;
 pub struct Deployer {
     /// Timers by application ID and generation.
     timers: BTreeMap<(ResourceId, u64), Timers>,
+    /// Whether the last planning pass found a staged release.
+    has_staged_release: bool,
 }
 
 #[derive(Debug, Default)]
@@ -65,6 +68,8 @@ impl Deployer {
         let running: BTreeMap<_, _> =
             running.map(|it| ((it.0.metadata.id.clone(), it.1.generation), it)).collect();
         self.timers.retain(|key, _| running.contains_key(key));
+        self.has_staged_release =
+            state.resources().all::<Release>().any(|release| release.status.state == ReleaseState::Staged);
         let mut plan = Plan { changes: releases::finish(state), wake_at: None };
         for (key, (application, status)) in running {
             let timers = self.timers.entry(key).or_default();
@@ -84,9 +89,10 @@ impl Deployer {
         plan
     }
 
-    /// Returns whether the last planning pass found no running deployment.
-    pub fn is_idle(&self) -> bool {
-        self.timers.is_empty()
+    /// Returns whether there is nothing to plan in `state`, provided that its resources have not changed
+    /// since the last planning pass.
+    pub fn is_idle(&self, state: &State) -> bool {
+        self.timers.is_empty() && (!self.has_staged_release || releases::finish(state).is_empty())
     }
 }
 
@@ -237,7 +243,9 @@ impl Step<'_> {
                 if matches!(wanted.write, Write::Scale(_)) {
                     spec = scaled(&old.spec, &spec);
                 }
-                if !force && is_up_to_date(&self.state, &old.spec, &spec) {
+                // The restored release may be the candidate, which must not keep waiting for promotion.
+                let ends_staging = self.application.spec.is_rollback && old.staged_update.is_some();
+                if !force && !ends_staging && is_up_to_date(&self.state, &old.spec, &spec) {
                     self.status.applied.insert(key.to_owned());
                     // An earlier deployment's update to this spec is still in progress and may fail.
                     if old.update_status.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
@@ -277,7 +285,11 @@ impl Step<'_> {
 
     fn update(&mut self, old: &Service, mut spec: ServiceSpec) -> Result<(), ValidationError> {
         edit::inherit_pull_auth(&mut spec, Some(&old.spec));
-        self.push(Change::replace(Object::Service(self.written(Target::Existing(old, old.version), spec)?)))
+        let target = match self.application.spec.is_rollback {
+            true => Target::Rollback(old),
+            false => Target::Existing(old, old.version),
+        };
+        self.push(Change::replace(Object::Service(self.written(target, spec)?)))
     }
 
     fn written(&self, target: Target<'_>, spec: ServiceSpec) -> Result<Box<Service>, ValidationError> {

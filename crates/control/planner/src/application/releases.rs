@@ -1,6 +1,6 @@
 //! Records releases and removes data that no release needs.
 
-use super::Submission;
+use super::{Submission, is_up_to_date};
 use crate::change::Change;
 use crate::object::ObjectRef;
 use crate::resource::Typed;
@@ -8,11 +8,13 @@ use crate::state::{State, upgrade};
 use crate::usage;
 use gantry_model::http_ingress::CERTIFICATE_LABEL;
 use gantry_model::id::ResourceId;
+use gantry_model::service::{STOPPED_CONSTRAINT, ServiceSpec};
 use gantry_resources::application::{
     Application, DeploymentState, LABEL_STACK, is_part_of, without_added_labels,
 };
-use gantry_resources::release::{Release, ReleaseStatus};
+use gantry_resources::release::{Release, ReleaseState, ReleaseStatus};
 use gantry_resources::{RawResource, Resource, ResourceKey};
+use std::collections::BTreeSet;
 
 /// Maximum number of releases to keep. The limit applies separately to successful and unsuccessful releases,
 /// so failures never cause a successful release to be pruned.
@@ -31,15 +33,15 @@ fn application_of(release: Typed<'_, Release>) -> &str {
 }
 
 fn has_succeeded(release: &Typed<'_, Release>) -> bool {
-    release.status.state == DeploymentState::Succeeded
+    release.status.state == ReleaseState::Succeeded
 }
 
 fn removal(release: &Typed<'_, Release>) -> Change {
     Change::delete(ObjectRef::Resource(release.raw.key()))
 }
 
-/// Records a release and returns its number. If the latest release succeeded and has the same services,
-/// returns that release's number without recording a new release.
+/// Records a release and returns its number. If the latest release succeeded or is staged, and has the same
+/// services, returns that release's number without recording a new release.
 pub(super) fn record(
     state: &State,
     submission: &Submission,
@@ -48,7 +50,9 @@ pub(super) fn record(
     changes: &mut Vec<Change>,
 ) -> u64 {
     let (name, all) = (&submission.name, releases(state, &submission.name));
-    if let Some(last) = all.last().filter(|last| has_succeeded(last) && has_same_services(last.spec, new)) {
+    if let Some(last) = all.last().filter(|last| has_same_services(last.spec, new))
+        && matches!(status_of(state, *last).state, ReleaseState::Succeeded | ReleaseState::Staged)
+    {
         return last.spec.number;
     }
     // The new release may still fail, so successful releases are not pruned until `finish`.
@@ -76,30 +80,20 @@ fn has_same_services(stored: &Release, new: &Release) -> bool {
     stored.services.len() == new.services.len() && new.services.iter().all(has)
 }
 
-/// Returns the changes that record each finished deployment's result in its release. The changes also remove
+/// Returns the changes that bring the status of each unfinished release up to date. The changes also remove
 /// successful releases beyond the retention limit.
 pub(super) fn finish(state: &State) -> Vec<Change> {
-    let unfinished =
-        state.resources().all::<Release>().filter(|release| release.status.state == DeploymentState::Running);
+    let unfinished = state.resources().all::<Release>().filter(|release| !release.status.state.is_final());
     let finish = |release: Typed<'_, Release>| {
         if upgrade::is_number_taken(state, release.raw) {
             return vec![removal(&release)];
         }
-        let application = state.resources().get::<Application>(application_of(release));
-        let mut deployments =
-            application.iter().flat_map(|application| application.status.deployments.iter().rev());
-        let status = match deployments.find(|deployment| deployment.release == Some(release.spec.number)) {
-            Some(deployment) => ReleaseStatus { state: deployment.state, reason: deployment.reason() },
-            None => ReleaseStatus {
-                state: DeploymentState::Cancelled,
-                reason: "the deployment that created this release no longer exists".to_owned(),
-            },
-        };
-        if status.state == DeploymentState::Running {
+        let status = status_of(state, release);
+        if status == *release.status {
             return Vec::new();
         }
         let mut changes = vec![Change::replace(release.raw.with_status(&status).into())];
-        if status.state == DeploymentState::Succeeded {
+        if status.state == ReleaseState::Succeeded {
             let all = releases(state, application_of(release));
             changes
                 .extend(all.iter().rev().filter(|it| has_succeeded(it)).skip(MAX_RELEASES - 1).map(removal));
@@ -107,6 +101,80 @@ pub(super) fn finish(state: &State) -> Vec<Change> {
         changes
     };
     unfinished.flat_map(finish).collect()
+}
+
+/// Returns the status that a release should have.
+fn status_of(state: &State, release: Typed<'_, Release>) -> ReleaseStatus {
+    let application = state.resources().get::<Application>(application_of(release));
+    let mut deployments = application.iter().flat_map(|it| it.status.deployments.iter().rev());
+    let deployment = deployments.find(|deployment| deployment.release == Some(release.spec.number));
+    match (release.status.state, deployment.map(|it| (it.state, it.reason()))) {
+        (own, _) if own.is_final() => release.status.clone(),
+        (_, Some((DeploymentState::Running, _))) => release.status.clone(),
+        (ReleaseState::Staged, _) | (_, Some((DeploymentState::Succeeded, _))) => {
+            staged_status(state, release)
+        }
+        (_, Some((DeploymentState::Failed, reason))) => ended(ReleaseState::Failed, reason),
+        (_, Some((DeploymentState::Cancelled, reason))) => ended(ReleaseState::Cancelled, reason),
+        (_, None) => {
+            let reason = "the deployment that created this release no longer exists";
+            ended(ReleaseState::Cancelled, reason.to_owned())
+        }
+    }
+}
+
+fn ended(state: ReleaseState, reason: String) -> ReleaseStatus {
+    ReleaseStatus { state, reason, ..ReleaseStatus::default() }
+}
+
+/// Returns the status of a deployed release, which depends on its blue-green and canary updates.
+fn staged_status(state: &State, release: Typed<'_, Release>) -> ReleaseStatus {
+    let (mut staged_services, mut reasons) = (BTreeSet::new(), Vec::new());
+    for (key, released) in &release.spec.services {
+        let was_staged = release.status.staged_services.contains(key);
+        let service = state.service_named(&released.name);
+        let staged = service.and_then(|service| service.staged_update.as_ref());
+        let runs = |stored: &ServiceSpec| has_version(state, stored, released);
+        // The stable version is the release's if another update was staged right after the promotion.
+        if !was_staged && staged.is_none() || staged.is_some_and(|staged| runs(&staged.stable_spec)) {
+            continue;
+        }
+        let Some(service) = service.filter(|service| runs(&service.spec)) else {
+            if was_staged {
+                let reason = format!("service {key}: the update was aborted, rolled back or replaced");
+                return ended(ReleaseState::Aborted, reason);
+            }
+            continue;
+        };
+        let update = service.update_status.as_ref().filter(|update| !update.state.is_completed());
+        if staged.is_some() || update.is_some() {
+            reasons.push(format!("service {key}: {}", update.map_or("stopped", |update| &update.message)));
+            staged_services.insert(key.clone());
+        }
+    }
+    if staged_services.is_empty() {
+        return ended(ReleaseState::Succeeded, String::new());
+    }
+    // A later release can have the same candidate. Promoting it must not make both releases succeed.
+    let supersedes = |other: &Typed<'_, Release>| {
+        other.spec.number > release.spec.number
+            && matches!(status_of(state, *other).state, ReleaseState::Staged | ReleaseState::Succeeded)
+    };
+    match releases(state, application_of(release)).into_iter().find(supersedes) {
+        Some(later) => ended(ReleaseState::Aborted, format!("replaced by release {}", later.spec.number)),
+        None => ReleaseStatus { state: ReleaseState::Staged, reason: reasons.join("; "), staged_services },
+    }
+}
+
+/// Returns whether `stored` runs the same containers as `released`. Users can stop a service, scale it and
+/// change its canary weight while it awaits promotion, so none of that counts.
+fn has_version(state: &State, stored: &ServiceSpec, released: &ServiceSpec) -> bool {
+    let [stored, released] = [stored, released].map(|spec| {
+        let (networks, mut task_template) = (spec.networks.clone(), spec.task_template.clone());
+        task_template.placement.constraints.retain(|constraint| constraint != STOPPED_CONSTRAINT);
+        ServiceSpec { task_template, networks, ..stored.clone() }
+    });
+    is_up_to_date(state, &stored, &released)
 }
 
 /// Returns the changes that delete an application's unused secrets and configs. An object is deleted only if

@@ -35,8 +35,28 @@ const MAX_TASKS: u64 = 10_000_000;
 /// quota would be exceeded.
 pub fn service_spec(
     state: &State,
+    wanted: ServiceSpec,
+    existing: Option<&Service>,
+) -> Result<ServiceSpec, ValidationError> {
+    check_spec(state, wanted, existing, existing)
+}
+
+/// Like [`service_spec`], for a spec that replaces `existing` without a staged update. The two versions need
+/// not be able to run side by side.
+pub(crate) fn restored_spec(
+    state: &State,
+    wanted: ServiceSpec,
+    existing: &Service,
+) -> Result<ServiceSpec, ValidationError> {
+    check_spec(state, wanted, Some(existing), None)
+}
+
+/// `stable` is the service that keeps running if the update is staged.
+fn check_spec(
+    state: &State,
     mut wanted: ServiceSpec,
     existing: Option<&Service>,
+    stable: Option<&Service>,
 ) -> Result<ServiceSpec, ValidationError> {
     check_dns_name(&wanted.name)?;
     check_name_is_free(state, &wanted, existing)?;
@@ -69,7 +89,7 @@ pub fn service_spec(
         check_ports_are_free(state, &endpoint.ports, existing)?;
     }
     check_mesh_reaches(&wanted)?;
-    update_strategy::check(state, &wanted, existing)?;
+    update_strategy::check(state, &wanted, stable)?;
     existing.map_or(Ok(()), |existing| check_keeps_volume(state, &wanted, existing))?;
     team::admit(state, &wanted, existing)?;
     Ok(wanted)

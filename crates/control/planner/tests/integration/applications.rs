@@ -1,6 +1,7 @@
 //! Tests for application deployments: ordering, failures, releases and leader changes.
 
 mod lifecycle;
+mod staged;
 
 use crate::resources::write_config;
 use crate::simulation::{Rng, seeds};
@@ -33,6 +34,8 @@ struct Cluster {
     deployer: Deployer,
     /// The user who submits deployments; `None` for root.
     submitter: Option<String>,
+    /// Whether deployments are submitted as rollbacks.
+    is_rollback: bool,
 }
 
 impl Cluster {
@@ -47,7 +50,7 @@ impl Cluster {
         let mut world = World::new(nodes);
         world.broken.insert("broken".into());
         world.short.extend((1..30).map(|version| format!("migrate:{version}")));
-        Self { world, deployer: Deployer::default(), submitter: None }
+        Self { world, deployer: Deployer::default(), submitter: None, is_rollback: false }
     }
 
     /// Submits a release as the API server does.
@@ -80,6 +83,7 @@ impl Cluster {
                 port_moves,
                 removable_secrets: world.state.secrets().iter().map(|secret| secret.id.clone()).collect(),
                 submitter: self.submitter.clone(),
+                is_rollback: self.is_rollback,
                 ..Application::default()
             },
             release: Some(Release { services: specs, ..Release::default() }),

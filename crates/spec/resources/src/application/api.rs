@@ -29,6 +29,7 @@ pub struct DeployRequest {
     pub release_source: Option<String>,
     /// For a rollback, the number of the release to restore. If a network, secret or config that the services
     /// use has been recreated since that release, the new object must have the same owner as the original.
+    /// With `ReleaseSource`, blue-green and canary services get a rolling update, which needs no promotion.
     pub rollback_to: Option<u64>,
     /// Whether the bind mount sources are paths on the manager that receives this request. If true, a service
     /// with a new bind mount is pinned to that manager's node.

@@ -37,7 +37,7 @@ impl ApplicationStatus {
     }
 }
 
-/// The state of a deployment or of its release.
+/// The state of a deployment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DeploymentState {

@@ -13,8 +13,8 @@ use clap::Args;
 use gantry_endpoints::resources::RemoveResource;
 use gantry_model::service::ServiceSpec;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
-use gantry_resources::application::{Component, DeploymentState, LABEL_STACK};
-use gantry_resources::release::{MAX_SOURCE_LEN, Release, ReleaseStatus};
+use gantry_resources::application::{Component, LABEL_HASH, LABEL_STACK};
+use gantry_resources::release::{MAX_SOURCE_LEN, Release, ReleaseState, ReleaseStatus};
 use gantry_resources::{Metadata, RawResource, Resource, from_value};
 use jiff::Timestamp;
 use serde_json::Value;
@@ -39,12 +39,24 @@ pub struct StoredRelease {
 
 impl StoredRelease {
     fn has_succeeded(&self) -> bool {
-        self.status.state == DeploymentState::Succeeded
+        self.status.state == ReleaseState::Succeeded
     }
 
     /// Returns the request that removes this release.
     pub fn removal(&self) -> RemoveResource {
         RemoveResource { kind: Release::KIND.into(), name: self.metadata.name.clone() }
+    }
+
+    /// Returns the release's services that have been removed, or that serve the version of another deployment.
+    fn replaced(&self, services: &[Value]) -> Vec<&str> {
+        let is_served = |spec: &ServiceSpec| {
+            services.iter().filter(|service| service.text("Spec.Name") == spec.name).any(|service| {
+                let stable = service.at("GantryStagedUpdate.StableSpec");
+                let labels = if stable.is_null() { service.at("Spec") } else { stable }.at("Labels");
+                labels[LABEL_HASH].as_str() == spec.labels.get(LABEL_HASH).map(String::as_str)
+            })
+        };
+        self.spec.services.iter().filter(|(_, spec)| !is_served(spec)).map(|(key, _)| key.as_str()).collect()
     }
 
     /// Returns the services that changed since `before`. Removed services are prefixed with `-`.
@@ -97,12 +109,18 @@ pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Resul
     ];
     let (mut list, releases) = (List::new(&columns, "Number"), all(&name, context).await?);
     let current = releases.iter().rposition(StoredRelease::has_succeeded);
+    let replaced = match current {
+        Some(index) => releases[index].replaced(&project::services(&name, context).await?).join(", "),
+        None => String::new(),
+    };
     for (index, release) in releases.iter().enumerate().rev() {
         let before = releases[..index].iter().rfind(|before| before.has_succeeded());
-        let state = match release.status.state {
-            _ if Some(index) == current => "current",
-            DeploymentState::Running => "deploying",
-            state => state.as_str(),
+        let (state, reason) = match release.status.state {
+            _ if Some(index) == current && replaced.is_empty() => ("current", String::new()),
+            _ if Some(index) == current => ("modified", format!("changed or removed since: {replaced}")),
+            ReleaseState::Running => ("deploying", String::new()),
+            // The reason may include health check output.
+            state => (state.as_str(), release.status.reason.replace(char::is_control, " ")),
         };
         list.push([
             ("Number", release.spec.number.to_string()),
@@ -114,8 +132,7 @@ pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Resul
             ("User", release.spec.user.clone()),
             ("Source", release.spec.source.clone()),
             ("Services", release.changes(before).join(", ")),
-            // The reason may include health check output.
-            ("Reason", release.status.reason.replace(char::is_control, " ")),
+            ("Reason", reason),
         ]);
     }
     list.print(&ListOptions { format: arguments.format.as_deref(), quiet: arguments.quiet })
@@ -272,7 +289,7 @@ mod tests {
     use super::*;
     use gantry_model::service::ContainerSpec;
 
-    fn release(number: u64, state: DeploymentState, key: &str) -> StoredRelease {
+    fn release(number: u64, state: ReleaseState, key: &str) -> StoredRelease {
         let container = ContainerSpec {
             image: "shop-web".to_owned(),
             image_id: "sha256:1".to_owned(),
@@ -283,7 +300,7 @@ mod tests {
         let spec = Release { number, services: [(key.to_owned(), spec)].into(), ..Release::default() };
         StoredRelease {
             spec,
-            status: ReleaseStatus { state, reason: String::new() },
+            status: ReleaseStatus { state, ..ReleaseStatus::default() },
             ..StoredRelease::default()
         }
     }
@@ -291,14 +308,25 @@ mod tests {
     #[test]
     fn a_release_names_its_changes() {
         let (before, release) =
-            (release(2, DeploymentState::Succeeded, "db"), release(3, DeploymentState::Succeeded, "web"));
+            (release(2, ReleaseState::Succeeded, "db"), release(3, ReleaseState::Succeeded, "web"));
         assert_eq!(release.changes(Some(&before)), ["web", "-db"]);
         assert_eq!(before.changes(None), ["db"]);
     }
 
     #[test]
+    fn a_release_is_replaced_only_by_a_version_that_serves() {
+        let mut release = release(1, ReleaseState::Succeeded, "web");
+        release.spec.services.get_mut("web").unwrap().labels.insert(LABEL_HASH.into(), "1".into());
+        let spec = |hash: &str| serde_json::json!({"Name": "web", "Labels": {LABEL_HASH: hash}});
+        let staged = serde_json::json!({"Spec": spec("2"), "GantryStagedUpdate": {"StableSpec": spec("1")}});
+        assert!(release.replaced(&[staged]).is_empty());
+        assert_eq!(release.replaced(&[serde_json::json!({"Spec": spec("2")})]), ["web"]);
+        assert_eq!(release.replaced(&[]), ["web"]);
+    }
+
+    #[test]
     fn the_default_rollback_skips_releases_that_did_not_succeed() {
-        use DeploymentState::{Failed, Succeeded};
+        use ReleaseState::{Failed, Succeeded};
         let all: Vec<_> = (1..)
             .zip([Succeeded, Failed, Succeeded, Failed])
             .map(|(number, state)| release(number, state, "web"))

@@ -277,6 +277,9 @@ impl<'a> Admission<'a> {
     async fn run(&mut self, request: &DeployRequest) -> Result<(), ApiError> {
         let verb = if request.release_source.is_some() { Verb::Update } else { Verb::Operate };
         admission::application::require(self.principal, self.before, self.name, verb)?;
+        // A rollback can release a candidate, so it needs the same permission as a promotion.
+        self.spec.is_rollback = request.rollback_to.is_some() && verb == Verb::Update;
+        self.copy.is_rollback = self.spec.is_rollback;
         if let Some(number) = request.rollback_to {
             admission::application::require_release(self.principal, self.before, self.name, number)?;
             let specs = request.services.values().map(|service| &service.spec);

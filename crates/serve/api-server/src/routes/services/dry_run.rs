@@ -44,6 +44,8 @@ pub struct DryRun<'a> {
     daemon: &'a Daemon,
     principal: &'a Principal,
     pub state: State,
+    /// Whether services are written as by a rollback, without a staged update.
+    pub is_rollback: bool,
     /// The host-mode ports that services currently publish.
     of_tasks: Vec<PortConfig>,
 }
@@ -52,7 +54,7 @@ impl<'a> DryRun<'a> {
     pub fn new(daemon: &'a Daemon, principal: &'a Principal, state: &State) -> Self {
         let ports = state.services().iter().flat_map(|service| service.spec.ports());
         let of_tasks = ports.filter(|port| port.publish_mode == PublishMode::Host).cloned().collect();
-        Self { daemon, principal, state: state.clone(), of_tasks }
+        Self { daemon, principal, state: state.clone(), is_rollback: false, of_tasks }
     }
 
     /// Checks that the caller may remove the service.
@@ -98,6 +100,7 @@ impl<'a> DryRun<'a> {
     /// store it.
     pub fn write(&mut self, spec: ServiceSpec, old: Option<&ServiceId>) -> Result<ServiceSpec, ApiError> {
         let target = match old.and_then(|id| self.state.service(id)) {
+            Some(old) if self.is_rollback => Target::Rollback(old),
             Some(old) => Target::Existing(old, old.version),
             None => Target::New(ServiceId::from_random(random()?)),
         };

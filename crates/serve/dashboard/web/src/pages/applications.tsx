@@ -1,6 +1,6 @@
 // Application list and detail pages.
 
-import { filters } from "../api";
+import { filters, get, type Json } from "../api";
 import { carryOut, ofContainers, ofServices } from "../application";
 import { Curves, ofContainer, ofService } from "../chart";
 import { applicationOf, ContainerLink, ImageLink, NodeLink, useContainers, type Member } from "../everywhere";
@@ -112,14 +112,27 @@ function changes(release: Release, before: Release | undefined): string {
 
 const hasSucceeded = (release: Release) => release.State === "succeeded";
 
-/** The state of a release as `gantry releases` shows it, with the reason for a failure. */
-function state(release: Release, all: Release[]): string {
-  if (release === all.find(hasSucceeded)) return "current";
+/** Lists the release's services that have been removed, or that serve the version of another deployment. */
+function replaced(release: Release, deployed: Json[]): string[] {
+  const hash = (spec: Json) => spec.Labels?.["com.docker.compose.config-hash"];
+  const serving = deployed.map((service) => service.GantryStagedUpdate?.StableSpec ?? service.Spec);
+  const isServed = (spec: Json) => serving.some((other) => other.Name === spec.Name && hash(other) === hash(spec));
+  return Object.keys(release.Services).filter((key) => !isServed(release.Services[key]));
+}
+
+/** The state of a release as `gantry releases` shows it, with its reason. */
+function state(release: Release, all: Release[], deployed: Json[]): string {
+  if (release === all.find(hasSucceeded)) {
+    const keys = replaced(release, deployed);
+    return keys.length > 0 ? `modified: ${keys.join(", ")}` : "current";
+  }
   return release.State === "running" ? "deploying" : [release.State, release.Reason].filter(Boolean).join(": ");
 }
 
 function Releases({ name }: { name: string }) {
-  const [all, error, again] = usePolled((signal) => releases(name, signal), 5_000, name);
+  const own = filters({ label: [`com.docker.stack.namespace=${name}`] });
+  const [found, error, again] = usePolled((signal) => Promise.all([releases(name, signal), get("here", `/services?${own}`, signal)]), 5_000, name);
+  const [all, deployed] = found ?? [];
   const back = async (number: number, say: (words: string) => void) => {
     await carryOut({ Name: name, Act: "rollback", Release: number }, say);
     again();
@@ -130,7 +143,7 @@ function Releases({ name }: { name: string }) {
       <List label="releases" none="No releases yet. `gantry up` creates a release whenever it applies changes." head={["Release", "State", "Created", "User", "Source", "Changes", "Actions"]}
         rows={all?.map((release, place) => ({
           key: String(release.Number),
-          cells: [String(release.Number), state(release, all), ago(release.Created), release.User, release.Source,
+          cells: [String(release.Number), state(release, all, deployed), ago(release.Created), release.User, release.Source,
             changes(release, all.slice(place + 1).find(hasSucceeded)), place > 0 && hasSucceeded(release) && (
             <button type="button" class="small" onClick={() => ask({
               title: `Roll back ${name} to release ${release.Number}`, verb: "Roll back", text: "All services will revert to the selected release. This creates a new release.",
