@@ -13,6 +13,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("Docker's client does not undo a rollback", scale_after_rollback),
     full("a release and its image expire when a later one succeeds", expiry),
     full("docker stack deploy and gantry up take turns", stack_deploy),
+    full("down waits for the containers of a stack that Docker deployed", down_of_stack),
     full("a waiting deployment does not get a config that replaced its own", replaced_config),
     full("a deployment through the API needs no labels, and can be rolled back", through_api),
     full("an external object is not found by a prefix of its id", external_names_are_exact),
@@ -218,6 +219,25 @@ fn stack_deploy(bench: &Fixture) {
     await_privileged("false");
     bench.up(privileged);
     await_privileged("true");
+}
+
+fn down_of_stack(bench: &Fixture) {
+    bench.ensure_swarm();
+    let docker = bench.nodes.docker(1);
+    // As PID 1, `sleep` ignores the stop signal, so its container outlives the service.
+    let slow = "{image: 'sample:1', command: sleep 1000, stop_grace_period: 2s, networks: [host]}";
+    let text =
+        format!("version: '3.8'\nservices: {{a: {slow}, b: {slow}}}\nnetworks: {{host: {{external: true}}}}");
+    let file = bench.write("stack.yaml", &text).display().to_string();
+    docker.ok(&format!("stack deploy --resolve-image never -c {file} app"));
+    wait::until("both containers run", WAIT_TIMEOUT, || {
+        let ids = docker.ok("ps -q");
+        wait::that(ids.lines().count() == 2, ids)
+    });
+    for (command, left) in [("down -p app app_a", 1), ("down -p app", 0)] {
+        bench.gantry().ok(command);
+        assert_eq!(docker.ok("ps -aq").lines().count(), left, "{command}");
+    }
 }
 
 fn through_api(bench: &Fixture) {

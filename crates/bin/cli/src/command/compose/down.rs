@@ -16,13 +16,14 @@ use clap::Args;
 use futures_util::{StreamExt, stream};
 use gantry_compose::Project;
 use gantry_compose::application::LABEL_PROJECT;
+use gantry_resources::application::LABEL_STACK;
 use gantry_resources::application::api::DeployRequest;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Label holding the service ID, present only on task containers.
-const LABEL_SERVICE_ID: &str = "com.docker.swarm.service.id";
+pub const LABEL_SERVICE_ID: &str = "com.docker.swarm.service.id";
 /// Polling interval while waiting for containers to be removed.
 const POLL_INTERVAL: Duration = Duration::from_millis(60);
 
@@ -243,16 +244,21 @@ async fn remove_singles_elsewhere(name: &str, context: &Context) {
 /// Waits until `node` has removed the containers of the application's tasks, so that those containers no
 /// longer use any volumes. `more` holds additional filters that select which containers to wait for.
 pub async fn wait_gone(name: &str, more: &[String], node: &Context) -> Result<()> {
-    let filters = [format!("label={LABEL_PROJECT}={name}"), format!("label={LABEL_SERVICE_ID}")];
-    let filters = [filters.as_slice(), more].concat();
-    loop {
-        let query = Query::new().flag("all", true).filters(&filters)?;
-        let left: Value = node.client.json(Call::get("/containers/json").query(query)).await?;
-        if left.list("").is_empty() {
-            return Ok(());
+    // The containers of `docker stack deploy` and API deployments have no project label, and those that the
+    // previous release created may have no stack label.
+    for label in [LABEL_STACK, LABEL_PROJECT] {
+        let filters = [format!("label={label}={name}"), format!("label={LABEL_SERVICE_ID}")];
+        let filters = [filters.as_slice(), more].concat();
+        loop {
+            let query = Query::new().flag("all", true).filters(&filters)?;
+            let left: Value = node.client.json(Call::get("/containers/json").query(query)).await?;
+            if left.list("").is_empty() {
+                break;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
+    Ok(())
 }
 
 /// Removes the application's volumes from all reachable nodes. If a node cannot be cleaned up, continues with

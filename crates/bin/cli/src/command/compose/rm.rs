@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use clap::Args;
-use gantry_compose::application::{LABEL_SERVICE, is_nameless_volume};
+use gantry_compose::application::is_nameless_volume;
 use gantry_model::task_volume::ANONYMOUS_LABEL;
 use gantry_resources::application::api::DeployRequest;
 use serde_json::Value;
@@ -104,8 +104,9 @@ pub async fn remove(
     let others = if volumes == Volumes::All { project::services(name, context).await? } else { Vec::new() };
     lonely.retain(|volume| !others.iter().flat_map(named_volumes).any(|used| used == *volume));
     let nodes = Nodes::all(context).await?;
-    for key in chosen.iter().map(project::key) {
-        let of_service = format!("label={LABEL_SERVICE}={key}");
+    for service in chosen {
+        let key = project::key(service);
+        let of_service = format!("label={}={}", down::LABEL_SERVICE_ID, service.text("ID"));
         for node in &nodes {
             down::wait_gone(name, std::slice::from_ref(&of_service), node).await?;
         }
