@@ -206,7 +206,7 @@ impl Controller for AcmeController {
 
     fn plan(&mut self, state: &State, (is_busy, mut ids): (bool, Ids), now: Timestamp) -> Step<Effect> {
         let spec = self.acme.as_ref().map(|acme| certificate_spec(Some(&acme.server), acme.dns.as_ref()));
-        let (hosts, spec) = (self.hosts.all(state), spec.unwrap_or_default());
+        let (hosts, spec) = (self.hosts.owners(state), spec.unwrap_or_default());
         let (changes, due) = decide(state, &hosts, &certificates(state), &spec, &mut ids, now);
         let needs_cleanup = self.last_cleanup.is_none_or(|last| now.duration_since(last) >= CLEANUP_INTERVAL);
         let effects =

@@ -8,7 +8,7 @@ use gantry_planner::State;
 use gantry_planner::acme::StoredCertificate;
 use gantry_planner::assignment::ingress_config;
 use gantry_router::labels::{self, NamedMiddlewares};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 fn read(secret: &Secret) -> Option<StoredCertificate> {
     let pem = secret.spec.content()?;
@@ -64,8 +64,13 @@ impl TlsHosts {
         &self.by_service
     }
 
-    /// Returns the hostnames of all services, sorted and deduplicated.
-    pub fn all(&mut self, state: &State) -> Vec<String> {
-        BTreeSet::from_iter(self.by_service(state).values().flatten()).into_iter().cloned().collect()
+    /// Returns the hostnames of all services, each with the owner of one of its services.
+    pub fn owners(&mut self, state: &State) -> BTreeMap<String, String> {
+        let mut owners = BTreeMap::new();
+        for (name, hosts) in self.by_service(state) {
+            let Some(service) = state.service_named(name) else { continue };
+            owners.extend(hosts.iter().map(|host| (host.clone(), service.spec.task_template.owner.clone())));
+        }
+        owners
     }
 }

@@ -4,6 +4,7 @@
 //! leader changes.
 
 mod problem;
+mod quota;
 
 pub use problem::{Problem, problem};
 
@@ -16,7 +17,8 @@ use gantry_resources::certificate::{Certificate, CertificateStatus, ChallengeRec
 use gantry_resources::{Metadata, RawResource, Resource};
 use jiff::{SignedDuration, Timestamp};
 use problem::obstacle;
-use std::collections::BTreeSet;
+use quota::Ledger;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The engine label in which a node reports its ACME server, if ACME is configured.
 pub const SERVER_LABEL: &str = "gantry.acme-server";
@@ -55,22 +57,32 @@ impl StoredCertificate {
         self.renewed.is_some()
     }
 
-    /// Returns whether the certificate was issued by an ACME server other than the one that all managers use.
-    /// While they disagree, this is false, or every leader change would replace all certificates.
-    fn is_from_other_server(&self, state: &State, settings: &Certificate) -> bool {
-        !settings.server.is_empty()
-            && self.server.as_ref().is_some_and(|server| *server != settings.server)
-            && state
-                .nodes()
-                .iter()
-                .filter(|node| node.spec.role == NodeRole::Manager)
-                .all(|node| node.description.engine.labels.get(SERVER_LABEL) == Some(&settings.server))
+    /// Returns whether the certificate was issued by an ACME server other than the leader's.
+    fn is_from_other_server(&self, settings: &Certificate) -> bool {
+        !settings.server.is_empty() && self.server.as_ref().is_some_and(|server| *server != settings.server)
     }
 
-    /// Returns whether the certificate needs replacing at `now`.
-    fn is_due(&self, state: &State, settings: &Certificate, now: Timestamp) -> bool {
-        self.renewed.unwrap_or(self.until) <= now.as_second() || self.is_from_other_server(state, settings)
+    /// Returns whether the certificate has reached its renewal time or, if it has none, has expired.
+    fn is_old(&self, now: Timestamp) -> bool {
+        self.renewed.unwrap_or(self.until) <= now.as_second()
     }
+
+    /// Returns whether the leader should replace the certificate at `now`.
+    ///
+    /// While the managers disagree about the server, a valid certificate is renewed only by its own server.
+    /// Otherwise a leader with a staging server would replace trusted certificates with untrusted ones.
+    fn is_due(&self, state: &State, settings: &Certificate, now: Timestamp) -> bool {
+        match self.is_from_other_server(settings) {
+            true => managers_agree(state, settings) || self.until <= now.as_second(),
+            false => self.is_old(now),
+        }
+    }
+}
+
+/// Returns whether all managers use the leader's ACME server.
+fn managers_agree(state: &State, settings: &Certificate) -> bool {
+    let mut managers = state.nodes().iter().filter(|node| node.spec.role == NodeRole::Manager);
+    managers.all(|node| node.description.engine.labels.get(SERVER_LABEL) == Some(&settings.server))
 }
 
 /// Returns the certificates among which the reverse proxy chooses for `host`. It uses a wildcard certificate
@@ -98,12 +110,13 @@ pub struct PlaceOrder {
 }
 
 /// Updates the [`Certificate`] resources to match the hostnames in `hosts` and the existing certificates in
-/// `stored`. `settings` are the leader's. Returns the store changes and the ACME orders to place now.
+/// `stored`. `hosts` maps each hostname to its service's owner, which may be empty. `settings` are the
+/// leader's. Returns the store changes and the ACME orders to place now.
 ///
 /// Orders for wildcards come first, because they may make other orders unnecessary.
 pub fn decide(
     state: &State,
-    hosts: &[String],
+    hosts: &BTreeMap<String, String>,
     stored: &[StoredCertificate],
     settings: &Certificate,
     ids: &mut Ids,
@@ -115,7 +128,8 @@ pub fn decide(
         let records = resource.into_iter().flat_map(|old| &old.status.challenge_records);
         records.filter(|record| now.duration_since(record.created_at) < CLEANUP_PERIOD).cloned().collect()
     };
-    for host in hosts {
+    let mut ledger = Ledger::new(state, now);
+    for (host, owner) in hosts {
         let candidates = candidates(stored, host);
         let current = || candidates.iter().filter(|certificate| !certificate.is_due(state, settings, now));
         let (obstacle, newest) = (obstacle(host, settings), served(stored, host));
@@ -127,13 +141,18 @@ pub fn decide(
         managed.insert(host.as_str());
         let old = state.resources().get::<Certificate>(host).filter(|old| old.spec == settings);
         let is_valid = current().next().is_some();
+        let needs_order = !is_valid && obstacle.is_none();
+        let is_new = needs_order && !newest.is_some_and(StoredCertificate::is_ordered);
+        let (quota_owner, admitted_at) = ledger.admit(host, is_new.then_some(owner.as_str()));
         let status = CertificateStatus {
+            quota_owner,
+            admitted_at,
             secret: newest.map(|certificate| certificate.secret.clone()).unwrap_or_default(),
             not_after: newest.and_then(|certificate| Timestamp::from_second(certificate.until).ok()),
             challenge_records: records_to_remove(host),
             ..old.filter(|_| !is_valid).map(|old| old.status.clone()).unwrap_or_default()
         };
-        if !is_valid && obstacle.is_none() && status.retry_at.is_none_or(|at| at <= now) {
+        if needs_order && !status.waits_for_quota() && status.retry_at.is_none_or(|at| at <= now) {
             due.push(PlaceOrder { host: host.clone(), failures: status.failures });
         }
         if old.is_none_or(|old| *old.status != status) {
@@ -150,6 +169,7 @@ pub fn decide(
         .of_kind(Certificate::KIND)
         .iter()
         .filter(|old| !managed.contains(&*old.raw.metadata.name))
+        .filter(|old| !ledger.counts(&old.raw.metadata.name))
         .filter(|old| records_to_remove(&old.raw.metadata.name).is_empty());
     changes.extend(unwanted.map(|old| Change::delete(ObjectRef::Resource(old.raw.key()))));
     due.sort_by_key(|order| !order.host.starts_with('*'));
@@ -165,7 +185,7 @@ mod tests {
     /// Runs `decide` as a new leader would and applies the changes. Returns the failure count of each due
     /// order.
     fn step(state: &mut State, hosts: &[&str], server: &str, now: Timestamp) -> Vec<u32> {
-        let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
+        let hosts = hosts.iter().map(|host| ((*host).to_owned(), String::new())).collect();
         let settings = Certificate { server: server.to_owned(), has_dns_provider: false };
         let (changes, due) = decide(state, &hosts, &[], &settings, &mut Ids::new([1; 32]), now);
         state.apply(state.index() + 1, now, &changes).unwrap();

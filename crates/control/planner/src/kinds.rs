@@ -71,7 +71,19 @@ pub trait Admission: Resource {
     }
 }
 
-impl Admission for Quota {}
+impl Admission for Quota {
+    fn admit(state: &State, new: Typed<'_, Self>, _: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
+        // The previous release would reject the setting, and with it the whole quota.
+        if new.spec.certificates.is_some() && state.feature_version() == 0 {
+            return Err(ValidationError::Precondition(
+                "certificate quotas are not available at the cluster's current feature version. Raise the \
+                 feature version with `gantry swarm finalize-upgrade`"
+                    .to_owned(),
+            ));
+        }
+        Ok(Vec::new())
+    }
+}
 
 impl Admission for Certificate {
     const IS_MANAGED: bool = true;

@@ -14,6 +14,8 @@ pub struct Quota {
     limits: [Option<i128>; 3],
     /// Maximum number of services and jobs.
     pub services: Option<u64>,
+    /// Maximum number of hostnames whose first ACME certificate is ordered within seven days.
+    pub certificates: Option<u64>,
     /// Relative weight of the owner's share when the cluster is full.
     pub weight: u32,
 }
@@ -21,7 +23,7 @@ pub struct Quota {
 /// Returns the unlimited quota that applies to owners without a configured quota.
 impl Default for Quota {
     fn default() -> Self {
-        Self { limits: [None; 3], services: None, weight: 1 }
+        Self { limits: [None; 3], services: None, certificates: None, weight: 1 }
     }
 }
 
@@ -54,6 +56,7 @@ impl Quota {
                     Some(size::parse(text).map_err(|error| FieldError::new(key, error))?.into());
             }
             ("services", _) => self.services = Some(text.parse().map_err(|_| no("number"))?),
+            ("certificates", _) => self.certificates = Some(text.parse().map_err(|_| no("number"))?),
             ("weight", _) => {
                 let weight = text.parse().ok().filter(|weight| (1..=1000).contains(weight));
                 self.weight = weight.ok_or_else(|| no("number from 1 to 1000"))?;
@@ -61,7 +64,7 @@ impl Quota {
             _ => {
                 return Err(FieldError::new(
                     key,
-                    "unknown setting, expected one of cpu, memory, storage, services, weight",
+                    "unknown setting, expected one of cpu, memory, storage, services, certificates, weight",
                 ));
             }
         }

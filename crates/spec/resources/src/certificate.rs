@@ -56,9 +56,19 @@ pub struct CertificateStatus {
     pub retry_at: Option<Timestamp>,
     /// DNS-01 challenge records that have yet to be removed.
     pub challenge_records: Vec<ChallengeRecord>,
+    /// The owner whose `certificates` quota applies to the first order. Empty if no quota applies.
+    pub quota_owner: String,
+    /// When the quota allowed the first order. Unset while the hostname waits for the quota.
+    #[schemars(with = "Option<gantry_model::time::Time>")]
+    pub admitted_at: Option<Timestamp>,
 }
 
 impl CertificateStatus {
+    /// Returns whether the owner's quota holds back the first order.
+    pub fn waits_for_quota(&self) -> bool {
+        !self.quota_owner.is_empty() && self.admitted_at.is_none()
+    }
+
     /// Records a failed order and backs off before the next attempt.
     pub fn record_failure(&mut self, error: String, now: Timestamp) {
         let factor = 4_i32.saturating_pow(self.failures);

@@ -56,6 +56,9 @@ pub struct Arguments {
     /// Maximum number of services and jobs
     #[arg(long, value_name = "COUNT")]
     services: Option<String>,
+    /// Maximum number of new hostnames for which ACME certificates are ordered within seven days
+    #[arg(long, value_name = "COUNT")]
+    certificates: Option<String>,
     /// Relative weight that determines the owner's share of resources when the cluster is full, from 1 to
     /// 1000 (default 1)
     #[arg(long, value_name = "NUMBER")]

@@ -1,6 +1,6 @@
 //! The reasons why a hostname has no certificate, or has one that will not be renewed.
 
-use super::{StoredCertificate, served};
+use super::{StoredCertificate, managers_agree, served};
 use crate::state::State;
 use gantry_resources::certificate::Certificate;
 use jiff::Timestamp;
@@ -47,6 +47,16 @@ pub enum Problem {
     /// The hostname is a wildcard, and the leader cannot answer DNS-01 challenges.
     #[error("a wildcard requires a DNS provider. Set acme-dns-server or acme-dns-hook on every manager")]
     NoDnsProvider,
+    /// The certificate is due for renewal, but the leader uses another server than its issuer and than some
+    /// managers.
+    #[error("the managers use different ACME servers. Set the same acme-server on every manager")]
+    ServersDiffer,
+    /// This owner has used up its quota of new certificates.
+    #[error(
+        "the certificate quota of {0} is used up. The order will be placed when an earlier hostname is seven \
+         days old, or after `gantry quota update {0} --certificates COUNT`"
+    )]
+    QuotaExceeded(String),
     /// An order is queued or in progress.
     #[error("the order is pending")]
     Pending,
@@ -99,9 +109,16 @@ pub fn problem(state: &State, stored: &[StoredCertificate], host: &str, now: Tim
         // A wildcard certificate covers the name, so it needs no order of its own.
         Some(Problem::InvalidName) if valid.is_some() => None,
         Some(obstacle) => Some(obstacle),
-        None if resource.status.failures > 0 => Some(Problem::Failed(resource.status.error.clone())),
-        None => {
-            valid.is_none_or(|it| it.is_from_other_server(state, resource.spec)).then_some(Problem::Pending)
+        None if resource.status.waits_for_quota() => {
+            Some(Problem::QuotaExceeded(resource.status.quota_owner.clone()))
         }
+        None if resource.status.failures > 0 => Some(Problem::Failed(resource.status.error.clone())),
+        None => match valid {
+            Some(valid) if !valid.is_from_other_server(resource.spec) => None,
+            Some(valid) if !managers_agree(state, resource.spec) => {
+                valid.is_old(now).then_some(Problem::ServersDiffer)
+            }
+            _ => Some(Problem::Pending),
+        },
     }
 }

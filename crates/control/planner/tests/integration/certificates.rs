@@ -1,7 +1,10 @@
 //! Every hostname gets a certificate order or a reason.
 
-use gantry_planner::acme::{Problem, StoredCertificate, decide, problem};
+use crate::world::World;
+use gantry_model::node::NodeRole;
+use gantry_planner::acme::{Problem, SERVER_LABEL, StoredCertificate, decide, problem};
 use gantry_planner::{Change, Ids, State};
+use gantry_resources::RawResource;
 use gantry_resources::certificate::{Certificate, CertificateStatus, ChallengeRecord};
 use jiff::{SignedDuration, Timestamp};
 
@@ -15,6 +18,8 @@ struct Leader {
     stored: Vec<StoredCertificate>,
     settings: Certificate,
     now: Timestamp,
+    /// The owner of the hostnames that are passed to `plan`.
+    owner: String,
 }
 
 impl Leader {
@@ -34,7 +39,7 @@ impl Leader {
 
     /// Plans once, and returns the hostnames to order.
     fn plan(&mut self, hosts: &[&str]) -> Vec<String> {
-        let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
+        let hosts = hosts.iter().map(|host| ((*host).to_owned(), self.owner.clone())).collect();
         let mut ids = Ids::new([1; 32]);
         let (changes, due) = decide(&self.state, &hosts, &self.stored, &self.settings, &mut ids, self.now);
         self.state.apply(self.state.index() + 1, NOW, &changes).unwrap();
@@ -89,6 +94,53 @@ fn a_certificate_from_another_server_is_replaced() {
     assert_eq!(leader.problem("shop.org"), Some(Problem::Failed("refused".into())));
     leader.store("shop.org", Some(PUBLIC), 200);
     assert_eq!((leader.plan(&["shop.org"]).len(), leader.problem("shop.org")), (0, None));
+}
+
+#[test]
+fn while_the_managers_disagree_a_valid_certificate_is_renewed_only_by_its_own_server() {
+    let mut world = World::new(2);
+    for (number, server) in [(1, PRIVATE), (2, PUBLIC)] {
+        world.change_node(number, |node| {
+            node.spec.role = NodeRole::Manager;
+            node.description.engine.labels.insert(SERVER_LABEL.to_owned(), server.to_owned());
+        });
+    }
+    for (issuer, renewal, is_ordered, expected) in [
+        (PUBLIC, 1, false, None),
+        (PUBLIC, -1, false, Some(Problem::ServersDiffer)),
+        (PUBLIC, -100, true, Some(Problem::Pending)),
+        (PRIVATE, -1, true, None),
+    ] {
+        let mut leader = Leader { state: world.state.clone(), ..Leader::new(PRIVATE, false) };
+        leader.store("shop.org", Some(issuer), renewal);
+        assert_eq!(leader.plan(&["shop.org"]).len(), usize::from(is_ordered), "{issuer} {renewal}");
+        assert_eq!(leader.problem("shop.org"), expected, "{issuer} {renewal}");
+    }
+}
+
+#[test]
+fn a_quota_limits_the_new_hostnames_of_a_week_but_no_renewals() {
+    let mut leader =
+        Leader { state: World::new(0).state, owner: "shop".into(), ..Leader::new(PUBLIC, false) };
+    let quota = RawResource::new("quota", "shop", &serde_json::json!({"certificates": "2"}));
+    leader.state.apply(leader.state.index() + 1, NOW, &[Change::write(quota)]).unwrap();
+    leader.store("old.org", Some(PUBLIC), -1);
+    for _ in 0..2 {
+        assert_eq!(leader.plan(&["a.org", "b.org", "c.org", "old.org"]), ["a.org", "b.org", "old.org"]);
+    }
+    assert_eq!(leader.problem("c.org"), Some(Problem::QuotaExceeded("shop".into())));
+
+    // Removing a hostname neither frees the quota nor resets the backoff.
+    leader.update("a.org", |status| status.record_failure("refused".into(), NOW));
+    leader.plan(&[]);
+    assert!(leader.plan(&["a.org", "c.org"]).is_empty());
+    leader.owner = "blog".into();
+    assert_eq!(leader.plan(&["blog.org"]), ["blog.org"]);
+
+    leader.owner = "shop".into();
+    leader.now += SignedDuration::from_hours(7 * 24);
+    assert_eq!(leader.plan(&["c.org"]), ["c.org"]);
+    assert_eq!(leader.state.resources().all::<Certificate>().count(), 1);
 }
 
 #[test]

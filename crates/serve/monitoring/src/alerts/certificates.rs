@@ -77,7 +77,11 @@ fn missing(host: &str, problem: &Problem) -> Option<Alert> {
         Problem::Pattern | Problem::Local | Problem::NotPublic => return None,
         Problem::Failed(error) => return Some(failed_order(host, error)),
         Problem::Pending => PENDING_SECS,
-        Problem::InvalidName | Problem::NotConfigured | Problem::NoDnsProvider => 0,
+        Problem::InvalidName
+        | Problem::NotConfigured
+        | Problem::NoDnsProvider
+        | Problem::ServersDiffer
+        | Problem::QuotaExceeded(_) => 0,
     };
     let alert = Alert::new("CertificateMissing", Severity::Warning, host)
         .summary(format!("Cannot obtain or renew a certificate for {host}: {problem}."))
@@ -105,9 +109,11 @@ fn failed_order(host: &str, error: &str) -> Alert {
 /// Returns an alert if the ACME settings of the manager `node` differ from the leader's. Certificates would
 /// then be replaced, or no longer renewed, after a leader change.
 pub fn settings_mismatch(state: &State, own: &Certificate, node: &str) -> Option<Alert> {
-    // A resource that is kept only for its challenge records may have an earlier leader's settings.
+    // A resource that is kept only for its challenge records or a quota may have an earlier leader's
+    // settings.
+    let mut resources = state.resources().all::<Certificate>();
     let leader =
-        state.resources().all::<Certificate>().find(|it| it.status.challenge_records.is_empty())?.spec;
+        resources.find(|it| it.status.challenge_records.is_empty() && it.status.admitted_at.is_none())?.spec;
     let describe = |settings: &Certificate| match (settings.server.as_str(), settings.has_dns_provider) {
         ("", _) => "has no acme-email".to_owned(),
         (server, true) => format!("uses {server} with a DNS provider"),
@@ -224,7 +230,8 @@ mod tests {
             certificate("short-lived", "b.test", 5, Some(3)),
             certificate("unused", "c.test", 5, Some(-25)),
         ];
-        let (mut state, hosts) = (State::default(), ["a.test", "b.test"].map(str::to_owned));
+        let (mut state, hosts) =
+            (State::default(), ["a.test", "b.test"].map(|host| (host.to_owned(), String::new())).into());
         let mut ids = Ids::new([1; 32]);
         let settings = Certificate { server: "https://acme.test".into(), has_dns_provider: false };
         let (changes, _) = gantry_planner::acme::decide(&state, &hosts, &stored, &settings, &mut ids, NOW);

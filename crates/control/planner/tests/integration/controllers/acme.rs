@@ -100,7 +100,8 @@ impl Scenario for Acme {
             }
         }
 
-        let hosts: Vec<String> = self.hosts.keys().copied().chain([OWN_HOST]).map(str::to_owned).collect();
+        let hosts = self.hosts.keys().copied().chain([OWN_HOST]);
+        let hosts = hosts.map(|host| (host.to_owned(), String::new())).collect();
         let world = &mut cluster.world;
         let now = world.now.as_second();
         let settings = Certificate { server: SERVER.into(), has_dns_provider: false };
@@ -124,10 +125,10 @@ impl Scenario for Acme {
 #[test]
 fn a_new_server_replaces_certificates_only_when_all_managers_use_it() {
     const STAGING: &str = "https://staging.test";
-    let hosts = ["a.test".to_owned()];
+    let hosts = [("a.test".to_owned(), String::new())].into();
     let stored = [StoredCertificate {
         secret: "a".into(),
-        names: hosts.to_vec(),
+        names: vec!["a.test".into()],
         until: 4_000_000_000,
         renewed: Some(3_000_000_000),
         server: Some(SERVER.into()),
