@@ -17,7 +17,7 @@ use crate::node::{ClusterConfig, Layout, Node, Settings, address, join};
 use crate::raft::recovery;
 use crate::store::store_dir::Description;
 use gantry_model::id::{ClusterId, NetworkId, NodeId};
-use gantry_model::node::NodeRole;
+use gantry_model::node::{ManagerStatus, NodeRole};
 use gantry_model::swarm::{Cluster as ClusterObject, SwarmSpec};
 use gantry_planner::{ClusterRecord, ClusterSecrets, State, init, validate};
 use parking_lot::RwLock;
@@ -581,14 +581,19 @@ pub(super) async fn wait_joined(node: &Node) -> Result<()> {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         // Wait for the leader to finish updating the node object, or an immediate `node update` would fail as
-        // out of sequence.
+        // out of sequence. The first volume inventory is one such update. The session repeats a failed
+        // report.
+        drop(node.agent().report_volumes().await);
         if let Some(manager) = node.manager() {
             let mut applied = manager.store.watch();
             let is_incomplete = || {
+                let id = manager.store.id();
+                let member = manager.store.members().into_iter().find(|member| member.node_id == *id);
+                let is_outdated = |status: &ManagerStatus| member.is_some_and(|it| it.addr != status.addr);
                 let state = manager.store.read();
                 state
-                    .node(manager.store.id())
-                    .is_some_and(|own| own.index == 0 || own.manager_status.is_none())
+                    .node(id)
+                    .is_some_and(|own| own.index == 0 || own.manager_status.as_ref().is_none_or(is_outdated))
             };
             while is_incomplete() && applied.changed().await.is_ok() {}
         }

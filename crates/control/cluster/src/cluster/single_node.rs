@@ -2,7 +2,7 @@
 //! is initialized.
 
 use super::Cluster;
-use super::lifecycle::Addresses;
+use super::lifecycle::{Addresses, wait_joined};
 use crate::config::InitRequest;
 use crate::error::{Error, Result};
 use crate::manager::writes::swarm;
@@ -30,6 +30,7 @@ impl Cluster {
         let settings = Settings { listen, advertise, data_path, ..node.settings() };
         let manager = self.continue_at(&node, settings).await?;
         swarm::open(&manager, request, spec).await?;
+        wait_joined(&self.inside()?).await?;
         Ok(manager.store.id().clone())
     }
 

@@ -3,7 +3,8 @@
 use crate::lab::{Machine, Store, service, until};
 use futures_util::StreamExt;
 use gantry_cluster::{
-    AttachRequest, ErrorKind, InitRequest, LocalNodeState, LogOptions, RegistryAuthFrom, Rollback, Timing,
+    AttachRequest, ClusterMode, ErrorKind, InitRequest, LocalNodeState, LogOptions, RegistryAuthFrom,
+    Rollback, Timing,
 };
 use gantry_model::id::ReportedContainerId;
 use gantry_model::network::NetworkSpec;
@@ -26,6 +27,29 @@ async fn outside_a_swarm_every_question_has_dockers_answer() {
     );
     let error = machine.cluster.leave(false).await.expect_err("outside");
     assert_eq!(error.message, "This node is not part of a swarm");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn init_and_join_return_after_the_first_volume_inventory_is_stored() {
+    let manager = Machine::new("one").await;
+    let worker = Machine::new("two").await;
+    let has_inventory = async |machine: &Machine| {
+        manager.cluster.state().await.unwrap().node(&machine.id()).unwrap().volumes.is_some()
+    };
+    manager.bootstrap(Store::Raft).await;
+    assert!(has_inventory(&manager).await);
+    worker.join(&manager, &manager.cluster.swarm().await.unwrap().join_tokens.worker).await.unwrap();
+    assert!(has_inventory(&worker).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn init_in_single_node_mode_returns_after_the_new_address_is_stored() {
+    let machine = Machine::new("one").await;
+    let request = InitRequest { reach: ClusterMode::SingleNode, ..InitRequest::default() };
+    machine.cluster.init(request).await.unwrap();
+    machine.bootstrap(Store::Raft).await;
+    let state = machine.cluster.state().await.unwrap();
+    assert_eq!(state.node(&machine.id()).unwrap().manager_status.as_ref().unwrap().addr, machine.addr);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
