@@ -32,8 +32,7 @@ pub(super) fn recipe(tree: &Tree<'_>) -> Result<Recipe, Unsupported> {
         text += &format!("{RUN} command -v {server} || pip install {server}\n");
     }
     text += &node::assets(tree)?;
-    let dependencies = ["requirements.txt", "pyproject.toml", "Pipfile"].map(|name| tree.read(name)).concat();
-    if tree.has("manage.py") && regex(r"(?im)^[^#\n]*whitenoise").is_match(&dependencies) {
+    if tree.has("manage.py") && depends_on(tree, "whitenoise") {
         // Django's settings often need environment variables, which are not set during the build.
         command = format!("python manage.py collectstatic --noinput && {command}");
     }
@@ -96,6 +95,12 @@ ENV VIRTUAL_ENV=/opt/venv PATH=/opt/venv/bin:$PATH
     ))
 }
 
+/// Returns whether a manifest mentions `package` outside a comment.
+fn depends_on(tree: &Tree<'_>, package: &str) -> bool {
+    let text = ["requirements.txt", "pyproject.toml", "Pipfile"].map(|name| tree.read(name)).join("\n");
+    text.to_lowercase().lines().filter_map(|line| line.split('#').next()).any(|line| line.contains(package))
+}
+
 /// Returns the names of the project's console scripts.
 fn scripts(project: &Value) -> impl Iterator<Item = &String> {
     let tables = [&project["project"]["scripts"], &project["tool"]["poetry"]["scripts"]];
@@ -124,13 +129,11 @@ fn start_command(tree: &Tree<'_>, project: &Value) -> Result<(&'static str, Stri
     let code = tree.read(&format!("{module}.py"));
     let app = capture(r"(?m)^(\w+)(?:: *\S+)? *= *(?:\w+\.)?(?:Flask|FastAPI)\(", &code)
         .or(capture(r"(?m)^(?:from \S+ import )?(app|application) *(?:[:=]|\r?$)", &code));
-    let dependencies = ["requirements.txt", "pyproject.toml", "Pipfile"].map(|name| tree.read(name)).concat();
-    let uses = |framework| dependencies.to_lowercase().contains(framework);
     Ok(match app {
-        Some(app) if uses("fastapi") && !code.contains("Flask(") => {
+        Some(app) if depends_on(tree, "fastapi") && !code.contains("Flask(") => {
             ("Python with FastAPI", format!("uvicorn {module}:{app} --host 0.0.0.0 --port $PORT"))
         }
-        Some(app) if uses("flask") => ("Python with Flask", format!("{GUNICORN} {module}:{app}")),
+        Some(app) if depends_on(tree, "flask") => ("Python with Flask", format!("{GUNICORN} {module}:{app}")),
         _ if code.contains("import streamlit")
             || (code.contains("def create_app") && !code.contains("__main__")) =>
         {
