@@ -114,6 +114,14 @@ fn hides_secrets(bench: &Fixture) {
     }
 }
 
+/// Asserts that `/app` in the running container has exactly these files.
+fn has_files(bench: &Fixture, expected: &[&str]) {
+    let found = bench.gantry().ok("compose -p app exec -T web find . -type f");
+    let mut found: Vec<&str> = found.lines().map(|path| path.trim_start_matches("./")).collect();
+    found.sort_unstable();
+    assert_eq!(found, expected);
+}
+
 fn node(bench: &Fixture) {
     const PACKAGE: &str = r#"{
         "scripts": {"postinstall": "cp hours.js made.js", "build": "cp made.js built.js", "start": "node shop.js"},
@@ -212,11 +220,17 @@ func main() {
         ("go.mod", "module shop\n\ngo 1.19\n"),
         ("cmd/admin/main.go", "package main"),
         ("cmd/web/main.go", PROGRAM),
-        ("static/page", "plums"),
-        ("Procfile", "web: web static/page"),
+        ("cmd/web/templates/a.html", ""),
+        ("data/page", "plums"),
+        ("Procfile", "web: web data/page"),
+        ("service-account.json", "private"),
+        ("data/key.pem", "private"),
+        ("bin/release.sh", "private"),
+        ("static/.env.production", "private"),
     ];
     deploy(bench, "Go", "8080", &files);
     assert_eq!(page(bench, "/"), "plums");
+    has_files(bench, &["bin/web", "cmd/web/templates/a.html", "data/page"]);
 }
 
 fn rust(bench: &Fixture) {
@@ -248,6 +262,7 @@ fn main() {
     ];
     deploy(bench, "Rust", "8080", &files);
     assert_eq!(page(bench, "/"), "7 true");
+    has_files(bench, &["target/release/my-shop"]);
 }
 
 fn java(bench: &Fixture) {

@@ -2,19 +2,36 @@
 
 use super::{PORT, Unsupported};
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 /// Start of the `COPY` instruction for files that are served publicly, which excludes every `.env*` file.
 pub const COPY_PUBLIC: &str = "COPY --exclude=**/.git --exclude=**/.env*";
 
-/// Copies a compiled project into the final stage, without the files that usually contain credentials.
-pub const COPY_BUILT: &str = "COPY --from=build --exclude=**/.env* --exclude=**/.netrc --exclude=**/.npmrc \
-    --exclude=.cargo --exclude=.m2 --exclude=.mvn --exclude=gradle.properties /app .";
+/// Names of the directories from which compiled programs usually read files at run time.
+const DATA_DIRS: [&str; 8] =
+    ["assets", "dist", "locales", "migrations", "public", "static", "templates", "views"];
 
 /// Copies the source without secrets and without `generated` paths, which may be stale or built for another
 /// platform.
 pub fn copy_source(generated: &[&str]) -> String {
     let excluded: String = generated.iter().map(|path| format!(" --exclude={path}")).collect();
     format!("COPY --exclude=**/.git --exclude=**/.env --exclude=**/node_modules{excluded} . .\n")
+}
+
+/// Copies a compiled project into the final stage: its build `outputs`, the [`DATA_DIRS`] and the paths that
+/// the start `command` names. This is an allowlist, because a file with credentials can have any name.
+pub fn copy_built(outputs: impl IntoIterator<Item = String>, command: &str) -> String {
+    let named = command
+        .split(|c: char| !c.is_alphanumeric() && !"._-/*".contains(c))
+        .filter(|word| word.contains(['/', '.']) && !word.contains(".."))
+        .map(|path| path.trim_start_matches("/app/").trim_start_matches("./"))
+        .filter(|path| path.starts_with(char::is_alphanumeric));
+    let data = DATA_DIRS.map(|name| format!("**/{name}"));
+    let kept: BTreeSet<String> = named.map(str::to_owned).chain(outputs).chain(data).collect();
+    let exceptions: String = kept.iter().map(|path| format!("    --exclude=!{path} \\\n")).collect();
+    format!(
+        "COPY --from=build --exclude=* \\\n{exceptions}    --exclude=**/.env* --exclude=**/node_modules /app .\n"
+    )
 }
 
 /// Installs Debian packages.

@@ -1,6 +1,6 @@
 //! The recipe for Java, with Maven or Gradle.
 
-use super::dockerfile::{COPY_BUILT, copy_source, start};
+use super::dockerfile::{copy_built, copy_source, start};
 use super::tree::{Tree, capture, programs, regex};
 use super::{PORT, Recipe, Unsupported, version};
 
@@ -32,7 +32,7 @@ pub(super) fn recipe(tree: &Tree<'_>) -> Result<Recipe, Unsupported> {
     } else {
         let has_wrapper = tree.has("gradlew") && tree.has("gradle/wrapper/gradle-wrapper.jar");
         let gradle = if has_wrapper { "bash gradlew" } else { "gradle" };
-        ("Java with Gradle", "gradle:jdk", format!("{gradle} --no-daemon build -x test"), "build/libs")
+        ("Java with Gradle", "gradle:jdk", format!("{gradle} --no-daemon build -x test"), "build")
     };
     let command = if let Some(command) = tree.web_command() {
         if command.contains("build/install/") && file != "pom.xml" {
@@ -46,12 +46,13 @@ pub(super) fn recipe(tree: &Tree<'_>) -> Result<Recipe, Unsupported> {
     {
         return Err(Unsupported::NoCommand("the build produces a WAR or several modules, not one JAR"));
     } else if regex(EXECUTABLE).is_match(&project) {
+        let jars = if file == "pom.xml" { output } else { "build/libs" };
         // The largest JAR is the one that includes the dependencies.
         build += &format!(
-            " \\\n    && mv \"$(ls -S {output}/*.jar | grep -Ev -e '-(sources|javadoc|tests).jar' | head -n 1)\" \
-             /tmp/app.jar && mv /tmp/app.jar {output}/"
+            " \\\n    && mv \"$(ls -S {jars}/*.jar | grep -Ev -e '-(sources|javadoc|tests).jar' | head -n 1)\" \
+             /tmp/app.jar && mv /tmp/app.jar {jars}/"
         );
-        format!("java -Dserver.port=$PORT -jar {output}/app.jar")
+        format!("java -Dserver.port=$PORT -jar {jars}/app.jar")
     } else {
         return Err(Unsupported::NoCommand("the build file does not configure an executable JAR"));
     };
@@ -62,9 +63,10 @@ WORKDIR /app
 
 FROM eclipse-temurin:{version}-jre
 WORKDIR /app
-{COPY_BUILT}
-{}",
+{}{}",
         copy_source(&[output]),
+        // A JAR's manifest can refer to other JARs, which may belong to other modules.
+        copy_built([output, "**/*.jar"].map(str::to_owned), &command),
         start(&command)
     );
     Ok(Recipe::generated(kind, PORT, text))

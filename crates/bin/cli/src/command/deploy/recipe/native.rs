@@ -1,6 +1,6 @@
 //! Recipes for Go and Rust, whose executables run in an image without the compiler.
 
-use super::dockerfile::{COPY_BUILT, apt_install, copy_source, start, word};
+use super::dockerfile::{apt_install, copy_built, copy_source, start, word};
 use super::tree::{Tree, capture, elements, programs, regex};
 use super::{PORT, Recipe, Unsupported, node, version};
 use gantry_dockerfile::glob::{Glob, has_wildcards};
@@ -42,7 +42,7 @@ pub(super) fn go(tree: &Tree<'_>) -> Result<Recipe, Unsupported> {
             word(package)?
         );
     }
-    text += &runtime_stage(&[], "bin", &command);
+    text += &runtime_stage(&[], "bin", &executables, &command);
     Ok(Recipe::generated("Go", PORT, text))
 }
 
@@ -102,7 +102,7 @@ pub(super) fn rust(tree: &Tree<'_>) -> Result<Recipe, Unsupported> {
     let lock = tree.read("Cargo.lock");
     let libraries: Vec<_> =
         LIBRARIES.into_iter().filter_map(|(name, library)| lock.contains(name).then_some(library)).collect();
-    text += &runtime_stage(&libraries, "target/release", &command);
+    text += &runtime_stage(&libraries, "target/release", &executables, &command);
     Ok(Recipe::generated("Rust", PORT, text))
 }
 
@@ -168,12 +168,13 @@ fn select(
     if executables.is_empty() { Err(Unsupported::Executable(names)) } else { Ok(command) }
 }
 
-/// Returns the final stage. It includes the source, because programs read templates and assets from it.
-fn runtime_stage(libraries: &[&str], dir: &str, command: &str) -> String {
+/// Returns the final stage for the `executables` in `dir`.
+fn runtime_stage(libraries: &[&str], dir: &str, executables: &Executables, command: &str) -> String {
+    let copy = copy_built(executables.keys().map(|name| format!("{dir}/{name}")), command);
     // ca-certificates also installs OpenSSL.
     let packages = apt_install(&[&["ca-certificates"][..], libraries].concat());
     format!(
-        "\nFROM debian:stable-slim\n{packages}WORKDIR /app\n{COPY_BUILT}\nENV PATH=/app/{dir}:$PATH\n{}",
+        "\nFROM debian:stable-slim\n{packages}WORKDIR /app\n{copy}ENV PATH=/app/{dir}:$PATH\n{}",
         start(command)
     )
 }

@@ -92,7 +92,7 @@ PHP without a document root:
 
 Java 25 with a Procfile:
   files: {pom.xml: '<java.version>25</java.version>', Procfile: 'web: java -jar target/a.jar'}
-  recipe: [temurin-25, 25-jre, COPY --from=build --exclude=**/.env*, gradle.properties /app ., java -jar target/a.jar]
+  recipe: [temurin-25, 25-jre, COPY --from=build --exclude=*, '!target ', java -jar target/a.jar]
 an old Gradle wrapper:
   files:
     build.gradle.kts: id("org.springframework.boot")
@@ -110,9 +110,9 @@ a Java library:
 a Go executable is named after its module:
   files: {go.mod: "module a.org/shop/v2\n\ngo 1.22.1\n", main.go: package main, Procfile: 'web: shop -v'}
   recipe: ['golang:1.22 ', "-o bin/shop .\n", shop -v]
-credentials stay out of the final stage:
-  files: {go.mod: module x, main.go: package main, .env.production: ''}
-  recipe: [FROM debian, COPY --from=build --exclude=**/.env* --exclude=**/.netrc, /app .]
+the final stage gets only the paths that the command names:
+  files: {go.mod: module x, main.go: package main, Procfile: 'web: x serve . ./* a/.. /etc/a --config=./conf /app/b.toml'}
+  recipe: ["--exclude=* \\\n    --exclude=!**/assets", "views \\\n    --exclude=!b.toml \\\n    --exclude=!bin/x \\\n    --exclude=!conf \\\n    --exclude=**/.env*"]
 a Go library with a command:
   files: {go.mod: module x, x.go: package x, cmd/shop/main.go: package main}
   recipe: [-o bin/shop ./cmd/shop]
