@@ -152,6 +152,13 @@ fn shared_application(site: &Fixture) {
     has(&a.fails(&add(route("Admin@docker"))).err, &["defines the Traefik service admin"]);
     has(&a.fails(&add(backend("later"))).err, &["routes to the Traefik service later"]);
     a.ok(&add(route("assets")));
+
+    // An administrator does not complete a team's route by accident, whether by a transfer or a new service.
+    let conflict = ["mixed_blog cannot route to the Traefik service", "has another owner"];
+    has(&site.docker(1).fails("service update -d --label-add team=b mixed_assets").err, &conflict);
+    a.ok(&add(route("billing")));
+    let billing = format!("{SERVICE} --name mixed_billing -l com.docker.stack.namespace=mixed");
+    has(&site.docker(1).fails(&format!("{billing} -l {} {IMAGE}", backend("billing"))).err, &conflict);
 }
 
 fn rollback(site: &Fixture) {

@@ -5,12 +5,13 @@ use super::host::HostAdmission;
 use crate::Principal;
 use crate::resource::Resource;
 use gantry_http_server::ApiError;
-use gantry_model::http_ingress::HttpIngressService;
+use gantry_model::http_ingress::{HttpIngressService, application};
 use gantry_model::service::{Service, ServiceSpec, UpdateState};
 use gantry_planner::application::ownership;
 use gantry_planner::assignment::ingress_config;
 use gantry_planner::{State, find};
 use gantry_rbac::{Kind, Operation, Verb};
+use gantry_resources::application::is_part_of;
 use gantry_router::labels::{self, Links, NamedMiddlewares, Route, ServiceRoutes};
 use std::collections::BTreeSet;
 
@@ -106,6 +107,42 @@ pub fn admit_rollback(
     };
     admit_hosts(host.principal, state, spec, old, on_overlap)?;
     admit_links(host, state, spec, old, on_overlap)
+}
+
+/// Checks that a write connects no router to a Traefik service that has another owner.
+///
+/// This applies to administrators too. The router's owner chooses its middlewares, and may have added the
+/// route before the Traefik service existed.
+///
+/// # Errors
+///
+/// Returns 409 if `spec` creates such a route and `old` did not.
+pub fn check_backend_owners(
+    state: &State,
+    spec: &ServiceSpec,
+    old: Option<&ServiceSpec>,
+) -> Result<(), ApiError> {
+    let application = application(&spec.labels);
+    for (_, other) in others(state, spec).filter(|(_, other)| is_part_of(&other.labels, application)) {
+        let crossing =
+            |own| foreign_backend(state, own, other).or_else(|| foreign_backend(state, other, own));
+        if let Some(route) = crossing(spec).filter(|_| old.and_then(crossing).is_none()) {
+            return Err(ApiError::conflict(format!(
+                "{route}, which has another owner. Remove the route, rename the Traefik service, or give \
+                 both services the same access labels"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Describes the route from `router` to `backend`, if there is one and the router's owner does not own both.
+fn foreign_backend(state: &State, router: &ServiceSpec, backend: &ServiceSpec) -> Option<String> {
+    let (from, to) = (HttpIngressService::from_labels(router), HttpIngressService::from_labels(backend));
+    let (used, defined) = (Links::from_service(&from).external_backends, Links::from_service(&to).backends);
+    let name = used.intersection(&defined).next().filter(|_| to.belongs_to(&from.application))?;
+    (!ownership::owns(&ownership::selected(state, &router.labels), &backend.labels))
+        .then(|| format!("service {} cannot route to the Traefik service {name} of {}", from.name, to.name))
 }
 
 fn admit_links(

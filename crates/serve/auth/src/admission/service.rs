@@ -38,10 +38,11 @@ pub async fn write(
     spec: &mut ServiceSpec,
     old: Option<&Service>,
 ) -> Result<(), ApiError> {
-    if own(principal, spec, old)? == RemainingChecks::Nothing {
+    let checks = own(principal, spec, old)?;
+    if checks == RemainingChecks::Nothing {
         return Ok(());
     }
-    contents(authorizer, principal, &*authorizer.node.cluster.state().await?, spec, old)
+    checks.run(authorizer, principal, &*authorizer.node.cluster.state().await?, spec, old)
 }
 
 /// Like [`write()`], but checks against `state` instead of the current cluster state.
@@ -56,17 +57,34 @@ pub fn write_in(
     spec: &mut ServiceSpec,
     old: Option<&Service>,
 ) -> Result<(), ApiError> {
-    match own(principal, spec, old)? {
-        RemainingChecks::Nothing => Ok(()),
-        RemainingChecks::Contents => contents(authorizer, principal, state, spec, old),
-    }
+    own(principal, spec, old)?.run(authorizer, principal, state, spec, old)
 }
 
 /// The admission checks that remain after the service itself is authorized.
 #[derive(PartialEq, Eq)]
 enum RemainingChecks {
     Nothing,
-    Contents,
+    /// Only those that also apply to administrators.
+    Routes,
+    All,
+}
+
+impl RemainingChecks {
+    fn run(
+        self,
+        authorizer: &Authorizer,
+        principal: &Principal,
+        state: &State,
+        spec: &mut ServiceSpec,
+        old: Option<&Service>,
+    ) -> Result<(), ApiError> {
+        match self {
+            Self::Nothing => return Ok(()),
+            Self::Routes => {}
+            Self::All => contents(authorizer, principal, state, spec, old)?,
+        }
+        http_ingress::check_backend_owners(state, spec, old.map(|old| &old.spec))
+    }
 }
 
 /// Requires permission to create, update or operate the service itself.
@@ -89,7 +107,11 @@ fn own(
     let before = old.as_ref().map(|(resource, _)| &resource.labels);
     principal.own(kind_of_service(spec), &spec.name, &mut spec.labels, before)?;
     propagate_labels(principal, spec, before);
-    Ok(if principal.is_unlimited() { RemainingChecks::Nothing } else { RemainingChecks::Contents })
+    Ok(match principal.is_unlimited() {
+        true if gantry_model::http_ingress::labels(spec).is_empty() => RemainingChecks::Nothing,
+        true => RemainingChecks::Routes,
+        false => RemainingChecks::All,
+    })
 }
 
 /// Requires permission for everything that the spec references.
@@ -182,9 +204,11 @@ pub async fn roll_back(
     let resource = Resource::service(service);
     principal.audit_event.is_about(Verb::Update.as_str(), resource.kind.as_str(), &resource.name);
     principal.require(&resource.operation(Verb::Update))?;
-    let Some(previous) = service.previous_spec.as_deref().filter(|_| !principal.is_unlimited()) else {
-        return Ok(());
-    };
+    let Some(previous) = service.previous_spec.as_deref() else { return Ok(()) };
+    if principal.is_unlimited() {
+        let state = authorizer.node.cluster.state().await?;
+        return http_ingress::check_backend_owners(&state, previous, Some(&service.spec));
+    }
     principal.require(&Operation::new(
         Verb::Update,
         kind_of_service(previous),
