@@ -22,6 +22,7 @@ const TARGETS: &[&str] = &[
     "dns",
     "proxy_protocol",
     "route_rules",
+    "http2_headers",
 ];
 
 /// The target triple. With an explicit target, cargo builds the build scripts without instrumentation.

@@ -37,19 +37,16 @@ JUSTIFIED = {
     "a client could spoof the headers that describe it": lambda d: (
         d.aspect in ("request header forwarded", "request header x_forwarded_for") and d.gantry is None
     ),
-    "hyper cannot send interim responses other than 100, which clients may ignore (RFC 9110, 15.2)": lambda d: (
-        d.aspect == "interim responses" and d.gantry is None
+    "some HTTP/1.1 clients mistake an interim response for the final one (RFC 8297, 3)": lambda d: (
+        d.aspect == "interim responses" and d.client == 1 and d.gantry is None
     ),
     "HTTP/1.1 clients get trailers only if they accept them and the backend declares them (RFC 9110, 6.5)": lambda d: (
         d.aspect.startswith("response trailer")
         and d.client == 1
         and not (d.request.get("te") and d.response.get("trailer"))
     ),
-    "characters that are invalid in a query are percent-encoded for HTTP/1.1 clients": lambda d: (
+    "characters that are invalid in a query are percent-encoded": lambda d: (
         d.aspect == "query" and '"' in d.request.target and decoded(d.gantry) == decoded(d.others)
-    ),
-    "the h2 library rejects those characters": lambda d: (
-        d.aspect == "status" and d.client == 2 and '"' in d.request.target
     ),
     "the path is forwarded as the client sent it, whereas Go encodes it again": lambda d: (
         d.aspect == "path" and decoded(d.gantry) == decoded(d.others) and set(d.gantry) & set("|{\xc3")
@@ -399,11 +396,27 @@ def compare(proxies):
     assert set(justified) == set(JUSTIFIED), f"no longer needed: {set(JUSTIFIED) - set(justified)}"
 
 
+def check_shared_connection(gantry):
+    """Repeats targets that need encoding among other fields of the HPACK table, as a load balancer does."""
+    rng = random.Random("shared connection")
+    with socket.create_connection(gantry, TIMEOUT) as connection:
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        peer = Http2(connection, is_client=True)
+        for peer.stream in range(1, 400, 2):
+            query = "?q=" + rng.choice('a"<') * rng.choice([1, 2, 300, 1500])
+            name, value = f"x-{rng.randrange(4)}", "v" * rng.choice([1, 2, 500])
+            peer.send(Message("GET", "/" + query, headers=[("host", "http1.example"), ("x-seed", "0"), (name, value)]))
+            peer.receive()
+            seen = last_request(gantry)
+            assert (decoded(seen["query"]), seen[f"request header {name}"]) == (query.encode(), [value]), seen
+
+
 def visit(gantry, traefik, caddy):
     with contextlib.ExitStack() as stack:
         proxies = [tuple(gantry.split(":")), *start_others(stack, traefik, caddy)]
         for proxy in proxies:
             wait_for(proxy)
+        check_shared_connection(proxies[0])
         compare(proxies)
 
 

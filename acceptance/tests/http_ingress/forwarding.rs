@@ -4,6 +4,7 @@ use crate::http_ingress::{answers, python};
 use acceptance::nodes::Nodes;
 use acceptance::suite::{Case, full};
 use acceptance::{fixtures, wait};
+use std::process::Command;
 
 pub const CASES: &[Case<Nodes>] = &[
     full("the proxy forwards what both Traefik and Caddy forward", differential)
@@ -20,7 +21,11 @@ fn differential(nodes: &Nodes) {
         .flags("--label traefik.http.services.http2.loadbalancer.server.scheme=h2c")
         .create();
     let gantry = format!("{}:80", nodes.address(2));
-    println!("{}", wait::stdout(python::visit("differential.py").arg(gantry).args([traefik, caddy])));
+    println!("{}", wait::stdout(python::visit("differential.py").arg(&gantry).args([traefik, caddy])));
+    // Unlike the generated requests, curl sends the target with Huffman coding.
+    let mut curl = Command::new("curl");
+    curl.args(["-fsSg", "--noproxy", "*", "--http2-prior-knowledge", "-H", "Host: http1.example"]);
+    wait::stdout(curl.arg(format!("http://{gantry}/api/v1/query?query=up{{job=\"api\"}}")));
 }
 
 fn paused_transfers(nodes: &Nodes) {

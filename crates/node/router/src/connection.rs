@@ -1,19 +1,25 @@
 //! Accepts and serves incoming connections: plain HTTP, TLS, and relays from other nodes.
 
 mod http1_stream;
+mod http2;
+mod http2_stream;
 mod proxy_header;
 mod sni;
+mod write_timeout;
 
 use crate::client::Client;
 use crate::headers::Origin;
 use crate::limits::{MAX_HEADER_BYTES, MAX_HEADER_FIELDS};
-use crate::pool::LocalExecutor;
 use crate::protocol::EntryPoint;
+use crate::request_target::PREFACE;
 use crate::worker::Worker;
 use crate::worker_load::LoadGuard;
 use crate::{dial, proxy, tcp};
+use futures_util::TryFutureExt;
+use http::header::{CONNECTION, HeaderValue};
+use http_body_util::Either;
 use http1_stream::{Framing, Http1Stream};
-use hyper::server::conn::{http1, http2};
+use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::io;
@@ -25,15 +31,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+use write_timeout::WriteTimeout;
 
 /// Timeout for reading request headers, and for idle time between requests.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(60);
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Idle time before the first TCP keepalive probe.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
-/// Interval and timeout of HTTP/2 pings. A client that has paused a download cannot answer them, so they only
-/// limit how long an unresponsive client is kept. TCP keepalive detects clients that are gone.
-const PING_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// Accepts connections until the `replaced` token is canceled, which means that the daemon has replaced the
 /// listening socket.
@@ -106,14 +110,17 @@ async fn serve(worker: Rc<Worker>, mut stream: TcpStream, mut client: Client) ->
         EntryPoint::Relay => dial::relay(stream, |ip| worker.shared.table().local.get(&ip).cloned()).await,
         EntryPoint::Plain => {
             let is_http2 = timeout(HEADER_READ_TIMEOUT, speaks_http2(&stream)).await??;
-            serve_http(worker, stream, client, is_http2).await
+            serve_http(worker, WriteTimeout::new(stream), client, is_http2).await
         }
         EntryPoint::Secure if worker.shared.table().has_tcp() => {
             Box::pin(sni::serve(worker, stream, client)).await
         }
         EntryPoint::Secure => {
-            let handshake = Box::pin(timeout(TLS_HANDSHAKE_TIMEOUT, worker.tls.0.accept(stream)));
-            let stream = Box::new(handshake.await??);
+            let handshake = async {
+                let stream = WriteTimeout::new(stream);
+                timeout(TLS_HANDSHAKE_TIMEOUT, worker.tls.0.accept(stream)).await?.map(Box::new)
+            };
+            let stream = Box::pin(handshake).await?;
             let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
             serve_http(worker, stream, client, is_http2).await
         }
@@ -122,12 +129,11 @@ async fn serve(worker: Rc<Worker>, mut stream: TcpStream, mut client: Client) ->
 
 /// Peeks at the stream to check for the HTTP/2 connection preface (RFC 9113, section 3.4).
 async fn speaks_http2(stream: &TcpStream) -> io::Result<bool> {
-    const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-    let mut seen = [0; HTTP2_PREFACE.len()];
+    let mut seen = [0; PREFACE.len()];
     loop {
         let count = stream.peek(&mut seen).await?;
-        if count == HTTP2_PREFACE.len() || count == 0 || seen[..count] != HTTP2_PREFACE[..count] {
-            return Ok(seen == HTTP2_PREFACE);
+        if count == PREFACE.len() || count == 0 || seen[..count] != PREFACE[..count] {
+            return Ok(seen == PREFACE);
         }
         // Poll, because the socket stays readable after a peek and cannot signal that more data has arrived.
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -144,22 +150,21 @@ where
     let leaving = tokio::task::spawn_local(worker.shared.leaving.clone().cancelled_owned());
     let leaving = AbortOnDropHandle::new(leaving);
     let origin = Rc::new(Origin::from(client));
-    let answer = move |request| proxy::answer(Rc::clone(&worker), Rc::clone(&origin), request);
-    if is_http2 {
-        let mut builder = http2::Builder::new(LocalExecutor);
-        builder
-            .timer(TokioTimer::new())
-            .max_header_list_size(MAX_HEADER_BYTES as u32)
-            .max_concurrent_streams(256);
-        builder.keep_alive_interval(PING_TIMEOUT).keep_alive_timeout(PING_TIMEOUT);
-        let mut connection =
-            std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service_fn(answer)));
-        tokio::select! {
-            ended = connection.as_mut() => return ended.map_err(io::Error::other),
-            _ = leaving => connection.as_mut().graceful_shutdown(),
-        }
-        return connection.await.map_err(io::Error::other);
+    match is_http2 {
+        true => Box::pin(http2::serve(worker, origin, stream, leaving)).await,
+        false => Box::pin(serve_http1(worker, origin, stream, leaving)).await,
     }
+}
+
+async fn serve_http1<S>(
+    worker: Rc<Worker>,
+    origin: Rc<Origin>,
+    stream: S,
+    leaving: impl Future,
+) -> io::Result<()>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEADER_READ_TIMEOUT).max_buf_size(MAX_HEADER_BYTES);
     // Copying a short response is cheaper than the overhead of writev(2) over send(2).
@@ -167,8 +172,14 @@ where
     let framing = Framing::default();
     let stream = TokioIo::new(Http1Stream::new(stream, framing.clone()));
     let service = service_fn(move |request| {
-        framing.record(&request);
-        answer(request)
+        let is_last = !framing.record(&request);
+        let response = proxy::answer(Rc::clone(&worker), Rc::clone(&origin), request.map(Either::Left), None);
+        response.map_ok(move |mut response| {
+            if is_last && response.status() != http::StatusCode::SWITCHING_PROTOCOLS {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            response
+        })
     });
     let mut connection = std::pin::pin!(builder.serve_connection(stream, service).with_upgrades());
     tokio::select! {

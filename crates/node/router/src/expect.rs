@@ -1,6 +1,6 @@
 //! `Expect: 100-continue` (RFC 9110, section 10.1.1).
 //!
-//! hyper sends `100 Continue` to the client when the request body is first read. The body is therefore held
+//! hyper sends `100 Continue` to an HTTP/1.1 client when the body is first read. The body is therefore held
 //! back until the backend has asked for it, which lets the backend reject an upload before it starts.
 
 use http::header::{EXPECT, HeaderValue};
@@ -28,7 +28,7 @@ enum Decision {
 }
 
 /// A forwarded expectation. It must be kept until the response has been read.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Expectation(watch::Sender<Decision>);
 
 /// Returns whether the client waits for `100 Continue`.
@@ -37,16 +37,10 @@ pub fn is_requested(headers: &HeaderMap) -> bool {
 }
 
 impl Expectation {
-    /// Adds the expectation to an HTTP/1.1 request.
+    /// Adds the expectation to a request.
     pub fn forward<B>(request: &mut Request<B>) -> (Self, Permission) {
         request.headers_mut().insert(EXPECT, HeaderValue::from_static("100-continue"));
         let (sender, mut decision) = watch::channel(Decision::Pending);
-        let expectation = Self(sender.clone());
-        hyper::ext::on_informational(request, move |response| {
-            if response.status() == StatusCode::CONTINUE {
-                sender.send_replace(Decision::Continue);
-            }
-        });
         let permission = async move {
             let _ = tokio::time::timeout(CONTINUE_TIMEOUT, decision.changed()).await;
             if *decision.borrow() != Decision::Reject {
@@ -56,7 +50,14 @@ impl Expectation {
             while decision.changed().await.is_ok() {}
             Err(Rejected)
         };
-        (expectation, Box::pin(permission))
+        (Self(sender), Box::pin(permission))
+    }
+
+    /// Records the status of an interim response.
+    pub fn observe(&self, status: StatusCode) {
+        if status == StatusCode::CONTINUE {
+            self.0.send_replace(Decision::Continue);
+        }
     }
 
     /// Records the status of the final response. A successful response may be a stream that needs the body.

@@ -53,18 +53,21 @@ pub fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
+/// Returns the protocol to which a request asks to upgrade. h2c is ignored, because it would open a tunnel
+/// that bypasses all routing rules.
+pub fn requested_upgrade(headers: &HeaderMap) -> Option<&HeaderValue> {
+    let protocol = headers.get(UPGRADE)?;
+    let is_h2c = protocol.as_bytes().windows(3).any(|part| part.eq_ignore_ascii_case(b"h2c"));
+    (!is_h2c && has_token(headers, CONNECTION, "upgrade")).then_some(protocol)
+}
+
 /// Prepares a request for forwarding to a container. Returns the client's upgrade handle if the client
 /// requested a protocol upgrade.
 ///
 /// Client-supplied forwarding headers are replaced, because they can be spoofed.
 pub fn forward(head: &mut Parts, origin: &Origin) -> Option<OnUpgrade> {
     let (client, address) = (origin.client, origin.address.clone());
-    // Ignore h2c upgrades, which would open a tunnel that bypasses all routing rules.
-    let is_allowed = |protocol: &HeaderValue| {
-        !protocol.as_bytes().windows(3).any(|part| part.eq_ignore_ascii_case(b"h2c"))
-    };
-    let upgrade = head.headers.get(UPGRADE).filter(|protocol| is_allowed(protocol)).cloned();
-    let upgrade = upgrade.filter(|_| has_token(&head.headers, CONNECTION, "upgrade"));
+    let upgrade = requested_upgrade(&head.headers).cloned();
     let takes_trailers = has_token(&head.headers, TE, "trailers");
     header_alias::remove_reserved(&mut head.headers);
     take_off(&mut head.headers);
@@ -131,17 +134,19 @@ pub fn for_http1(request: &mut Request<impl hyper::body::Body>) {
     }
 }
 
-/// Reverses [`for_http2`] for a request that was not sent, so that it can be retried with either version.
-pub fn restore_host<B>(request: &mut Request<B>) {
-    if let Some(host) = request.uri().authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok()) {
-        request.headers_mut().insert(HOST, host);
-        *request.uri_mut() = request.uri().path_and_query().cloned().map(Uri::from).unwrap_or_default();
-    }
+/// Removes the headers that HTTP/2 forbids (RFC 9113, section 8.2.2), which a middleware may have set.
+pub fn remove_connection_specific(headers: &mut HeaderMap) {
+    let has_invalid_te = headers.get_all(TE).iter().any(|value| value != "trailers");
+    remove(headers, |name| {
+        matches!(name, "connection" | "keep-alive" | "proxy-connection" | "transfer-encoding" | "upgrade")
+            || name == "te" && has_invalid_te
+    });
 }
 
 /// Converts a request to HTTP/2, moving the `Host` header into the URI authority.
 pub fn for_http2<B>(request: &mut Request<B>, scheme: Scheme) {
     *request.version_mut() = Version::HTTP_2;
+    remove_connection_specific(request.headers_mut());
     let host = request.headers_mut().remove(HOST);
     let authority = host.and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let mut parts = request.uri().clone().into_parts();

@@ -7,8 +7,8 @@ use crate::dial;
 use crate::limits::{MAX_HEADER_BYTES, MAX_HEADER_FIELDS};
 use crate::request_body::RequestBody;
 use crate::table::Table;
-use hyper::client::conn::{http1, http2};
-use hyper::rt::Executor;
+use bytes::Bytes;
+use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use rustix::net::sockopt;
 use std::cell::RefCell;
@@ -16,8 +16,10 @@ use std::collections::HashMap;
 use std::io;
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::spawn_local;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -35,8 +37,8 @@ const MAX_IDLE_FOR_NON_RETRYABLE: Duration = Duration::from_millis(500);
 /// How long to wait for a pooled connection to finish its previous exchange. If the backend responded early,
 /// the connection may still be sending another client's upload.
 const READY_TIMEOUT: Duration = Duration::from_millis(2);
-/// Number of concurrent requests on an HTTP/2 connection, above which another one is opened. Servers should
-/// allow at least this many (RFC 9113, section 6.5.2).
+/// Number of concurrent requests on an HTTP/2 connection, above which another one is opened. It is also
+/// assumed until the server has sent its own limit (RFC 9113, section 6.5.2).
 const MAX_STREAMS: u32 = 100;
 /// HTTP/2 flow control window of each response, in bytes.
 const STREAM_WINDOW: u32 = 1 << 20;
@@ -46,7 +48,7 @@ const HTTP2_USER_TIMEOUT_MS: u32 = 60_000;
 
 type Http1Sender = http1::SendRequest<RequestBody>;
 /// The pool and each open request hold one reference.
-type Http2Sender = Rc<RefCell<http2::SendRequest<RequestBody>>>;
+type Http2Sender = Rc<h2::client::SendRequest<Bytes>>;
 /// Connections, each with the time of its last use.
 type Connections<S> = RefCell<HashMap<Key, Vec<(S, Instant)>>>;
 
@@ -98,16 +100,6 @@ pub enum Sender {
     Http2(Http2Sender),
 }
 
-/// An executor that spawns HTTP/2 tasks on the current thread.
-#[derive(Debug, Clone, Copy)]
-pub struct LocalExecutor;
-
-impl<F: Future + 'static> Executor<F> for LocalExecutor {
-    fn execute(&self, future: F) {
-        tokio::task::spawn_local(async move { drop(future.await) });
-    }
-}
-
 impl Pool {
     /// Returns a pooled or new connection to `address`.
     pub async fn take(&self, address: Address, needs: &Requirements<'_>) -> io::Result<Connection> {
@@ -150,7 +142,9 @@ impl Pool {
     fn shared(&self, key: &Key) -> Option<Http2Sender> {
         let mut shared = self.shared.borrow_mut();
         let (sender, last) = shared.get_mut(key)?.iter_mut().find(|(sender, _)| {
-            Rc::strong_count(sender) <= MAX_STREAMS as usize && !sender.borrow().is_closed()
+            // A request that waits for a stream could not be retried if the backend closed the connection.
+            let limit = sender.current_max_send_streams().min(MAX_STREAMS as usize);
+            Rc::strong_count(sender) <= limit && is_open(sender)
         })?;
         *last = Instant::now();
         Some(Rc::clone(sender))
@@ -204,7 +198,7 @@ impl Pool {
         });
         // Removing an HTTP/2 connection from the pool does not interrupt its in-flight requests.
         self.shared.borrow_mut().retain(|Key { address, .. }, here| {
-            here.retain(|(sender, last)| !sender.borrow().is_closed() && may_stay(address, last));
+            here.retain(|(sender, last)| is_open(sender) && may_stay(address, last));
             !here.is_empty()
         });
         self.connectors.prune();
@@ -233,11 +227,10 @@ async fn open(key: &Key, death: Option<CancellationToken>) -> io::Result<Sender>
         }
         None => (Box::new(tcp), false),
     };
-    let sender = match is_http2 {
-        true => start_http2(stream, death).await,
-        false => start_http1(stream, death).await,
-    };
-    sender.map_err(io::Error::other)
+    match is_http2 {
+        true => start_http2(stream, death).await.map_err(io::Error::other),
+        false => start_http1(stream, death).await.map_err(io::Error::other),
+    }
 }
 
 async fn start_http1(stream: Box<dyn Stream>, death: Option<CancellationToken>) -> hyper::Result<Sender> {
@@ -254,36 +247,33 @@ async fn start_http1(stream: Box<dyn Stream>, death: Option<CancellationToken>) 
     Ok(Sender::Http1(sender))
 }
 
-async fn start_http2(stream: Box<dyn Stream>, death: Option<CancellationToken>) -> hyper::Result<Sender> {
-    let (sender, connection) = http2::Builder::new(ConnectionExecutor(death.clone()))
+async fn start_http2(stream: Box<dyn Stream>, death: Option<CancellationToken>) -> Result<Sender, h2::Error> {
+    let (sender, connection) = h2::client::Builder::new()
+        .enable_push(false)
+        .initial_max_send_streams(MAX_STREAMS as usize)
         .max_header_list_size(MAX_HEADER_BYTES as u32)
-        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_window_size(STREAM_WINDOW)
         // Clients that have stopped reading must not use up the window that they share with others.
         .initial_connection_window_size(MAX_STREAMS * STREAM_WINDOW)
-        .handshake(TokioIo::new(stream))
+        .handshake(stream)
         .await?;
     drive(connection, death);
-    Ok(Sender::Http2(Rc::new(RefCell::new(sender))))
+    Ok(Sender::Http2(Rc::new(sender)))
 }
 
-/// An executor whose tasks end when the backend's node is reported down. hyper performs the I/O of an HTTP/2
-/// connection in a separate task, so dropping the connection does not abort its requests.
-#[derive(Clone)]
-struct ConnectionExecutor(Option<CancellationToken>);
-
-impl<F: Future + 'static> Executor<F> for ConnectionExecutor {
-    fn execute(&self, future: F) {
-        drive(future, self.0.clone());
-    }
+/// Returns whether an HTTP/2 connection accepts new streams.
+fn is_open(sender: &h2::client::SendRequest<Bytes>) -> bool {
+    // A new handle has no stream to wait for, so it is ready unless the connection has failed or is closing.
+    matches!(sender.clone().poll_ready(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(())))
 }
 
 /// Spawns a Tokio task that drives a backend connection. The task ignores connection errors, because the
 /// affected requests report those errors.
 fn drive(connection: impl Future + 'static, death: Option<CancellationToken>) {
     match death {
-        Some(death) => LocalExecutor.execute(death.run_until_cancelled_owned(connection)),
-        None => LocalExecutor.execute(connection),
-    }
+        Some(death) => spawn_local(async { drop(death.run_until_cancelled_owned(connection).await) }),
+        None => spawn_local(async { drop(connection.await) }),
+    };
 }
 
 /// Creates a reference-counted pool, so that response bodies can return connections to it.

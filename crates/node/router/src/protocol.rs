@@ -13,7 +13,7 @@ use std::path::PathBuf;
 /// The name and version that identify the reverse proxy process. Increment the version suffix whenever the
 /// protocol or behavior changes. Never change [`Request::Sockets`] or its reply, because an upgraded daemon
 /// sends that request to the old proxy.
-pub const IDENTITY: Identity = Identity { name: "router", version: concat!(env!("CARGO_PKG_VERSION"), "-4") };
+pub const IDENTITY: Identity = Identity { name: "router", version: concat!(env!("CARGO_PKG_VERSION"), "-5") };
 
 /// A request from the daemon to the reverse proxy.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -10,17 +10,20 @@ use crate::client::Client;
 use crate::expect::{self, Expectation};
 use crate::forwarded::Forwarded;
 use crate::headers::{self, Origin};
+use crate::http2::{BoxError, Http2Body, IncomingBody, InterimSender, send_body};
+use crate::limits::WRITE_TIMEOUT;
 use crate::local_response::LocalResponse;
 use crate::log::Line;
 use crate::middleware::{Middleware, RequestContext, User, host_of, set_path};
 use crate::path;
 use crate::pool::{Connection, Requirements, Sender};
 use crate::protocol::EntryPoint;
-use crate::request_body::{BoxError, Content, RequestBody};
-use crate::response_body::{Lease, ResponseBody};
+use crate::request_body::{Content, RequestBody};
+use crate::response_body::{Lease, ResponseBody, Upload};
 use crate::rule::MatchInput;
 use crate::table::{RouteEntry, Table, WeightedService};
 use crate::worker::Worker;
+use bytes::Bytes;
 use gantry_model::id::TaskId;
 use gantry_model::ingress_config::HttpsRedirect;
 use http::header::{
@@ -28,12 +31,14 @@ use http::header::{
 };
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version};
-use http_body_util::{LengthLimitError, Limited};
-use hyper::body::{Body, Incoming};
+use http_body_util::{Either, LengthLimitError, Limited};
+use hyper::body::Body;
+use hyper::client::conn::TrySendError;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use std::borrow::Cow;
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -60,11 +65,12 @@ enum Failure {
     Tls(TlsError),
 }
 
-/// Handles one client request.
+/// Handles one client request. The backend's interim responses go to `interim`, if there is one.
 pub async fn answer(
     worker: Rc<Worker>,
     origin: Rc<Origin>,
-    request: Request<Incoming>,
+    request: Request<IncomingBody>,
+    interim: Option<InterimSender>,
 ) -> Result<Response<ResponseBody>, Infallible> {
     let (begun, peer, table) = (Instant::now(), origin.client, worker.shared.table());
     let (mut head, body) = request.into_parts();
@@ -72,12 +78,13 @@ pub async fn answer(
     let forwarded = Forwarded::read(peer, &head.headers, |ip| table.defaults.trusts(peer.entry_point, ip));
     let client = forwarded.as_ref().map_or(peer, |forwarded| forwarded.client);
     let mut line = worker.shared.log.line(client, &head).map(Box::new);
-    let (is_head, is_http2) = (head.method == Method::HEAD, head.version == Version::HTTP_2);
-    let passage = ProxyRequest { worker, table, client, listener: peer.entry_point, forwarded, begun };
+    let is_head = head.method == Method::HEAD;
+    let passage =
+        ProxyRequest { worker, table, client, listener: peer.entry_point, forwarded, interim, begun };
     let passed = passage.pass(&origin, head, body, &mut line).await;
     let mut response = passed.unwrap_or_else(|answer| {
         let (mut head, mut text) = answer.into_response().into_parts();
-        // hyper omits the body only for HTTP/1.1.
+        // hyper omits the body for HTTP/1.1, but `h2` sends it.
         if is_head {
             head.headers.insert(CONTENT_LENGTH, std::mem::take(&mut text).len().into());
         }
@@ -85,9 +92,6 @@ pub async fn answer(
     });
     if let Some(line) = &mut line {
         line.status = response.status().as_u16();
-    }
-    if is_http2 {
-        headers::detach(response.headers_mut());
     }
     response.body_mut().line = line;
     Ok(response)
@@ -102,6 +106,7 @@ struct ProxyRequest {
     /// The entry point that accepted the connection.
     listener: EntryPoint,
     forwarded: Option<Box<Forwarded>>,
+    interim: Option<InterimSender>,
     begun: Instant,
 }
 
@@ -110,7 +115,7 @@ impl ProxyRequest {
         &self,
         from: &Origin,
         mut head: Parts,
-        body: Incoming,
+        body: IncomingBody,
         line: &mut Option<Box<Line>>,
     ) -> Result<Response<ResponseBody>, LocalResponse> {
         let host = checked(&mut head)?;
@@ -216,7 +221,7 @@ impl ProxyRequest {
         Ok(route)
     }
 
-    fn body(&self, body: Incoming, share: &WeightedService, may_pause: bool) -> RequestBody {
+    fn body(&self, body: IncomingBody, share: &WeightedService, may_pause: bool) -> RequestBody {
         let limits = self.middlewares(share).filter_map(|step| match &**step {
             Middleware::MaxBody(most) => usize::try_from(*most).ok(),
             _ => None,
@@ -298,7 +303,7 @@ impl ProxyRequest {
         host: &str,
         share: &WeightedService,
         seat: Option<&str>,
-    ) -> Result<(Response<Incoming>, Option<String>, Lease), Failure> {
+    ) -> Result<(Response<IncomingBody>, Option<String>, Lease), Failure> {
         let may_repeat = request.body().is_end_stream()
             && matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
         let is_upgrade = request.headers().contains_key(UPGRADE);
@@ -362,7 +367,6 @@ impl ProxyRequest {
                 Err((Some(back), _)) if unsent < MAX_UNSENT_RETRIES => {
                     unsent += 1;
                     request = *back;
-                    headers::restore_host(&mut request);
                 }
                 Err((Some(_), error)) => return Err(Failure::Broken(error)),
                 Err((None, error)) => match again {
@@ -393,20 +397,32 @@ impl ProxyRequest {
         service: &Service,
         task: &Task,
         address: crate::backend::Address,
-    ) -> Result<(Response<Incoming>, Lease), (Option<Box<Request<RequestBody>>>, BoxError)> {
+    ) -> Result<(Response<IncomingBody>, Lease), (Option<Box<Request<RequestBody>>>, BoxError)> {
         let counted = InFlightGuard::new(service, task);
-        let pool = Rc::clone(&self.worker.pool);
-        let mut expectation = None;
-        let sent = match &mut connection.sender {
+        let expectation = request.body().expects_continue.then(|| {
+            let (expectation, permission) = Expectation::forward(&mut request);
+            request.body_mut().permission = Some(permission);
+            expectation
+        });
+        let (observer, interim) = (expectation.clone(), self.interim.clone());
+        let has_observer = observer.is_some() || interim.is_some();
+        let on_interim = move |status, headers: &HeaderMap| {
+            observer.iter().for_each(|expectation| expectation.observe(status));
+            interim.iter().for_each(|interim| interim.send(status, headers));
+        };
+        let (response, upload) = match &mut connection.sender {
             Sender::Http1(sender) => {
                 headers::for_http1(&mut request);
-                // hyper reports interim responses only for HTTP/1.1.
-                if request.body().expects_continue {
-                    let (forwarded, permission) = Expectation::forward(&mut request);
-                    request.body_mut().permission = Some(permission);
-                    expectation = Some(forwarded);
+                if has_observer {
+                    hyper::ext::on_informational(&mut request, move |it| {
+                        on_interim(it.status(), it.headers())
+                    });
                 }
-                sender.try_send_request(request).await
+                let sent = sender.try_send_request(request).await;
+                let unsent = |mut error: TrySendError<_>| {
+                    (error.take_message().map(Box::new), error.into_error().into())
+                };
+                (sent.map_err(unsent)?.map(Either::Left), None)
             }
             Sender::Http2(sender) => {
                 let scheme = match address.scheme {
@@ -414,25 +430,19 @@ impl ProxyRequest {
                     Scheme::Http | Scheme::H2c => http::uri::Scheme::HTTP,
                 };
                 headers::for_http2(&mut request, scheme);
-                let response = sender.borrow_mut().try_send_request(request);
-                response.await
+                Box::pin(send_http2(sender, request, on_interim)).await.map_err(|error| (None, error))?
             }
         };
-        match sent {
-            Ok(response) => {
-                if let Some(expectation) = &expectation {
-                    expectation.complete(response.status());
-                }
-                Ok((response, Lease { pool, connection, expectation, counted }))
-            }
-            Err(mut error) => Err((error.take_message().map(Box::new), error.into_error().into())),
+        if let Some(expectation) = &expectation {
+            expectation.complete(response.status());
         }
+        Ok((response, Lease { pool: Rc::clone(&self.worker.pool), connection, expectation, upload, counted }))
     }
 
     /// Completes a protocol upgrade, such as to WebSocket, and relays data in both directions.
     fn switch(
         &self,
-        mut response: Response<Incoming>,
+        mut response: Response<IncomingBody>,
         client: Option<OnUpgrade>,
         lease: Lease,
     ) -> Response<ResponseBody> {
@@ -448,7 +458,41 @@ impl ProxyRequest {
                 drop(tokio::io::copy_bidirectional(&mut client, &mut container).await);
             });
         }
-        response.map(|_| ResponseBody::text(bytes::Bytes::new()))
+        response.map(|_| ResponseBody::text(Bytes::new()))
+    }
+}
+
+/// Sends a request on a new HTTP/2 stream. Returns the response and the task that sends the request body.
+async fn send_http2(
+    sender: &h2::client::SendRequest<Bytes>,
+    request: Request<RequestBody>,
+    on_interim: impl Fn(StatusCode, &HeaderMap),
+) -> Result<(Response<IncomingBody>, Option<Upload>), BoxError> {
+    let (mut head, body) = request.into_parts();
+    let is_last = body.is_end_stream();
+    // Some servers answer 411 if these methods come without a length.
+    if is_last && matches!(head.method, Method::POST | Method::PUT | Method::PATCH) {
+        head.headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+    }
+    let (mut response, stream) = sender.clone().send_request(Request::from_parts(head, ()), is_last)?;
+    let upload =
+        (!is_last).then(|| Upload::new(tokio::task::spawn_local(send_body(body, stream, WRITE_TIMEOUT))));
+    while let Some(Ok(interim)) = poll_fn(|cx| response.poll_informational(cx)).await {
+        on_interim(interim.status(), interim.headers());
+    }
+    match response.await {
+        Ok(response) => {
+            let (head, stream) = response.into_parts();
+            let body = Either::Right(Http2Body::response(stream, &head.headers));
+            Ok((Response::from_parts(head, body), upload))
+        }
+        Err(error) => {
+            // If the request body failed, that is why the stream was reset.
+            if let Some(upload) = upload.filter(Upload::is_finished) {
+                upload.await??;
+            }
+            Err(error.into())
+        }
     }
 }
 

@@ -1,16 +1,14 @@
 //! Request bodies forwarded to containers.
 
 use crate::expect::Permission;
+use crate::http2::{BoxError, IncomingBody};
 use bytes::Bytes;
 use http_body_util::Limited;
-use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::body::{Body, Frame, SizeHint};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::Sleep;
-
-/// A type-erased error.
-pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 #[derive(Debug, thiserror::Error)]
 #[error("timed out waiting for the request body")]
@@ -39,9 +37,9 @@ pub enum Content {
     #[default]
     Empty,
     /// A body streamed without a size limit.
-    Whole(Incoming),
+    Whole(IncomingBody),
     /// A body streamed with a size limit.
-    Limited(Limited<Incoming>),
+    Limited(Limited<IncomingBody>),
 }
 
 impl RequestBody {
@@ -68,7 +66,7 @@ impl Body for RequestBody {
         }
         let frame = match &mut this.content {
             Content::Empty => Poll::Ready(None),
-            Content::Whole(body) => Pin::new(body).poll_frame(cx).map_err(Into::into),
+            Content::Whole(body) => Pin::new(body).poll_frame(cx),
             Content::Limited(body) => Pin::new(body).poll_frame(cx),
         };
         if frame.is_ready() || this.may_pause {

@@ -2,13 +2,19 @@
 
 use crate::backend::InFlightGuard;
 use crate::expect::Expectation;
+use crate::http2::{BoxError, IncomingBody};
 use crate::log::Line;
 use crate::pool::{Connection, Pool};
 use bytes::Bytes;
-use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::body::{Body, Frame, SizeHint};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio_util::task::AbortOnDropHandle;
+
+/// How long a request body may continue after an HTTP/2 backend has finished its response.
+const UPLOAD_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// The body of a response to a client.
 #[derive(Debug)]
@@ -22,7 +28,7 @@ pub struct ResponseBody {
 #[derive(Debug)]
 enum Kind {
     Text(Option<Bytes>),
-    Passed { body: Incoming, has_ended: bool },
+    Passed { body: IncomingBody, has_ended: bool },
 }
 
 /// A backend connection that stays checked out until the response body ends.
@@ -34,9 +40,14 @@ pub struct Lease {
     pub connection: Connection,
     /// The request's `Expect: 100-continue`, if it was forwarded.
     pub expectation: Option<Expectation>,
+    /// The task that sends the request body to an HTTP/2 backend.
+    pub upload: Option<Upload>,
     /// The guard that counts the request as in flight.
     pub counted: InFlightGuard,
 }
+
+/// A task that sends a request body. Dropping it lets the stream be reset.
+pub type Upload = AbortOnDropHandle<Result<(), BoxError>>;
 
 impl ResponseBody {
     /// Creates a body from locally generated text.
@@ -45,19 +56,19 @@ impl ResponseBody {
     }
 
     /// Creates a body that streams a container's response.
-    pub fn passed(body: Incoming, lease: Lease) -> Self {
+    pub fn passed(body: IncomingBody, lease: Lease) -> Self {
         Self { kind: Kind::Passed { body, has_ended: false }, lease: Some(lease), line: None }
     }
 }
 
 impl Body for ResponseBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BoxError;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = self.get_mut();
         let frame = match &mut this.kind {
             Kind::Text(text) => Poll::Ready(text.take().map(|text| Ok(Frame::data(text)))),
@@ -95,11 +106,18 @@ impl Drop for ResponseBody {
     fn drop(&mut self) {
         // A connection can only be reused if its response was fully read.
         let has_ended = self.is_end_stream();
-        if let Some(Lease { pool, connection, expectation, .. }) = self.lease.take()
+        if let Some(Lease { pool, connection, expectation, upload, .. }) = self.lease.take()
             && has_ended
             && !expectation.as_ref().is_some_and(Expectation::is_rejected)
         {
-            pool.put(connection);
+            match upload.filter(|upload| !upload.is_finished()) {
+                // The stream stays in use, so the pool must keep counting it.
+                Some(upload) => drop(tokio::task::spawn_local(async move {
+                    drop(tokio::time::timeout(UPLOAD_GRACE_PERIOD, upload).await);
+                    drop(connection);
+                })),
+                None => pool.put(connection),
+            }
         }
     }
 }

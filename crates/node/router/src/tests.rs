@@ -3,6 +3,7 @@
 mod backend_tls;
 mod drain;
 mod forwarding;
+mod http2;
 mod ingress_config;
 mod middleware;
 
@@ -12,7 +13,6 @@ use crate::worker_threads::Workers;
 use gantry_model::http_ingress::{HttpIngressService, HttpIngressTask};
 use gantry_model::id::{NodeId, ServiceId, TaskId};
 use http_body_util::BodyExt;
-use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rcgen::{CertificateParams, KeyPair};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -66,7 +66,8 @@ impl Router {
     /// Sends an HTTP/2 request to `web.example` with one `cookie` field for each cookie, as browsers do.
     async fn get_http2(&self, cookies: &[&str]) -> http::Response<String> {
         let stream = TokioIo::new(tokio::net::TcpStream::connect(self.plain).await.expect("it accepts"));
-        let (mut sender, connection) = http2::handshake(TokioExecutor::new(), stream).await.expect("HTTP/2");
+        let (mut sender, connection) =
+            hyper::client::conn::http2::handshake(TokioExecutor::new(), stream).await.expect("HTTP/2");
         tokio::spawn(connection);
         let request = http::Request::get("http://web.example/x?q=1");
         let request = cookies.iter().fold(request, |request, cookie| request.header("cookie", *cookie));

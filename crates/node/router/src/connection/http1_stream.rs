@@ -1,19 +1,20 @@
-//! An HTTP/1.1 client connection, with three features that hyper lacks.
+//! An HTTP/1.1 client connection, with two features that hyper lacks.
 //!
 //! - hyper rejects request targets such as `/p?q="a"`, which curl sends and other proxies forward. The stream
 //!   percent-encodes the offending bytes before hyper sees them.
 //! - Closing a socket in the middle of an upload resets the connection, and the client loses the response.
 //!   The stream discards input for a while before it closes (RFC 9112, section 9.6).
-//! - A client that never reads its response would hold a backend connection forever. Writes time out.
 //!
 //! The stream never interprets header fields, so it cannot disagree with hyper about a body's length. It
-//! pauses after each header section and takes the length from hyper, through [`Framing`]. After a request
-//! without a known length, the rest of the connection passes unchanged.
+//! pauses after each header section and takes the length from hyper, through [`Framing`]. It follows a
+//! chunked body only in its plainest form. After chunk extensions or trailers, the rest of the connection
+//! passes unchanged.
 
+use crate::headers::requested_upgrade;
+use crate::request_target::is_invalid;
 use bytes::{Buf, Bytes};
 use http::Request;
 use hyper::body::Body;
-use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
 use std::io;
 use std::pin::Pin;
@@ -25,8 +26,6 @@ use tokio::time::Sleep;
 
 /// Maximum time for which input is discarded before the connection is closed.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum time for which a client may accept no data. It is long because users pause videos and downloads.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// The position of the next input byte in its request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,22 +39,35 @@ enum Position {
     HeadEnd,
     /// In a body with this many bytes left.
     Body(u64),
-    /// In or after a chunked or malformed request.
+    /// In a chunk's size, with the value of its digits so far.
+    ChunkSize(Option<u64>),
+    /// Before the line feed that ends the line with this chunk size.
+    ChunkSizeEnd(u64),
+    /// In a chunk with this many bytes left.
+    Chunk(u64),
+    /// Before the line break that ends a chunk, or its line feed if `true`.
+    ChunkEnd(bool),
+    /// The same for the line break that ends a chunked body.
+    ChunkedEnd(bool),
+    /// In or after a request that the stream could not follow.
     Unknown,
     /// After a request for a protocol upgrade.
     Upgraded,
 }
 
 impl Position {
+    fn is_in_head(self) -> bool {
+        matches!(self, Self::Method | Self::Path | Self::Query | Self::Line | Self::LineStart)
+    }
+
     /// Advances to the end of the header section, to a byte that must be encoded, or to the end of `input`.
     /// Returns the number of bytes passed.
     fn advance(&mut self, input: &[u8]) -> usize {
         let mut rest = input;
         while let Some(byte) = rest.first() {
             let (next, length) = match (*self, *byte) {
-                (Self::HeadEnd, _) | (Self::Path, b'<' | b'>' | b'`') | (Self::Query, b'<' | b'>' | b'"') => {
-                    break;
-                }
+                (Self::HeadEnd, _) => break,
+                (Self::Path | Self::Query, byte) if is_invalid(byte, *self == Self::Query) => break,
                 (Self::Path | Self::Query, 0x80..) => {
                     let chunk = rest[..rest.len().min(4)].utf8_chunks().next();
                     let Some(valid) = chunk.and_then(|chunk| chunk.valid().chars().next()) else { break };
@@ -72,11 +84,35 @@ impl Position {
                     Ok(left) if left <= rest.len() => (Self::Method, left),
                     _ => (Self::Body(left - rest.len() as u64), rest.len()),
                 },
+                (Self::Chunk(left), _) => match usize::try_from(left) {
+                    Ok(left) if left <= rest.len() => (Self::ChunkEnd(false), left),
+                    _ => (Self::Chunk(left - rest.len() as u64), rest.len()),
+                },
                 (Self::Unknown | Self::Upgraded, _) => (*self, rest.len()),
+                (_, byte) => (self.after_chunk_syntax(byte).unwrap_or(Self::Unknown), 1),
             };
             (*self, rest) = (next, &rest[length..]);
         }
         input.len() - rest.len()
+    }
+
+    /// Returns the position after a byte between chunks, unless the byte is unexpected (RFC 9112, section
+    /// 7.1).
+    fn after_chunk_syntax(self, byte: u8) -> Option<Self> {
+        Some(match (self, byte) {
+            (Self::ChunkSize(Some(size)), b'\r') => Self::ChunkSizeEnd(size),
+            (Self::ChunkSize(size), _) => {
+                let digit = u64::from(char::from(byte).to_digit(16)?);
+                Self::ChunkSize(Some(size.unwrap_or(0).checked_mul(16)? + digit))
+            }
+            (Self::ChunkSizeEnd(0), b'\n') => Self::ChunkedEnd(false),
+            (Self::ChunkSizeEnd(size), b'\n') => Self::Chunk(size),
+            (Self::ChunkEnd(false), b'\r') => Self::ChunkEnd(true),
+            (Self::ChunkEnd(true), b'\n') => Self::ChunkSize(None),
+            (Self::ChunkedEnd(false), b'\r') => Self::ChunkedEnd(true),
+            (Self::ChunkedEnd(true), b'\n') => Self::Method,
+            _ => return None,
+        })
     }
 }
 
@@ -85,14 +121,17 @@ impl Position {
 pub struct Framing(Arc<Mutex<Option<Position>>>);
 
 impl Framing {
-    /// Records a request's framing. Must be called before hyper reads again.
-    pub fn record(&self, request: &Request<impl Body>) {
-        *self.0.lock() = Some(match request.body().size_hint().exact() {
-            _ if request.extensions().get::<OnUpgrade>().is_some() => Position::Upgraded,
+    /// Records a request's framing. Must be called before hyper reads again. Returns `false` if the stream
+    /// cannot find the next request, because this one asks for an upgrade.
+    pub fn record(&self, request: &Request<impl Body>) -> bool {
+        let position = match request.body().size_hint().exact() {
+            _ if requested_upgrade(request.headers()).is_some() => Position::Upgraded,
             Some(0) => Position::Method,
             Some(length) => Position::Body(length),
-            None => Position::Unknown,
-        });
+            None => Position::ChunkSize(None),
+        };
+        *self.0.lock() = Some(position);
+        position != Position::Upgraded
     }
 }
 
@@ -106,33 +145,13 @@ pub struct Http1Stream<S> {
     /// Input that has been read but not examined.
     pending: Bytes,
     linger: Option<Pin<Box<Sleep>>>,
-    /// Set while output is blocked.
-    write_deadline: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> Http1Stream<S> {
     /// Wraps a connection from which no request has been read.
     pub fn new(inner: S, framing: Framing) -> Self {
         let (encoded, pending) = (Bytes::new(), Bytes::new());
-        Self {
-            inner,
-            framing,
-            position: Position::Method,
-            encoded,
-            pending,
-            linger: None,
-            write_deadline: None,
-        }
-    }
-
-    /// Passes on the result of a write or flush, unless output has been blocked for [`WRITE_TIMEOUT`].
-    fn with_deadline<T>(&mut self, cx: &mut Context<'_>, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        if result.is_ready() {
-            self.write_deadline = None;
-            return result;
-        }
-        let deadline = self.write_deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(WRITE_TIMEOUT)));
-        deadline.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
+        Self { inner, framing, position: Position::Method, encoded, pending, linger: None }
     }
 
     fn apply_framing(&mut self) {
@@ -176,13 +195,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Http1Stream<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Http1Stream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        let result = Pin::new(&mut self.inner).poll_write(cx, data);
-        self.with_deadline(cx, result)
+        Pin::new(&mut self.inner).poll_write(cx, data)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let result = Pin::new(&mut self.inner).poll_flush(cx);
-        self.with_deadline(cx, result)
+        Pin::new(&mut self.inner).poll_flush(cx)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -190,8 +207,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Http1Stream<S> {
         if this.linger.is_none() {
             ready!(Pin::new(&mut this.inner).poll_shutdown(cx))?;
             this.apply_framing();
-            // This excludes an upgraded connection, which is only half closed and still needs its input.
-            if !matches!(this.position, Position::Body(_) | Position::Unknown) {
+            // An upgraded connection is only half closed, and still needs its input.
+            if this.position.is_in_head() || this.position == Position::Upgraded {
                 return Poll::Ready(Ok(()));
             }
         }
@@ -210,24 +227,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Http1Stream<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::task::Waker;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-    #[tokio::test]
-    async fn a_write_times_out_unless_the_client_reads() {
-        let (mut client, server) = tokio::io::duplex(1);
-        let mut stream = Http1Stream::new(server, Framing::default());
-        let mut cx = Context::from_waker(Waker::noop());
-        stream.write_all(b"a").await.expect("buffer space");
-        assert!(Pin::new(&mut stream).poll_write(&mut cx, b"b").is_pending());
-        client.read_u8().await.expect("a byte");
-        stream.write_all(b"b").await.expect("buffer space");
-        assert!(stream.write_deadline.is_none());
-
-        assert!(Pin::new(&mut stream).poll_write(&mut cx, b"c").is_pending());
-        stream.write_deadline.as_mut().expect("a deadline").as_mut().reset(tokio::time::Instant::now());
-        assert_eq!(stream.write_all(b"c").await.expect_err("a timeout").kind(), io::ErrorKind::TimedOut);
-    }
+    use tokio::io::AsyncReadExt;
 
     #[tokio::test]
     async fn only_targets_are_encoded_however_the_input_is_split() {

@@ -1,6 +1,7 @@
 //! Routes TLS connections by server name (SNI), with optional TLS passthrough.
 
 use super::serve_http;
+use super::write_timeout::WriteTimeout;
 use crate::client::Client;
 use crate::tcp;
 use crate::worker::Worker;
@@ -23,7 +24,7 @@ pub async fn serve(worker: Rc<Worker>, mut stream: TcpStream, client: Client) ->
     let wanted = table.tcp(name.as_deref()).cloned();
     drop(table);
     let (read, write) = stream.into_split();
-    let mut whole = tokio::io::join(io::Cursor::new(greeting).chain(read), write);
+    let mut whole = tokio::io::join(io::Cursor::new(greeting).chain(read), WriteTimeout::new(write));
     if let Some(wanted) = wanted.as_ref().filter(|wanted| !wanted.route.ends_tls) {
         return tcp::pass(&worker, &mut whole, &wanted.service, &wanted.route.target).await;
     }

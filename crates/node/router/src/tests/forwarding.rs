@@ -125,6 +125,22 @@ fn quotes_are_encoded_in_pipelined_targets_but_not_in_bodies() {
 }
 
 #[test]
+fn quotes_are_encoded_after_a_chunked_body_and_a_refused_upgrade_ends_the_connection() {
+    let Exchange { client, backend, .. } = &mut exchange("PUT", "Transfer-Encoding: chunked\r\n", &[]);
+    write(client, "E\r\n0\r\n\r\nA /?\"\r\n\r\n\r\n0\r\n\r\n");
+    read_until(backend, "0\r\n\r\nA /?\"\r\n\r\n\r\n0\r\n\r\n");
+    for upgrade in ["h2c", "websocket"] {
+        write(backend, "HTTP/1.1 204 No Content\r\n\r\n");
+        assert!(!read_until(client, "\r\n\r\n").contains("close"));
+        let headers = format!("Host: web.example\r\nConnection: upgrade\r\nUpgrade: {upgrade}\r\n");
+        write(client, &format!("GET /?\" HTTP/1.1\r\n{headers}\r\n"));
+        assert!(read_until(backend, "\r\n\r\n").starts_with("GET /?%22 "));
+    }
+    write(backend, "HTTP/1.1 204 No Content\r\n\r\n");
+    assert!(std::io::read_to_string(client).expect("a closed connection").contains("connection: close"));
+}
+
+#[test]
 fn a_protected_path_cannot_be_reached_by_another_spelling() {
     let server = Server::start("127.0.0.11:0", "web");
     let labels = [
@@ -201,18 +217,4 @@ fn without_passhostheader_the_host_is_the_address_of_the_task() {
     let Exchange { backend, head, .. } = exchange("GET", "", &labels);
     let host = format!("\nhost: {}\r", backend.local_addr().expect("an address"));
     assert!(head.contains(&host) && head.contains("x-forwarded-host: web.example"), "{head}");
-}
-
-#[tokio::test]
-async fn a_local_response_to_an_http2_head_request_has_no_body() {
-    use hyper::body::Body;
-    use hyper_util::rt::{TokioExecutor, TokioIo};
-    let router = Router::start();
-    let stream = TokioIo::new(tokio::net::TcpStream::connect(router.plain).await.expect("a connection"));
-    let (mut sender, connection) =
-        super::http2::handshake(TokioExecutor::new(), stream).await.expect("HTTP/2");
-    tokio::spawn(connection);
-    let request = http::Request::head("http://web.example/").body(String::new()).expect("a request");
-    let response = sender.send_request(request).await.expect("a response");
-    assert!(response.status() == 404 && response.body().is_end_stream());
 }
