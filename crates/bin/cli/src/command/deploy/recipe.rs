@@ -16,6 +16,7 @@ mod tree;
 mod version;
 
 use crate::error::{Error, Result};
+use dockerfile::COPY_PRIVATE;
 use gantry_dockerfile::ignore::Patterns;
 use std::path::Path;
 use tree::Tree;
@@ -51,6 +52,8 @@ enum Unsupported {
     NoCommand(&'static str),
     #[error("the web command of a Procfile must select one of these executables: {0:?}")]
     Executable(Vec<String>),
+    #[error("the start command names several ports: {0:?}. Replace the one to publish with $PORT")]
+    Ports(Vec<u16>),
     #[error("generated Dockerfiles do not support {0}")]
     Feature(String),
 }
@@ -93,7 +96,7 @@ impl Recipe {
         Tree(dir).processes().into_keys().filter(|name| !self.is_own && name != "web").collect()
     }
 
-    /// Returns the sensitive paths (`.env`, `.git`) that would be copied into the image. A path is copied if
+    /// Returns the sensitive paths, such as `.env`, that would be copied into the image. A path is copied if
     /// the project's own Dockerfile copies the whole build context and `.dockerignore` does not exclude the
     /// path.
     pub fn copied_secrets(&self, dir: &Path) -> Vec<&'static str> {
@@ -106,7 +109,7 @@ impl Recipe {
                 && !ignored.as_ref().is_some_and(|ignored| ignored.matches(name))
                 && self.dockerfile.lines().any(|line| copies_with_dir(line, name))
         };
-        [".env", ".git"].into_iter().filter(is_copied).collect()
+        [".env", ".env.local", ".git"].into_iter().filter(is_copied).collect()
     }
 }
 
@@ -161,7 +164,7 @@ You can build an image with Cloud Native Buildpacks (https://buildpacks.io) or R
   # Packages that the application needs.
   RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates {package}
   WORKDIR /app
-  COPY --exclude=**/.git --exclude=**/.env --chown=nobody . .
+  {COPY_PRIVATE} --chown=nobody . .
   USER nobody
   ENV PORT={PORT}
   EXPOSE {PORT}

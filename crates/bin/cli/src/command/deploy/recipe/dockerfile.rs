@@ -7,6 +7,11 @@ use std::collections::BTreeSet;
 /// Start of the `COPY` instruction for files that are served publicly, which excludes every `.env*` file.
 pub const COPY_PUBLIC: &str = "COPY --exclude=**/.git --exclude=**/.env*";
 
+/// Start of the `COPY` instruction for other files, which excludes the `.env*` files that by convention hold
+/// secrets. Builds need committed ones such as `.env.production`.
+pub const COPY_PRIVATE: &str =
+    "COPY --exclude=**/.git --exclude=**/.env --exclude=**/.env.local --exclude=**/.env.*.local";
+
 /// Names of the directories from which compiled programs usually read files at run time.
 const DATA_DIRS: [&str; 8] =
     ["assets", "dist", "locales", "migrations", "public", "static", "templates", "views"];
@@ -15,7 +20,7 @@ const DATA_DIRS: [&str; 8] =
 /// platform.
 pub fn copy_source(generated: &[&str]) -> String {
     let excluded: String = generated.iter().map(|path| format!(" --exclude={path}")).collect();
-    format!("COPY --exclude=**/.git --exclude=**/.env --exclude=**/node_modules{excluded} . .\n")
+    format!("{COPY_PRIVATE} --exclude=**/node_modules{excluded} . .\n")
 }
 
 /// Copies a compiled project into the final stage: its build `outputs`, the [`DATA_DIRS`] and the paths that
@@ -45,7 +50,12 @@ pub fn apt_install(packages: &[&str]) -> String {
 /// Ends a Dockerfile with a start command. Procfiles are written for Bash, which also replaces itself with
 /// the last program, so that the program receives the stop signal.
 pub fn start(command: &str) -> String {
-    format!("ENV PORT={PORT}\nEXPOSE {PORT}\nCMD [\"bash\", \"-c\", {}]\n", Value::from(command))
+    format!("{}CMD [\"bash\", \"-c\", {}]\n", expose(PORT), Value::from(command))
+}
+
+/// Declares the port that the application listens on.
+pub fn expose(port: u16) -> String {
+    format!("ENV PORT={port}\nEXPOSE {port}\n")
 }
 
 /// Checks that a name or relative path from the project has no special meaning in a Dockerfile or a shell.

@@ -1,8 +1,9 @@
 //! Language detection: decides which recipe applies to a source tree.
 
-use super::dockerfile::COPY_PUBLIC;
-use super::tree::{Tree, programs};
-use super::{Recipe, Unsupported, java, native, node, php, python, ruby};
+use super::dockerfile::{COPY_PUBLIC, expose};
+use super::tree::{Tree, programs, regex};
+use super::{PORT, Recipe, Unsupported, java, native, node, php, python, ruby};
+use std::collections::BTreeSet;
 
 struct Language {
     name: &'static str,
@@ -56,6 +57,11 @@ const INDEX_PAGES: [&str; 3] = ["index.html", "public/index.html", "dist/index.h
 const OTHER_MARKERS: [&str; 8] =
     ["deno.json", "deno.jsonc", "mix.exs", ".csproj", ".fsproj", "build.sbt", "project.clj", "deps.edn"];
 
+/// An assignment to `PORT`, or an option with which common servers take a port or an address.
+const LITERAL_PORT: &str = r#"(?x) (?:^|[\s;&]) (?: (?<variable>PORT=)
+    | (?: -[pblS] | --?(?:port|bind|listen|addr|http) | (?:--|-D)server\.port | runserver | http\.server ) [\ =]* )
+    ["']? (?: (?:tcp://)? (?:[\d.]*|\[::\]) : )? (?<port>[1-9]\d+) (?:[^\w.:]|$)"#;
+
 /// Lists the files that identify a project, for an error message.
 pub fn marker_files() -> String {
     let line = |language: &Language| format!("{} ({})\n  ", language.markers.join(", "), language.name);
@@ -73,7 +79,8 @@ pub(super) fn generate(tree: &Tree<'_>) -> Result<Recipe, Unsupported> {
         return Err(Unsupported::Feature("a release process in the Procfile".to_owned()));
     }
     let web = tree.web_command();
-    let script = node::server_script(&tree.json("package.json")?);
+    let package = tree.json("package.json")?;
+    let script = node::server_script(&package);
     let runs = |language: &Language, command: &Option<String>| {
         programs(command.as_deref().unwrap_or_default()).any(|program| language.programs.contains(&program))
     };
@@ -96,8 +103,28 @@ pub(super) fn generate(tree: &Tree<'_>) -> Result<Recipe, Unsupported> {
     }
     match (language.recipe)(tree) {
         Err(Unsupported::Unknown) => pages(tree),
+        // Recipes with another port run their own web server instead of the command.
+        Ok(recipe) if recipe.port == PORT => {
+            let port = listening_port(&node::with_scripts(&package, &command.unwrap_or_default()))?;
+            Ok(Recipe { port, dockerfile: recipe.dockerfile.replace(&expose(PORT), &expose(port)), ..recipe })
+        }
         recipe => recipe,
     }
+}
+
+/// Returns the port that a start command listens on. `PORT` is set to the result, so a program that reads the
+/// variable also works if the number was meant for something else, such as a database client.
+fn listening_port(command: &str) -> Result<u16, Unsupported> {
+    let uses_variable = regex(r"\$\{?PORT\b").is_match(command);
+    let ports: BTreeSet<u16> = regex(LITERAL_PORT)
+        .captures_iter(command)
+        .filter(|found| !uses_variable || found.name("variable").is_some())
+        .filter_map(|found| found["port"].parse().ok())
+        .collect();
+    if ports.len() > 1 {
+        return Err(Unsupported::Ports(Vec::from_iter(ports)));
+    }
+    Ok(ports.first().copied().unwrap_or(PORT))
 }
 
 fn pages(tree: &Tree<'_>) -> Result<Recipe, Unsupported> {

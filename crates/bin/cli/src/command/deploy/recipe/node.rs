@@ -45,11 +45,15 @@ const FIND_SITE: &str = r#"site=$(find . \( -name node_modules -o -name '.?*' \)
 
 /// Returns a script, followed by the scripts that it runs by name.
 fn script(package: &Value, name: &str) -> Option<String> {
-    let text = package["scripts"][name].as_str()?;
-    let words: Vec<&str> = text.split_whitespace().take(100).collect();
-    let called = words.windows(2).filter(|pair| ["run", "yarn", "pnpm"].contains(&pair[0]));
+    Some(with_scripts(package, package["scripts"][name].as_str()?))
+}
+
+/// Returns a command, followed by the scripts that it runs by name.
+pub fn with_scripts(package: &Value, command: &str) -> String {
+    let words: Vec<&str> = command.split_whitespace().take(100).collect();
+    let called = words.windows(2).filter(|pair| ["run", "npm", "yarn", "pnpm"].contains(&pair[0]));
     let called = called.filter_map(|pair| package["scripts"][pair[1]].as_str());
-    Some([text].into_iter().chain(called).collect::<Vec<_>>().join(" ; "))
+    [command].into_iter().chain(called).collect::<Vec<_>>().join(" ; ")
 }
 
 /// Returns the `start` script, unless it runs a development server.

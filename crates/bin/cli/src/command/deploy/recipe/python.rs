@@ -32,7 +32,7 @@ pub(super) fn recipe(tree: &Tree<'_>) -> Result<Recipe, Unsupported> {
         text += &format!("{RUN} command -v {server} || pip install {server}\n");
     }
     text += &node::assets(tree)?;
-    if tree.has("manage.py") && depends_on(tree, "whitenoise") {
+    if tree.has("manage.py") && uses_whitenoise(tree) {
         // Django's settings often need environment variables, which are not set during the build.
         command = format!("python manage.py collectstatic --noinput && {command}");
     }
@@ -99,6 +99,19 @@ ENV VIRTUAL_ENV=/opt/venv PATH=/opt/venv/bin:$PATH
 fn depends_on(tree: &Tree<'_>, package: &str) -> bool {
     let text = ["requirements.txt", "pyproject.toml", "Pipfile"].map(|name| tree.read(name)).join("\n");
     text.to_lowercase().lines().filter_map(|line| line.split('#').next()).any(|line| line.contains(package))
+}
+
+/// Returns whether a Django project serves its static files with WhiteNoise. The manifests do not tell if the
+/// package comes from an included requirements file or through another package, but the settings do.
+fn uses_whitenoise(tree: &Tree<'_>) -> bool {
+    let mention = regex(r"(?m)^[^#\n]*whitenoise\.");
+    let settings = |dir: String| {
+        let modules = tree.list(&format!("{dir}/settings"));
+        let modules = modules.iter().map(|name| format!("{dir}/settings/{name}"));
+        modules.chain([format!("{dir}/settings.py")]).collect::<Vec<_>>()
+    };
+    depends_on(tree, "whitenoise")
+        || tree.list(".").into_iter().flat_map(settings).any(|file| mention.is_match(&tree.read(&file)))
 }
 
 /// Returns the names of the project's console scripts.

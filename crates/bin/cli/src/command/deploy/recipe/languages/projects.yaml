@@ -23,6 +23,15 @@ a development server is not started:
 a Next.js export:
   files: {package.json: '{"scripts": {"start": "next start", "build": "next build"}}', next.config.ts: 'output: "export"'}
   recipe: [FROM nginx]
+a port in the start script, and local secrets:
+  files: {package.json: '{"scripts": {"start": "next start -p 4000"}}'}
+  recipe: ['--exclude=**/.env.local --exclude=**/.env.*.local ', "ENV PORT=4000\nEXPOSE 4000\nCMD"]
+a port in a script that the Procfile runs:
+  files: {package.json: '{"scripts": {"start": "PORT=3000 node a.js"}}', Procfile: 'web: npm start'}
+  recipe: [EXPOSE 3000]
+several ports:
+  files: {package.json: '{"scripts": {"start": "api --port 4000 & next start -p 3000"}}'}
+  error: '[3000, 4000]. Replace the one to publish with $PORT'
 Nuxt:
   files: {package.json: '{"scripts": {"build": "nuxt build"}}'}
   recipe: [node .output/server/index.mjs]
@@ -45,6 +54,13 @@ FastAPI, with requirements that include a file:
 Django with uv and WhiteNoise:
   files: {manage.py: '', shop/wsgi.py: '', uv.lock: '', pyproject.toml: 'project.dependencies = ["whitenoise"]'}
   recipe: [uv sync --locked, collectstatic, $PORT shop.wsgi]
+Django with WhiteNoise in an included requirements file:
+  files:
+    manage.py: ''
+    requirements.txt: -r requirements/base.txt
+    shop/wsgi.py: ''
+    shop/settings/base.py: MIDDLEWARE = ["whitenoise.middleware.WhiteNoiseMiddleware"]
+  recipe: [collectstatic, $PORT shop.wsgi]
 Pipfile and a single script:
   files: {Pipfile: 'requires.python_version = "3.11"', Pipfile.lock: '', bot.py: ''}
   recipe: ['python:3.11', pipenv sync, python bot.py]

@@ -37,6 +37,24 @@ fn projects_get_a_valid_recipe_or_a_reason() {
 }
 
 #[test]
+fn the_port_is_the_one_that_the_start_command_names() {
+    for (command, port) in [
+        ("gunicorn -b :8000 -w 16 shop.wsgi", 8000),
+        ("gunicorn --bind='0.0.0.0:8000' shop.wsgi", 8000),
+        ("uvicorn a:app --host 0.0.0.0 --port=81", 81),
+        ("python manage.py runserver [::]:8000", 8000),
+        ("serve -l tcp://0.0.0.0:3000", 3000),
+        ("shop -Dserver.port=9000", 9000),
+        ("export PORT=5000; gunicorn -b :$PORT a", 5000),
+        ("pg_isready -p 5432 && shop --port ${PORT:-3000}", 8080),
+        ("DB_PORT=5432 shop --db-port 5432 --bind-metrics=:9090 -b 10.0.0.1", 8080),
+    ] {
+        let recipe = found(&[("requirements.txt", ""), ("Procfile", &format!("web: {command}"))]).unwrap();
+        assert_eq!(recipe.port, port, "{command}");
+    }
+}
+
+#[test]
 fn files_outside_the_project_are_not_quoted() {
     let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(outside.path(), "private").unwrap();
