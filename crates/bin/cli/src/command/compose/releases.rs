@@ -47,7 +47,8 @@ impl StoredRelease {
         RemoveResource { kind: Release::KIND.into(), name: self.metadata.name.clone() }
     }
 
-    /// Returns the release's services that have been removed, or that serve the version of another deployment.
+    /// Returns the release's services that have been removed, or that serve the version of another
+    /// deployment.
     fn replaced(&self, services: &[Value]) -> Vec<&str> {
         let is_served = |spec: &ServiceSpec| {
             services.iter().filter(|service| service.text("Spec.Name") == spec.name).any(|service| {
@@ -59,12 +60,18 @@ impl StoredRelease {
         self.spec.services.iter().filter(|(_, spec)| !is_served(spec)).map(|(key, _)| key.as_str()).collect()
     }
 
-    /// Returns the services that changed since `before`. Removed services are prefixed with `-`.
-    fn changes(&self, before: Option<&StoredRelease>) -> Vec<String> {
-        let (new, old) = (&self.spec.services, before.map(|before| &before.spec.services));
-        let changed = new.iter().filter(|(key, spec)| old.and_then(|old| old.get(*key)) != Some(*spec));
-        let gone = old.into_iter().flat_map(BTreeMap::keys).filter(|key| !new.contains_key(*key));
-        changed.map(|(key, _)| key.clone()).chain(gone.map(|key| format!("-{key}"))).collect()
+    /// Returns the services that differ from the last successful release in `earlier` (oldest first), or from
+    /// one after it, which may have been deployed in part. Removed services are prefixed with `-`.
+    fn changes(&self, earlier: &[StoredRelease]) -> Vec<String> {
+        let succeeded = earlier.iter().rposition(StoredRelease::has_succeeded);
+        let old = || earlier[succeeded.unwrap_or(0)..].iter().map(|release| &release.spec.services);
+        let new = &self.spec.services;
+        let changed = new
+            .iter()
+            .filter(|(key, spec)| succeeded.is_none() || old().any(|old| old.get(*key) != Some(*spec)));
+        let gone: BTreeSet<_> =
+            old().flat_map(BTreeMap::keys).filter(|key| !new.contains_key(*key)).collect();
+        changed.map(|(key, _)| key.clone()).chain(gone.iter().map(|key| format!("-{key}"))).collect()
     }
 }
 
@@ -114,7 +121,6 @@ pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Resul
         None => String::new(),
     };
     for (index, release) in releases.iter().enumerate().rev() {
-        let before = releases[..index].iter().rfind(|before| before.has_succeeded());
         let (state, reason) = match release.status.state {
             _ if Some(index) == current && replaced.is_empty() => ("current", String::new()),
             _ if Some(index) == current => ("modified", format!("changed or removed since: {replaced}")),
@@ -131,7 +137,7 @@ pub async fn show(arguments: ListArgs, files: Files, context: &Context) -> Resul
             ),
             ("User", release.spec.user.clone()),
             ("Source", release.spec.source.clone()),
-            ("Services", release.changes(before).join(", ")),
+            ("Services", release.changes(&releases[..index]).join(", ")),
             ("Reason", reason),
         ]);
     }
@@ -198,6 +204,16 @@ fn choose<'r>(
     })
 }
 
+/// Removes the `release N: ` prefixes that rollbacks have added to a source.
+fn original_source(mut source: &str) -> &str {
+    while let Some((number, rest)) = source.strip_prefix("release ").and_then(|rest| rest.split_once(": "))
+        && number.parse::<u64>().is_ok()
+    {
+        source = rest;
+    }
+    source
+}
+
 /// Builds the request that redeploys a release.
 ///
 /// Services that are not part of the release are normally removed at the end of the deployment. A service
@@ -206,7 +222,7 @@ fn request(release: &Release, services: &[Value]) -> DeployRequest {
     let ports = release.services.values().flat_map(ServiceSpec::ports);
     let ports: BTreeSet<i64> =
         ports.map(|port| i64::from(port.published_port)).filter(|port| *port > 0).collect();
-    let mut source = format!("release {}: {}", release.number, release.source);
+    let mut source = format!("release {}: {}", release.number, original_source(&release.source));
     source.truncate(source.floor_char_boundary(MAX_SOURCE_LEN));
     let mut request = DeployRequest {
         prune: true,
@@ -309,8 +325,26 @@ mod tests {
     fn a_release_names_its_changes() {
         let (before, release) =
             (release(2, ReleaseState::Succeeded, "db"), release(3, ReleaseState::Succeeded, "web"));
-        assert_eq!(release.changes(Some(&before)), ["web", "-db"]);
-        assert_eq!(before.changes(None), ["db"]);
+        assert_eq!(before.changes(&[]), ["db"]);
+        assert_eq!(release.changes(&[before]), ["web", "-db"]);
+    }
+
+    #[test]
+    fn a_rollback_names_what_it_reverts_of_an_aborted_release() {
+        use ReleaseState::{Aborted, Succeeded};
+        let mut all =
+            [release(1, Succeeded, "web"), release(2, Aborted, "web"), release(3, Succeeded, "web")];
+        all[1].spec.services.get_mut("web").unwrap().labels.insert(LABEL_HASH.into(), "2".into());
+        assert_eq!(all[2].changes(&all[..2]), ["web"]);
+        assert!(release(4, Succeeded, "web").changes(&all).is_empty());
+    }
+
+    #[test]
+    fn the_source_of_a_rollback_names_one_release() {
+        for source in ["/path", "release 4: release 2: /path"] {
+            let release = Release { number: 7, source: source.to_owned(), ..Release::default() };
+            assert_eq!(request(&release, &[]).release_source.unwrap(), "release 7: /path");
+        }
     }
 
     #[test]
