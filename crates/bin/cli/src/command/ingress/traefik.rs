@@ -134,10 +134,13 @@ fn text(value: &Value) -> String {
     }
 }
 
-/// Adds the settings of `source` to `config`, and returns a warning for everything that is not imported.
+/// Adds the settings of `source` to `config`, and returns a warning for everything that is not imported or
+/// that is removed from `config`.
 pub fn convert(mut source: Source, config: &mut IngressConfig) -> Result<Vec<String>> {
     let mut warnings = Vec::new();
+    let before = config.clone();
     entry_points(&mut source, config, &mut warnings)?;
+    warnings.extend(removals(&before, config));
     for name in source.options.names("http.middlewares") {
         let options = middleware(&mut source, &format!("http.middlewares.{name}"));
         if options.values().any(|value| value.contains("{{")) {
@@ -172,6 +175,35 @@ pub fn convert(mut source: Source, config: &mut IngressConfig) -> Result<Vec<Str
     config.exposed_by_default = exposed.into_iter().flatten().min().unwrap_or(config.exposed_by_default);
     warnings.extend(options.0.keys().map(|key| not_imported(key)).collect::<BTreeSet<_>>());
     Ok(warnings)
+}
+
+/// Describes the settings that are lost when the entry points of `after` replace those of `before`.
+fn removals(before: &IngressConfig, after: &IngressConfig) -> Vec<String> {
+    fn missing<T: PartialEq + ToString>(old: &[T], new: &[T]) -> String {
+        Vec::from_iter(old.iter().filter(|item| !new.contains(item)).map(T::to_string)).join(", ")
+    }
+    let mut removed = Vec::new();
+    for (name, old, new) in [("http", &before.http, &after.http), ("https", &before.https, &after.https)] {
+        for (what, flag, items) in [
+            ("default middlewares", "middleware", missing(&old.middlewares, &new.middlewares)),
+            ("trusted proxies", "trusted-proxy", missing(&old.trusted_proxies, &new.trusted_proxies)),
+            ("PROXY protocol senders", "proxy-protocol", missing(&old.proxy_protocol, &new.proxy_protocol)),
+        ] {
+            if !items.is_empty() {
+                removed.push(format!(
+                    "the import removes {what} from the {name} entry point: {items}. To restore them, use \
+                     `gantry ingress update --entry-point {name} --{flag}`"
+                ));
+            }
+        }
+    }
+    if before.https_redirect != HttpsRedirect::Off && after.https_redirect == HttpsRedirect::Off {
+        removed.push(
+            "the import removes the redirect to HTTPS. To restore it, use `gantry ingress update --https-redirect`"
+                .to_owned(),
+        );
+    }
+    removed
 }
 
 /// Describes an option or its section, without the value, which may be a secret.
@@ -364,5 +396,29 @@ mod tests {
         let (config, warnings) = import(Options::from_document(&document)).unwrap();
         assert_eq!(config.middlewares["strip"]["stripprefixregex.regex[0]"], "/a{1,3}");
         assert_eq!(warnings, ["not imported: metrics"]);
+    }
+
+    #[test]
+    fn an_import_names_the_settings_that_it_removes() {
+        let stored = json!({"Middlewares": ["auth"], "TrustedProxies": ["10.0.0.0/8", "192.0.2.0/24"],
+            "ProxyProtocol": ["10.1.0.0/16"]});
+        let mut config = IngressConfig {
+            http: serde_json::from_value(stored).unwrap(),
+            https_redirect: HttpsRedirect::Permanent,
+            ..IngressConfig::default()
+        };
+        let line = "--entrypoints.web.address=:80 --entrypoints.web.forwardedHeaders.trustedIPs=10.0.0.0/8";
+        let mut import =
+            || convert(Source { options: flags(line), ..Source::default() }, &mut config).unwrap();
+        assert_eq!(
+            Vec::from_iter(import().iter().filter_map(|warning| warning.split(". ").next())),
+            [
+                "the import removes default middlewares from the http entry point: auth",
+                "the import removes trusted proxies from the http entry point: 192.0.2.0/24",
+                "the import removes PROXY protocol senders from the http entry point: 10.1.0.0/16",
+                "the import removes the redirect to HTTPS",
+            ]
+        );
+        assert!(import().is_empty());
     }
 }

@@ -144,8 +144,18 @@ fn static_options(traefik: &Service, mounts: &Mounts) -> Result<Options> {
 
 /// Replaces the paths of htpasswd files and CA certificates with their contents, since nodes lack the files.
 fn inline_files(options: &mut Options, mounts: &Mounts) -> Result<()> {
-    let read = |path: &str| read_text(&mounts.resolve(path).unwrap_or_else(|| path.into()));
     for key in Vec::from_iter(options.0.keys().cloned()) {
+        let read = |path: &str| {
+            let (file, remedy) = match mounts.resolve(path) {
+                Some(file) => (file, ""),
+                None => (
+                    path.into(),
+                    ". If this is a path in Traefik's container, import the Compose file that mounts it",
+                ),
+            };
+            read_text(&file)
+                .map_err(|error| Error::invalid(format!("cannot import {key}: {}{remedy}", error.sentence())))
+        };
         if let Some(middleware) = key.strip_suffix(".basicauth.usersfile") {
             let text = read(&options.take(&key).unwrap_or_default())?;
             let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -204,5 +214,21 @@ impl Mounts {
             }
         }
         Ok(files)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_file_is_reported_with_its_middleware() {
+        let key = "http.middlewares.staff.basicauth.usersfile";
+        let mut options = Options([(key.to_owned(), Value::from("/nonexistent/users"))].into());
+        let sentence = inline_files(&mut options, &Mounts::default()).unwrap_err().sentence();
+        for part in ["middlewares.staff", "read /nonexistent/users: No such file", "import the Compose file"]
+        {
+            assert!(sentence.contains(part), "{sentence}");
+        }
     }
 }
