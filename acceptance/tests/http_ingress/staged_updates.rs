@@ -37,12 +37,21 @@ fn blue_green(nodes: &Nodes) {
         let mesh = (0..12).map(|_| request::get(&format!("http://{address}:8080")).expect("a response"));
         versions(&[responses(nodes, 12), mesh.collect(), inside("web"), inside("tasks.web")].join("\n"))
     };
+    let awaits_promotion = || {
+        let format = r#"{{with index . "GantryStagedUpdate"}}{{.AwaitsPromotion}}{{else}}false{{end}}"#;
+        cli.try_run(["service", "inspect", "--format", format, "web"]).out
+    };
+    assert_eq!(awaits_promotion().trim(), "false");
     let traffic = posts(nodes, "?ms=700");
 
     let paused = nodes.docker(1).fails("service update --env-add VERSION=2 web");
     assert!(paused.err.contains("gantry service promote web"), "{}", paused.err);
     assert!(cli.ok("service update web").contains("awaiting promotion"));
     assert_eq!(serving(), "1");
+    assert_eq!(awaits_promotion().trim(), "true");
+    let tasks = cli.ok("service ps --filter desired-state=running web");
+    assert!(tasks.matches("(candidate)").count() == 2 && !tasks.contains("\\_"), "{tasks}");
+    assert_eq!(versions(&cli.ok("service exec web /sample-server get http://127.0.0.1 1")), "1");
     let preview = request::get_with_header(&format!("{address}:80"), "web.example", "Gantry-Preview: true");
     assert_eq!([versions(&preview.expect("a response")), versions(&inside("preview.web"))], ["2", "2"]);
 

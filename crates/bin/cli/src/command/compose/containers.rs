@@ -132,7 +132,14 @@ pub fn is_stopped(task: &Value) -> bool {
     task.text("Status.GantryCondition") == TaskCondition::Stopped.as_str()
 }
 
-/// Returns a service's running containers, ordered by replica number.
+/// Returns whether `task` runs the unpromoted version of a blue-green or canary update of `service`.
+pub fn is_candidate(task: &Value, service: &Value) -> bool {
+    let stable = service.at("GantryStagedUpdate.StableVersion").as_i64();
+    stable.is_some_and(|stable| task.int("GantrySpecVersion") > stable)
+}
+
+/// Returns a service's running containers, ordered by replica number. A replica's stable container precedes
+/// its candidate.
 pub async fn running(service: &str, context: &Context) -> Result<Vec<Container>> {
     let filters = [format!("service={service}"), "desired-state=running".to_owned()];
     let query = Query::new().filters(&filters)?;
@@ -146,7 +153,9 @@ pub async fn running(service: &str, context: &Context) -> Result<Vec<Container>>
     let slot = |task: &Value| {
         (task.int("Slot"), if task.int("Slot") == 0 { task.text("NodeID").to_owned() } else { String::new() })
     };
-    running.sort_by_key(|task| (slot(task), task.text("Status.State") == "starting"));
+    running.sort_by_key(|task| {
+        (slot(task), task.text("Status.State") == "starting", task.int("GantrySpecVersion"))
+    });
     running.dedup_by(|later, first| slot(later) == slot(first) && later.text("Status.State") == "starting");
     let nodes = Nodes::read(context).await?;
     let container = |task: &&Value| Container {

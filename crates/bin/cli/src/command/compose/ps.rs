@@ -1,6 +1,6 @@
 //! `gantry compose ps`: lists an application's containers across all nodes.
 
-use super::containers::{Nodes, is_alive, is_stopped};
+use super::containers::{Nodes, is_alive, is_candidate, is_stopped};
 use super::{Files, project};
 use crate::client::{Call, Query};
 use crate::command::container::ps::row;
@@ -83,16 +83,16 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
     let is_current =
         |task: &Value| !is_stopped(task) && (task.text("DesiredState") != "ready" || is_restarting(task));
     tasks.retain(|task| arguments.all || !states.is_empty() || is_current(task));
-    let key = |task: &Value| {
-        let service = chosen.iter().find(|service| service.text("ID") == task.text("ServiceID"));
-        service.map(project::key).unwrap_or_default()
-    };
+    let service = |task: &Value| chosen.iter().find(|service| service.text("ID") == task.text("ServiceID"));
+    let key = |task: &Value| service(task).map(project::key).unwrap_or_default();
     let place = |task: &Value| (key(task).to_owned(), task.int("Slot"), task.text("NodeID").to_owned());
     tasks.sort_by(|a, b| place(a).cmp(&place(b)).then_with(|| b.text("CreatedAt").cmp(a.text("CreatedAt"))));
     let containers = Containers::read(&name, &tasks, context).await?;
     let mut rows: Vec<Row> = tasks
         .iter()
-        .map(|task| containers.row(key(task), &name, task, arguments.no_trunc || arguments.quiet))
+        .filter_map(|task| {
+            Some(containers.row(service(task)?, &name, task, arguments.no_trunc || arguments.quiet))
+        })
         .collect();
     rows.retain(|row| {
         states.is_empty()
@@ -198,7 +198,8 @@ impl Containers {
 
     /// Builds the table row for a task. If the task has no container, the row shows the task's own state and
     /// error.
-    fn row(&self, key: &str, project: &str, task: &Value, whole: bool) -> Row {
+    fn row(&self, service: &Value, project: &str, task: &Value, whole: bool) -> Row {
+        let key = project::key(service);
         let id = task.text("Status.ContainerStatus.ContainerID");
         let (state, error) = (task.text("Status.State"), task.text("Status.Err"));
         let mut row: Row = match self.by_id.get(id) {
@@ -229,6 +230,11 @@ impl Containers {
             row.retain(|(field, _)| !matches!(*field, "State" | "Status"));
             row.extend([("State", state.to_owned()), ("Status", status.to_owned())]);
         }
+        if is_candidate(task, service)
+            && let Some((_, status)) = row.iter_mut().find(|(field, _)| *field == "Status")
+        {
+            status.push_str(" (candidate)");
+        }
         row.extend([
             ("Service", key.to_owned()),
             ("Project", project.to_owned()),
@@ -253,4 +259,22 @@ fn is_restarting(task: &Value) -> bool {
 fn health_in_status(status: &str) -> &'static str {
     let mut states = ["unhealthy", "healthy", "starting"].into_iter();
     states.find(|health| status.contains(&format!("{health})"))).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_status_marks_a_candidate() {
+        let containers = Containers { by_id: HashMap::new(), hosts: BTreeMap::new(), down: BTreeSet::new() };
+        let staged = json!({"GantryStagedUpdate": {"StableVersion": 1}});
+        for (service, version, status) in
+            [(&staged, 2, "running (candidate)"), (&staged, 1, "running"), (&json!({}), 2, "running")]
+        {
+            let task = json!({"GantrySpecVersion": version, "Status": {"State": "running"}});
+            let row = containers.row(service, "shop", &task, false);
+            assert!(row.contains(&("Status", status.to_owned())), "{row:?}");
+        }
+    }
 }

@@ -2,6 +2,7 @@
 
 use super::list::port;
 use crate::client::{Call, Query};
+use crate::command::compose::containers::is_candidate;
 use crate::command::container::{self, stats};
 use crate::command::node::list::capital;
 use crate::command::service::list::image;
@@ -47,6 +48,8 @@ pub struct Names {
     nodes: HashMap<String, String>,
     /// Routing mesh ports formatted for display, keyed by service ID. Empty unless `with_mesh` was called.
     meshed: HashMap<String, Vec<String>>,
+    /// The services that have a staged update, keyed by ID.
+    staged: HashMap<String, Value>,
 }
 
 impl Names {
@@ -58,8 +61,11 @@ impl Names {
                 .map(|item| (item.text("ID").to_owned(), item.text(path).to_owned()))
                 .collect()
         };
+        let services: Value = context.client.get("/services").await?;
+        let staged = services.list("").iter().filter(|service| !service.at("GantryStagedUpdate").is_null());
         Ok(Names {
-            services: map(&context.client.get("/services").await?, "Spec.Name"),
+            services: map(&services, "Spec.Name"),
+            staged: staged.map(|service| (service.text("ID").to_owned(), service.clone())).collect(),
             nodes: map(&context.client.get("/nodes").await?, "Description.Hostname"),
             meshed: HashMap::new(),
         })
@@ -172,16 +178,24 @@ fn list(
     let columns = [&usual[..], if uses.is_empty() { &[] } else { &stats::QOS_CLASS_COLUMNS }].concat();
     let mut list = List::new(&columns, "ID").with_fields(&[("NAME", "Name")]);
     let mut sorted: Vec<&Value> = tasks.list("").iter().collect();
-    // Within a slot, list the newest task first, followed by its predecessors.
+    let staged = |task: &Value| names.staged.get(task.text("ServiceID"));
+    let is_new = |task: &Value| staged(task).is_some_and(|service| is_candidate(task, service));
+    // Within a slot, list the newest task first, followed by its predecessors. A staged update has such a
+    // list for each version, and the candidates of aborted updates are newer than the stable task that runs.
     sorted.sort_by(|a, b| {
-        let place = |task: &Value| (task.text("ServiceID").to_owned(), task.int("Slot"), slot_node(task));
+        let place = |task: &Value| {
+            let has_ended =
+                staged(task).is_some() && matches!(task.text("DesiredState"), "shutdown" | "remove");
+            (task.text("ServiceID").to_owned(), task.int("Slot"), slot_node(task), is_new(task), has_ended)
+        };
         place(a).cmp(&place(b)).then_with(|| b.text("CreatedAt").cmp(a.text("CreatedAt")))
     });
     let mut previous = String::new();
     for task in sorted {
         let name = names.task(task);
-        let indented = if name == previous { format!(" \\_ {name}") } else { name.clone() };
-        previous.clone_from(&name);
+        let marked = if is_new(task) { format!("{name} (candidate)") } else { name.clone() };
+        let indented = if marked == previous { format!(" \\_ {marked}") } else { marked.clone() };
+        previous = marked;
         let of_class =
             (!uses.is_empty()).then(|| stats::qos_class_fields(uses.get(task.text("ID")).cloned()));
         list.push(
@@ -258,5 +272,23 @@ mod tests {
             lines[2].contains(" \\_ web.1") && lines[2].contains("task: non-zero exit (3) and a…"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn a_staged_update_shows_both_versions_as_current() {
+        let task = |id: &str, version: u8, desired: &str| {
+            json!({"ID": id, "ServiceID": "web", "Slot": 1, "GantrySpecVersion": version, "DesiredState": desired,
+                "CreatedAt": format!("2024-01-01T00:00:0{version}Z")})
+        };
+        let tasks =
+            json!([task("stable", 1, "running"), task("aborted", 2, "shutdown"), task("new", 4, "running")]);
+        let service = json!({"GantryStagedUpdate": {"StableVersion": 3}});
+        let names = Names { staged: [("web".to_owned(), service)].into(), ..Names::default() };
+        let list = list(&tasks, &names, &HashMap::new(), false, Timestamp::UNIX_EPOCH);
+        let text = list.render(&ListOptions::default()).unwrap();
+        let starts = ["stable    web.1  ", "aborted    \\_ web.1  ", "new       web.1 (candidate)"];
+        for (index, start) in starts.into_iter().enumerate() {
+            assert!(text.lines().nth(index + 1).unwrap().starts_with(start), "{text}");
+        }
     }
 }
