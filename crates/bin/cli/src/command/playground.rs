@@ -16,6 +16,9 @@ pub struct Arguments {
 #[derive(Debug, Subcommand)]
 pub enum Action {
     /// Start a multi-node cluster on this machine
+    ///
+    /// The first node runs a registry on NODE_IP:5000, which every node can push to and pull from. To find
+    /// the address, run `gantry playground status`.
     Up(Up),
     /// Remove a playground and all its resources
     Down(Name),
