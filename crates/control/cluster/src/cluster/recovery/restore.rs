@@ -13,7 +13,6 @@ use crate::node::Node;
 use crate::store::store_dir::Description;
 use gantry_model::id::NodeId;
 use gantry_model::node::{self, Availability, NodeRole};
-use gantry_model::service::Version;
 use gantry_model::store::RestoreRequest;
 use gantry_planner::kinds::KINDS;
 use gantry_planner::table::{Keyed, Table};
@@ -266,27 +265,28 @@ fn keep_nodes(old: &mut State, present: &State) -> Result<()> {
 
 /// Describes how restoring `old` changes the current objects.
 fn differences(old: &State, present: &State) -> Vec<String> {
-    let mut sentences =
-        compare("Services", old.services(), present.services(), |it| (&it.spec.name, it.spec_since));
+    // A promotion changes which version serves, but not the spec.
+    let mut sentences = compare("Services", old.services(), present.services(), |it| {
+        (&it.spec.name, (it.spec_since, it.staged_update.is_some()))
+    });
     // The contents of networks, secrets and configs are immutable.
-    let same = Version::default();
     sentences
-        .extend(compare("Networks", old.networks(), present.networks(), |it| (&it.network.spec.name, same)));
-    sentences.extend(compare("Secrets", old.secrets(), present.secrets(), |it| (&it.spec.name, same)));
-    sentences.extend(compare("Configs", old.configs(), present.configs(), |it| (&it.spec.name, same)));
+        .extend(compare("Networks", old.networks(), present.networks(), |it| (&it.network.spec.name, ())));
+    sentences.extend(compare("Secrets", old.secrets(), present.secrets(), |it| (&it.spec.name, ())));
+    sentences.extend(compare("Configs", old.configs(), present.configs(), |it| (&it.spec.name, ())));
     for kind in KINDS.iter().filter(|kind| ![Volume::KIND, VolumeMove::KIND].contains(&kind.name)) {
         let [old, present] = [old, present].map(|state| state.resources().of_kind(kind.name));
         let title = format!("Resources of kind {}", kind.name);
         sentences
             .extend(compare(&title, old, present, |it| (&it.raw.metadata.name, it.raw.metadata.version)));
     }
-    sentences.extend(compare(RBAC_RECORDS, old.rbac(), present.rbac(), |it| {
-        (&it.key, Version { index: it.version })
-    }));
+    let rbac = compare(RBAC_RECORDS, old.rbac(), present.rbac(), |it| (&it.key, it.version));
+    let changes_access = !rbac.is_empty();
+    sentences.extend(rbac);
     let has_users = |state: &State| Policy::new(state.rbac().iter().cloned()).has_users();
     if has_users(present) && !has_users(old) {
         sentences.push(ACCESS_CONTROL_OFF_WARNING.to_owned());
-    } else if !old.rbac().changes(present.rbac()).is_empty() {
+    } else if changes_access {
         sentences.push(REVOKED_ACCESS_WARNING.to_owned());
     }
     sentences
@@ -294,11 +294,11 @@ fn differences(old: &State, present: &State) -> Vec<String> {
 
 /// Describes which objects of one kind a restore removes, reverts and recreates. The `describe` callback
 /// returns an object's name and content version.
-fn compare<T: Keyed>(
+fn compare<T: Keyed, V: PartialEq>(
     kind: &str,
     old: &Table<T>,
     present: &Table<T>,
-    describe: impl Fn(&T) -> (&String, Version),
+    describe: impl Fn(&T) -> (&String, V),
 ) -> Vec<String> {
     let sentence = |verb: &str, table: &Table<T>, is_meant: &dyn Fn(&T) -> bool| {
         let mut names: Vec<&str> =
@@ -368,4 +368,42 @@ fn choose_node_id(state: &mut State, advertise: &str, hostname: &str) -> Result<
     };
     apply(state, &changes)?;
     Ok((id, notes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use gantry_model::id::ServiceId;
+    use gantry_model::service::{Service, ServiceSpec};
+    use gantry_rbac::record::{Entry, Record, User};
+
+    fn written(mut state: State, object: Object) -> State {
+        state.apply(state.index() + 1, Timestamp::UNIX_EPOCH, &[Change::force(object)]).expect("a write");
+        state
+    }
+
+    #[test]
+    fn a_service_that_was_promoted_after_the_backup_is_reverted() {
+        let spec = ServiceSpec { name: "web".into(), ..ServiceSpec::default() };
+        let promoted = Service { id: ServiceId::from_random([1; 17]), spec, ..Service::default() };
+        let staged = Service { staged_update: Some(Box::default()), ..promoted.clone() };
+        let old = written(State::default(), Object::Service(Box::new(staged)));
+        let present = written(old.clone(), Object::Service(Box::new(promoted)));
+        assert!(differences(&old, &old).is_empty());
+        assert_eq!(differences(&old, &present), ["Services that are reverted: web."]);
+    }
+
+    #[test]
+    fn the_warning_about_revoked_access_appears_only_if_access_control_changed() {
+        let user = |disabled| {
+            let record = Record::User(User { name: "ada".into(), disabled, ..User::default() });
+            let entry = Entry { key: record.key(), version: 0, created_at: Timestamp::UNIX_EPOCH, record };
+            Object::Right(Box::new(entry))
+        };
+        // A state that was read from a backup shares no memory with the current one.
+        let [old, present] = [false; 2].map(|disabled| written(State::default(), user(disabled)));
+        assert!(differences(&old, &present).is_empty());
+        let revoked = differences(&old, &written(present, user(true)));
+        assert!(revoked.iter().any(|sentence| sentence == REVOKED_ACCESS_WARNING), "{revoked:?}");
+    }
 }
