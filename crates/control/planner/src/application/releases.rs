@@ -2,13 +2,15 @@
 
 use super::{Submission, is_up_to_date};
 use crate::change::Change;
+use crate::index::is_live;
 use crate::object::ObjectRef;
 use crate::resource::Typed;
+use crate::staging::stable_service;
 use crate::state::{State, upgrade};
-use crate::usage;
+use crate::{status, usage};
 use gantry_model::http_ingress::CERTIFICATE_LABEL;
 use gantry_model::id::ResourceId;
-use gantry_model::service::{STOPPED_CONSTRAINT, ServiceSpec};
+use gantry_model::service::{STOPPED_CONSTRAINT, Service, ServiceSpec};
 use gantry_resources::application::{
     Application, DeploymentState, LABEL_STACK, is_part_of, without_added_labels,
 };
@@ -130,13 +132,21 @@ fn ended(state: ReleaseState, reason: String) -> ReleaseStatus {
 /// Returns the status of a deployed release, which depends on its blue-green and canary updates.
 fn staged_status(state: &State, release: Typed<'_, Release>) -> ReleaseStatus {
     let (mut staged_services, mut reasons) = (BTreeSet::new(), Vec::new());
+    let mut has_own_update = false;
     for (key, released) in &release.spec.services {
         let was_staged = release.status.staged_services.contains(key);
         let service = state.service_named(&released.name);
         let staged = service.and_then(|service| service.staged_update.as_ref());
         let runs = |stored: &ServiceSpec| has_version(state, stored, released);
+        if !was_staged && staged.is_none() {
+            continue;
+        }
         // The stable version is the release's if another update was staged right after the promotion.
-        if !was_staged && staged.is_none() || staged.is_some_and(|staged| runs(&staged.stable_spec)) {
+        if staged.is_some_and(|staged| runs(&staged.stable_spec)) {
+            if was_staged && service.is_some_and(|service| has_outdated_stable_task(state, service)) {
+                reasons.push(format!("service {key}: update promoted, but old tasks are still running"));
+                staged_services.insert(key.clone());
+            }
             continue;
         }
         let Some(service) = service.filter(|service| runs(&service.spec)) else {
@@ -150,6 +160,7 @@ fn staged_status(state: &State, release: Typed<'_, Release>) -> ReleaseStatus {
         if staged.is_some() || update.is_some() {
             reasons.push(format!("service {key}: {}", update.map_or("stopped", |update| &update.message)));
             staged_services.insert(key.clone());
+            has_own_update = true;
         }
     }
     if staged_services.is_empty() {
@@ -157,13 +168,23 @@ fn staged_status(state: &State, release: Typed<'_, Release>) -> ReleaseStatus {
     }
     // A later release can have the same candidate. Promoting it must not make both releases succeed.
     let supersedes = |other: &Typed<'_, Release>| {
-        other.spec.number > release.spec.number
+        has_own_update
+            && other.spec.number > release.spec.number
             && matches!(status_of(state, *other).state, ReleaseState::Staged | ReleaseState::Succeeded)
     };
     match releases(state, application_of(release)).into_iter().find(supersedes) {
         Some(later) => ended(ReleaseState::Aborted, format!("replaced by release {}", later.spec.number)),
         None => ReleaseStatus { state: ReleaseState::Staged, reason: reasons.join("; "), staged_services },
     }
+}
+
+/// Returns whether the stable version of a staged update has yet to replace a task of an earlier version.
+fn has_outdated_stable_task(state: &State, service: &Service) -> bool {
+    let Some(staged) = &service.staged_update else { return false };
+    let stable = stable_service(service, staged);
+    state
+        .tasks_of_service(&service.id)
+        .any(|task| is_live(task) && !service.is_candidate(task) && !status::is_up_to_date(&stable, task))
 }
 
 /// Returns whether `stored` runs the same containers as `released`. Users can stop a service, scale it and

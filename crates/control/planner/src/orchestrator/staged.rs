@@ -14,7 +14,9 @@
 
 use super::replicated::scale;
 use super::slot::{Occupancy, Slot, SlotKey, Start, by_number, fill, reconcile, slots_of_version};
-use super::update::{all_recovered, config_of, react_to_failure, set_status, too_many_failures};
+use super::update::{
+    advance_stable, all_recovered, config_of, react_to_failure, set_status, too_many_failures,
+};
 use crate::change::Change;
 use crate::constraint::Constraints;
 use crate::draft::Draft;
@@ -73,6 +75,7 @@ pub fn advance(
         // A slot can be vacant until the next plan, and must not lose its candidate because of that.
         return;
     }
+    advance_stable(draft, &stable, &slots);
 
     let slots = slots_of_version(draft, service);
     let keys = candidate_keys(draft, service, &stable, &slots);

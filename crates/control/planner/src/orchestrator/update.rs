@@ -97,12 +97,16 @@ pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
         return;
     }
     if !running {
-        set_status(draft, service, UpdateState::Updating, "update in progress");
+        // A client's write clears a completed status, so this spec is still the one that was rolled back to.
+        let (state, message) = if is_rolling_back(service) {
+            (UpdateState::RollbackStarted, "rollback in progress")
+        } else {
+            (UpdateState::Updating, "update in progress")
+        };
+        set_status(draft, service, state, message);
     }
-    let has_ended = |task: &Task| task.status.state.is_terminal() && !stopped_by_managers(task);
-    // Keep the old task in these slots. Another attempt would violate the restart policy.
     let (failed, dirty): (Vec<_>, Vec<_>) =
-        dirty.into_iter().partition(|(_, slot)| updated(service, slot).last().is_some_and(has_ended));
+        dirty.into_iter().partition(|(_, slot)| has_failed(service, slot));
     if dirty.is_empty() && all_proven(draft, service, slots, config.monitor()) {
         let message = format!(
             "update paused: {} of the new tasks failed and the restart policy allows no retry",
@@ -111,6 +115,28 @@ pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
         return set_status(draft, service, UpdateState::Paused, &message);
     }
     start_batch(draft, service, &config, slots, dirty);
+}
+
+/// Continues a rolling update that had not finished when a blue-green or canary update was staged. `stable`
+/// is the result of [`crate::staging::stable_service`]. The service's update status and previous spec now
+/// belong to the staged update, so failures stop this update but cannot roll it back.
+pub fn advance_stable(draft: &mut Draft<'_>, stable: &Service, slots: &BTreeMap<SlotKey, Slot>) {
+    // Only the template counts, because the service's endpoint follows the candidate's spec.
+    let is_due = |slot: &Slot| {
+        slot.current().is_some_and(|task| !is_up_to_date(stable, task)) && !has_failed(stable, slot)
+    };
+    let dirty: Vec<_> = slots.iter().filter(|(_, slot)| is_due(slot)).collect();
+    let config = config_of(stable);
+    if !dirty.is_empty() && too_many_failures(stable, &config, slots).is_none() {
+        start_batch(draft, stable, &config, slots, dirty);
+    }
+}
+
+/// Returns whether the slot's last new task has exited. If the old task is still current, it is kept, because
+/// another attempt would violate the restart policy.
+fn has_failed(service: &Service, slot: &Slot) -> bool {
+    let last = updated(service, slot).last();
+    last.is_some_and(|task| task.status.state.is_terminal() && !stopped_by_managers(task))
 }
 
 /// Returns how long old tasks keep running alongside new tasks during an update that rolls back on failure.

@@ -11,7 +11,7 @@ use gantry_model::service::{
     FailureAction, PublishMode, STOPPED_CONSTRAINT, Scale, Service, ServiceMode, ServiceSpec, UpdateOrder,
     UpdateState,
 };
-use gantry_model::task::{Task, TaskState};
+use gantry_model::task::{Task, TaskCondition, TaskState, TaskStatus};
 use gantry_model::update_strategy::{STRATEGY_LABEL, WEIGHT_LABEL};
 use gantry_planner::validate::{self, ValidationError};
 use gantry_planner::{Change, Object, Planner, assignment, edit, promote, status, usage};
@@ -196,6 +196,52 @@ fn a_canary_follows_its_weight_until_the_rest_is_rolled_out() {
     web.expect("111122", "111122");
     web.promote().unwrap();
     web.expect_end(UpdateState::Completed, "2222");
+}
+
+#[test]
+fn a_promoted_canary_is_rolled_out_while_the_next_one_waits_unless_it_fails() {
+    for order in ["stop-first", "start-first"] {
+        for is_broken in [false, true] {
+            let mut web = Web::new("canary", 3, |spec| {
+                let config = json!({"Parallelism": 1, "Delay": 8_000_000_000_u64, "Order": order});
+                spec.update_config = from_value(config).unwrap();
+            });
+            web.update(|spec| set_image(spec, "app:2"));
+            web.promote().unwrap();
+            if is_broken {
+                web.world.broken.insert("app:2".into());
+            }
+            web.world.steps(2);
+            web.world.update(&web.id, |spec| set_image(spec, "app:3"));
+            web.world.steps(4);
+            assert!(web.running().starts_with('1'), "the delay applies\n{}", web.world.table());
+            web.world.steps(40);
+            if is_broken {
+                assert!(web.running().starts_with('1'), "{}", web.world.table());
+            } else {
+                web.expect("2223", "2223");
+            }
+            web.promote().unwrap();
+            web.expect_end(UpdateState::Completed, "333");
+        }
+    }
+}
+
+#[test]
+fn an_update_stays_rolled_back_if_the_containers_of_both_versions_are_removed() {
+    let mut web = Web::new("blue-green", 1, |spec| {
+        label(spec, "gantry.lifecycle", "compose");
+        spec.update_config.get_or_insert_default().failure_action = Some(FailureAction::Rollback);
+    });
+    web.update(|spec| set_image(spec, "app:2"));
+    for task in web.world.running(&web.id).iter().rev() {
+        web.crash(task);
+        let condition = Some(TaskCondition::Stopped);
+        let status = TaskStatus { state: TaskState::Failed, condition, ..task.status.clone() };
+        web.world.apply(&[Change::Status { task: task.id.clone(), status }]);
+        web.world.step();
+    }
+    web.expect_end(UpdateState::RollbackCompleted, "1");
 }
 
 #[test]

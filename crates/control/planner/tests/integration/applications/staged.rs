@@ -3,7 +3,7 @@
 use super::{Cluster, Services, component, labels};
 use crate::world::{replicated, set_image};
 use gantry_model::network::NetworkSpec;
-use gantry_model::service::{NetworkAttachmentConfig, STOPPED_CONSTRAINT, Service, ServiceSpec};
+use gantry_model::service::{NetworkAttachmentConfig, STOPPED_CONSTRAINT, Service, ServiceMode, ServiceSpec};
 use gantry_model::update_strategy::{STRATEGY_LABEL, WEIGHT_LABEL};
 use gantry_planner::{Change, Object, edit, promote};
 use gantry_resources::application::DeploymentState;
@@ -120,6 +120,27 @@ fn a_deployment_right_after_a_promotion_or_an_abort_does_not_hide_it() {
     cluster.abort();
     cluster.deploy(web("canary", "web:3"));
     assert_eq!(cluster.states(), "succeeded succeeded aborted staged");
+}
+
+#[test]
+fn a_promoted_release_succeeds_only_after_its_rollout_even_if_another_is_staged() {
+    let slow = |image| {
+        let mut services = web("canary", image);
+        let config = serde_json::json!({"Parallelism": 1, "Delay": 60_000_000_000_u64});
+        let spec = &mut services.get_mut("web").unwrap().spec;
+        spec.mode = ServiceMode::Replicated { replicas: 3 };
+        spec.update_config = serde_json::from_value(config).unwrap();
+        services
+    };
+    let mut cluster = Cluster::new(2);
+    cluster.deploy(slow("web:1"));
+    cluster.deploy(slow("web:2"));
+    cluster.promote();
+    cluster.deploy(slow("web:3"));
+    assert_eq!(cluster.states(), "succeeded staged staged");
+    (0..4).for_each(|_| cluster.settle());
+    assert_eq!(cluster.states(), "succeeded succeeded staged");
+    assert!(!cluster.running_images().contains(&"web:1".to_owned()));
 }
 
 #[test]
