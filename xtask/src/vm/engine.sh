@@ -84,6 +84,24 @@ a_user_with_a_delegated_cgroup_has_limits() {
     gantry unpause box > /dev/null
 }
 
+a_privileged_container_has_its_own_cgroup_namespace() {
+    daemon gantry daemon --data-root /ext4/privileged
+    idle box --privileged
+    is "$(gantry exec box cat /proc/1/cgroup)" 0::/
+    is "$(gantry inspect -f '{{.HostConfig.CgroupnsMode}}' box)" private
+    has "$(run --privileged --cgroupns host box cat /proc/1/cgroup)" 0::/gantry/
+}
+
+a_daemon_in_a_privileged_container_runs_containers_with_limits() {
+    daemon gantry daemon --data-root /ext4/outer
+    gantry run -d --name outer --privileged --network none -v /var/lib/gantry \
+        -v /usr:/usr:ro -v /lib:/lib:ro -v /lib64:/lib64:ro box /usr/bin/gantry daemon > /dev/null
+    inner() { gantry exec -i outer /usr/bin/gantry "$@"; }
+    soon inner version
+    inner import - box < /image.tar > /dev/null
+    is "$(inner run --rm --network none --memory 32m box cat /sys/fs/cgroup/memory.max < /dev/null)" 33554432
+}
+
 # Repeats a command until it succeeds.
 soon() { for _ in $(seq 300); do "$@" > /dev/null 2>&1 && return; sleep 0.3; done; "$@"; }
 hit() { gantry fault report "$1" | grep "injected into .*: $2"; }
@@ -160,7 +178,8 @@ selinux_keeps_containers_from_each_others_files() {
 case $0 in
 *classes) checks="latency_uses_netem_and_else_the_queue a_class_reaches_cgroup_v2 a_vlan_comes_and_goes_with_its_networks" ;;
 *selinux) checks=selinux_keeps_containers_from_each_others_files ;;
-*) checks="a_quota_holds_on_ext4 a_quota_holds_on_xfs a_service_of_a_compose_file_has_its_quota apparmor_confines_containers_and_their_execs a_user_with_a_delegated_cgroup_has_limits" ;;
+*) checks="a_quota_holds_on_ext4 a_quota_holds_on_xfs a_service_of_a_compose_file_has_its_quota apparmor_confines_containers_and_their_execs a_user_with_a_delegated_cgroup_has_limits
+    a_privileged_container_has_its_own_cgroup_namespace a_daemon_in_a_privileged_container_runs_containers_with_limits" ;;
 esac
 failed=0
 for check in $checks; do
