@@ -124,9 +124,8 @@ pub fn check_backend_owners(
 ) -> Result<(), ApiError> {
     let application = application(&spec.labels);
     for (_, other) in others(state, spec).filter(|(_, other)| is_part_of(&other.labels, application)) {
-        let crossing =
-            |own| foreign_backend(state, own, other).or_else(|| foreign_backend(state, other, own));
-        if let Some(route) = crossing(spec).filter(|_| old.and_then(crossing).is_none()) {
+        let crossing = |own| &foreign_backends(state, own, other) | &foreign_backends(state, other, own);
+        if let Some(route) = (&crossing(spec) - &old.map(crossing).unwrap_or_default()).first() {
             return Err(ApiError::conflict(format!(
                 "{route}, which has another owner. Remove the route, rename the Traefik service, or give \
                  both services the same access labels"
@@ -136,13 +135,17 @@ pub fn check_backend_owners(
     Ok(())
 }
 
-/// Describes the route from `router` to `backend`, if there is one and the router's owner does not own both.
-fn foreign_backend(state: &State, router: &ServiceSpec, backend: &ServiceSpec) -> Option<String> {
+/// Describes the routes from `router` to `backend`, unless the router's owner owns both.
+fn foreign_backends(state: &State, router: &ServiceSpec, backend: &ServiceSpec) -> BTreeSet<String> {
     let (from, to) = (HttpIngressService::from_labels(router), HttpIngressService::from_labels(backend));
     let (used, defined) = (Links::from_service(&from).external_backends, Links::from_service(&to).backends);
-    let name = used.intersection(&defined).next().filter(|_| to.belongs_to(&from.application))?;
-    (!ownership::owns(&ownership::selected(state, &router.labels), &backend.labels))
-        .then(|| format!("service {} cannot route to the Traefik service {name} of {}", from.name, to.name))
+    let is_foreign = || {
+        to.belongs_to(&from.application)
+            && !ownership::owns(&ownership::selected(state, &router.labels), &backend.labels)
+    };
+    let describe =
+        |name| format!("service {} cannot route to the Traefik service {name} of {}", from.name, to.name);
+    used.intersection(&defined).filter(|_| is_foreign()).map(describe).collect()
 }
 
 fn admit_links(
