@@ -87,9 +87,18 @@ impl Connection {
     ///
     /// Returns the last error if every address is invalid, is unreachable or rejects authentication.
     pub fn open(addresses: &str) -> Result<Connection, DbusError> {
+        Self::open_with_timeout(addresses, REPLY_TIMEOUT)
+    }
+
+    /// Like [`Connection::open`], with a custom timeout for each read and write.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Connection::open`].
+    pub fn open_with_timeout(addresses: &str, timeout: Duration) -> Result<Connection, DbusError> {
         let mut failure = DbusError::Address(addresses.to_owned());
         for address in addresses.split(';').filter(|address| !address.is_empty()) {
-            match Connection::open_one(address) {
+            match Connection::open_one(address, timeout) {
                 Ok(connection) => return Ok(connection),
                 Err(error) => failure = error,
             }
@@ -97,12 +106,12 @@ impl Connection {
         Err(failure)
     }
 
-    fn open_one(address: &str) -> Result<Connection, DbusError> {
+    fn open_one(address: &str, timeout: Duration) -> Result<Connection, DbusError> {
         let place = parse_address(address).ok_or_else(|| DbusError::Address(address.to_owned()))?;
         let fail = |source| DbusError::Io { address: address.to_owned(), source };
         let stream = place.and_then(|place| UnixStream::connect_addr(&place)).map_err(fail)?;
-        stream.set_read_timeout(Some(REPLY_TIMEOUT)).map_err(fail)?;
-        stream.set_write_timeout(Some(REPLY_TIMEOUT)).map_err(fail)?;
+        stream.set_read_timeout(Some(timeout)).map_err(fail)?;
+        stream.set_write_timeout(Some(timeout)).map_err(fail)?;
         let mut connection =
             Connection { address: address.to_owned(), stream, serial: 0, waiting: VecDeque::new() };
         connection.authenticate()?;

@@ -15,9 +15,10 @@ mod message;
 pub mod neighbour;
 pub mod qdisc;
 pub mod route;
+pub mod wireguard;
 
 pub(crate) use message::family;
-pub use message::{Message, attributes, ip_bytes, read_ip, read_str, read_u32};
+pub use message::{Message, attribute, attributes, ip_bytes, read_ip, read_str, read_u32};
 use rustix::fd::{AsFd, BorrowedFd, OwnedFd};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, sockopt};
@@ -134,6 +135,15 @@ impl Socket {
     /// nfnetlink.
     pub fn netfilter() -> Result<Self, Error> {
         Self::open(Some(netlink::NETFILTER))
+    }
+
+    /// Opens a generic netlink socket in the calling thread's network namespace.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Socket`] if the socket cannot be created, bound or configured.
+    pub fn generic() -> Result<Self, Error> {
+        Self::open(Some(netlink::GENERIC))
     }
 
     fn open(protocol: Option<Protocol>) -> Result<Self, Error> {

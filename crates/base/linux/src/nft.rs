@@ -6,10 +6,16 @@
 
 mod encode;
 pub mod expr;
+mod list;
 
 pub use expr::{Data, Expr, Rule, SetRef, Verdict};
+pub use list::{
+    BaseChain, Contents, ListedElement, ListedRule, base_chains, contents, elements, generation,
+    read_verdict, rules, table_exists,
+};
 
-use crate::netlink::{CREATE, Error, Message, Socket, attributes, read_str, read_u32};
+use crate::netlink::{APPEND, CREATE, Error, Message, Socket};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 const SUBSYSTEM: u16 = 10 << 8;
@@ -26,11 +32,16 @@ const NEW_SET: u16 = SUBSYSTEM | 9;
 const GET_SET: u16 = SUBSYSTEM | 10;
 const DELETE_SET: u16 = SUBSYSTEM | 11;
 const NEW_ELEMENTS: u16 = SUBSYSTEM | 12;
+const GET_ELEMENTS: u16 = SUBSYSTEM | 13;
 const DELETE_ELEMENTS: u16 = SUBSYSTEM | 14;
+const GET_GENERATION: u16 = SUBSYSTEM | 16;
+/// `NFT_SET_ANONYMOUS | NFT_SET_CONSTANT`.
+const SET_ANONYMOUS: u32 = 3;
+const SET_INTERVAL: u32 = 4;
 const BATCH_BEGIN: u16 = 16;
 const BATCH_END: u16 = 17;
 /// Maximum number of set elements per netlink message. It keeps the element list below the 64 KiB limit of a
-/// netlink attribute.
+/// netlink attribute. It is even, so that no message starts with the end of an interval.
 const MAX_ELEMENTS_PER_MESSAGE: usize = 500;
 
 /// Address family of a table.
@@ -60,7 +71,8 @@ impl Family {
         if self == Self::Ip6 { Type::Ipv6 } else { Type::Ipv4 }
     }
 
-    pub(crate) fn number(self) -> u8 {
+    /// Returns the `NFPROTO_*` value.
+    pub fn number(self) -> u8 {
         match self {
             Self::Inet => 1,
             Self::Ip => 2,
@@ -185,6 +197,16 @@ pub struct Transaction {
     table: String,
     messages: Vec<Message>,
     sets: u32,
+    added: Counts,
+}
+
+/// The number of rules and set elements that a transaction adds.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Rules by chain name.
+    pub rules: BTreeMap<String, usize>,
+    /// Elements by the name of their set or map.
+    pub elements: BTreeMap<String, usize>,
 }
 
 impl Transaction {
@@ -192,7 +214,7 @@ impl Transaction {
     pub fn new(family: Family, table: &str) -> Self {
         let mut begin = Message::new(BATCH_BEGIN, 0, "commit of nf_tables transaction");
         begin.put(&[0, 0, 0, 10]);
-        Self { family, table: table.to_owned(), messages: vec![begin], sets: 0 }
+        Self { family, table: table.to_owned(), messages: vec![begin], sets: 0, added: Counts::default() }
     }
 
     /// Creates the table if it does not exist.
@@ -235,11 +257,16 @@ impl Transaction {
             self.delete_set(name);
         }
         for name in others() {
-            let mut m = self.message(DELETE_CHAIN, 0, format!("delete chain {name}"));
-            m.attr_str(1, &self.table).attr_str(3, name);
-            self.push(m);
+            self.delete_chain(name);
         }
         self
+    }
+
+    /// Deletes a chain. It must exist and be empty, and no rule may jump to it.
+    pub fn delete_chain(&mut self, name: &str) -> &mut Self {
+        let mut m = self.message(DELETE_CHAIN, 0, format!("delete chain {name}"));
+        m.attr_str(1, &self.table).attr_str(3, name);
+        self.push(m)
     }
 
     /// Creates a regular chain (a jump target) if it does not exist.
@@ -306,29 +333,45 @@ impl Transaction {
 
     /// Adds elements to a named set or map.
     pub fn add_elements(&mut self, name: &str, elements: &[Element]) -> &mut Self {
-        self.write_elements(NEW_ELEMENTS, name, elements, None);
+        *self.added.elements.entry(name.to_owned()).or_default() += elements.len();
+        self.write_elements(NEW_ELEMENTS, name, elements, None, false);
         self
     }
 
     /// Removes elements from a named set or map. Each of them must exist.
     pub fn delete_elements(&mut self, name: &str, elements: &[Element]) -> &mut Self {
-        self.write_elements(DELETE_ELEMENTS, name, elements, None);
+        self.write_elements(DELETE_ELEMENTS, name, elements, None, false);
         self
     }
 
     /// Appends a rule to a chain.
     pub fn rule(&mut self, chain: &str, rule: &Rule) -> &mut Self {
+        self.insert_rule(chain, rule, None)
+    }
+
+    /// Inserts a rule before the rule with the handle `before`, or appends it if that is `None`.
+    pub fn insert_rule(&mut self, chain: &str, rule: &Rule, before: Option<u64>) -> &mut Self {
+        *self.added.rules.entry(chain.to_owned()).or_default() += 1;
         let exprs =
             if self.family == Family::Inet { rule.exprs().to_vec() } else { rule.exprs_of_one_family() };
         let mut ids = Vec::new();
         for expr in &exprs {
-            if let Expr::Lookup { set: SetRef::Anonymous(set), .. } = expr {
-                ids.push(self.write_set("", set, 3));
+            match expr {
+                Expr::Lookup { set: SetRef::Anonymous(set), .. } => {
+                    ids.push(self.write_set("", set, SET_ANONYMOUS));
+                }
+                Expr::Lookup { set: SetRef::Intervals(set), .. } => {
+                    ids.push(self.write_set("", set, SET_ANONYMOUS | SET_INTERVAL));
+                }
+                _ => {}
             }
         }
-        let mut m =
-            self.message(NEW_RULE, CREATE | crate::netlink::APPEND, format!("add rule to chain {chain}"));
+        let flags = if before.is_some() { CREATE } else { CREATE | APPEND };
+        let mut m = self.message(NEW_RULE, flags, format!("add rule to chain {chain}"));
         m.attr_str(1, &self.table).attr_str(2, chain);
+        if let Some(handle) = before {
+            m.attr(6, &handle.to_be_bytes());
+        }
         let family = self.family;
         m.nest(4, |m| {
             let mut ids = ids.into_iter();
@@ -352,6 +395,11 @@ impl Transaction {
             return Ok(());
         }
         socket.transaction(self.messages)
+    }
+
+    /// Returns how many rules and elements were added with [`Self::rule`] and [`Self::add_elements`].
+    pub fn added(&self) -> &Counts {
+        &self.added
     }
 
     /// Returns the encoded size in bytes.
@@ -392,11 +440,18 @@ impl Transaction {
             m.attr(13, &[0, 4, a, b, c, d]);
         }
         self.push(m);
-        self.write_elements(NEW_ELEMENTS, name, &set.elements, Some(id));
+        self.write_elements(NEW_ELEMENTS, name, &set.elements, Some(id), flags & SET_INTERVAL != 0);
         id
     }
 
-    fn write_elements(&mut self, kind: u16, name: &str, elements: &[Element], id: Option<u32>) {
+    fn write_elements(
+        &mut self,
+        kind: u16,
+        name: &str,
+        elements: &[Element],
+        id: Option<u32>,
+        intervals: bool,
+    ) {
         for chunk in elements.chunks(MAX_ELEMENTS_PER_MESSAGE) {
             let flags = if kind == NEW_ELEMENTS { CREATE } else { 0 };
             let operation = if kind == NEW_ELEMENTS { "add elements to" } else { "delete elements from" };
@@ -406,8 +461,12 @@ impl Transaction {
                 m.attr_be32(4, id);
             }
             m.nest(3, |m| {
-                for element in chunk {
+                for (position, element) in chunk.iter().enumerate() {
                     m.nest(1, |m| {
+                        if intervals && position % 2 == 1 {
+                            // NFT_SET_ELEM_INTERVAL_END.
+                            m.attr_be32(3, 1);
+                        }
                         m.nest(1, |m| {
                             m.attr(1, &element.key);
                         });
@@ -444,137 +503,4 @@ pub fn remove_table(socket: &mut Socket, family: Family, table: &str) -> Result<
     let mut t = Transaction::new(family, table);
     t.table().delete_table();
     t.commit(socket)
-}
-
-/// Returns whether a table exists.
-///
-/// # Errors
-///
-/// Fails without `CAP_NET_ADMIN` or kernel nf_tables support, or on a socket error.
-pub fn table_exists(socket: &mut Socket, family: Family, table: &str) -> Result<bool, Error> {
-    let mut m = Message::new(GET_TABLE, 0, format!("nf_tables: look up table {table}"));
-    m.put(&[family.number(), 0, 0, 0]).attr_str(1, table);
-    match socket.get(m, |_, _| {}) {
-        Ok(()) => Ok(true),
-        Err(error) if error.is_missing() => Ok(false),
-        Err(error) => Err(error),
-    }
-}
-
-/// The names of a table's chains and sets.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Contents {
-    /// Names of the base and regular chains.
-    pub chains: Vec<String>,
-    /// Names of the table's named sets and maps. Anonymous sets belong to individual rules and are not
-    /// listed.
-    pub sets: Vec<String>,
-}
-
-/// Lists the chains and sets of a table.
-///
-/// # Errors
-///
-/// Fails if the netlink dump is rejected, times out or is malformed.
-pub fn contents(socket: &mut Socket, family: Family, table: &str) -> Result<Contents, Error> {
-    const ANONYMOUS: u32 = 1;
-    let mut contents = Contents::default();
-    for (kind, name_at, names) in [(GET_CHAIN, 3, &mut contents.chains), (GET_SET, 2, &mut contents.sets)] {
-        let mut m = Message::new(kind, 0, format!("nf_tables: list the contents of table {table}"));
-        m.put(&[family.number(), 0, 0, 0]).attr_str(1, table);
-        socket.dump(m, |_, payload| {
-            let Some((_, attrs)) = payload.split_at_checked(4) else { return };
-            let find = |wanted| attributes(attrs).find(|(kind, _)| *kind == wanted).map(|(_, value)| value);
-            let flags = find(3).filter(|_| kind == GET_SET).map_or(0, |value| u32::from_be(read_u32(value)));
-            if find(1).map(read_str).as_deref() == Some(table) && flags & ANONYMOUS == 0 {
-                names.extend(find(name_at).map(read_str));
-            }
-        })?;
-    }
-    Ok(contents)
-}
-
-/// A rule read from the kernel, possibly created by other software.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ListedRule {
-    /// The handle that identifies the rule within its table.
-    pub handle: u64,
-    expressions: Vec<u8>,
-}
-
-impl ListedRule {
-    /// Returns whether the rule contains `name` as an interface name, expression type or iptables target.
-    pub fn mentions(&self, name: &str) -> bool {
-        let name = [name.as_bytes(), b"\0"].concat();
-        self.expressions.windows(name.len()).any(|bytes| bytes == name)
-    }
-}
-
-/// Lists the rules in a chain. A missing chain yields an empty list.
-///
-/// # Errors
-///
-/// Fails if the netlink dump is rejected, times out or is malformed.
-pub fn rules(
-    socket: &mut Socket,
-    family: Family,
-    table: &str,
-    chain: &str,
-) -> Result<Vec<ListedRule>, Error> {
-    let mut m = Message::new(GET_RULE, 0, format!("nf_tables: list chain {chain} of table {table}"));
-    m.put(&[family.number(), 0, 0, 0]).attr_str(1, table).attr_str(2, chain);
-    let mut rules = Vec::new();
-    socket.dump(m, |_, payload| {
-        let Some((_, attrs)) = payload.split_at_checked(4) else { return };
-        let find = |wanted| attributes(attrs).find(|(kind, _)| *kind == wanted).map(|(_, value)| value);
-        if let Some(handle) = find(3).and_then(|value| value.first_chunk()) {
-            rules.push(ListedRule {
-                handle: u64::from_be_bytes(*handle),
-                expressions: find(4).unwrap_or_default().to_vec(),
-            });
-        }
-    })?;
-    Ok(rules)
-}
-
-/// A base chain read from the kernel.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BaseChain {
-    /// Name of the table that contains the chain.
-    pub table: String,
-    /// Name of the chain within its table.
-    pub name: String,
-    /// The address family as an `NFPROTO_*` value: 1 for `inet` (IPv4 and IPv6), 2 for IPv4, or 10 for IPv6.
-    pub family: u8,
-    /// The netfilter hook that the chain is attached to, as the numeric value of a [`Hook`].
-    pub hook: u32,
-    /// Whether the chain's policy is `drop`.
-    pub drops: bool,
-}
-
-/// Lists all base chains in the namespace, including those created by other software.
-///
-/// # Errors
-///
-/// Fails if the netlink dump is rejected, times out or is malformed.
-pub fn base_chains(socket: &mut Socket) -> Result<Vec<BaseChain>, Error> {
-    let mut m = Message::new(GET_CHAIN, 0, "nf_tables: list chains");
-    m.put(&[0, 0, 0, 0]);
-    let mut chains = Vec::new();
-    socket.dump(m, |_, payload| {
-        let Some((header, attrs)) = payload.split_at_checked(4) else { return };
-        let find = |wanted| attributes(attrs).find(|(kind, _)| *kind == wanted).map(|(_, value)| value);
-        let number = |value: &[u8]| u32::from_be(read_u32(value));
-        let Some(hook) = find(4).and_then(|hook| attributes(hook).find(|(kind, _)| *kind == 1)) else {
-            return;
-        };
-        chains.push(BaseChain {
-            table: find(1).map(read_str).unwrap_or_default(),
-            name: find(3).map(read_str).unwrap_or_default(),
-            family: header[0],
-            hook: number(hook.1),
-            drops: find(5).map(number) == Some(0),
-        });
-    })?;
-    Ok(chains)
 }

@@ -1,5 +1,5 @@
-//! Network interfaces (links): creating, changing and listing bridge, veth, VXLAN, VLAN, macvlan, ipvlan and
-//! IFB devices.
+//! Network interfaces (links): creating, changing and listing bridge, veth, VXLAN, VLAN, macvlan, ipvlan,
+//! IFB and WireGuard devices.
 
 use super::{Batch, CREATE, EXCL, Error, Message, Socket, attributes, ip_bytes, read_ip, read_str, read_u32};
 use rustix::fd::{AsRawFd, BorrowedFd};
@@ -120,6 +120,8 @@ pub enum Kind<'a> {
     /// An intermediate functional block (IFB) device. Packets that are redirected to the device pass through
     /// its qdisc and then continue on their original path.
     Ifb,
+    /// A WireGuard device. Its UDP socket stays in the namespace of the netlink socket that creates it.
+    WireGuard,
     /// An 802.1Q VLAN on a parent link.
     Vlan {
         /// The parent's interface index.
@@ -235,6 +237,9 @@ impl Kind<'_> {
             Self::Ifb => {
                 m.attr_str(IFLA_INFO_KIND, "ifb");
             }
+            Self::WireGuard => {
+                m.attr_str(IFLA_INFO_KIND, "wireguard");
+            }
             Self::Vlan { id, .. } => {
                 // IFLA_VLAN_ID.
                 m.attr_str(IFLA_INFO_KIND, "vlan").nest(IFLA_INFO_DATA, |m| {
@@ -284,6 +289,8 @@ pub struct Link {
     pub vni: Option<u32>,
     /// The local tunnel endpoint address, for VXLAN links.
     pub tunnel_local: Option<IpAddr>,
+    /// The UDP destination port, for VXLAN links.
+    pub tunnel_port: Option<u16>,
 }
 
 /// Changes to apply to a link. `None` leaves a property unchanged.
@@ -415,6 +422,8 @@ fn parse_info(value: &[u8], link: &mut Link) {
                 let find = |wanted| attributes(value).find(|(kind, _)| *kind == wanted).map(|(_, v)| v);
                 link.vni = find(1).map(read_u32);
                 link.tunnel_local = find(4).or_else(|| find(17)).and_then(read_ip);
+                link.tunnel_port =
+                    find(15).and_then(<[u8]>::first_chunk).map(|port| u16::from_be_bytes(*port));
             }
             _ => {}
         }

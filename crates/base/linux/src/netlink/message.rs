@@ -126,6 +126,11 @@ pub fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     })
 }
 
+/// Returns the value of the first attribute of type `kind` in `bytes`.
+pub fn attribute(bytes: &[u8], kind: u16) -> Option<&[u8]> {
+    attributes(bytes).find(|(found, _)| *found == kind).map(|(_, value)| value)
+}
+
 /// Reads a 32-bit value in host byte order. Returns 0 if `bytes` is too short.
 pub fn read_u32(bytes: &[u8]) -> u32 {
     bytes.get(..4).map_or(0, |b| u32::from_ne_bytes([b[0], b[1], b[2], b[3]]))

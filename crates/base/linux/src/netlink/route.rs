@@ -156,7 +156,18 @@ pub enum Version {
     V6 = 10,
 }
 
-/// A policy routing rule that selects a routing table by firewall mark.
+/// What a [`Rule`] does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Action {
+    /// Looks up packets that have the mark in this routing table.
+    Lookup(u32),
+    /// Continues at the rule with this priority for packets that do not have the mark.
+    SkipOthers(u32),
+    /// Nothing. The rule is a target for [`Self::SkipOthers`].
+    Nop,
+}
+
+/// A policy routing rule that matches on the firewall mark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Rule {
     /// The address family to match.
@@ -165,41 +176,41 @@ pub struct Rule {
     pub priority: u32,
     /// The firewall mark to match.
     pub mark: u32,
-    /// The routing table for matching packets.
-    pub table: u32,
+    /// The bits of the mark that are compared.
+    pub mask: u32,
+    /// What the rule does.
+    pub action: Action,
 }
 
 impl Rule {
     /// Encodes a request to add the rule. The request fails with `EEXIST` if the rule already exists.
     pub fn add(&self) -> Message {
-        let mut m = Message::new(
-            RTM_NEWRULE,
-            CREATE | EXCL,
-            format!("add rule mark {:#x} table {}", self.mark, self.table),
-        );
+        let mut m = Message::new(RTM_NEWRULE, CREATE | EXCL, format!("add rule for mark {:#x}", self.mark));
         self.fill(&mut m);
         m
     }
 
     /// Encodes a request to delete the rule.
     pub fn delete(&self) -> Message {
-        let mut m =
-            Message::new(RTM_DELRULE, 0, format!("delete rule mark {:#x} table {}", self.mark, self.table));
+        let mut m = Message::new(RTM_DELRULE, 0, format!("delete rule for mark {:#x}", self.mark));
         self.fill(&mut m);
         m
     }
 
     fn fill(&self, m: &mut Message) {
-        // struct fib_rule_hdr: family, dst_len, src_len, tos, table, res1, res2, action (1: look up in the
-        // table), flags.
-        let mut header = [0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0];
-        header[0] = self.family as u8;
-        // FRA_PRIORITY 6, FRA_FWMARK 10, FRA_TABLE 15, FRA_FWMASK 16.
-        m.put(&header)
-            .attr_u32(6, self.priority)
-            .attr_u32(10, self.mark)
-            .attr_u32(16, u32::MAX)
-            .attr_u32(15, self.table);
+        // FR_ACT_TO_TBL with FRA_TABLE, FR_ACT_GOTO with FIB_RULE_INVERT and FRA_GOTO, or FR_ACT_NOP.
+        let (action, flags, argument) = match self.action {
+            Action::Lookup(table) => (1, 0_u32, Some((15, table))),
+            Action::SkipOthers(priority) => (2, 2, Some((4, priority))),
+            Action::Nop => (3, 0, None),
+        };
+        // struct fib_rule_hdr: family, dst_len, src_len, tos, table, res1, res2, action, flags.
+        m.put(&[self.family as u8, 0, 0, 0, 0, 0, 0, action]).put(&flags.to_ne_bytes());
+        // FRA_PRIORITY 6, FRA_FWMARK 10, FRA_FWMASK 16.
+        m.attr_u32(6, self.priority).attr_u32(10, self.mark).attr_u32(16, self.mask);
+        if let Some((kind, value)) = argument {
+            m.attr_u32(kind, value);
+        }
     }
 }
 
@@ -241,8 +252,14 @@ impl Socket {
                 let pick =
                     |wanted| attributes(&payload[12..]).find(|(k, _)| *k == wanted).map(|(_, v)| read_u32(v));
                 if let Some(mark) = pick(10) {
-                    let table = pick(15).unwrap_or(u32::from(payload[4]));
-                    all.push(Rule { family, priority: pick(6).unwrap_or(0), mark, table });
+                    let action = match payload[7] {
+                        1 => Action::Lookup(pick(15).unwrap_or(u32::from(payload[4]))),
+                        2 => Action::SkipOthers(pick(4).unwrap_or(0)),
+                        3 => Action::Nop,
+                        _ => return,
+                    };
+                    let (priority, mask) = (pick(6).unwrap_or(0), pick(16).unwrap_or(u32::MAX));
+                    all.push(Rule { family, priority, mark, mask, action });
                 }
             }
         })?;

@@ -83,7 +83,7 @@ impl Expr {
                     SetRef::Named(name) => {
                         m.attr_str(1, name);
                     }
-                    SetRef::Anonymous(set) => {
+                    SetRef::Anonymous(set) | SetRef::Intervals(set) => {
                         let map = !set.value.is_empty() || set.verdicts;
                         m.attr_str(1, if map { "__map%d" } else { "__set%d" });
                         m.attr_be32(4, ids.next().unwrap_or(0));

@@ -42,6 +42,9 @@ pub enum SetRef {
     Named(String),
     /// An anonymous set owned by the rule.
     Anonymous(Set),
+    /// An anonymous set of intervals. Its elements ascend, and alternate between the first key of an interval
+    /// and the first key after it. The last interval may be open-ended.
+    Intervals(Set),
 }
 
 /// The properties that [`Expr::Meta`] can read.
@@ -279,6 +282,12 @@ impl Rule {
     #[must_use]
     pub fn output_like(self, prefix: &str) -> Self {
         self.with(Expr::Meta { key: MetaKey::OutputName, to: R0 }).compare(true, prefix.as_bytes().to_vec())
+    }
+
+    /// Matches packets whose input interface name does not start with `prefix`.
+    #[must_use]
+    pub fn not_input_like(self, prefix: &str) -> Self {
+        self.with(Expr::Meta { key: MetaKey::InputName, to: R0 }).compare(false, prefix.as_bytes().to_vec())
     }
 
     /// Matches packets whose input interface is not `link`.

@@ -6,7 +6,7 @@ use gantry_linux::netlink::link::{
     Change, Kind, Mac, NewLink, OuterFragments, Peer, Port, change, configure_port,
 };
 use gantry_linux::netlink::neighbour::{FdbEntry, Neighbour};
-use gantry_linux::netlink::route::{Route, Rule as RouteRule, Version};
+use gantry_linux::netlink::route::{Action, Route, Rule as RouteRule, Version};
 use gantry_linux::netlink::{Message, Socket};
 use gantry_linux::netns::{self, NetNs};
 use gantry_linux::nft::expr::{R0, Unreachable, address_and_port, protocol_and_port, state};
@@ -101,7 +101,13 @@ fn vxlan_entries_and_rules_are_made_and_read_back() {
     assert!(socket.fdb_entries(vxlan.index).expect("list").is_empty());
     assert!(socket.neighbours(vxlan.index).expect("list").is_empty());
 
-    let rule = RouteRule { family: Version::V4, priority: 100, mark: 0x6700_0001, table: 1001 };
+    let rule = RouteRule {
+        family: Version::V4,
+        priority: 100,
+        mark: 0x6700_0001,
+        mask: u32::MAX,
+        action: Action::Lookup(1001),
+    };
     let sixth = RouteRule { family: Version::V6, ..rule };
     socket.request(rule.add()).expect("rule");
     socket.request(sixth.add()).expect("the same for IPv6");
