@@ -119,6 +119,11 @@ pub struct Network {
 }
 
 impl NetworkSpec {
+    /// Returns whether the driver option `encrypted` is set. It needs no value, as in Docker.
+    pub fn is_encrypted(&self) -> bool {
+        self.options.get("encrypted").is_some_and(|value| !matches!(value.as_str(), "false" | "0"))
+    }
+
     /// Returns the enabled IP families. By default, only IPv4 is enabled.
     pub fn families(&self) -> Vec<IpFamily> {
         let four = self.enable_ipv4 != Some(false);

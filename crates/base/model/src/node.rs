@@ -50,6 +50,9 @@ pub struct Node {
     /// Overlay connectivity problems between this node and other nodes, as detected by this node's probes.
     #[serde(rename = "GantryPaths", deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<PathProblem>,
+    /// Whether the node has no working data path to any other node. Such a node gets no new tasks.
+    #[serde(rename = "GantryDataPathDown", skip_serializing_if = "crate::is_zero")]
+    pub data_path_down: bool,
     /// Volumes last reported by the node, or `None` before its first report.
     #[serde(rename = "GantryVolumes", skip_serializing_if = "Option::is_none")]
     pub volumes: Option<crate::shared::Shared<crate::task_volume::Inventory>>,
@@ -135,6 +138,19 @@ pub struct PathProblem {
     pub peer: String,
     /// Human-readable description that names both nodes and the cause.
     pub detail: String,
+}
+
+/// The results of a node's connectivity probes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Connectivity {
+    /// Paths that are blocked or have too small an MTU.
+    pub problems: Vec<PathProblem>,
+    /// Peers that do not respond at all, each with the duration of the outage in milliseconds. Only the
+    /// leader can tell whether such a peer is down or the path to it is broken.
+    pub unreachable: Vec<(PathProblem, u64)>,
+    /// Whether the node has peers, and a working path to none of them.
+    pub is_isolated: bool,
 }
 
 /// Operator-defined node settings.
@@ -249,6 +265,12 @@ pub struct EngineDescription {
     /// Address (`IP:PORT`) on which the node accepts streams from other nodes.
     #[serde(rename = "GantryStreamAddr", skip_serializing_if = "String::is_empty")]
     pub stream_addr: String,
+    /// MTU of the node's uplink in bytes.
+    #[serde(rename = "GantryMTU", skip_serializing_if = "Option::is_none")]
+    pub mtu: Option<u32>,
+    /// The node's WireGuard public key in base64.
+    #[serde(rename = "GantryWireGuardKey", skip_serializing_if = "String::is_empty")]
+    pub wireguard_key: String,
 }
 
 /// An engine plugin.

@@ -49,12 +49,18 @@ pub struct OverlayNetwork {
     /// sent to another node. Each container therefore uses the gateway on its own node.
     #[serde(rename = "gateway", with = "one_or_many")]
     pub gateways: Vec<IpAddr>,
-    /// User-configured MTU. Defaults to the underlay MTU minus 50.
+    /// User-configured MTU. Defaults to the smallest MTU of the nodes minus the tunnel's overhead.
     #[serde(default)]
     pub mtu: Option<u32>,
     /// Whether the network is isolated from external networks.
     #[serde(default)]
     pub internal: bool,
+    /// Whether traffic between nodes is sent through WireGuard.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypted: bool,
+    /// Whether this is the ingress network, whose containers cannot connect to each other.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ingress: bool,
     /// Endpoints on all nodes.
     #[serde(default)]
     pub endpoints: Vec<Shared<OverlayEndpoint>>,
@@ -69,7 +75,8 @@ pub struct OverlayEndpoint {
     /// Addresses in the network.
     #[serde(rename = "address", with = "one_or_many")]
     pub addresses: Vec<IpAddr>,
-    /// Tunnel endpoint address of the container's node.
+    /// Tunnel endpoint address of the container's node. In an encrypted network, this is the node's
+    /// [`wireguard_address`].
     pub node_address: IpAddr,
     /// DNS names for these addresses (container name, short ID, aliases).
     #[serde(default)]
@@ -103,12 +110,18 @@ pub struct ServiceVip {
 }
 
 /// The routing mesh: the ports published on every node and the tasks behind them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IngressState {
     /// VXLAN network identifier reserved for the mesh. No container network uses it.
     pub vni: u32,
-    /// All nodes of the cluster, including this one.
-    pub nodes: Vec<MeshNode>,
+    /// Whether mesh traffic is sent through WireGuard.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypted: bool,
+    /// The cluster's VXLAN port, if it is not the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vxlan_port: Option<u16>,
+    /// All nodes of the cluster, including this one, sorted by index.
+    pub nodes: Vec<Shared<MeshNode>>,
     /// Published ports.
     #[serde(default)]
     pub ports: Vec<IngressPort>,
@@ -122,10 +135,35 @@ pub struct MeshNode {
     /// Hostname, for diagnostics.
     #[serde(default)]
     pub hostname: String,
-    /// Node index, 1 to 254. It is unique in the cluster and stable while the node is a member.
+    /// Node index, from 1 to [`MAX_MESH_NODES`]. It is unique in the cluster and stable while the node is a
+    /// member.
     pub index: u16,
     /// Tunnel endpoint address.
     pub address: IpAddr,
+    /// MTU of the node's uplink in bytes, if the node reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mtu: Option<u32>,
+    /// The node's WireGuard public key in base64. Empty unless the cluster has an encrypted network.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub public_key: String,
+}
+
+/// The highest node index that has mesh addresses.
+pub const MAX_MESH_NODES: u16 = (1 << 14) - 2;
+
+/// The highest node index that has addresses in [`MESH_POOL`].
+pub const MAX_SMALL_MESH_NODES: u16 = 254;
+
+/// IPv4 pool for the mesh addresses that do not fit into [`MESH_POOL`], because a node index is above
+/// [`MAX_SMALL_MESH_NODES`]. Only this reserved range (RFC 1112, section 4) has room for two 14-bit indexes.
+/// The addresses never leave the tunnel.
+pub const LARGE_MESH_POOL: Subnet = Subnet::from_ipv4(Ipv4Addr::new(240, 0, 0, 0), 4);
+
+/// Returns the address of the node with `index` inside WireGuard. It exists only in a private network
+/// namespace, so it cannot conflict with the host's networks.
+pub fn wireguard_address(index: u16) -> Ipv4Addr {
+    let [high, low] = index.to_be_bytes();
+    Ipv4Addr::new(198, 19, high, low)
 }
 
 /// IPv4 pool for mesh addresses. It lies in the RFC 2544 benchmarking range, which real hosts do not use.
@@ -135,28 +173,33 @@ pub const MESH_POOL: Subnet = Subnet::from_ipv4(Ipv4Addr::new(198, 18, 0, 0), 16
 pub const MESH_POOL_6: Subnet = Subnet::from_ipv6(Ipv6Addr::new(0xfd67, 0x616e, 0x7472, 0, 0, 0, 0, 0), 48);
 
 impl MeshNode {
-    /// Returns the part of `pool` that is assigned to this node. The subnet is a /24 for IPv4 and a /64 for
-    /// IPv6. Traffic can enter the routing mesh at any node, and the subnet contains a separate address for
-    /// each entry node. See [`Self::entered_at`].
-    pub fn prefix(&self, pool: Subnet) -> Subnet {
-        let (prefix, host_bits) = match pool.family() {
-            IpFamily::V4 => (24, 8),
-            IpFamily::V6 => (64, 64),
+    /// Creates a node that reports neither an MTU nor a WireGuard key.
+    pub fn new(id: NodeId, hostname: String, index: u16, address: IpAddr) -> Self {
+        Self { id, hostname, index, address, mtu: None, public_key: String::new() }
+    }
+
+    /// Returns this node's subnet that contains [`Self::entered_at`] for `entry`: a /24 of [`MESH_POOL`], a
+    /// /18 of [`LARGE_MESH_POOL`] or a /64 of [`MESH_POOL_6`].
+    pub fn prefix(&self, entry: &Self, family: IpFamily) -> Subnet {
+        let (pool, prefix, host_bits) = match family {
+            IpFamily::V4 if self.index.max(entry.index) <= MAX_SMALL_MESH_NODES => (MESH_POOL, 24, 8),
+            IpFamily::V4 => (LARGE_MESH_POOL, 18, 14),
+            IpFamily::V6 => (MESH_POOL_6, 64, 64),
         };
-        let first = pool.nth(u128::from(self.index.min(255)) << host_bits);
-        Subnet::new(first.unwrap_or(pool.address()), prefix)
+        Subnet::new(pool.nth(u128::from(self.index) << host_bits).unwrap_or(pool.address()), prefix)
     }
 
     /// Returns the destination address for traffic that enters the routing mesh at the node `entry` and is
-    /// forwarded to this node.
-    pub fn entered_at(&self, entry: &Self, pool: Subnet) -> IpAddr {
-        self.prefix(pool).nth(u128::from(entry.index.min(255))).unwrap_or(pool.address())
+    /// forwarded to this node. Every pair of nodes has its own address.
+    pub fn entered_at(&self, entry: &Self, family: IpFamily) -> IpAddr {
+        let prefix = self.prefix(entry, family);
+        prefix.nth(entry.index.into()).unwrap_or(prefix.address())
     }
 
     /// Returns this node's own address in the routing mesh. Other nodes use the address as the next hop in
     /// their routes to this node, and send their probes to it.
-    pub fn gateway(&self, pool: Subnet) -> IpAddr {
-        self.entered_at(self, pool)
+    pub fn gateway(&self, family: IpFamily) -> IpAddr {
+        self.entered_at(self, family)
     }
 }
 
@@ -252,19 +295,19 @@ mod tests {
 
     #[test]
     fn each_pair_of_nodes_has_its_own_mesh_address() {
-        let node = |index| MeshNode {
-            id: NodeId::default(),
-            hostname: String::new(),
-            index,
-            address: IpAddr::from([192, 0, 2, 1]),
-        };
-        let entered = |at, from, pool| node(at).entered_at(&node(from), pool).to_string();
-        assert_eq!(node(2).prefix(MESH_POOL).to_string(), "198.18.2.0/24");
-        assert_eq!(entered(2, 3, MESH_POOL), "198.18.2.3");
-        assert_eq!(entered(254, 1, MESH_POOL), "198.18.254.1");
-        assert_eq!(node(2).gateway(MESH_POOL), IpAddr::from([198, 18, 2, 2]));
-        assert_eq!(node(2).prefix(MESH_POOL_6).to_string(), "fd67:616e:7472:2::/64");
-        assert_eq!(entered(254, 10, MESH_POOL_6), "fd67:616e:7472:fe::a");
+        use IpFamily::{V4, V6};
+        let node = |index| MeshNode::new(NodeId::default(), String::new(), index, [192, 0, 2, 1].into());
+        let entered = |at, from, family| node(at).entered_at(&node(from), family).to_string();
+        assert_eq!(node(2).prefix(&node(3), V4).to_string(), "198.18.2.0/24");
+        assert_eq!(entered(2, 3, V4), "198.18.2.3");
+        assert_eq!(entered(254, 1, V4), "198.18.254.1");
+        assert_eq!(node(2).gateway(V4), IpAddr::from([198, 18, 2, 2]));
+        assert_eq!(node(2).prefix(&node(3), V6).to_string(), "fd67:616e:7472:2::/64");
+        assert_eq!(entered(254, 10, V6), "fd67:616e:7472:fe::a");
+        assert_eq!(entered(1, 255, V4), "240.0.64.255");
+        assert_eq!(entered(255, 1, V4), "240.63.192.1");
+        assert_eq!(entered(MAX_MESH_NODES, MAX_MESH_NODES, V4), "255.255.191.254");
+        assert_eq!(entered(10_000, 9_999, V6), "fd67:616e:7472:2710::270f");
     }
 
     /// Persisted node state and assignments must remain readable across releases.

@@ -6,6 +6,8 @@ pub const CLUSTER: u16 = 2377;
 pub const VXLAN: u16 = 4789;
 /// UDP port of connectivity probes between nodes.
 pub const PROBE: u16 = 7946;
+/// UDP port of WireGuard. It differs from the usual 51820, which the host may use for its own VPN.
+pub const WIREGUARD: u16 = 7947;
 /// TCP port on which reverse proxies relay requests to each other.
 pub const RELAY: u16 = 7946;
 /// TCP port that receives redirected connections for services scaled to zero.
@@ -24,8 +26,9 @@ pub const ALL: &[(u16, &str, &str, &str)] = &[
     (CLUSTER, "TCP", "Other nodes", "Cluster management and Raft, over mutual TLS. To change the port, pass `--listen-addr` to `swarm init` or `swarm join`"),
     (VXLAN, "UDP", "Other nodes", "Overlay networks and the routing mesh (VXLAN, unencrypted). Set with `swarm init --data-path-port`"),
     (PROBE, "UDP", "Other nodes", "Connectivity probes"),
-    (RELAY, "TCP", "Routing mesh", "HTTP requests that a reverse proxy relays to the node that runs the task. The requests come from 198.18.0.0/16. They travel between nodes inside VXLAN packets, so only the node's own firewall sees this port"),
-    (WAKE, "TCP", "Local redirects", "Holds incoming connections while a scaled-to-zero service starts its first task"),
+    (WIREGUARD, "UDP", "Other nodes", "Encrypted overlay networks (WireGuard). After `swarm init --encrypt`, UDP 4789 and 7946 can stay closed"),
+    (RELAY, "TCP", "Routing mesh", "HTTP requests that a reverse proxy relays to the node that runs the task. The requests travel inside the mesh tunnel, so this port needs no firewall rule"),
+    (WAKE, "TCP", "Local redirects", "Holds incoming connections while a scaled-to-zero service starts its first task. Needs no firewall rule"),
     (DASHBOARD, "TCP", "Loopback", "Web dashboard that `gantry dashboard` serves on the client machine. To change the port, pass `--port`"),
     (OIDC_REDIRECT, "TCP", "Loopback", "Receives the OpenID Connect redirect on the client machine during `gantry login`"),
 ];

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 /// | Version | Meaning |
 /// |---|---|
 /// | 0 | The original formats, as of commit 1108bca9 |
-/// | 1 | Gantry-specific resources, such as quotas, have their own object type in the store |
+/// | 1 | Resources, such as quotas, have their own object type. Encryption, CA rotation, and a large mesh |
 pub const FEATURE_VERSION: u32 = 1;
 
 /// The cluster (Docker API: `ClusterInfo`).
@@ -47,6 +47,10 @@ pub struct Cluster {
     pub subnet_size: u32,
     /// VXLAN port.
     pub data_path_port: u32,
+    /// Whether all traffic between nodes is encrypted (`swarm init --encrypt`). This is not in the spec,
+    /// because Docker's clients drop unknown fields when they update the spec.
+    #[serde(rename = "GantryEncrypted", skip_serializing_if = "is_zero")]
+    pub encrypted: bool,
     /// The cluster's active feature version, which determines the data formats allowed in the store. Every
     /// node must support these formats. See [`FEATURE_VERSION`].
     #[serde(rename = "GantryFeatureVersion", skip_serializing_if = "is_zero")]

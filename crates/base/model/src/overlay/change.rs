@@ -2,7 +2,8 @@
 //! on the size of the whole state.
 
 use super::{
-    IngressPort, IngressState, OverlayEndpoint, OverlayNetwork, OverlayState, ServiceVip, Transport,
+    IngressPort, IngressState, MAX_SMALL_MESH_NODES, MeshNode, OverlayEndpoint, OverlayNetwork, OverlayState,
+    ServiceVip, Transport,
 };
 use crate::id::NetworkId;
 use crate::list::{Keyed, ListChange};
@@ -40,10 +41,13 @@ pub struct MembersChange {
 /// The difference between two states of the routing mesh.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum MeshChange {
-    /// A replacement for the entire mesh, used when its nodes change.
+    /// A replacement for the entire mesh.
     Whole(Option<Shared<IngressState>>),
     /// Changes to published ports, if any.
     Ports(ListChange<IngressPort>),
+    /// Changes to nodes and ports. Feature version 0 cannot read this, so only meshes that are too large for
+    /// that version use it.
+    NodesAndPorts(ListChange<Shared<MeshNode>>, ListChange<IngressPort>),
 }
 
 impl OverlayChange {
@@ -91,7 +95,11 @@ impl OverlayChange {
                 match (mesh, &mut state.ingress) {
                     (MeshChange::Whole(new), ingress) => *ingress = new,
                     (MeshChange::Ports(ports), Some(ingress)) => ports.apply(&mut ingress.ports),
-                    (MeshChange::Ports(_), None) => {}
+                    (MeshChange::NodesAndPorts(nodes, ports), Some(ingress)) => {
+                        nodes.apply(&mut ingress.nodes);
+                        ports.apply(&mut ingress.ports);
+                    }
+                    (MeshChange::Ports(_) | MeshChange::NodesAndPorts(..), None) => {}
                 }
             }
             (Self::Parts { .. }, None) => {}
@@ -101,21 +109,41 @@ impl OverlayChange {
 
 impl MeshChange {
     fn between(old: Option<&Shared<IngressState>>, new: Option<&Shared<IngressState>>) -> Self {
-        match (old, new) {
-            (Some(old), Some(new)) if (old.vni, &old.nodes) == (new.vni, &new.nodes) => {
-                Self::Ports(ListChange::between(&old.ports, &new.ports))
-            }
-            (None, None) => Self::Ports(ListChange::default()),
-            _ => Self::Whole(new.cloned()),
+        if old == new {
+            return Self::Ports(ListChange::default());
+        }
+        let settings = |mesh: &IngressState| (mesh.vni, mesh.encrypted, mesh.vxlan_port);
+        let Some((old, new)) = old.zip(new).filter(|(old, new)| settings(old) == settings(new)) else {
+            return Self::Whole(new.cloned());
+        };
+        let ports = ListChange::between(&old.ports, &new.ports);
+        if old.nodes == new.nodes {
+            Self::Ports(ports)
+        } else if new.nodes.len() > MAX_SMALL_MESH_NODES.into() {
+            Self::NodesAndPorts(ListChange::between(&old.nodes, &new.nodes), ports)
+        } else {
+            Self::Whole(Some(new.clone()))
         }
     }
 }
 
 fn has_same_settings(a: &OverlayNetwork, b: &OverlayNetwork) -> bool {
     // Destructure exhaustively so that adding a field causes a compile error here.
-    let OverlayNetwork { id, name, vni, subnets, gateways, mtu, internal, endpoints: _, services: _ } = a;
-    (id, name, vni, subnets, gateways, mtu, internal)
-        == (&b.id, &b.name, &b.vni, &b.subnets, &b.gateways, &b.mtu, &b.internal)
+    let OverlayNetwork {
+        id,
+        name,
+        vni,
+        subnets,
+        gateways,
+        mtu,
+        internal,
+        encrypted,
+        ingress,
+        endpoints: _,
+        services: _,
+    } = a;
+    (id, name, vni, subnets, gateways, mtu, internal, encrypted, ingress)
+        == (&b.id, &b.name, &b.vni, &b.subnets, &b.gateways, &b.mtu, &b.internal, &b.encrypted, &b.ingress)
 }
 
 impl Keyed for OverlayNetwork {
@@ -139,6 +167,14 @@ impl Keyed for ServiceVip {
 
     fn key(&self) -> String {
         self.name.clone()
+    }
+}
+
+impl Keyed for MeshNode {
+    type Key = u16;
+
+    fn key(&self) -> u16 {
+        self.index
     }
 }
 
