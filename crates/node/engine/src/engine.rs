@@ -174,6 +174,18 @@ impl Engine {
         volumes.chain(networks).chain(containers.map(|it| format!("container {}", it.name))).collect()
     }
 
+    /// Returns a listener for [`gantry_network::Networks::on_repair`] that publishes an event for each
+    /// repair.
+    pub fn repair_listener(&self, node: String) -> impl Fn(&str) + Send + Sync + use<> {
+        // The context owns the networks, which own the listener.
+        let context = Arc::downgrade(&self.context);
+        move |object| {
+            if let Some(context) = context.upgrade() {
+                context.events.publish(Event::local("daemon", "repair", node.clone()).with("object", object));
+            }
+        }
+    }
+
     /// Streams the events between `since` and `until` that match `filters`, including retained past events.
     ///
     /// # Errors

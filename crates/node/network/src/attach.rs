@@ -9,12 +9,9 @@
 
 use crate::dns::{Connectivity, InheritedSockets, SandboxSockets};
 use crate::drivers::Wiring;
-use crate::endpoint::{
-    PlannedEndpoint, PortChange, by_precedence, check_published, dns_names, give_back, release,
-};
+use crate::endpoint::{PlannedEndpoint, PortChange, by_precedence, dns_names, give_back, release};
 use crate::error::{NetworkError, Result, kernel};
 use crate::etc_files;
-use crate::firewall;
 use crate::host::{self, InterfaceSetup, VethPair};
 use crate::local::find;
 use crate::networks::{Inner, Networks, addresses_of, port_rules};
@@ -116,7 +113,7 @@ impl Networks {
             record.endpoints.push(plan.record.clone());
             planned.push(plan);
         }
-        check_published(inner, record)?;
+        self.check_published(inner, record)?;
         self.plan_ports(inner, record)
     }
 
@@ -171,7 +168,7 @@ impl Networks {
         if change.gone.is_empty() && change.new.is_empty() {
             return Ok(());
         }
-        self.change_ports(firewall::replace_ports(self.host.table(), &change.gone, &change.new))?;
+        self.change_ports(&change.gone, &change.new)?;
         host::forget_untranslated(&self.host, &change.new);
         self.forward_ports()
     }
@@ -185,7 +182,7 @@ impl Networks {
                 inner.sandboxes.get(id).cloned()
             };
             if let Some(record) = record {
-                self.dns.add(&record, self.connectivity(&record), sockets);
+                self.dns.add(&record, self.external_connectivity(&record), sockets);
             }
         });
     }
@@ -216,7 +213,7 @@ impl Networks {
             } else {
                 None
             };
-            self.dns.add(&record, self.connectivity(&record), sockets);
+            self.dns.add(&record, self.external_connectivity(&record), sockets);
             Ok(())
         })
     }
@@ -225,13 +222,20 @@ impl Networks {
     /// network.
     fn ensure_overlay(&self, plan: &PlannedEndpoint) -> Result<()> {
         let Wiring::Veth { bridge, .. } = &plan.wiring else { return Ok(()) };
-        if self.overlay.network(plan.record.endpoint.network_id.as_str()).is_none()
-            || self.overlay.has_link(&self.host, bridge)?
-        {
+        let Some(network) = self.overlay.network(plan.record.endpoint.network_id.as_str()) else {
             return Ok(());
+        };
+        if !self.overlay.has_link(&self.host, bridge)? {
+            self.check_overlay()?;
+            self.follow_table()?;
         }
-        self.check_overlay()?;
-        self.follow_table()
+        match self.overlay.wireguard.problem().filter(|_| network.encrypted) {
+            Some(cause) => Err(NetworkError::Refused(format!(
+                "cannot connect to encrypted network {}: {cause}",
+                network.name
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Creates an endpoint's network interface. If the endpoint provides the sandbox's default gateway for
@@ -311,7 +315,7 @@ impl Networks {
             && record.endpoints.iter().any(|e| !matches!(e.endpoint.network_name.as_str(), "bridge" | "none"))
     }
 
-    fn connectivity(&self, record: &SandboxRecord) -> Connectivity {
+    fn external_connectivity(&self, record: &SandboxRecord) -> Connectivity {
         let inner = self.lock();
         let leads_out = |e: &EndpointRecord| match inner.networks.get(&e.endpoint.network_id) {
             Some(local) => !local.network.spec.internal,
@@ -341,12 +345,11 @@ impl Networks {
             }
             (record, gateways)
         };
-        let node = self.dns.node_conf();
         let settings = &record.spec.dns;
         let resolv_conf = if self.needs_resolver(&record) {
-            etc_files::own_resolv_conf(&node, settings)
+            etc_files::own_resolv_conf(&self.dns.node_conf(), settings)
         } else {
-            etc_files::direct_resolv_conf(&node, settings)
+            etc_files::direct_resolv_conf(&self.dns.direct_conf(), settings)
         };
         let addresses: Vec<IpAddr> = addresses_of(&record).map(|e| e.address).collect();
         Ok(Sandbox {
@@ -565,7 +568,7 @@ impl Networks {
         let ports = port_rules(&record);
         let mut failure = None;
         if !ports.is_empty() {
-            failure = self.change_ports(firewall::delete_ports(self.host.table(), &ports)).err();
+            failure = self.change_ports(&ports, &[]).err();
             failure = self.forward_ports().err().or(failure);
         }
         failure = self.unplug(&record).err().or(failure);

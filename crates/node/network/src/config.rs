@@ -35,14 +35,16 @@ pub struct DefaultBridge {
     pub options: BTreeMap<String, String>,
 }
 
-/// Settings for running the node's networks in a dedicated network namespace. Used when the daemon is not
-/// permitted to modify the host's network namespace.
-#[derive(Debug, Clone)]
-pub struct IsolatedNetns {
-    /// The path of the namespace.
-    pub netns: PathBuf,
-    /// Command that starts the [`crate::forwarder`] process, which relays published ports into the namespace.
-    pub forwarder: Vec<OsString>,
+/// How Gantry works with the host's own firewall.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum FirewallMode {
+    /// Container traffic is allowed, and the firewall's input rules apply to published ports.
+    #[default]
+    Enforce,
+    /// Container traffic is allowed, and published ports are open to all clients, as in Docker.
+    Bypass,
+    /// The firewall is neither changed nor read. Its forwarding rules decide.
+    Unmanaged,
 }
 
 /// The bandwidth of the node's network interface, which applies separately to each direction.
@@ -72,7 +74,7 @@ pub struct NetworkConfig {
     pub mtu: Option<u32>,
     /// The link capacity available for bandwidth guarantees, if configured.
     pub link_rate: Option<LinkRate>,
-    /// UDP port for VXLAN traffic.
+    /// UDP port for VXLAN traffic, unless the cluster has chosen one.
     pub vxlan_port: u16,
     /// UDP port for connectivity probes, both inside and outside the tunnel.
     pub probe_port: u16,
@@ -83,8 +85,14 @@ pub struct NetworkConfig {
     pub resolver: Option<Vec<OsString>>,
     /// The plugins available on this node.
     pub plugins: gantry_plugin::Plugins,
-    /// The node's dedicated network namespace, or `None` to use the caller's.
-    pub isolated_netns: Option<IsolatedNetns>,
+    /// Command that starts the [`crate::forwarder`] process. If `None`, published ports accept IPv6 clients
+    /// only for containers that have an IPv6 address.
+    pub forwarder: Option<Vec<OsString>>,
+    /// The path of the node's dedicated network namespace, or `None` to use the caller's. A daemon needs one
+    /// if it may not modify the host's namespace. The forwarder relays published ports into it.
+    pub isolated_netns: Option<PathBuf>,
+    /// How to treat the host's own firewall.
+    pub host_firewall: FirewallMode,
 }
 
 impl NetworkConfig {
@@ -114,7 +122,9 @@ impl NetworkConfig {
             table: "gantry".to_owned(),
             resolver: None,
             plugins: gantry_plugin::Plugins::default(),
+            forwarder: None,
             isolated_netns: None,
+            host_firewall: FirewallMode::default(),
         }
     }
 }

@@ -163,6 +163,10 @@ struct State {
     begun: bool,
 }
 
+fn read_conf(path: &str) -> ResolvConf {
+    std::fs::read_to_string(path).map(|text| ResolvConf::parse(&text)).unwrap_or_default()
+}
+
 impl Dns {
     pub(crate) fn new(config: &NetworkConfig) -> Self {
         Self {
@@ -191,18 +195,16 @@ impl Dns {
 
     /// Reads the node's `resolv.conf`.
     pub(crate) fn node_conf(&self) -> ResolvConf {
-        let read =
-            |path| std::fs::read_to_string(path).map(|text| ResolvConf::parse(&text)).unwrap_or_default();
-        let conf = read("/etc/resolv.conf");
-        // The systemd-resolved stub listens only on the host's loopback, so read the upstream servers from
-        // systemd-resolved's own resolv.conf.
-        if conf.servers.iter().all(IpAddr::is_loopback) && !conf.servers.is_empty() && !self.enabled() {
-            let real = read("/run/systemd/resolve/resolv.conf");
-            if !real.servers.is_empty() {
-                return real;
-            }
-        }
-        conf
+        read_conf("/etc/resolv.conf")
+    }
+
+    /// Returns the DNS settings for containers that query the node's servers directly. They cannot reach
+    /// systemd-resolved's stub on the host's loopback address, so they get its upstream servers.
+    pub(crate) fn direct_conf(&self) -> ResolvConf {
+        let conf = self.node_conf();
+        let is_stub = !conf.servers.is_empty() && conf.servers.iter().all(IpAddr::is_loopback);
+        let upstream = is_stub.then(|| read_conf("/run/systemd/resolve/resolv.conf"));
+        upstream.filter(|upstream| !upstream.servers.is_empty()).unwrap_or(conf)
     }
 
     /// Returns the resolver's supervisor, or `None` if the resolver is disabled.
@@ -294,6 +296,7 @@ impl Dns {
                 .map(presence)
                 .collect(),
             servers: self.servers(record, reach),
+            zones: self.node_conf().zones,
         };
         if sockets.is_none() && names.networks.is_empty() && !self.serves(&names.id) {
             return;
@@ -443,6 +446,8 @@ mod tests {
             gateways: vec![],
             mtu: None,
             internal: false,
+            encrypted: false,
+            ingress: false,
             endpoints: endpoints.to_vec(),
             services: vec![],
         };

@@ -14,7 +14,7 @@ use crate::sandbox::{Attachment, Endpoint, EndpointAddress, PortSpec, SandboxSpe
 use crate::store::{EndpointRecord, PortRecord, SandboxRecord};
 use gantry_linux::netlink::link::{Mac, Port};
 use gantry_model::id::{EndpointId, NetworkId};
-use gantry_model::overlay::{IpFamily, OverlayNetwork, Subnet};
+use gantry_model::overlay::{IpFamily, OverlayNetwork, Subnet, Transport};
 use std::net::IpAddr;
 
 /// An endpoint that is planned but not yet created.
@@ -49,7 +49,7 @@ impl Networks {
             return Ok(());
         }
         // As with Docker, a container that is not in a bridge network publishes nothing.
-        let Some(way) = publish_target(inner, record) else { return Ok(()) };
+        let Some(way) = self.publish_target(inner, record) else { return Ok(()) };
         for port in record.spec.publish.clone() {
             let host_ips = way.host_ips(&port);
             for bound in self.outside(|| inner.ports.take(&port, &host_ips))?? {
@@ -65,10 +65,10 @@ impl Networks {
     /// released. The ports are published again when the container joins a network with external connectivity.
     pub(crate) fn settle_ports(&self, inner: &mut Inner, record: &mut SandboxRecord) -> Result<PortChange> {
         let old = port_rules(record);
-        let way = publish_target(inner, record);
+        let way = self.publish_target(inner, record);
         let to = |family| way.as_ref().and_then(|way| way.to(family));
         record.ports.retain_mut(|port| {
-            match to(IpFamily::from_address(port.target)) {
+            match to(IpFamily::from_address(port.bound.host_ip)) {
                 Some(target) => port.target = target,
                 None => {
                     inner.ports.release(&port.bound);
@@ -179,29 +179,37 @@ impl Networks {
         // Other nodes derive the same MAC address from the IP address.
         let first = endpoint.ips().next();
         endpoint.mac = first.map(|ip| Mac::of_ip(ip).to_string()).unwrap_or_default();
-        let mtu = Some(self.overlay.mtu(&self.host, network)?);
-        let port = Port { isolated: false, hairpin: true };
-        let wiring = Wiring::Veth { bridge: crate::overlay::bridge_link(network.vni), mtu, port };
-        Ok(finish_plan(endpoint, wiring, wanted))
+        Ok(finish_plan(endpoint, self.overlay_wiring(network)?, wanted))
     }
-}
 
-/// Checks the ports that are published on a specific host IP. An IPv4 host IP requires the container to have
-/// an IPv4 address. An IPv6 host IP requires the container to have an IPv6 address.
-pub(crate) fn check_published(inner: &Inner, record: &SandboxRecord) -> Result<()> {
-    let Some(way) = publish_target(inner, record) else { return Ok(()) };
-    let asked = record.spec.publish.iter().filter_map(|port| Some((port, port.host_ip?)));
-    for (port, ip) in asked {
-        let family = IpFamily::from_address(ip);
-        if way.to(family).is_none() {
-            let (container, port) = (&record.spec.name, port.container_port);
-            return Err(NetworkError::Refused(format!(
-                "cannot publish port {port} of container {container} on {ip}: the container has no \
-                 {family} address"
-            )));
-        }
+    /// Returns how containers are connected to an overlay network.
+    pub(crate) fn overlay_wiring(&self, network: &OverlayNetwork) -> Result<Wiring> {
+        let mtu = Some(self.overlay.mtu(&self.host, network)?);
+        let port = Port { isolated: network.ingress, hairpin: true };
+        Ok(Wiring::Veth { bridge: crate::overlay::bridge_link(network.vni), mtu, port })
     }
-    Ok(())
+
+    /// Checks that the container has an address for each port that is published on a specific host IP.
+    pub(crate) fn check_published(&self, inner: &Inner, record: &SandboxRecord) -> Result<()> {
+        let Some(way) = self.publish_target(inner, record) else { return Ok(()) };
+        let asked = record.spec.publish.iter().filter_map(|port| Some((port, port.host_ip?)));
+        for (port, ip) in asked {
+            let family = IpFamily::from_address(ip);
+            if way.to(family).is_none() {
+                let (container, port) = (&record.spec.name, port.container_port);
+                return Err(NetworkError::Refused(format!(
+                    "cannot publish port {port} of container {container} on {ip}: the container has no \
+                     {family} address"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn publish_target(&self, inner: &Inner, record: &SandboxRecord) -> Option<PublishTarget> {
+        let relays_ipv6 = self.forwarder.is_some() && crate::ports::has_ipv6();
+        target_addresses(inner, record).map(|way| PublishTarget { relays_ipv6, ..way })
+    }
 }
 
 /// The target of a container's published ports.
@@ -210,14 +218,17 @@ struct PublishTarget {
     ips: Vec<IpAddr>,
     /// The default host IP for published ports. `0.0.0.0` means all IPv4 and IPv6 addresses.
     default_ip: IpAddr,
+    /// Whether the forwarder relays IPv6 clients to a container that has only an IPv4 address.
+    relays_ipv6: bool,
 }
 
 impl PublishTarget {
     fn to(&self, family: IpFamily) -> Option<IpAddr> {
-        self.ips.iter().copied().find(|ip| IpFamily::from_address(*ip) == family)
+        let of = |family| self.ips.iter().copied().find(|ip| IpFamily::from_address(*ip) == family);
+        of(family).or_else(|| of(IpFamily::V4).filter(|_| self.relays_ipv6))
     }
 
-    /// Returns the host IPs to publish a port on, limited to the container's address families.
+    /// Returns the host IPs to publish a port on, limited to the families that can reach the container.
     fn host_ips(&self, port: &PortSpec) -> Vec<IpAddr> {
         let wanted = match port.host_ip {
             Some(ip) => vec![ip],
@@ -226,7 +237,12 @@ impl PublishTarget {
             }
             None => vec![self.default_ip],
         };
-        wanted.into_iter().filter(|ip| self.to(IpFamily::from_address(*ip)).is_some()).collect()
+        // The forwarder cannot relay SCTP.
+        let is_reachable = |ip: &IpAddr| {
+            let target = self.to(IpFamily::from_address(*ip));
+            target.is_some_and(|target| port.protocol != Transport::Sctp || target.is_ipv6() == ip.is_ipv6())
+        };
+        wanted.into_iter().filter(is_reachable).collect()
     }
 }
 
@@ -241,7 +257,7 @@ pub(crate) fn by_precedence(endpoints: &[EndpointRecord]) -> Vec<&EndpointRecord
 /// address comes from the first externally connected network on which the container has an address of that
 /// family. That network also provides the default route, so the container sends its UDP replies from the
 /// selected address.
-fn publish_target(inner: &Inner, record: &SandboxRecord) -> Option<PublishTarget> {
+fn target_addresses(inner: &Inner, record: &SandboxRecord) -> Option<PublishTarget> {
     let mut way: Option<PublishTarget> = None;
     for e in by_precedence(&record.endpoints) {
         let has_way_out = || e.endpoint.addresses.iter().any(|address| address.gateway.is_some());
@@ -251,7 +267,7 @@ fn publish_target(inner: &Inner, record: &SandboxRecord) -> Option<PublishTarget
             None => has_way_out().then(|| IpFamily::V4.unspecified()),
         };
         let Some(default_ip) = default_ip else { continue };
-        let way = way.get_or_insert(PublishTarget { ips: Vec::new(), default_ip });
+        let way = way.get_or_insert(PublishTarget { ips: Vec::new(), default_ip, relays_ipv6: false });
         for ip in e.endpoint.ips() {
             if way.to(IpFamily::from_address(ip)).is_none() {
                 way.ips.push(ip);

@@ -173,6 +173,18 @@ pub enum NetworkError {
         #[source]
         source: io::Error,
     },
+    /// The WireGuard device could not be set up.
+    #[error("WireGuard: failed to {operation}")]
+    WireGuard {
+        /// The operation that failed.
+        operation: &'static str,
+        /// The underlying I/O error.
+        #[source]
+        source: io::Error,
+    },
+    /// firewalld did not answer or rejected a request.
+    #[error("failed to add Gantry's interfaces to firewalld")]
+    Firewalld(#[source] gantry_linux::dbus::DbusError),
     /// The kernel's random number generator failed.
     #[error("failed to generate a random ID")]
     Random(#[source] io::Error),
@@ -207,6 +219,8 @@ impl NetworkError {
             | Self::Resolver { .. }
             | Self::Plugin(_)
             | Self::Forwarder { .. }
+            | Self::WireGuard { .. }
+            | Self::Firewalld(_)
             | Self::Random(_) => ErrorKind::Internal,
         }
     }

@@ -1,6 +1,7 @@
 //! Generates a container's `/etc/hosts` and `/etc/resolv.conf`. Performs no I/O.
 
 use crate::sandbox::{DnsSettings, SandboxSpec};
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -12,6 +13,8 @@ pub const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 pub struct ResolvConf {
     /// The `nameserver` addresses.
     pub servers: Vec<IpAddr>,
+    /// The zone ID of each link-local server: an interface name or index (RFC 4007, section 11).
+    pub zones: BTreeMap<IpAddr, String>,
     /// Search domains.
     pub search: Vec<String>,
     /// Resolver options, such as `ndots:0`.
@@ -26,8 +29,11 @@ impl ResolvConf {
             let mut words = line.split_whitespace();
             match words.next() {
                 Some("nameserver") => {
-                    // This skips link-local servers, whose zone ID is meaningless in another namespace.
-                    conf.servers.extend(words.next().and_then(|word| word.parse::<IpAddr>().ok()));
+                    let word = words.next().unwrap_or_default();
+                    let (address, zone) = word.split_once('%').map_or((word, None), |(a, b)| (a, Some(b)));
+                    let Ok(address) = address.parse() else { continue };
+                    conf.servers.push(address);
+                    conf.zones.extend(zone.map(|zone| (address, zone.to_owned())));
                 }
                 Some("search" | "domain") => conf.search = words.map(str::to_owned).collect(),
                 Some("options") => conf.options.extend(words.map(str::to_owned)),
@@ -66,11 +72,12 @@ impl ResolvConf {
     }
 }
 
-/// Generates `resolv.conf` for a container that queries the node's DNS servers directly. Loopback servers are
-/// omitted because the container cannot reach them. If none remain, public servers are used, as in Docker.
+/// Generates `resolv.conf` for a container that queries the node's DNS servers directly. Loopback and
+/// link-local servers are omitted because the container cannot reach them. If none remain, public servers are
+/// used, as in Docker.
 pub fn direct_resolv_conf(node: &ResolvConf, settings: &DnsSettings) -> String {
     let mut conf = node.clone();
-    conf.servers.retain(|server| !server.is_loopback());
+    conf.servers.retain(|server| !server.is_loopback() && !node.zones.contains_key(server));
     let mut conf = conf.with(settings);
     if conf.servers.is_empty() {
         conf.servers = vec![IpAddr::from([8, 8, 8, 8]), IpAddr::from([8, 8, 4, 4])];

@@ -1,9 +1,8 @@
 //! Builds nftables transactions from the node's networks, published ports and routing mesh. Performs no I/O.
 //!
-//! Gantry owns its table exclusively and never modifies the host's tables. Custom rules belong in the
-//! `gantry-user` chain, which forwarded packets traverse first and which is never flushed. It sees traffic to
-//! published ports after DNAT. The host's forward chains also apply, because one table cannot override
-//! another table's drop verdict.
+//! Custom rules belong in the `gantry-user` chain, which forwarded packets traverse first and which is never
+//! flushed. It sees traffic to published ports after DNAT. The host's own tables also apply; see
+//! `crate::host_firewall`.
 //!
 //! The base chains and their hooks are:
 //!
@@ -11,8 +10,10 @@
 //!   otherwise allow.
 //! - `mesh-mark` (prerouting, mangle): restricts mesh addresses to nodes, records each connection's entry
 //!   node and marks its replies.
-//! - `prerouting`, `output` (dstnat): translate published ports.
-//! - `input` (filter): rejects mesh ports with no tasks, and blocks containers from the VXLAN port.
+//! - `prerouting`, `output` (dstnat): translate published ports, for the clients that the host's firewall
+//!   accepts.
+//! - `input` (filter): rejects mesh ports with no tasks, limits what the mesh tunnel can reach, and blocks
+//!   containers from the VXLAN port.
 //! - `mesh-unmark` (forward, mangle): clears the mark, which would otherwise affect routing of the outer
 //!   VXLAN packet.
 //! - `mesh-refuse` (output, route): routes rejections back through the entry node that the client connected
@@ -33,7 +34,7 @@
 //! `127.0.0.1:PORT` works through `route_localnet` rather than a userland proxy, so no data is copied and it
 //! keeps working while the daemon is down. A route does the same for `[::1]:PORT` ([`crate::host`]), unless
 //! the kernel filters bridged IPv6 packets (br_netfilter). In that case replies would carry `::1` on the
-//! wire, so connections are rejected immediately and clients fall back to 127.0.0.1.
+//! wire, so these connections are left to the [forwarder](crate::forwarder).
 
 use crate::load_balance;
 use gantry_linux::netlink::ip_bytes;
@@ -43,8 +44,9 @@ use gantry_linux::nft::expr::{
 use gantry_linux::nft::{
     ChainKind, Contents, Data, Element, Expr, Family, Hook, Rule, Set, SetRef, Transaction, Type, Verdict,
 };
-use gantry_model::overlay::{MESH_POOL, MESH_POOL_6, Subnet, WAKE_PORT};
-use std::collections::{BTreeMap, HashMap};
+use gantry_model::overlay::{LARGE_MESH_POOL, MESH_POOL, MESH_POOL_6, Subnet, WAKE_PORT};
+use gantry_model::ports::RELAY;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Name of the chain for user-defined rules.
@@ -53,9 +55,13 @@ pub const USER_CHAIN: &str = "gantry-user";
 const PORTS: [&str; 2] = ["ports", "ports6"];
 /// Names of the IPv4 and IPv6 maps for ports published on a specific host address.
 const PORTS_AT: [&str; 2] = ["ports-at", "ports-at6"];
-/// Name of the set of published ports that reject connections to `::1`. Used when the kernel cannot forward
-/// such connections to a container.
-const LOOPBACK: &str = "loopback6";
+/// Names of the sets of IPv6 ports that the forwarder relays to IPv4 containers: those published on all host
+/// addresses, and those published on a specific one.
+const RELAYED: [&str; 2] = ["relayed", "relayed-at"];
+/// Name of the chain that selects the connections which the host's firewall accepts.
+const HOST_FIREWALL: &str = "host-firewall";
+/// The address at which the forwarder connects to mesh ports, whichever address they are published on.
+pub(crate) const FORWARDER_TARGET: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 66);
 const LINKS: &str = "links";
 /// The address families, in the same order as the per-family set names.
 pub(crate) const FAMILIES: [Family; 2] = [Family::Ip, Family::Ip6];
@@ -84,6 +90,7 @@ const WAKE_AT: [&str; 2] = ["wake-at", "wake-at6"];
 pub const MESH_MARK: u32 = 0x6779_0000;
 const MESH_MARK_MASK: u32 = 0xffff_0000;
 /// Protocol numbers.
+const ICMP: [u8; 2] = [1, 58];
 pub(crate) const TCP: u8 = 6;
 pub(crate) const UDP: u8 = 17;
 /// The network 127.0.0.0/8.
@@ -94,8 +101,12 @@ const LOOPBACK_NET: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 0);
 pub struct NodeRules {
     /// Firewall settings for each bridge.
     pub bridges: Vec<BridgeRules>,
+    /// The bridges that Gantry created. The others belong to the user, and may be connected to a LAN.
+    pub own_links: BTreeSet<String>,
     /// Published ports.
-    pub ports: Vec<PortRule>,
+    pub ports: BTreeSet<PortRule>,
+    /// Conditions for the external connections that may reach published ports, or `None` if all may.
+    pub accepted: Option<Vec<Rule>>,
     /// The routing mesh, if it is active on this node.
     pub mesh: Option<MeshRules>,
     /// Whether the kernel filters bridged IPv6 packets.
@@ -130,7 +141,7 @@ pub struct BridgeRules {
 }
 
 /// The DNAT mapping for a published port.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PortRule {
     /// The host IP, or the unspecified address for all host addresses.
     pub host_ip: IpAddr,
@@ -150,9 +161,11 @@ pub struct MeshRules {
     /// This node's mesh addresses, as (address, node index) pairs. Each entry node forwards connections to a
     /// different address, so the destination address of a connection identifies the entry node.
     pub entries: Vec<(IpAddr, u16)>,
-    /// One (node address, mesh subnet) pair for each address of a peer node. The address and the subnet in a
-    /// pair are either both IPv4 or both IPv6.
-    pub others: Vec<(IpAddr, Subnet)>,
+    /// For each other node, its own address and the mesh address of the same family at which this node
+    /// forwards connections to it.
+    pub others: Vec<(IpAddr, IpAddr)>,
+    /// The UDP port of connectivity probes.
+    pub probe_port: u16,
     /// The ports published through the mesh.
     pub ports: Vec<MeshPortRules>,
 }
@@ -178,6 +191,8 @@ pub struct MeshPortRules {
     pub leaving: Vec<(IpAddr, u16)>,
     /// Whether this node's reverse proxy keeps connections waiting while the service is scaled to zero.
     pub wakes: bool,
+    /// Whether this node leaves the port to a host process. Its tasks still get connections from other nodes.
+    pub is_yielded: bool,
 }
 
 fn link_set(bridges: &[BridgeRules]) -> Set {
@@ -194,37 +209,26 @@ fn port_map(family: Family, with_address: bool) -> Set {
 }
 
 impl PortRule {
-    /// Returns the port's set elements, each paired with its set name.
-    fn elements(self) -> impl Iterator<Item = (&'static str, Element)> {
+    /// Returns the port's element with the name of its set or map.
+    fn element(self) -> (&'static str, Element) {
         let port = protocol_and_port(self.protocol, self.host_port);
         let at_all = self.host_ip.is_unspecified();
-        let name = of_family(if at_all { PORTS } else { PORTS_AT }, self.host_ip);
-        let address = if at_all { Vec::new() } else { ip_bytes(self.host_ip) };
+        let key = [if at_all { Vec::new() } else { ip_bytes(self.host_ip) }, port].concat();
+        if self.host_ip.is_ipv6() != self.target.0.is_ipv6() {
+            return (RELAYED[usize::from(!at_all)], Element { key, value: None });
+        }
         let value = Some(Data::Bytes(address_and_port(self.target.0, self.target.1)));
-        let own = Element { key: [address, port.clone()].concat(), value };
-        let at_loopback = self.host_ip == Ipv6Addr::UNSPECIFIED || self.host_ip == Ipv6Addr::LOCALHOST;
-        let loopback = at_loopback.then_some((LOOPBACK, Element { key: port, value: None }));
-        [Some((name, own)), loopback].into_iter().flatten()
+        (of_family(if at_all { PORTS } else { PORTS_AT }, self.host_ip), Element { key, value })
     }
-}
-
-/// Builds a transaction that adds published ports.
-pub fn add_ports(table: &str, ports: &[PortRule]) -> Transaction {
-    replace_ports(table, &[], ports)
-}
-
-/// Builds a transaction that removes published ports.
-pub fn delete_ports(table: &str, ports: &[PortRule]) -> Transaction {
-    replace_ports(table, ports, &[])
 }
 
 /// Builds a transaction that replaces published ports atomically, so that no connection is missed.
 pub fn replace_ports(table: &str, gone: &[PortRule], new: &[PortRule]) -> Transaction {
     let mut t = Transaction::new(Family::Inet, table);
-    for (set, element) in gone.iter().flat_map(|port| port.elements()) {
+    for (set, element) in gone.iter().map(|port| port.element()) {
         t.delete_elements(set, &[element]);
     }
-    for (set, element) in new.iter().flat_map(|port| port.elements()) {
+    for (set, element) in new.iter().map(|port| port.element()) {
         t.add_elements(set, &[element]);
     }
     t
@@ -240,8 +244,7 @@ impl MeshPortRules {
         protocol_and_port(self.protocol, self.published)
     }
 
-    /// Returns the port's elements for the sets [`MESH_LIMITED`], [`MESH_AT`] and [`WAKE_PORTS`] and the maps
-    /// [`MESH_ENTRY`] and [`MESH_LOCAL`].
+    /// Returns the port's elements for the mesh's sets and maps, each paired with the name of its set.
     fn elements(&self) -> Vec<(&'static str, Vec<Element>)> {
         let of = |names: [&'static str; 2], targets: &[(IpAddr, u16)]| {
             FAMILIES.map(|family| {
@@ -251,24 +254,31 @@ impl MeshPortRules {
                 (names[usize::from(family == Family::Ip6)], load_balance::elements(&self.key(), &targets))
             })
         };
+        let element = |key| vec![Element { key, value: None }];
         let limits = self.host_ip.iter().flat_map(|ip| {
-            let element = |key| vec![Element { key, value: None }];
-            let at = [ip_bytes(*ip), self.key()].concat();
-            [(MESH_LIMITED, element(self.key())), (of_family(MESH_AT, *ip), element(at))]
+            let at = |ip: IpAddr| (of_family(MESH_AT, ip), element([ip_bytes(ip), self.key()].concat()));
+            let forwarder = (*ip != FORWARDER_TARGET).then(|| at(FORWARDER_TARGET.into()));
+            [(MESH_LIMITED, element(self.key())), at(*ip)].into_iter().chain(forwarder)
         });
-        let wakes = self.wakes.then(|| (WAKE_PORTS, vec![Element { key: self.key(), value: None }]));
-        limits.chain(wakes).chain(of(MESH_ENTRY, &self.entry)).chain(of(MESH_LOCAL, &self.local)).collect()
+        let wakes = self.wakes.then(|| (WAKE_PORTS, element(self.key())));
+        let served =
+            limits.chain(wakes).chain([(MESH_PORTS, element(self.key()))]).chain(of(MESH_ENTRY, &self.entry));
+        served.filter(|_| !self.is_yielded).chain(of(MESH_LOCAL, &self.local)).collect()
     }
 }
 
 /// Builds a transaction that updates the rules incrementally from `old` to `new`. Returns `None` if anything
-/// other than mesh ports has changed. Differences in container ports are ignored, because [`add_ports`] and
-/// [`delete_ports`] apply those changes.
+/// other than mesh ports has changed. Differences in container ports are ignored, because [`replace_ports`]
+/// applies those changes.
 pub fn follow(name: &str, old: &NodeRules, new: &NodeRules) -> Option<Transaction> {
     let mut t = Transaction::new(Family::Inet, name);
     let (was, is) = match (&old.mesh, &new.mesh) {
         _ if (&old.bridges, old.bridge_filter) != (&new.bridges, new.bridge_filter) => return None,
-        _ if old.tunnel_port != new.tunnel_port => return None,
+        _ if (old.tunnel_port, &old.own_links, &old.accepted)
+            != (new.tunnel_port, &new.own_links, &new.accepted) =>
+        {
+            return None;
+        }
         (None, None) => return Some(t),
         (Some(was), Some(is)) => (was, is),
         _ => return None,
@@ -283,13 +293,11 @@ pub fn follow(name: &str, old: &NodeRules, new: &NodeRules) -> Option<Transactio
         these.iter().filter(|port| !same(port)).cloned().collect()
     };
     for port in differing(&was.ports, &is.ports) {
-        t.delete_elements(MESH_PORTS, &[Element { key: port.key(), value: None }]);
         for (map, elements) in port.elements() {
             t.delete_elements(map, &elements);
         }
     }
     for port in differing(&is.ports, &was.ports) {
-        t.add_elements(MESH_PORTS, &[Element { key: port.key(), value: None }]);
         for (map, elements) in port.elements() {
             t.add_elements(map, &elements);
         }
@@ -328,11 +336,11 @@ pub fn table(name: &str, rules: &NodeRules, start: TableInit) -> Transaction {
         t.set(ports, &port_map(family, false)).flush_set(ports);
         t.set(ports_at, &port_map(family, true)).flush_set(ports_at);
     }
-    let loopback =
-        Set { key: vec![Type::Protocol, Type::Port], value: vec![], verdicts: false, elements: vec![] };
-    t.set(LOOPBACK, &loopback).flush_set(LOOPBACK);
+    for (name, with_address) in RELAYED.into_iter().zip([false, true]) {
+        t.set(name, &Set { value: vec![], ..port_map(Family::Ip6, with_address) }).flush_set(name);
+    }
     let mut ports: BTreeMap<&str, Vec<Element>> = BTreeMap::new();
-    for (set, element) in rules.ports.iter().flat_map(|port| port.elements()) {
+    for (set, element) in rules.ports.iter().map(|port| port.element()) {
         ports.entry(set).or_default().push(element);
     }
     for (set, elements) in ports {
@@ -349,6 +357,7 @@ pub fn table(name: &str, rules: &NodeRules, start: TableInit) -> Transaction {
     }
     mesh_sets(&mut t, rules.mesh.as_ref());
     raw(&mut t, rules);
+    input(&mut t, rules);
     nat(&mut t, rules);
     forward(&mut t, rules);
     postrouting(&mut t, rules);
@@ -376,8 +385,6 @@ fn mesh_sets(t: &mut Transaction, mesh: Option<&MeshRules>) {
         t.flush_set(map);
     }
     let ports = mesh.map_or(&[][..], |mesh| &mesh.ports);
-    let keys: Vec<Element> = ports.iter().map(|port| Element { key: port.key(), value: None }).collect();
-    t.add_elements(MESH_PORTS, &keys);
     for (map, elements) in ports.iter().flat_map(MeshPortRules::elements) {
         t.add_elements(map, &elements);
     }
@@ -405,7 +412,7 @@ fn chains(t: &mut Transaction) {
     t.base_chain("postrouting", ChainKind::Nat, Hook::Postrouting, 100);
     t.base_chain("mesh-refuse", ChainKind::Route, Hook::Output, -150);
     t.base_chain("mesh-leave", ChainKind::Filter, Hook::Postrouting, -150);
-    t.chain("published").chain("mesh-in");
+    t.chain("published").chain("mesh-in").chain(HOST_FIREWALL);
     for chain in [
         "raw",
         "mesh-mark",
@@ -419,6 +426,7 @@ fn chains(t: &mut Transaction) {
         "postrouting",
         "published",
         "mesh-in",
+        HOST_FIREWALL,
     ] {
         t.flush_chain(chain);
     }
@@ -430,9 +438,17 @@ fn raw(t: &mut Transaction, rules: &NodeRules) {
     t.rule("raw", &Rule::new().input(&mesh.link).daddr_in(LOOPBACK_NET, 8).drop());
     // Only cluster nodes may connect to mesh addresses. Match the original direction only, because replies to
     // nodes also traverse this chain.
-    for pool in [MESH_POOL, MESH_POOL_6] {
+    // Some clouds use the large pool for their own networks, so it is only claimed when needed.
+    let is_large = mesh.entries.iter().any(|(address, _)| LARGE_MESH_POOL.contains(*address));
+    for pool in [MESH_POOL, MESH_POOL_6].into_iter().chain(is_large.then_some(LARGE_MESH_POOL)) {
         let stranger =
             Rule::new().not_input(&mesh.link).not_input("lo").daddr_in(pool.address(), pool.prefix());
+        // The large pool includes the broadcast address, which DHCP uses.
+        let stranger = if pool == LARGE_MESH_POOL {
+            stranger.load_daddr(Family::Ip, R0).with(not_broadcast())
+        } else {
+            stranger
+        };
         t.rule("mesh-mark", &stranger.original().drop());
     }
     for family in FAMILIES {
@@ -464,6 +480,10 @@ fn raw(t: &mut Transaction, rules: &NodeRules) {
     }
 }
 
+fn not_broadcast() -> Expr {
+    Expr::Compare { register: R0, equal: false, value: Ipv4Addr::BROADCAST.octets().to_vec() }
+}
+
 fn is_mesh_mark(rule: Rule) -> Rule {
     rule.with(Expr::Mask { register: R0, mask: MESH_MARK_MASK.to_ne_bytes().to_vec() }).with(Expr::Compare {
         register: R0,
@@ -472,27 +492,58 @@ fn is_mesh_mark(rule: Rule) -> Rule {
     })
 }
 
-fn nat(t: &mut Transaction, rules: &NodeRules) {
-    // Reject untranslated packets (translated ones never reach this chain). Otherwise the socket that
-    // reserves the port would accept them and never respond.
-    let mut refuse = |closed: Rule, ports: &str| {
-        let lookup = Expr::Lookup { set: SetRef::Named(ports.into()), key: R0, to: None, invert: false };
-        let closed = closed.ct_state(state::NEW).load_protocol(R0).load_dport(R0 + 1).with(lookup);
+fn input(t: &mut Transaction, rules: &NodeRules) {
+    let new = || Rule::new().ct_state(state::NEW);
+    t.rule("input", &Rule::new().not_input("lo").protocol(TCP).dport(WAKE_PORT).jump(USER_CHAIN));
+    // The host's firewall accepts this port so that redirected connections can reach it.
+    t.rule("input", &new().ct_status(STATUS_DNAT).accept());
+    t.rule("input", &new().not_input("lo").protocol(TCP).dport(WAKE_PORT).drop());
+    // Relayed connections are not forwarded by the kernel, but the user's rules must apply to them too.
+    let (incoming, next) = (|| Rule::new().not_input("lo").original(), R0 + Family::Ip6.registers());
+    let by_port = || incoming().family(Family::Ip6).load_protocol(R0).load_dport(R0 + 1);
+    let by_address = incoming().load_daddr(Family::Ip6, R0).load_protocol(next).load_dport(next + 1);
+    for (rule, set) in [(by_port(), RELAYED[0]), (by_address, RELAYED[1]), (by_port(), MESH_PORTS)] {
+        let lookup = Expr::Lookup { set: SetRef::Named(set.into()), key: R0, to: None, invert: false };
+        t.rule("input", &rule.with(lookup).jump(USER_CHAIN));
+    }
+    let Some(mesh) = &rules.mesh else { return };
+    // Reject untranslated IPv4 packets. Otherwise the socket that reserves the port would accept them and
+    // never respond. The forwarder serves the IPv6 socket.
+    let lookup = Expr::Lookup { set: SetRef::Named(MESH_PORTS.into()), key: R0, to: None, invert: false };
+    for closed in [new().family(Family::Ip), new().input(&mesh.link)] {
+        let closed = closed.load_protocol(R0).load_dport(R0 + 1).with(lookup.clone());
         t.rule("input", &closed.clone().protocol(TCP).with(Expr::RejectTcp));
         t.rule("input", &closed.with(Expr::Reject(Unreachable::Port)));
-    };
-    if rules.bridge_filter {
-        refuse(Rule::new().daddr(Ipv6Addr::LOCALHOST), LOOPBACK);
     }
+    // The host's firewall also accepts everything from the tunnel, which must not expose the host's services.
+    let tunneled = || new().input(&mesh.link);
+    t.rule("input", &tunneled().protocol(TCP).dport(RELAY).accept());
+    t.rule("input", &tunneled().protocol(UDP).dport(mesh.probe_port).accept());
+    for protocol in ICMP {
+        t.rule("input", &tunneled().protocol(protocol).accept());
+    }
+    t.rule("input", &tunneled().drop());
+}
+
+fn nat(t: &mut Transaction, rules: &NodeRules) {
     if let Some(mesh) = &rules.mesh {
-        refuse(Rule::new(), MESH_PORTS);
         t.rule("prerouting", &Rule::new().input(&mesh.link).with(goto("mesh-in")));
     }
     // Local connections are translated in the output chain, so this packet came from a neighbor. The kernel
     // only checks for a loopback destination after DNAT, so leave it untranslated.
     t.rule("prerouting", &Rule::new().daddr_in(LOOPBACK_NET, 8).with(Expr::Verdict(Verdict::Return)));
-    for chain in ["prerouting", "output"] {
-        t.rule(chain, &Rule::new().to_this_host().jump("published"));
+    t.rule("prerouting", &Rule::new().to_this_host().jump(HOST_FIREWALL));
+    t.rule("output", &Rule::new().to_this_host().jump("published"));
+    let accepted = match &rules.accepted {
+        None => vec![Rule::new()],
+        Some(external) => external
+            .iter()
+            .cloned()
+            .chain(rules.own_links.iter().map(|link| Rule::new().input(link)))
+            .collect(),
+    };
+    for rule in accepted {
+        t.rule(HOST_FIREWALL, &rule.with(goto("published")));
     }
     published(t, rules.mesh.as_ref(), rules.bridge_filter);
 }
@@ -555,6 +606,7 @@ fn forward(t: &mut Transaction, rules: &NodeRules) {
     t.rule("forward", &Rule::new().ct_state(state::ESTABLISHED | state::RELATED).accept());
     if let Some(mesh) = &rules.mesh {
         t.rule("forward", &Rule::new().input(&mesh.link).ct_status(STATUS_DNAT).accept());
+        t.rule("forward", &Rule::new().input(&mesh.link).drop());
     }
     for bridge in &rules.bridges {
         let link = bridge.link.as_str();
@@ -572,6 +624,7 @@ fn forward(t: &mut Transaction, rules: &NodeRules) {
     }
     if let Some(mesh) = &rules.mesh {
         t.rule("forward", &Rule::new().output(&mesh.link).ct_status(STATUS_DNAT).accept());
+        t.rule("forward", &Rule::new().output(&mesh.link).drop());
     }
     t.rule("forward", &Rule::new().output_in(LINKS).ct_status(STATUS_DNAT).accept());
     t.rule("forward", &Rule::new().output_in(LINKS).drop());
@@ -595,9 +648,19 @@ fn postrouting(t: &mut Transaction, rules: &NodeRules) {
         // Hairpin case: a peer connects to a mesh port on this node, but the task runs on that peer. The peer
         // would receive a martian packet with its own source address, and the reply would never leave the
         // peer. To avoid this, SNAT to this node's mesh address.
-        for (address, network) in &mesh.others {
-            let back = Rule::new().saddr(*address).daddr_in(network.address(), network.prefix());
-            t.rule("postrouting", &back.output(&mesh.link).masquerade());
+        for family in FAMILIES {
+            let pairs = mesh.others.iter().filter(|(address, _)| Family::for_ip(*address) == family);
+            let key = |(from, to): &(IpAddr, IpAddr)| [ip_bytes(*from), ip_bytes(*to)].concat();
+            let elements: Vec<Element> = pairs.map(|pair| Element { key: key(pair), value: None }).collect();
+            if !elements.is_empty() {
+                let set = Set { key: vec![family.address(); 2], value: vec![], verdicts: false, elements };
+                let rule = Rule::new().output(&mesh.link).load_saddr(family, R0);
+                let lookup = Expr::Lookup { set: SetRef::Anonymous(set), key: R0, to: None, invert: false };
+                t.rule(
+                    "postrouting",
+                    &rule.load_daddr(family, R0 + family.registers()).with(lookup).masquerade(),
+                );
+            }
         }
     }
     for (bridge, subnet) in rules.bridges.iter().flat_map(|b| b.subnets.iter().map(move |subnet| (b, subnet)))
@@ -631,11 +694,13 @@ mod tests {
             local: vec![],
             leaving: vec![],
             wakes: false,
+            is_yielded: false,
         };
         let mesh = MeshRules {
             link: "gmesh".into(),
             entries: vec![],
             others: vec![],
+            probe_port: 7946,
             ports: (1..=ports).map(port).collect(),
         };
         NodeRules { mesh: Some(mesh), ..NodeRules::default() }

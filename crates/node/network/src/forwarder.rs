@@ -1,9 +1,10 @@
-//! The port forwarder, a process that relays published ports into a node's isolated network namespace. The
-//! forwarder keeps running while the daemon is down.
+//! The port forwarder, a process that relays the connections to published ports that nftables cannot
+//! redirect. It is started when first needed, and keeps running while the daemon is down.
 //!
-//! Packets sent to the host never reach the nftables rules in the isolated namespace. The daemon therefore
-//! binds each port on the host and passes the socket to the forwarder, which runs inside the namespace. The
-//! `pasta` tool cannot replace the forwarder, because `pasta` cannot add ports after startup.
+//! NAT cannot translate between IP families, so the forwarder serves IPv6 clients of containers that have
+//! only an IPv4 address. If the node's networks are in an isolated namespace, it serves all clients: the
+//! daemon binds each port on the host and passes the socket to the forwarder, which runs inside the
+//! namespace. The `pasta` tool cannot do that, because it cannot add ports after startup.
 
 mod relay;
 
@@ -15,12 +16,12 @@ use gantry_model::overlay::Transport;
 use parking_lot::Mutex;
 pub use relay::main;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::Arc;
 
-const IDENTITY: Identity = Identity { name: "forwarder", version: "1" };
+const IDENTITY: Identity = Identity { name: "forwarder", version: "2" };
 
 /// A mapping from a host address to a container address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -37,6 +38,8 @@ enum Request {
     Keep(Vec<Forward>),
     /// Serve a port on the socket attached to the request.
     Add(Forward),
+    /// Asks for the ports that the forwarder serves.
+    List,
 }
 
 type Reply = std::result::Result<Vec<Forward>, RemoteError>;
@@ -53,52 +56,85 @@ struct RemoteError {
 /// The daemon's client for the forwarder process.
 #[derive(Debug)]
 pub(crate) struct Forwarder {
-    process: Arc<Supervisor>,
-    /// Whether the daemon has connected to the process. The lock also prevents updates from being reordered.
-    is_ready: Mutex<bool>,
+    process: Supervisor,
+    /// Whether the process is running. The lock also prevents updates from being reordered.
+    is_running: Mutex<bool>,
+    /// The ports whose sockets the process holds.
+    ports: Mutex<BTreeSet<(Transport, u16)>>,
+}
+
+fn failed(operation: &'static str) -> impl FnOnce(io::Error) -> NetworkError {
+    move |source| NetworkError::Forwarder { operation, source }
 }
 
 impl Forwarder {
-    pub fn new(config: &NetworkConfig) -> Option<Self> {
-        let command = config.isolated_netns.as_ref()?.forwarder.clone();
-        let process = Arc::new(Supervisor::new(IDENTITY, command, &config.run_dir));
-        Some(Self { process, is_ready: Mutex::new(false) })
+    /// Connects to the process that an earlier daemon started, if any. Returns `None` if no forwarder is
+    /// configured.
+    pub fn open(config: &NetworkConfig, host: &Host) -> Result<Option<Self>> {
+        let Some(command) = config.forwarder.clone() else { return Ok(None) };
+        let process = Supervisor::new(IDENTITY, command, &config.run_dir);
+        let is_running = process.find().is_some();
+        let forwarder = Self { process, is_running: Mutex::new(is_running), ports: Mutex::default() };
+        if is_running {
+            forwarder.start(host)?;
+            forwarder.remember(&forwarder.ask(&Request::List, &[]).map_err(failed("list the ports"))?);
+        }
+        Ok(Some(forwarder))
     }
 
-    pub fn supervisor(&self) -> Arc<Supervisor> {
-        Arc::clone(&self.process)
-    }
-
-    /// Starts the process in the node's namespace, or reconnects to it.
-    pub fn start(&self, host: &Host) -> Result<()> {
-        let mut is_ready = self.is_ready.lock();
+    /// Starts the process in the node's namespace, unless the right version is running.
+    fn start(&self, host: &Host) -> Result<()> {
         let started = self.process.start(|command| host.run(|| command.spawn()).map_err(io::Error::other)?);
-        started
-            .map_err(|error| NetworkError::Forwarder { operation: error.operation, source: error.source })?;
-        *is_ready = true;
-        Ok(())
+        started.map_err(|error| failed(error.operation)(error.source))
+    }
+
+    fn remember(&self, forwards: &[Forward]) {
+        *self.ports.lock() = forwards.iter().map(|forward| (forward.protocol, forward.from.port())).collect();
+    }
+
+    /// Returns the ports whose sockets the process holds.
+    pub fn ports(&self) -> BTreeSet<(Transport, u16)> {
+        self.ports.lock().clone()
+    }
+
+    /// Returns whether the process should be serving ports, but is not responding.
+    pub fn has_failed(&self) -> bool {
+        let mut is_running = self.is_running.lock();
+        let is_needed = !self.ports.lock().is_empty();
+        *is_running = *is_running && (!is_needed || self.process.is_alive());
+        is_needed && !*is_running
     }
 
     /// Makes the forwarder serve exactly the ports that `wanted` returns. `socket_for` supplies the socket
-    /// for each new port. Both closures are called with the `is_ready` lock held.
+    /// for each new port. Both closures are called with the `is_running` lock held.
     pub fn sync(
         &self,
+        host: &Host,
         wanted: impl FnOnce() -> Vec<Forward>,
         socket_for: impl Fn(&Forward) -> io::Result<OwnedFd>,
     ) -> Result<()> {
-        let is_ready = self.is_ready.lock();
-        if !*is_ready {
-            return Ok(());
-        }
-        let failed = |source| NetworkError::Forwarder { operation: "update the published ports", source };
-        for forward in self.ask(&Request::Keep(wanted()), &[]).map_err(failed)? {
-            match socket_for(&forward) {
-                Ok(socket) => drop(self.ask(&Request::Add(forward), &[socket.as_fd()]).map_err(failed)?),
-                // A port that is in use must not prevent the others from being forwarded.
-                Err(error) => {
-                    tracing::warn!(port = %forward.from, %error, "failed to forward a published port")
+        let mut is_running = self.is_running.lock();
+        let wanted = wanted();
+        let update = || {
+            for forward in self.ask(&Request::Keep(wanted.clone()), &[])? {
+                match socket_for(&forward) {
+                    Ok(socket) => drop(self.ask(&Request::Add(forward), &[socket.as_fd()])?),
+                    // The routing mesh publishes the port on another node's address.
+                    Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {}
+                    // A port that is in use must not prevent the others from being forwarded.
+                    Err(error) => {
+                        tracing::warn!(port = %forward.from, %error, "failed to forward a published port")
+                    }
                 }
             }
+            Ok(())
+        };
+        *is_running = *is_running && update().is_ok();
+        self.remember(&wanted);
+        if !*is_running && !wanted.is_empty() {
+            self.start(host)?;
+            update().map_err(failed("update the published ports"))?;
+            *is_running = true;
         }
         Ok(())
     }
@@ -107,7 +143,9 @@ impl Forwarder {
         self.process.ask::<_, Reply>(request, fds)?.map_err(io::Error::other)
     }
 
+    /// Stops the process.
     pub fn end(&self) {
+        self.remember(&[]);
         self.process.end();
     }
 }

@@ -6,7 +6,7 @@ use gantry_linux::conntrack::Entry;
 use gantry_linux::netlink::address::Address;
 use gantry_linux::netlink::link::{Change, Kind, Link, Mac, NewLink, Peer, Port, change, configure_port};
 use gantry_linux::netlink::neighbour::Neighbour;
-use gantry_linux::netlink::route::{LOCAL, Route};
+use gantry_linux::netlink::route::{LOCAL, MAIN, Route};
 use gantry_linux::netlink::{Message, Socket};
 use gantry_linux::netns::NetNs;
 use gantry_linux::{nft, sysctl};
@@ -193,6 +193,45 @@ impl Host {
         self.netfilter(|socket| nft::table_exists(socket, nft::Family::Inet, &self.table))
     }
 
+    /// Returns whether the node's nftables table still has as many rules and elements as were written for
+    /// `rules`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if nftables cannot be queried.
+    pub fn is_table_intact(&self, rules: &NodeRules) -> Result<bool> {
+        let written = firewall::table(&self.table, rules, TableInit::Keep);
+        let (family, table, written) = (nft::Family::Inet, &self.table, written.added());
+        self.netfilter(|socket| {
+            for (chain, count) in &written.rules {
+                if nft::rules(socket, family, table, chain)?.len() != *count {
+                    return Ok(false);
+                }
+            }
+            for (set, count) in written.elements.iter().filter(|(_, count)| **count > 0) {
+                match nft::elements(socket, family, table, set) {
+                    Ok(elements) if elements.len() >= *count => {}
+                    Err(error) if !error.is_missing() => return Err(error),
+                    _ => return Ok(false),
+                }
+            }
+            Ok(true)
+        })
+    }
+
+    /// Returns whether one of Gantry's links is up with its `addresses` and sysctls. `present` lists all
+    /// addresses on the node.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the link cannot be looked up.
+    pub fn is_link_intact(&self, name: &str, addresses: &[Subnet], present: &[Address]) -> Result<bool> {
+        let Some(link) = self.link(name)?.filter(|link| link.up) else { return Ok(false) };
+        let is_present =
+            |a: &Subnet| present.contains(&Address { link: link.index, ip: a.address(), prefix: a.prefix() });
+        Ok(addresses.iter().all(is_present) && self.run(|| is_relaxed(name))?)
+    }
+
     /// Removes the node's nftables table.
     ///
     /// # Errors
@@ -251,8 +290,8 @@ impl Host {
                 None => {
                     let mut routes = socket.routes()?;
                     // Prefer the IPv4 default route, which is usually the primary one.
-                    routes.sort_by_key(|route| route.destination.is_ipv6());
-                    routes.into_iter().find(|route| route.prefix == 0 && !route.local).map(|route| route.link)
+                    routes.sort_by_key(|route| (route.destination.is_ipv6(), route.metric));
+                    routes.into_iter().find(is_default).map(|route| route.link)
                 }
             };
             Ok(links.into_iter().find(|link| Some(link.index) == index && link.name != "lo"))
@@ -453,21 +492,22 @@ impl Host {
         self.run(|| relax(&link.name))?
     }
 
-    /// Enables IPv4 forwarding.
+    /// Enables IPv4 forwarding, and returns whether it was disabled.
     ///
     /// # Errors
     ///
     /// Fails if `net.ipv4.ip_forward` cannot be read or written.
-    pub fn enable_forwarding(&self) -> Result<()> {
+    pub fn enable_forwarding(&self) -> Result<bool> {
         self.run(|| {
-            if sysctl::read("net.ipv4.ip_forward")? != "1" {
+            let is_disabled = sysctl::read("net.ipv4.ip_forward")? != "1";
+            if is_disabled {
                 sysctl::write("net.ipv4.ip_forward", "1")?;
             }
-            Ok(())
+            Ok(is_disabled)
         })?
     }
 
-    /// Enables IPv6 forwarding. Called when a network first needs IPv6 forwarding.
+    /// Enables IPv6 forwarding, and returns whether it was disabled. Called only if a network needs it.
     ///
     /// With forwarding enabled, the host ignores router advertisements (RFC 4861, section 6.2.2) and would
     /// lose any default route learned from them. To prevent that, this method sets `accept_ra` to 2 on each
@@ -476,7 +516,7 @@ impl Host {
     /// # Errors
     ///
     /// Fails if the kernel lacks IPv6, routes or links cannot be listed, or a sysctl cannot be accessed.
-    pub fn forward_ipv6(&self) -> Result<()> {
+    pub fn forward_ipv6(&self) -> Result<bool> {
         const FORWARDING: &str = "net/ipv6/conf/all/forwarding";
         let forwards = self.run(|| sysctl::read(FORWARDING))?.map_err(|_| {
             NetworkError::Refused(
@@ -484,7 +524,7 @@ impl Host {
             )
         })?;
         if forwards == "1" {
-            return Ok(());
+            return Ok(false);
         }
         let uplinks = self.route("routes", |socket| {
             let learnt = |r: &Route| r.prefix == 0 && r.gateway.is_some_and(is_link_local);
@@ -498,7 +538,8 @@ impl Host {
                     sysctl::write(&setting, "2")?;
                 }
             }
-            Ok(sysctl::write(FORWARDING, "1")?)
+            sysctl::write(FORWARDING, "1")?;
+            Ok(true)
         })?
     }
 
@@ -603,6 +644,11 @@ pub fn default_route(gateway: IpAddr, link: u32) -> Route {
     }
 }
 
+/// Returns whether `route` is a default route of the host. The routing mesh has others in its own tables.
+pub fn is_default(route: &Route) -> bool {
+    route.prefix == 0 && route.table == MAIN && !route.local
+}
+
 /// Returns whether `ip` is an IPv6 link-local address.
 pub fn is_link_local(ip: IpAddr) -> bool {
     match ip {
@@ -676,6 +722,13 @@ fn relax(link: &str) -> Result<()> {
         sysctl::write(&advertised, "0")?;
     }
     Ok(())
+}
+
+/// Returns whether the effects of [`relax`] still apply. The higher of the two `rp_filter` values counts.
+fn is_relaxed(link: &str) -> bool {
+    let read =
+        |link: &str, name: &str| sysctl::read(&format!("net/ipv4/conf/{link}/{name}")).unwrap_or_default();
+    read(link, "route_localnet") == "1" && read(link, "rp_filter").max(read("all", "rp_filter")) != "1"
 }
 
 /// Configures an interface of a sandbox. `socket` must belong to the sandbox.

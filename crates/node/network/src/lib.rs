@@ -15,15 +15,18 @@
 //! - [`host`], `ports`, [`store`]: netlink operations, host port reservations and state files.
 //! - [`overlay`], [`overlay::mesh`]: overlay networks and the routing mesh.
 //! - `shaping`: bandwidth guarantees and limits.
-//! - [`probe`], [`doctor`]: tunnel connectivity probes and node diagnostics.
+//! - `host_firewall`: coexistence with ufw, firewalld and other firewalls.
+//! - `wireguard`: the tunnel for encrypted overlay networks.
+//! - [`probe`], [`diagnostics`]: tunnel connectivity probes, and the traffic tests of `gantry doctor`.
 //! - [`dns`], [`resolver`], [`forwarder`]: DNS and port forwarding, in processes that outlive the daemon.
 //!
 //! # Invariants
 //!
 //! Sandboxes are recorded before the kernel is modified, so the daemon can recover from a crash at any point.
-//! Background threads supervise the helper processes, verify overlay links and probe other nodes. They exit
-//! when the last `Arc<Networks>` is dropped. No external tools are invoked. The only host settings changed
-//! are `net.ipv4.ip_forward` and, once a network needs IPv6, those described in [`host::Host::forward_ipv6`].
+//! Background threads supervise the helper processes, repair changes made by other software, and probe other
+//! nodes. They exit when the last `Arc<Networks>` is dropped. The only external program is wireguard-go. The
+//! only host sysctls changed are `net.ipv4.ip_forward` and, once a network needs IPv6, those described in
+//! [`host::Host::forward_ipv6`].
 //!
 //! # Examples
 //!
@@ -39,15 +42,17 @@
 pub mod attach;
 pub mod config;
 pub mod definition;
+pub mod diagnostics;
 pub mod dns;
-pub mod doctor;
 pub mod drivers;
+mod echo;
 mod endpoint;
 pub mod error;
 pub mod etc_files;
 pub mod firewall;
 pub mod forwarder;
 pub mod host;
+mod host_firewall;
 mod id;
 pub mod ipam;
 mod load_balance;
@@ -64,8 +69,9 @@ pub mod sandbox;
 pub mod settings;
 mod shaping;
 pub mod store;
+mod wireguard;
 
-pub use config::{AddressPool, DefaultBridge, IsolatedNetns, LinkRate, NetworkConfig};
+pub use config::{AddressPool, DefaultBridge, FirewallMode, LinkRate, NetworkConfig};
 pub use drivers::sublinks::parent_of;
 pub use error::{ErrorKind, NetworkError};
 pub use ipam::ReservedAddresses;

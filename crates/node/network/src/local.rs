@@ -211,15 +211,6 @@ impl Networks {
         self.refresh_table()
     }
 
-    /// Returns the interface name prefixes of the default bridge, the overlay bridges and tunnels, and the
-    /// mesh link.
-    pub fn link_prefixes(&self) -> Vec<String> {
-        use crate::overlay::{BRIDGE_PREFIX, MESH_LINK, TUNNEL_PREFIX};
-        [&self.config.default_bridge.link, BRIDGE_PREFIX, TUNNEL_PREFIX, MESH_LINK]
-            .map(str::to_owned)
-            .to_vec()
-    }
-
     /// Lists all local networks sorted by name, with the predefined networks first.
     pub fn list(&self) -> Vec<Network> {
         let mut all: Vec<Network> =
@@ -362,7 +353,7 @@ impl Networks {
         if wanted.ipv6 {
             spec.enable_ipv6 = Some(true);
             // Containers depend on the default network, so fall back to IPv4 only if IPv6 setup fails.
-            if let Err(error) = self.host.forward_ipv6().and_then(|()| self.add_subnets(id, spec)) {
+            if let Err(error) = self.host.forward_ipv6().and_then(|_| self.add_subnets(id, spec)) {
                 tracing::error!(cause = crate::chain(&error), "failed to enable IPv6 on the default network");
                 spec.enable_ipv6 = Some(false);
             }

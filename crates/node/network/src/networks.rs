@@ -7,6 +7,7 @@
 mod cluster;
 mod dns_supervision;
 mod forwarding;
+mod monitor;
 mod probing;
 
 use crate::config::NetworkConfig;
@@ -14,7 +15,9 @@ use crate::dns::Dns;
 use crate::drivers::{self, LinkDefaults, LocalNetwork};
 use crate::error::Result;
 use crate::firewall::{self, BridgeRules, NodeRules, PortRule};
+use crate::forwarder::Forwarder;
 use crate::host::Host;
+use crate::host_firewall::{Exceptions, HostFirewall};
 use crate::ipam::Addresses;
 use crate::locks::SandboxLocks;
 use crate::overlay::Overlay;
@@ -37,7 +40,9 @@ pub struct Networks {
     pub(crate) store: Store,
     pub(crate) host: Host,
     pub(crate) dns: Dns,
-    pub(crate) forwarder: Option<crate::forwarder::Forwarder>,
+    pub(crate) forwarder: Option<Forwarder>,
+    pub(crate) host_firewall: HostFirewall,
+    monitor: monitor::Monitor,
     pub(crate) overlay: Overlay,
     pub(crate) probes: crate::probe::Probes,
     pub(crate) shaping: Shaping,
@@ -111,13 +116,15 @@ impl Networks {
     pub fn open(config: NetworkConfig) -> Result<Arc<Self>> {
         let store = Store::open(&config.state_dir, &config.run_dir)?;
         let host = match &config.isolated_netns {
-            Some(apart) => NetNs::open(&apart.netns)?.run(|| Host::open(&config.table))??,
+            Some(path) => NetNs::open(path)?.run(|| Host::open(&config.table))??,
             None => Host::open(&config.table)?,
         };
         host.enable_forwarding()?;
         let networks = Arc::new(Self {
             dns: Dns::new(&config),
-            forwarder: crate::forwarder::Forwarder::new(&config),
+            forwarder: Forwarder::open(&config, &host)?,
+            host_firewall: HostFirewall::open(&host, config.host_firewall)?,
+            monitor: monitor::Monitor::default(),
             overlay: Overlay::new(&config),
             probes: crate::probe::Probes::default(),
             shaping: Shaping::default(),
@@ -129,11 +136,14 @@ impl Networks {
             locks: SandboxLocks::default(),
             definitions: Mutex::default(),
         });
+        // Without the policy, the first table would open ports that the host's firewall blocks. Reading fails
+        // if that firewall changes at the same moment.
+        let read_policy = || networks.host_firewall.read_policy(&networks.host);
+        read_policy().or_else(|_| read_policy())?;
         networks.recover()?;
-        networks.begin_forwarding()?;
-        networks.warn_of_dropping_chains();
+        networks.forward_ports()?;
         networks.watch_dns();
-        cluster::watch(Arc::downgrade(&networks));
+        monitor::start(Arc::downgrade(&networks));
         probing::start(Arc::downgrade(&networks));
         Ok(networks)
     }
@@ -165,7 +175,7 @@ impl Networks {
     pub fn shutdown(&self) {
         if self.lock().sandboxes.is_empty() {
             self.dns.end();
-            self.forwarder.iter().for_each(crate::forwarder::Forwarder::end);
+            self.forwarder.iter().for_each(Forwarder::end);
         }
     }
 
@@ -176,7 +186,7 @@ impl Networks {
     /// Fails if [`Self::take_down`] fails or the files cannot be removed. Both steps are always attempted.
     pub fn destroy(&self) -> Result<()> {
         let taken_down = self.take_down();
-        self.store.remove().and(taken_down)
+        self.overlay.wireguard.remove_keys().and(self.store.remove()).and(taken_down)
     }
 
     /// Removes all runtime state, as a reboot would. Network definitions are kept, and the next
@@ -187,6 +197,7 @@ impl Networks {
     /// Fails if a sandbox, link, qdisc or the nftables table cannot be removed. All steps are attempted, and
     /// the last error is returned.
     pub fn take_down(&self) -> Result<()> {
+        self.monitor.stop();
         let mut failure = self.retain_sandboxes(|_| false).err();
         failure = self.withdraw_overlay().err().or(failure);
         failure = self.shaping.take_down(&self.host, &[]).err().or(failure);
@@ -209,8 +220,10 @@ impl Networks {
             }
             Err(error) => failure = Some(error),
         }
+        failure = self.host_firewall.allow(Exceptions::default).err().or(failure);
         failure = self.host.remove_table().err().or(failure);
         self.dns.end();
+        self.forwarder.iter().for_each(Forwarder::end);
         failure.map_or(Ok(()), Err)
     }
 
@@ -270,21 +283,6 @@ impl Networks {
         self.refresh_table()?;
         self.start_dns();
         Ok(())
-    }
-
-    /// Warns if the host's firewall, which Gantry never modifies, drops forwarded packets.
-    fn warn_of_dropping_chains(&self) {
-        match self.host.netfilter(crate::doctor::dropping_chains) {
-            Ok(chains) if chains.is_empty() => {}
-            Ok(chains) => tracing::warn!(
-                chains = chains.join(", "),
-                "the host's firewall drops forwarded packets by default, so containers are reachable only \
-                 if a firewall rule allows the traffic"
-            ),
-            Err(error) => {
-                tracing::debug!(cause = crate::chain(&error), "failed to list the host's nftables chains")
-            }
-        }
     }
 
     fn load_networks(&self) -> Result<()> {
@@ -384,25 +382,25 @@ impl Networks {
 
     /// Regenerates and writes the node's entire nftables table.
     pub(crate) fn refresh_table(&self) -> Result<()> {
-        self.write_table(&mut self.table.lock())
+        self.write_table(&mut self.table.lock())?;
+        self.update_exceptions();
+        Ok(())
     }
 
     /// Updates the node's nftables table to the latest cluster state, incrementally if possible.
     pub(crate) fn follow_table(&self) -> Result<()> {
         let mut written = self.table.lock();
         let rules = self.rules();
-        if let Some(change) =
-            written.as_ref().and_then(|old| firewall::follow(self.host.table(), old, &rules))
-        {
-            // If the host's own firewall was reloaded, it may have deleted the table.
-            let done =
-                self.host.table_exists()? && self.host.netfilter(|socket| change.commit(socket)).is_ok();
-            if done {
-                *written = Some(rules);
-                return Ok(());
-            }
+        let change = written.as_ref().and_then(|old| firewall::follow(self.host.table(), old, &rules));
+        // The commit fails if other software has deleted the table.
+        if change.is_some_and(|change| self.host.netfilter(|socket| change.commit(socket)).is_ok()) {
+            *written = written.take().map(|old| NodeRules { ports: old.ports, ..rules });
+        } else {
+            self.write_table(&mut written)?;
         }
-        self.write_table(&mut written)
+        drop(written);
+        self.update_exceptions();
+        Ok(())
     }
 
     fn write_table(&self, written: &mut Option<NodeRules>) -> Result<()> {
@@ -413,18 +411,40 @@ impl Networks {
         Ok(())
     }
 
-    /// Applies an incremental port update, falling back to a full rewrite if the table is not in the expected
-    /// state.
-    pub(crate) fn change_ports(&self, change: gantry_linux::nft::Transaction) -> Result<()> {
-        let order = self.table.lock();
-        let done = self.host.netfilter(|socket| change.commit(socket));
-        drop(order);
-        match done {
-            Ok(()) => Ok(()),
-            Err(error) => {
-                tracing::debug!(%error, "failed to update individual port rules; rewriting the whole nftables table instead");
-                self.refresh_table()
-            }
+    /// Replaces published ports, falling back to a full rewrite if the table is not in the expected state.
+    pub(crate) fn change_ports(&self, gone: &[PortRule], new: &[PortRule]) -> Result<()> {
+        let mut written = self.table.lock();
+        let change = firewall::replace_ports(self.host.table(), gone, new);
+        if let Err(error) = self.host.netfilter(|socket| change.commit(socket)) {
+            tracing::debug!(%error, "failed to update individual port rules; rewriting the whole nftables table instead");
+            return self.write_table(&mut written);
+        }
+        if let Some(written) = &mut *written {
+            written.ports.retain(|port| !gone.contains(port));
+            written.ports.extend(new);
+        }
+        Ok(())
+    }
+
+    /// Returns what the host's firewall must accept for the rules that were last written.
+    fn exceptions(&self) -> Exceptions {
+        let written = self.table.lock();
+        let Some(rules) = written.as_ref() else { return Exceptions::default() };
+        let mesh_link = rules.mesh.as_ref().map(|mesh| mesh.link.clone());
+        Exceptions {
+            links: rules.own_links.iter().chain(&mesh_link).cloned().collect(),
+            wakes: rules.bridges.iter().any(|bridge| !bridge.wakes.is_empty())
+                || rules.mesh.iter().flat_map(|mesh| &mesh.ports).any(|port| port.wakes),
+            mesh_link,
+        }
+    }
+
+    /// Tells the host's firewall about new and removed interfaces. The monitor retries after a failure.
+    fn update_exceptions(&self) {
+        if !self.host_firewall.has(&self.exceptions())
+            && self.host_firewall.allow(|| self.exceptions()).is_err()
+        {
+            self.monitor.recheck_firewalls();
         }
     }
 
@@ -432,15 +452,33 @@ impl Networks {
         let inner = self.lock();
         let mut bridges: Vec<BridgeRules> =
             inner.networks.values().filter_map(|local| local.driven.rules()).collect();
-        bridges.extend(self.overlay.bridge_rules());
         let ports = inner.sandboxes.values().flat_map(port_rules).collect();
-        let bridge_filter = self.host.filters_bridged_ipv6();
+        let mut mesh = self.overlay.mesh_rules(self.config.probe_port);
+        let yielded = inner.ports.yielded();
+        drop(inner);
+        for port in mesh.iter_mut().flat_map(|mesh| &mut mesh.ports) {
+            port.is_yielded =
+                yielded.iter().any(|it| (it.0.number(), it.1) == (port.protocol, port.published));
+        }
+        let alias = format!("{}:", self.config.table);
+        let is_own = |name: &&String| !matches!(self.host.link(name), Ok(Some(link)) if !link.alias.starts_with(&alias));
+        let overlays = self.overlay.bridge_rules();
+        let local = bridges.iter().map(|bridge| &bridge.link).filter(is_own);
+        let own_links = local.chain(overlays.iter().map(|bridge| &bridge.link)).cloned().collect();
+        bridges.extend(overlays);
         let has_tunnels = self
             .overlay
             .state()
             .is_some_and(|state| !state.node_address.is_loopback() && !state.node_address.is_unspecified());
-        let tunnel_port = has_tunnels.then_some(self.config.vxlan_port);
-        NodeRules { bridges, ports, mesh: self.overlay.mesh_rules(), bridge_filter, tunnel_port }
+        NodeRules {
+            bridges,
+            own_links,
+            ports,
+            accepted: self.host_firewall.accepted(),
+            mesh,
+            bridge_filter: self.host.filters_bridged_ipv6(),
+            tunnel_port: has_tunnels.then(|| self.overlay.vxlan_port()),
+        }
     }
 }
 

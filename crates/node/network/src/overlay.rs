@@ -4,7 +4,8 @@
 //! a VXLAN device (`gvx<VNI>`) with a static entry for each remote container. There is no MAC learning or
 //! flooding. The gateway address is the same on every node and has no tunnel entry, so containers always use
 //! their local gateway and need no second interface for external traffic. The routing mesh has its own
-//! node-only VXLAN device (`gmesh`); see [`mesh`].
+//! node-only VXLAN device (`gmesh`); see [`mesh`]. The VXLAN packets of an encrypted network travel through
+//! WireGuard. The ingress network has no VXLAN device, because only its own node connects to a container.
 //!
 //! A new state is applied in two steps. [`Networks::learn_overlay`] records it, which is cheap and takes
 //! effect for new containers. [`Networks::follow_overlay`] then updates existing resources. Both are
@@ -24,25 +25,28 @@ use crate::config::NetworkConfig;
 use crate::error::Result;
 use crate::firewall::{BridgeRules, MeshRules};
 use crate::host::Host;
+use crate::wireguard::WireGuard;
+use gantry_linux::netlink::Socket;
 use gantry_linux::netlink::address::Address;
 use gantry_model::id::{NetworkId, SandboxId};
 use gantry_model::overlay::{OverlayNetwork, OverlayState, Subnet};
 use gantry_model::shared::Shared;
 use links::Links;
 use parking_lot::{Mutex, MutexGuard};
+use plan::Underlay;
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use tables::SandboxTable;
 use vip::Services;
 
-/// VXLAN encapsulation overhead over IPv4, in bytes. IPv6 adds another 20.
-pub const VXLAN_OVERHEAD: u32 = 50;
+/// The MTU that every IPv4 host must support (RFC 791).
+const MIN_MTU: u32 = 576;
 /// Name of the routing mesh's VXLAN device.
 pub const MESH_LINK: &str = "gmesh";
 
-pub(crate) const BRIDGE_PREFIX: &str = "gov";
-pub(crate) const TUNNEL_PREFIX: &str = "gvx";
+const BRIDGE_PREFIX: &str = "gov";
+const TUNNEL_PREFIX: &str = "gvx";
 
 /// Returns the bridge name for an overlay network.
 pub fn bridge_link(vni: u32) -> String {
@@ -60,6 +64,7 @@ pub struct Overlay {
     port: u16,
     table: String,
     node_address: Option<IpAddr>,
+    pub(crate) wireguard: WireGuard,
     known: Mutex<OverlayCache>,
     /// The link configuration most recently applied to the kernel. The lock is held while links are modified.
     applying: Mutex<Option<Links>>,
@@ -70,7 +75,10 @@ pub struct Overlay {
 #[derive(Debug, Default)]
 struct OverlayCache {
     state: Option<Arc<OverlayState>>,
-    underlay_mtu: Option<u32>,
+    /// This node's connection to the others, as last seen in the kernel.
+    underlay: Option<Underlay>,
+    /// Whether the MTU of a bridge has changed since the containers' interfaces were last updated.
+    is_mtu_changed: bool,
     /// The services on each network. If a cluster update leaves a network's services unchanged, the existing
     /// `Arc` is kept.
     services: HashMap<NetworkId, Arc<Services>>,
@@ -87,6 +95,7 @@ impl Overlay {
             port: config.vxlan_port,
             table: config.table.clone(),
             node_address: config.node_address,
+            wireguard: WireGuard::new(config),
             known: Mutex::default(),
             applying: Mutex::default(),
             following: Mutex::default(),
@@ -125,7 +134,7 @@ impl Overlay {
         known.services = services.collect();
         let address = |state: Option<&OverlayState>| state.map(|state| state.node_address);
         if address(before.as_deref()) != address(state.as_ref()) {
-            known.underlay_mtu = None;
+            known.underlay = None;
         }
         if !known.closed.is_empty() {
             let leaving = state.as_ref().map(mesh::leaving_here).unwrap_or_default();
@@ -161,30 +170,54 @@ impl Overlay {
         known.state.iter().flat_map(|state| &state.networks).flat_map(|n| n.subnets.iter().copied()).collect()
     }
 
-    /// Returns a network's MTU, defaulting to the tunnel MTU.
+    /// Returns a network's MTU.
     pub(crate) fn mtu(&self, host: &Host, network: &OverlayNetwork) -> Result<u32> {
-        match network.mtu {
-            Some(mtu) => Ok(mtu),
-            None => self.tunnel_mtu(host),
-        }
+        Ok(self.underlay(host)?.network_mtu(network))
     }
 
-    /// Returns the uplink MTU minus the VXLAN overhead.
-    pub(crate) fn tunnel_mtu(&self, host: &Host) -> Result<u32> {
-        let (cached, address) = {
+    /// Returns the MTU of the node's uplink.
+    pub(crate) fn uplink_mtu(&self, host: &Host) -> Result<u32> {
+        let address = self.state().map(|state| state.node_address).filter(|address| !address.is_loopback());
+        host.uplink_mtu(address.or(self.node_address))
+    }
+
+    /// Returns the cluster's VXLAN port.
+    pub(crate) fn vxlan_port(&self) -> u16 {
+        self.state().and_then(|state| state.ingress.as_ref()?.vxlan_port).unwrap_or(self.port)
+    }
+
+    /// Describes the network that carries the tunnels.
+    pub(crate) fn underlay(&self, host: &Host) -> Result<Underlay> {
+        let (state, cached) = {
             let known = self.lock();
-            let address = known.state.as_ref().map(|state| state.node_address);
-            // A node with a loopback address has no tunnels yet, but its networks already allow for the
-            // overhead.
-            (known.underlay_mtu, address.filter(|address| !address.is_loopback()))
+            (known.state.clone(), known.underlay)
         };
-        let underlay = match cached {
-            Some(mtu) => mtu,
-            None => host.uplink_mtu(address.or(self.node_address))?,
+        let address = state.as_ref().map(|state| state.node_address);
+        let own = match cached {
+            Some(own) => own,
+            None => {
+                let addresses = host.route("addresses", Socket::addresses)?;
+                let own = Underlay {
+                    mtu: self.uplink_mtu(host)?,
+                    is_ipv6: address.is_some_and(|address| address.is_ipv6()),
+                    has_address: addresses.iter().any(|own| Some(own.ip) == address),
+                    vxlan_port: self.port,
+                };
+                *self.lock().underlay.insert(own)
+            }
         };
-        self.lock().underlay_mtu = Some(underlay);
-        Ok(underlay
-            - if address.is_some_and(|ip| ip.is_ipv6()) { VXLAN_OVERHEAD + 20 } else { VXLAN_OVERHEAD })
+        let nodes = state.iter().flat_map(|state| &state.ingress).flat_map(|mesh| &mesh.nodes);
+        let others = nodes.filter(|node| Some(node.address) != address).filter_map(|node| node.mtu);
+        Ok(Underlay {
+            mtu: others.fold(own.mtu, u32::min).max(MIN_MTU),
+            vxlan_port: self.vxlan_port(),
+            ..own
+        })
+    }
+
+    /// Returns whether the MTU of a bridge has changed since the last call.
+    pub(crate) fn take_mtu_change(&self) -> bool {
+        std::mem::take(&mut self.lock().is_mtu_changed)
     }
 
     /// Returns the firewall settings for the overlay bridges.
@@ -193,7 +226,7 @@ impl Overlay {
         let rules = |network: &Shared<OverlayNetwork>| BridgeRules {
             link: bridge_link(network.vni),
             subnets: network.subnets.iter().map(|subnet| subnet.network()).collect(),
-            icc: true,
+            icc: !network.ingress,
             masquerade: !network.internal,
             sources: Vec::new(),
             internal: network.internal,
@@ -203,9 +236,9 @@ impl Overlay {
     }
 
     /// Returns the firewall settings for the routing mesh.
-    pub(crate) fn mesh_rules(&self) -> Option<MeshRules> {
+    pub(crate) fn mesh_rules(&self, probe_port: u16) -> Option<MeshRules> {
         let known = self.lock();
-        mesh::rules(known.state.as_ref()?, &known.closed)
+        Some(MeshRules { probe_port, ..mesh::rules(known.state.as_ref()?, &known.closed)? })
     }
 }
 

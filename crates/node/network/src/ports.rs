@@ -2,8 +2,8 @@
 //!
 //! The daemon reserves each published port by binding a socket to the port. Binding detects conflicts
 //! immediately and keeps host processes from taking the port while the daemon runs. The sockets normally
-//! carry no traffic, because nftables redirects packets before they reach a socket. If the node uses an
-//! isolated namespace, [`crate::forwarder`] receives the traffic on these sockets instead.
+//! carry no traffic, because nftables redirects packets before they reach a socket. [`crate::forwarder`]
+//! serves the connections that nftables cannot redirect.
 
 use crate::error::{NetworkError, Result};
 use crate::sandbox::{BoundPort, PortSpec};
@@ -13,21 +13,32 @@ use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::{Duration, Instant};
 
 /// The protocol, number and IP address of a host port.
 type Key = (Transport, u16, IpAddr);
 
 /// The protocol, number and optional host IP of a routing mesh port.
-type IngressKey = (Transport, u16, Option<IpAddr>);
+pub type IngressKey = (Transport, u16, Option<IpAddr>);
 
 /// Maximum number of attempts to find a random port that is free on all addresses.
 const MAX_RANDOM_PORT_ATTEMPTS: u16 = 16;
+
+/// How long a port must have been free before the routing mesh takes it over from a host process, which may
+/// only be restarting.
+const TAKEOVER_DELAY: Duration = Duration::from_secs(30);
+
+/// Returns whether the kernel supports IPv6.
+pub fn has_ipv6() -> bool {
+    rustix::net::socket_with(AddressFamily::INET6, SocketType::DGRAM, SocketFlags::CLOEXEC, None).is_ok()
+}
 
 /// Returns the addresses on which to reserve a mesh port.
 fn places(host_ip: Option<IpAddr>) -> Vec<IpAddr> {
     match host_ip {
         Some(ip) => vec![ip],
-        None => [IpFamily::V4, IpFamily::V6].map(IpFamily::unspecified).to_vec(),
+        None if has_ipv6() => [IpFamily::V4, IpFamily::V6].map(IpFamily::unspecified).to_vec(),
+        None => vec![IpFamily::V4.unspecified()],
     }
 }
 
@@ -36,6 +47,8 @@ fn places(host_ip: Option<IpAddr>) -> Vec<IpAddr> {
 pub struct Ports {
     held: BTreeMap<Key, Option<OwnedFd>>,
     ingress: BTreeMap<IngressKey, Vec<OwnedFd>>,
+    /// Mesh ports that are left to a host process, with the time at which it was last seen using them.
+    yielded: BTreeMap<IngressKey, Instant>,
 }
 
 impl Ports {
@@ -89,44 +102,54 @@ impl Ports {
         self.held.remove(&(port.protocol, port.host_port, port.host_ip));
     }
 
-    /// Sets the ports reserved for the routing mesh. Conflicts with containers or host processes are only
-    /// logged.
-    pub fn hold_ingress(&mut self, wanted: &BTreeSet<IngressKey>) {
+    /// Sets the ports reserved for the routing mesh. A port that a host process uses is left to that process.
+    /// `forwarded` lists the ports whose sockets the forwarder holds, possibly from before a daemon restart.
+    pub fn hold_ingress(
+        &mut self,
+        wanted: &BTreeSet<IngressKey>,
+        forwarded: &BTreeSet<(Transport, u16)>,
+        now: Instant,
+    ) {
         self.ingress.retain(|key, _| wanted.contains(key));
-        for key @ (protocol, port, host_ip) in wanted {
+        self.yielded.retain(|key, _| wanted.contains(key));
+        for key @ &(protocol, port, host_ip) in wanted {
             if self.ingress.contains_key(key) {
                 continue;
             }
-            let all = places(*host_ip);
-            if all.iter().any(|ip| self.collides(*ip, *port, *protocol)) {
-                tracing::warn!(port, %protocol, "a container on this node publishes the same port as the routing mesh. On this node, the container takes precedence over the mesh");
-            }
-            let held = all.into_iter().filter_map(|ip| match hold(ip, *port, *protocol) {
-                Ok((socket, _)) => socket,
-                // If the node lacks IPv6, there is no IPv6 port to reserve.
-                Err(Errno::AFNOSUPPORT) => None,
-                // The address belongs to another node.
-                Err(Errno::ADDRNOTAVAIL) => None,
-                Err(error) => {
-                    tracing::warn!(port, %protocol, %error, "failed to reserve a host port for the routing mesh. The mesh serves traffic on that port even without the reservation");
-                    None
+            let (mut sockets, mut is_in_use) = (Vec::new(), false);
+            for ip in places(host_ip) {
+                match hold(ip, port, protocol) {
+                    Ok((socket, _)) => sockets.extend(socket),
+                    Err(Errno::ADDRINUSE) if self.collides(ip, port, protocol) => {
+                        tracing::warn!(port, %protocol, "a container on this node publishes the same port as the routing mesh. On this node, the container takes precedence over the mesh");
+                    }
+                    Err(Errno::ADDRINUSE) => is_in_use |= !forwarded.contains(&(protocol, port)),
+                    // The address belongs to another node, or this node lacks IPv6.
+                    Err(Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT) => {}
+                    Err(error) => {
+                        tracing::warn!(port, %protocol, %error, "failed to reserve a host port for the routing mesh")
+                    }
                 }
-            });
-            self.ingress.insert(*key, held.collect());
+            }
+            if is_in_use {
+                if self.yielded.insert(*key, now).is_none() {
+                    tracing::warn!("{}", describe_conflict(protocol, port));
+                }
+            } else if self.yielded.get(key).is_none_or(|seen| now.duration_since(*seen) >= TAKEOVER_DELAY) {
+                self.yielded.remove(key);
+                self.ingress.insert(*key, sockets);
+            }
         }
+    }
+
+    /// Returns the mesh ports that this node leaves to a host process.
+    pub fn yielded(&self) -> BTreeSet<(Transport, u16)> {
+        self.yielded.keys().map(|(protocol, port, _)| (*protocol, *port)).collect()
     }
 
     /// Fails if a container or host process is using a port that the routing mesh would take over.
     pub fn check_ingress(&self, protocol: Transport, port: u16, host_ip: Option<IpAddr>) -> Result<()> {
-        let is_meshed = |key: &&IngressKey| (key.0, key.1) == (protocol, port);
-        if self
-            .ingress
-            .range((protocol, port, None)..)
-            .map(|(key, _)| key)
-            .take_while(is_meshed)
-            .next()
-            .is_some()
-        {
+        if self.ingress.keys().chain(self.yielded.keys()).any(|key| (key.0, key.1) == (protocol, port)) {
             return Ok(());
         }
         for ip in places(host_ip) {
@@ -145,17 +168,22 @@ impl Ports {
 
     /// Returns the socket addresses reserved for the routing mesh.
     pub(crate) fn meshed(&self) -> impl Iterator<Item = (Transport, SocketAddr)> {
-        let all = |&(protocol, port, host_ip): &IngressKey| {
-            places(host_ip).into_iter().map(move |ip| (protocol, SocketAddr::new(ip, port)))
-        };
-        self.ingress.keys().flat_map(all)
+        let everywhere = places(None);
+        self.ingress.keys().flat_map(move |&(protocol, port, host_ip)| {
+            let all = host_ip.map_or_else(|| everywhere.clone(), |ip| vec![ip]);
+            all.into_iter().map(move |ip| (protocol, SocketAddr::new(ip, port)))
+        })
     }
 
     /// Returns a duplicate of the socket that reserves a port. If another process was using the port when the
     /// daemon restarted, no such socket exists, and a new socket is bound instead.
     pub(crate) fn socket(&self, protocol: Transport, at: SocketAddr) -> std::io::Result<OwnedFd> {
         let is_it = |socket: &&OwnedFd| rustix::net::getsockname(socket).is_ok_and(|name| name == at.into());
-        let meshed = self.ingress.iter().filter(|(key, _)| key.0 == protocol).flat_map(|(_, all)| all);
+        let meshed = self
+            .ingress
+            .iter()
+            .filter(|(key, _)| (key.0, key.1) == (protocol, at.port()))
+            .flat_map(|(_, all)| all);
         let own = self.held.get(&(protocol, at.port(), at.ip())).into_iter().flatten();
         match own.chain(meshed.filter(is_it)).next() {
             Some(socket) => socket.try_clone(),
@@ -203,6 +231,15 @@ impl Ports {
             .range((protocol, port, first)..=(protocol, port, last))
             .any(|((_, _, other), _)| ip.is_unspecified() || other.is_unspecified() || *other == ip)
     }
+}
+
+/// Describes a port from [`Ports::yielded`].
+pub fn describe_conflict(protocol: Transport, port: u16) -> String {
+    format!(
+        "a process on this node uses port {port}/{protocol}, so the routing mesh does not serve that port \
+         here. Publish another port, or stop the process and wait {} seconds",
+        TAKEOVER_DELAY.as_secs()
+    )
 }
 
 /// Binds a socket and returns it with the bound port number.
@@ -268,6 +305,22 @@ mod tests {
         let error = ports.take(&same, &ALL).expect_err("half of it is taken").to_string();
         assert_eq!(error, format!("Bind for [::]:{} failed: port is already allocated", same.host_ports.0));
         assert!(ports.take(&same, &[LOCAL]).is_ok(), "the other half was given back");
+    }
+
+    #[test]
+    fn the_mesh_leaves_a_port_to_a_host_process_that_restarts() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bind");
+        let port = listener.local_addr().expect("address").port();
+        let (mut ports, start) = (Ports::default(), Instant::now());
+        let mut is_yielded_after = |seconds| {
+            let wanted = BTreeSet::from([(Transport::Tcp, port, Some(LOCAL))]);
+            ports.hold_ingress(&wanted, &BTreeSet::new(), start + Duration::from_secs(seconds));
+            ports.yielded().contains(&(Transport::Tcp, port))
+        };
+        assert!(is_yielded_after(0) && is_yielded_after(100));
+        drop(listener);
+        assert!(is_yielded_after(129));
+        assert!(!is_yielded_after(130));
     }
 
     #[test]

@@ -8,25 +8,29 @@
 //!
 //! Each round also includes an ICMP echo request. A node that used to respond but no longer responds to
 //! anything is considered *silent*.
+//!
+//! If the mesh is encrypted, control packets also go through the tunnel. In a large cluster, a node probes
+//! only the nodes with the nearest indexes.
 
-mod echo;
 mod paths;
 
 pub use paths::{Direction, PathReport, PathState};
 
 use crate::config::NetworkConfig;
+use crate::echo::EchoSocket;
 use crate::host::Host;
 use crate::overlay::Overlay;
-use echo::EchoSocket;
 use gantry_model::id::NodeId;
-use gantry_model::overlay::{IpFamily, MESH_POOL, MeshNode, OverlayState};
+use gantry_model::overlay::{IpFamily, MAX_SMALL_MESH_NODES, MeshNode, OverlayState};
+use gantry_model::ports::WIREGUARD;
 use parking_lot::Mutex;
 use paths::{Paths, SMALL_PROBE_SIZE, probe_sizes};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::sockopt::{self, Ipv4PathMtuDiscovery};
+use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use serde::{Deserialize, Serialize};
 use std::io;
-use std::net::{IpAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 /// Interval between probe rounds.
@@ -34,6 +38,8 @@ pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest expected gap between probe rounds. A longer gap means that the probe thread stalled and may have
 /// missed packets.
 const STALL_THRESHOLD: Duration = Duration::from_millis(1500);
+/// How many nodes with a lower and with a higher index are probed in a large cluster.
+const NEIGHBORS: usize = 16;
 const MAGIC: &[u8; 4] = b"GtyP";
 /// Size of the IP and UDP headers.
 const HEADERS_LEN: u32 = 28;
@@ -110,7 +116,12 @@ impl Probes {
                 PathState::Ok if was == PathState::Pending => tracing::debug!("{}", report.detail),
                 PathState::Ok => tracing::info!("{}", report.detail),
                 PathState::Pending => {}
-                PathState::Blocked | PathState::MtuTooSmall { .. } | PathState::Unreachable => {
+                // Both directions have the same description.
+                PathState::Unreachable if report.direction == Direction::Outgoing => {}
+                PathState::Blocked
+                | PathState::MtuTooSmall { .. }
+                | PathState::WireGuardDown
+                | PathState::Unreachable => {
                     tracing::warn!("{}", report.detail)
                 }
             }
@@ -135,6 +146,7 @@ pub(crate) struct Prober {
     sockets: Option<Sockets>,
     paths: Paths,
     port: u16,
+    is_encrypted: bool,
     complained: bool,
     last: Option<Instant>,
 }
@@ -147,7 +159,9 @@ impl Prober {
             self.paths.begin_listening(now);
         }
         self.port = config.probe_port;
-        let members = overlay.state().and_then(|state| members(&state));
+        let state = overlay.state();
+        self.is_encrypted = state.iter().flat_map(|state| &state.ingress).any(|mesh| mesh.encrypted);
+        let members = state.and_then(|state| members(&state));
         // A node with a loopback address is a single-node cluster and has no tunnels.
         let members = members.filter(|(own, _)| !own.address.is_loopback());
         let Some((own, others)) = members else {
@@ -155,7 +169,7 @@ impl Prober {
             probes.publish(Vec::new(), Vec::new());
             return;
         };
-        let full = overlay.tunnel_mtu(host).unwrap_or(1450);
+        let full = overlay.underlay(host).map_or(1450, |underlay| underlay.tunnel_mtu(self.is_encrypted));
         self.paths.set_peers(&own, &others, full, now);
         self.open(host, &own);
         if self.sockets.is_none() {
@@ -165,13 +179,21 @@ impl Prober {
             return;
         }
         self.send(&own, &others, full, now);
-        let vxlan = config.vxlan_port;
-        let silent = self.paths.silent_nodes(now);
-        probes.publish(self.paths.reports(now, jiff::Timestamp::now(), vxlan, self.port), silent);
+        let ports = match self.is_encrypted {
+            true => (WIREGUARD, WIREGUARD),
+            false => (overlay.vxlan_port(), self.port),
+        };
+        let mut reports = self.paths.reports(now, jiff::Timestamp::now(), ports.0, ports.1);
+        if !self.is_encrypted {
+            for peer in overlay.wireguard.probe(&others, now) {
+                paths::report_wireguard_failure(&mut reports, &own, peer);
+            }
+        }
+        probes.publish(reports, self.paths.silent_nodes(now));
     }
 
     fn open(&mut self, host: &Host, own: &MeshNode) {
-        let addresses = (own.gateway(MESH_POOL), own.address);
+        let addresses = (own.gateway(IpFamily::V4), own.address);
         if self.sockets.as_ref().is_some_and(|sockets| sockets.addresses == addresses) {
             return;
         }
@@ -205,12 +227,16 @@ impl Prober {
             for size in sizes {
                 let bytes = encode(&Packet::Tunnel { from: own.id.clone(), size }, size);
                 // A send failure shows up as a lost probe, which is the correct result.
-                let _ = sockets.tunnel.send_to(&bytes, (peer.gateway(MESH_POOL), self.port));
+                let _ = sockets.tunnel.send_to(&bytes, (peer.gateway(IpFamily::V4), self.port));
             }
             let heard = self.paths.heard(&peer.id, now);
             let listening = self.paths.listening_for(now);
             let control = Packet::Control { from: own.id.clone(), full, listening, heard };
-            let _ = sockets.control.send_to(&encode(&control, 0), (peer.address, self.port));
+            let (socket, address) = match self.is_encrypted {
+                true => (&sockets.tunnel, peer.gateway(IpFamily::V4)),
+                false => (&sockets.control, peer.address),
+            };
+            let _ = socket.send_to(&encode(&control, 0), (address, self.port));
         }
     }
 
@@ -236,7 +262,7 @@ impl Prober {
             let _ = poll(&mut fds, Some(&timeout));
             for (socket, inside) in [(&sockets.tunnel, true), (&sockets.control, false)] {
                 while let Ok((len, from)) = socket.recv_from(&mut buffer) {
-                    if let Some(packet) = decode(&buffer[..len]) {
+                    if let Some(packet) = decode(&buffer[..len]).filter(|_| inside || !self.is_encrypted) {
                         receive(&mut self.paths, packet, from.ip(), inside);
                     }
                 }
@@ -253,19 +279,27 @@ fn receive(paths: &mut Paths, packet: Packet, from_address: IpAddr, inside: bool
     let now = Instant::now();
     match packet {
         Packet::Tunnel { from, size } if inside => paths.heard_tunnel(&from, from_address, size, now),
-        Packet::Control { from, full, listening, heard } if !inside => {
+        Packet::Control { from, full, listening, heard } => {
             paths.heard_control(&from, from_address, (full, listening), &heard, now)
         }
-        Packet::Tunnel { .. } | Packet::Control { .. } => {}
+        Packet::Tunnel { .. } => {}
     }
 }
 
 fn open(addresses: (IpAddr, IpAddr), port: u16) -> io::Result<Sockets> {
-    let tunnel = UdpSocket::bind((addresses.0, port))?;
-    let control = match UdpSocket::bind((addresses.1, port)) {
-        // The address belongs to an upstream router, so bind the wildcard address instead.
+    let bind = |ip: IpAddr| -> io::Result<UdpSocket> {
+        let domain = if ip.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+        let socket = rustix::net::socket_with(domain, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
+        // The wildcard address overlaps the tunnel's.
+        sockopt::set_socket_reuseaddr(&socket, true)?;
+        rustix::net::bind(&socket, &SocketAddr::new(ip, port))?;
+        Ok(socket.into())
+    };
+    let tunnel = bind(addresses.0)?;
+    let control = match bind(addresses.1) {
+        // The address belongs to a NAT gateway.
         Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
-            UdpSocket::bind((IpFamily::from_address(addresses.1).unspecified(), port))?
+            bind(IpFamily::from_address(addresses.1).unspecified())?
         }
         bound => bound?,
     };
@@ -281,10 +315,14 @@ fn open(addresses: (IpAddr, IpAddr), port: u16) -> io::Result<Sockets> {
     Ok(Sockets { tunnel, control, echoes: echoes.ok(), addresses })
 }
 
+/// Returns this node and the nodes that it probes. Each of those also probes this node.
 fn members(state: &OverlayState) -> Option<(MeshNode, Vec<MeshNode>)> {
-    let ingress = state.ingress.as_ref()?;
-    let own = ingress.nodes.iter().find(|node| node.id == state.node_id)?;
-    Some((own.clone(), ingress.nodes.iter().filter(|node| node.id != own.id).cloned().collect()))
+    let nodes = &state.ingress.as_ref()?.nodes;
+    let own = nodes.iter().position(|node| node.id == state.node_id)?;
+    let is_small = nodes.len() <= MAX_SMALL_MESH_NODES.into();
+    let is_near = |at: usize| at.abs_diff(own).min(nodes.len() - at.abs_diff(own)) <= NEIGHBORS;
+    let others = (0..nodes.len()).filter(|at| *at != own && (is_small || is_near(*at)));
+    Some((MeshNode::clone(&nodes[own]), others.map(|at| MeshNode::clone(&nodes[at])).collect()))
 }
 
 #[cfg(test)]

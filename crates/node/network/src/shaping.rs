@@ -87,6 +87,15 @@ fn clsact(link: u32) -> Message {
     Qdisc::Clsact.add(link, Handle::CLSACT, Handle::new(0xffff, 0))
 }
 
+/// Tags the packets that arrive on a WireGuard device as external. Decryption loses the tag of the node's
+/// link.
+pub(crate) fn tag_incoming(socket: &mut Socket, link: u32) -> Result<()> {
+    let tag = load(Rule::Tag(EXTERNAL_INDEX))?;
+    let refused = socket.batch(vec![clsact(link), tag.add(place(link, Handle::INGRESS))]);
+    let outcome = refused.and_then(|all| first(all.into_iter().filter(|error| !error.is_exists()).collect()));
+    outcome.map_err(kernel("traffic control"))
+}
+
 impl ShapingState {
     /// Builds the requests that create an HTB class in both directions.
     fn add_class(&self, index: u16, rates: NetworkQos) -> Batch {

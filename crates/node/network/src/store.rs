@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 /// The file format version. Newer versions are rejected. In version 1, an endpoint had only one address.
@@ -29,6 +30,15 @@ struct Versioned<T> {
 #[derive(Serialize, Deserialize)]
 struct NetworksFile {
     networks: Vec<Network>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SandboxFile {
+    #[serde(flatten)]
+    record: SandboxRecord,
+    /// IPv6 ports with an IPv4 target. The previous release would write invalid nftables rules for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    relayed_ports: Vec<PortRecord>,
 }
 
 /// The persisted network state of a running container.
@@ -167,7 +177,10 @@ impl Store {
         for name in names(&self.sandbox_dir())? {
             let path = self.sandbox_dir().join(&name);
             if name.ends_with(".json") {
-                records.extend(read(&path)?);
+                records.extend(read(&path)?.map(|SandboxFile { mut record, relayed_ports }| {
+                    record.ports.extend(relayed_ports);
+                    record
+                }));
             } else {
                 // A temporary file left by a crash.
                 remove(&path)?;
@@ -184,7 +197,10 @@ impl Store {
     /// Fails if the file cannot be written.
     pub fn keep_sandbox(&self, record: &SandboxRecord) -> Result<()> {
         let path = self.sandbox_dir().join(format!("{}.json", record.spec.id));
-        write(&path, record.clone(), Durability::Process)
+        let mut record = record.clone();
+        let is_relayed = |port: &mut PortRecord| port.bound.host_ip.is_ipv6() != port.target.is_ipv6();
+        let relayed_ports = record.ports.extract_if(.., is_relayed).collect();
+        write(&path, SandboxFile { record, relayed_ports }, Durability::Process)
     }
 
     /// Deletes the record of a sandbox.
@@ -199,7 +215,7 @@ impl Store {
 
 /// The type of failure that a write must survive.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Durability {
+pub(crate) enum Durability {
     /// A process crash.
     Process,
     /// A power failure.
@@ -219,14 +235,14 @@ fn names(dir: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
-fn remove(path: &Path) -> Result<()> {
+pub(crate) fn remove(path: &Path) -> Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file("remove", path)(error)),
         _ => Ok(()),
     }
 }
 
-fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
+pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     let bytes = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other.map_err(file("read", path))?,
@@ -259,7 +275,7 @@ fn list_addresses(sandbox: &mut Value) {
     }
 }
 
-fn write<T: Serialize>(path: &Path, content: T, durability: Durability) -> Result<()> {
+pub(crate) fn write<T: Serialize>(path: &Path, content: T, durability: Durability) -> Result<()> {
     let format = |error| NetworkError::Format { path: path.to_owned(), source: FormatError::Damaged(error) };
     let bytes = serde_json::to_vec(&Versioned { version: VERSION, content }).map_err(format)?;
     // Skip unchanged writes so that the daemon can start on a full disk, letting the user free up space.
@@ -268,7 +284,7 @@ fn write<T: Serialize>(path: &Path, content: T, durability: Durability) -> Resul
     }
     let temp = path.with_extension("tmp");
     let put = || -> io::Result<()> {
-        let mut file = File::create(&temp)?;
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temp)?;
         file.write_all(&bytes)?;
         if durability == Durability::Disk {
             file.sync_all()?;

@@ -142,6 +142,11 @@ impl HttpIngress {
         }
     }
 
+    /// Returns the configured HTTP and HTTPS listen addresses.
+    pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> + use<> {
+        [self.config.plain, self.config.secure].into_iter().flatten()
+    }
+
     /// Returns the reverse proxy's process ID, or `None` if it is not running.
     pub fn pid(&self) -> Option<u32> {
         self.supervisor.find()

@@ -80,6 +80,7 @@ impl Service for Relay {
                 }
                 Ok(wanted.into_iter().filter(|forward| !ports.contains_key(forward)).collect())
             }
+            Request::List => Ok(ports.keys().copied().collect()),
             Request::Add(forward) => {
                 let socket = fds.pop().ok_or(AddError::NoSocket)?;
                 let task = self

@@ -3,6 +3,7 @@
 
 use super::Networks;
 use crate::error::Result;
+use crate::forwarder::Forwarder;
 use crate::overlay::mesh;
 use crate::overlay::vip::Updates;
 use gantry_model::id::{NetworkId, SandboxId};
@@ -13,29 +14,8 @@ use gantry_model::overlay::{
 use gantry_model::shared::Shared;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::{Arc, Weak};
-use std::time::Duration;
-
-/// Maximum delay between an incremental update and the next full check of the links. The full check detects
-/// changes that other software has made to the links.
-const LINK_RECHECK_DELAY: Duration = Duration::from_secs(5);
-
-/// Starts a thread that compares the kernel's links with the desired state after updates. Running this check
-/// in the background keeps updates fast. The thread exits when `Networks` is dropped.
-pub(super) fn watch(networks: Weak<Networks>) {
-    std::thread::spawn(move || {
-        while let Some(networks) = networks.upgrade() {
-            if networks.overlay.needs_check()
-                && let Err(error) = networks.check_overlay()
-            {
-                let cause = crate::chain(&error);
-                tracing::warn!(cause, "failed to reconcile cluster networks; retrying");
-            }
-            drop(networks);
-            std::thread::sleep(LINK_RECHECK_DELAY);
-        }
-    });
-}
+use std::sync::Arc;
+use std::time::Instant;
 
 /// Builds the API representation of an overlay network. It is incomplete because only managers have the full
 /// spec.
@@ -57,6 +37,7 @@ fn described(network: &OverlayNetwork) -> Network {
         enable_ipv6: Some(has_ipv6),
         ..NetworkSpec::default()
     };
+    spec.options.extend(network.encrypted.then(|| ("encrypted".to_owned(), String::new())));
     spec.ipam.driver = "default".to_owned();
     spec.ipam.config = network.subnets.iter().map(config).collect();
     Network { id: network.id.clone(), created: gantry_model::time::NEVER.to_owned(), spec }
@@ -128,8 +109,12 @@ impl Networks {
     /// Applies the transition from `old` to `state` on this node.
     pub(crate) fn apply_known(&self, old: Option<&OverlayState>, state: Option<&OverlayState>) -> Result<()> {
         self.overlay.sync(&self.host, || self.used_networks())?;
-        self.follow_table()?;
         self.hold_ingress_ports(state)?;
+        self.follow_table()?;
+        self.forward_ports()?;
+        if self.overlay.take_mtu_change() {
+            self.repair_endpoints()?;
+        }
         let updated = self.update_sandboxes(&self.sandboxes());
         self.dns.set_cluster(state.map_or(&[], |state| &state.networks));
         // The table may reflect a newer state than `state`, with tasks whose connections must not be deleted.
@@ -139,16 +124,37 @@ impl Networks {
         updated
     }
 
-    fn hold_ingress_ports(&self, state: Option<&OverlayState>) -> Result<()> {
+    pub(super) fn hold_ingress_ports(&self, state: Option<&OverlayState>) -> Result<()> {
         let ports =
             state.and_then(|state| state.ingress.as_ref()).map_or(&[] as &[_], |ingress| &ingress.ports);
         let wanted: BTreeSet<_> =
             ports.iter().map(|port| (port.protocol, port.published, port.host_ip)).collect();
-        let mut inner = self.lock();
-        let ports = &mut inner.ports;
-        self.outside(|| ports.hold_ingress(&wanted))?;
-        drop(inner);
-        self.forward_ports()
+        let forwarded = self.forwarder.as_ref().map(Forwarder::ports).unwrap_or_default();
+        let ports = &mut self.lock().ports;
+        self.outside(|| ports.hold_ingress(&wanted, &forwarded, Instant::now()))
+    }
+
+    /// Returns the MTU of the interface that connects this node to the others, in bytes.
+    pub fn uplink_mtu(&self) -> Option<u32> {
+        self.overlay.uplink_mtu(&self.host).ok()
+    }
+
+    /// Returns the WireGuard public key in base64 that other nodes should use for this node.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the key file cannot be read, or the first key cannot be saved.
+    pub fn wireguard_key(&self) -> Result<String> {
+        self.overlay.wireguard.public_key()
+    }
+
+    /// Generates a new WireGuard key. The old key stays in use until the cluster state contains the new one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the key file cannot be read or written.
+    pub fn rotate_wireguard_key(&self) -> Result<()> {
+        self.overlay.wireguard.rotate_key()
     }
 
     /// Checks that a port is available for the routing mesh.

@@ -1,37 +1,21 @@
-//! Keeps the [forwarder](crate::forwarder) running and in sync with the published ports.
+//! Keeps the [forwarder](crate::forwarder) in sync with the published ports.
 
 use super::Networks;
 use crate::error::Result;
+use crate::firewall::FORWARDER_TARGET;
 use crate::forwarder::Forward;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use gantry_model::overlay::Transport;
+use std::net::SocketAddr;
 
 impl Networks {
-    /// Starts the forwarder or reconnects to it, then supervises it.
-    pub(super) fn begin_forwarding(self: &Arc<Self>) -> Result<()> {
-        let Some(forwarder) = &self.forwarder else { return Ok(()) };
-        self.start_forwarder()?;
-        gantry_helper::watch(Arc::downgrade(self), forwarder.supervisor(), |networks: &Networks| {
-            if let Err(error) = networks.start_forwarder() {
-                tracing::error!(
-                    cause = crate::chain(&error),
-                    "failed to start the port forwarder; published ports are unreachable"
-                );
-            }
-        });
-        Ok(())
-    }
-
-    fn start_forwarder(&self) -> Result<()> {
-        let Some(forwarder) = &self.forwarder else { return Ok(()) };
-        forwarder.start(&self.host)?;
-        self.forward_ports()
-    }
-
     /// Syncs the forwarder with the current set of published ports.
     pub(crate) fn forward_ports(&self) -> Result<()> {
         let Some(forwarder) = &self.forwarder else { return Ok(()) };
-        forwarder.sync(|| self.forwards(), |forward| self.lock().ports.socket(forward.protocol, forward.from))
+        let socket = |forward: &Forward| {
+            let ports = &self.lock().ports;
+            self.outside(|| ports.socket(forward.protocol, forward.from)).map_err(std::io::Error::other)?
+        };
+        forwarder.sync(&self.host, || self.forwards(), socket)
     }
 
     fn forwards(&self) -> Vec<Forward> {
@@ -41,13 +25,14 @@ impl Networks {
             from: SocketAddr::new(port.bound.host_ip, port.bound.host_port),
             to: SocketAddr::new(port.target, port.bound.container_port),
         });
-        // The node's nftables rules select a task. Loopback addresses are the only host addresses that also
-        // exist in the node's namespace.
-        let meshed = inner.ports.meshed().filter_map(|(protocol, from)| {
-            let to =
-                if from.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, from.port()).into() } else { from };
-            to.ip().is_loopback().then_some(Forward { protocol, from, to })
+        // The node's nftables rules select a task.
+        let meshed = inner.ports.meshed().map(|(protocol, from)| Forward {
+            protocol,
+            from,
+            to: (FORWARDER_TARGET, from.port()).into(),
         });
-        own.chain(meshed).collect()
+        let is_isolated = self.config.isolated_netns.is_some();
+        let is_relayed = |it: &Forward| it.protocol != Transport::Sctp && (is_isolated || it.from.is_ipv6());
+        own.chain(meshed).filter(is_relayed).collect()
     }
 }

@@ -1,9 +1,10 @@
 //! Runs the thread that probes connectivity to other nodes ([`crate::probe`]) and exposes the results.
 
 use super::Networks;
-use crate::probe::{PROBE_INTERVAL, PathReport, PathState, Prober};
+use crate::probe::{Direction, PROBE_INTERVAL, PathReport, PathState, Prober};
 use gantry_model::id::NodeId;
-use gantry_model::node::PathProblem;
+use gantry_model::node::{Connectivity, PathProblem};
+use jiff::Timestamp;
 use std::sync::Weak;
 use std::time::Instant;
 
@@ -20,15 +21,40 @@ impl Networks {
         self.probes.silent_nodes()
     }
 
-    /// Returns the problems on network paths to other nodes, for use in this node's description. A path has a
-    /// problem if it is blocked or its MTU is too small. Nodes that do not respond at all are omitted,
-    /// because the managers already know that those nodes are down.
-    pub fn path_problems(&self) -> Vec<PathProblem> {
-        let broken =
-            |report: &PathReport| matches!(report.state, PathState::Blocked | PathState::MtuTooSmall { .. });
-        let trouble =
-            |report: PathReport| PathProblem { peer: report.peer.as_str().to_owned(), detail: report.detail };
-        self.probe_reports().into_iter().filter(broken).map(trouble).collect()
+    /// Summarizes the probe results for the leader.
+    pub fn connectivity(&self) -> Connectivity {
+        let reports = self.probe_reports();
+        let mut summary = Connectivity::default();
+        for report in &reports {
+            let problem = PathProblem { peer: report.peer.to_string(), detail: report.detail.clone() };
+            match report.state {
+                PathState::Blocked | PathState::MtuTooSmall { .. } | PathState::WireGuardDown => {
+                    summary.problems.push(problem);
+                }
+                PathState::Unreachable if report.direction == Direction::Incoming => {
+                    let outage = Timestamp::now().duration_since(report.since).as_millis();
+                    summary.unreachable.push((problem, outage.try_into().unwrap_or(0)));
+                }
+                PathState::Unreachable | PathState::Pending | PathState::Ok => {}
+            }
+        }
+        // If only one peer is unreachable, the fault may be on either side.
+        let count = |is_counted: fn(&PathReport) -> bool| reports.iter().filter(|it| is_counted(it)).count();
+        let failed = count(|it| it.state == PathState::WireGuardDown);
+        let is_cut_off = failed > 1 && failed == count(|it| it.direction == Direction::Outgoing);
+        let cause = self.overlay.wireguard.problem();
+        let cause = cause.or_else(|| is_cut_off.then(|| "WireGuard reaches no other node".to_owned()));
+        if let Some((cause, state)) = cause.zip(self.overlay.state()) {
+            let own = state.ingress.iter().flat_map(|mesh| &mesh.nodes).find(|node| node.id == state.node_id);
+            let name = own.map_or("", |own| &own.hostname);
+            let detail = format!("node {name} gets no new tasks on encrypted networks: {cause}");
+            summary.problems.push(PathProblem { peer: state.node_id.to_string(), detail });
+        }
+        let is_down =
+            |report: &PathReport| matches!(report.state, PathState::Blocked | PathState::Unreachable);
+        let mut peers = reports.chunk_by(|a, b| a.peer == b.peer);
+        summary.is_isolated = !reports.is_empty() && peers.all(|directions| directions.iter().any(is_down));
+        summary
     }
 }
 

@@ -5,11 +5,14 @@ use super::{Overlay, mesh};
 use crate::error::{NetworkError, Result};
 use crate::host::{self, Host};
 use gantry_linux::netlink::Message;
+use gantry_linux::netlink::address::Address;
 use gantry_linux::netlink::link::{Change, Kind, NewLink, OuterFragments, change};
 use gantry_linux::netlink::neighbour::{FdbEntry, Neighbour};
 use gantry_model::id::NetworkId;
+use gantry_model::overlay::IpFamily;
 use parking_lot::MutexGuard;
 use std::collections::BTreeSet;
+use std::os::fd::AsFd;
 
 /// The link configuration most recently applied to the kernel.
 #[derive(Debug)]
@@ -27,6 +30,37 @@ impl Overlay {
     /// Returns whether the links have changed since they were last verified against the kernel.
     pub(crate) fn needs_check(&self) -> bool {
         self.links().as_ref().is_none_or(|links| !links.is_checked)
+    }
+
+    /// Returns whether a bridge or the mesh needs IPv6 forwarding.
+    pub(crate) fn forwards_ipv6(&self) -> bool {
+        self.links().as_ref().is_some_and(|Links { desired, .. }| {
+            desired.bridges.iter().flat_map(|bridge| &bridge.addresses).any(|it| it.family() == IpFamily::V6)
+                || desired.mesh.as_ref().is_some_and(|mesh| mesh.families.contains(&IpFamily::V6))
+        })
+    }
+
+    /// Describes a link or the routing rules if other software has removed or changed them. `addresses` is
+    /// called under the links lock, and lists the node's addresses.
+    pub(crate) fn find_damage(
+        &self,
+        host: &Host,
+        addresses: impl FnOnce() -> Result<Vec<Address>>,
+    ) -> Result<Option<String>> {
+        let links = self.links();
+        let Some(Links { desired, .. }) = &*links else { return Ok(None) };
+        let present = addresses()?;
+        for bridge in &desired.bridges {
+            if !host.is_link_intact(&bridge.name, &bridge.addresses, &present)? {
+                return Ok(Some(format!("interface {}", bridge.name)));
+            }
+        }
+        for tunnel in desired.tunnels.iter().filter(|tunnel| tunnel.bridge.is_some()) {
+            if !host.link(&tunnel.name)?.is_some_and(|link| link.up && link.master != 0) {
+                return Ok(Some(format!("interface {}", tunnel.name)));
+            }
+        }
+        desired.mesh.as_ref().map_or(Ok(None), |mesh| mesh::find_damage(host, mesh, &present))
     }
 
     /// Returns whether an overlay network's bridge exists. If a link update is in progress, waits for the
@@ -71,12 +105,18 @@ impl Overlay {
         let believed = links.take();
         if believed.is_none() {
             // The uplink may have changed.
-            self.lock().underlay_mtu = None;
+            self.lock().underlay = None;
         }
-        let mtu = if state.is_some() { self.tunnel_mtu(host)? } else { 0 };
-        let desired = state.as_ref().map(|state| plan::desired(state, &local, mtu)).unwrap_or_default();
+        let desired = match &state {
+            Some(state) => plan::desired(state, &local, self.underlay(host)?),
+            None => DesiredLinks::default(),
+        };
+        if let Some(config) = &desired.wireguard {
+            self.wireguard.set(host, config);
+        }
         if let Some(Links { desired: old, .. }) = believed
             && plan::differ_in_peers_only(&old, &desired)
+            && old.wireguard.is_some() == desired.wireguard.is_some()
         {
             match change_peers(host, &old, &desired) {
                 Ok(()) => {
@@ -99,6 +139,10 @@ impl Overlay {
     /// Reconciles all links with `desired`.
     fn sync_links(&self, host: &Host, desired: &DesiredLinks) -> Result<()> {
         let observed = observe(host)?;
+        let has_new_mtu = |bridge: &plan::BridgeLink| {
+            observed.bridges.get(&bridge.name).is_some_and(|mtu| *mtu != bridge.mtu)
+        };
+        self.lock().is_mtu_changed |= desired.bridges.iter().any(has_new_mtu);
         let mut failure = None;
         for step in plan::plan(desired, &observed) {
             // Continue after a failed step. The next call retries it.
@@ -116,6 +160,9 @@ impl Overlay {
         }
         if let Err(error) = mesh::apply(host, desired) {
             failure = Some(error);
+        }
+        if desired.wireguard.is_none() {
+            failure = self.wireguard.remove().err().or(failure);
         }
         failure.map_or(Ok(()), Err)
     }
@@ -143,24 +190,29 @@ impl Overlay {
         };
         let kind = Kind::Vxlan {
             vni: tunnel.vni,
-            port: self.port,
+            port: tunnel.port,
             local: tunnel.local,
             proxy: tunnel.bridge.is_some(),
             // Mesh packets inherit the inner DF bit, so that probes and TCP detect a low path MTU.
             // Encapsulated container traffic may be fragmented, which is slow but works.
-            fragments: if tunnel.bridge.is_some() {
+            fragments: if tunnel.bridge.is_some() || tunnel.encrypted {
                 OuterFragments::Allowed
             } else {
                 OuterFragments::Inherit
             },
         };
         let mac = tunnel.mac;
-        let new = NewLink { mtu: Some(tunnel.mtu), mac, master, up: true, ..NewLink::new(name, kind) };
-        host.route(name, |socket| socket.request(new.message()))?;
-        if tunnel.bridge.is_none() {
-            host.relax_link(name)?;
+        let new = NewLink { mtu: Some(tunnel.mtu), mac, ..NewLink::new(name, kind) };
+        if tunnel.encrypted {
+            // The device's UDP socket stays in the namespace that the request is sent from.
+            self.wireguard.request(NewLink { netns: Some(host.netns().as_fd()), ..new }.message())?;
+        } else {
+            host.route(name, |socket| socket.request(new.message()))?;
         }
-        Ok(())
+        host.route(name, |socket| {
+            let index = socket.link(name)?.map_or(0, |link| link.index);
+            socket.request(change(index, Change { up: Some(true), master, ..Change::default() }))
+        })
     }
 }
 

@@ -16,28 +16,34 @@
 //! A single mesh address per target node would not be enough. If a client used the same source port for two
 //! entry nodes, replies would return through the wrong entry node.
 //!
+//! A node needs a routing rule for every entry node, and the kernel evaluates rules one by one. In a large
+//! cluster they are therefore grouped, and a packet skips the groups that cannot match its mark.
+//!
 //! While a node's last task is being stopped, the node forwards late connections to another node and acts as
 //! their entry node. Replies return along the same path.
 
-use super::plan::{DesiredLinks, Mesh, mesh_pools};
+use super::plan::{DesiredLinks, Mesh, mesh_families};
 use super::{MESH_LINK, host_address};
 use crate::error::Result;
 use crate::firewall::{MESH_MARK, MeshPortRules, MeshRules, UDP};
 use crate::host::{self, Host};
 use gantry_linux::conntrack::Entry;
 use gantry_linux::netlink::address::Address;
-use gantry_linux::netlink::route::{LOCAL, MAIN, Route, Rule, Version};
+use gantry_linux::netlink::route::{Action, LOCAL, MAIN, Route, Rule, Version};
+use gantry_model::id::NodeId;
 use gantry_model::overlay::{
-    IngressPort, IngressTask, IpFamily, MESH_POOL, MESH_POOL_6, MeshNode, OverlayState, Subnet, Transport,
-    WAKE_PORT,
+    IngressPort, IngressTask, IpFamily, LARGE_MESH_POOL, MESH_POOL, MESH_POOL_6, MeshNode, OverlayState,
+    Subnet, Transport, WAKE_PORT,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 
 /// Base routing table number. Entry node *i* uses this number plus *i*.
 const ROUTE_TABLE_BASE: u32 = 0x6779_0000;
 /// Priority of the mesh's routing rules, ahead of the main table (32766).
 const RULE_PRIORITY: u32 = 26_000;
+/// The number of node indexes in each group of routing rules.
+const GROUP_SIZE: u32 = 256;
 
 fn is_mark(mark: u32) -> bool {
     mark & 0xffff_0000 == MESH_MARK
@@ -56,26 +62,24 @@ pub fn rules(state: &OverlayState, closed: &BTreeSet<IpAddr>) -> Option<MeshRule
     let ingress = state.ingress.as_ref()?;
     let own = ingress.nodes.iter().find(|node| node.id == state.node_id)?;
     let others = || ingress.nodes.iter().filter(|node| node.id != own.id);
-    let pools = mesh_pools(ingress);
-    let of_node = |pool: Subnet| others().map(move |node| (node.address, node.prefix(pool)));
-    let entries = |pool: Subnet| others().map(move |entry| (own.entered_at(entry, pool), entry.index));
+    let families = mesh_families(ingress);
+    let entries = |family: IpFamily| others().map(move |entry| (own.entered_at(entry, family), entry.index));
+    let forwarded_to =
+        |node: &MeshNode| (node.address, node.entered_at(own, IpFamily::from_address(node.address)));
+    let nodes = ingress.nodes.iter().map(|node| (&node.id, &**node)).collect();
     Some(MeshRules {
         link: MESH_LINK.to_owned(),
-        // Each node has a single source address, so keep only the mesh subnet of the same IP family.
-        others: pools
-            .iter()
-            .flat_map(|pool| of_node(*pool))
-            .filter(|(address, prefix)| IpFamily::from_address(*address) == prefix.family())
-            .collect(),
-        entries: pools.iter().flat_map(|pool| entries(*pool)).collect(),
-        ports: ingress.ports.iter().map(|port| port_rules(port, own, &ingress.nodes, closed)).collect(),
+        others: others().map(|node| forwarded_to(node)).collect(),
+        entries: families.iter().flat_map(|family| entries(*family)).collect(),
+        probe_port: gantry_model::ports::PROBE,
+        ports: ingress.ports.iter().map(|port| port_rules(port, own, &nodes, closed)).collect(),
     })
 }
 
 fn port_rules(
     port: &IngressPort,
     own: &MeshNode,
-    nodes: &[MeshNode],
+    nodes: &HashMap<&NodeId, &MeshNode>,
     closed: &BTreeSet<IpAddr>,
 ) -> MeshPortRules {
     let mut rules = MeshPortRules {
@@ -86,15 +90,14 @@ fn port_rules(
         local: Vec::new(),
         leaving: Vec::new(),
         wakes: port.wakes && port.protocol == Transport::Tcp,
+        is_yielded: false,
     };
     // Each task has its own entry, so that a node gets connections in proportion to its tasks.
     let target = |task: &IngressTask, address: IpAddr| {
         if task.node == own.id {
             return Some((address, port.target));
         }
-        let node = nodes.iter().find(|node| node.id == task.node)?;
-        let pool = if address.is_ipv4() { MESH_POOL } else { MESH_POOL_6 };
-        Some((node.entered_at(own, pool), port.published))
+        Some((nodes.get(&task.node)?.entered_at(own, IpFamily::from_address(address)), port.published))
     };
     let targets = |tasks: &[IngressTask], family: IpFamily| -> Vec<(IpAddr, u16)> {
         let of_family = |task: &IngressTask| {
@@ -141,8 +144,11 @@ fn port_rules(
 ///
 /// Fails if IPv6 forwarding is needed but cannot be enabled, or a netlink request fails.
 pub fn apply(host: &Host, desired: &DesiredLinks) -> Result<()> {
-    if desired.mesh.as_ref().is_some_and(|mesh| mesh.pools.contains(&MESH_POOL_6)) {
+    if desired.mesh.as_ref().is_some_and(|mesh| mesh.families.contains(&IpFamily::V6)) {
         host.forward_ipv6()?;
+    }
+    if desired.mesh.is_some() {
+        host.relax_link(MESH_LINK)?;
     }
     host.route("mesh", |socket| {
         let link = socket.link(MESH_LINK)?.map(|link| link.index);
@@ -150,28 +156,13 @@ pub fn apply(host: &Host, desired: &DesiredLinks) -> Result<()> {
         let mut batch = Vec::new();
         if let (Some(index), Some(mesh)) = (link, &desired.mesh) {
             let addresses: Vec<Address> =
-                mesh.pools.iter().map(|pool| host_address(index, mesh.own.gateway(*pool))).collect();
+                mesh.families.iter().map(|family| host_address(index, mesh.own.gateway(*family))).collect();
             let ours = |a: &Address| a.link == index && !host::is_link_local(a.ip);
             let old: Vec<Address> = socket.addresses()?.into_iter().filter(ours).collect();
             batch.extend(old.iter().filter(|a| !addresses.contains(a)).map(Address::delete));
             batch.extend(addresses.iter().filter(|a| !old.contains(a)).map(Address::add));
-            wanted_routes = mesh.pools.iter().flat_map(|pool| routes(mesh, *pool, index)).collect();
-            let rule = |pool: &Subnet, node: &MeshNode| {
-                let family = match pool.family() {
-                    IpFamily::V4 => Version::V4,
-                    IpFamily::V6 => Version::V6,
-                };
-                let mark = MESH_MARK | u32::from(node.index);
-                Rule {
-                    family,
-                    priority: RULE_PRIORITY,
-                    mark,
-                    table: ROUTE_TABLE_BASE + u32::from(node.index),
-                }
-            };
-            let rules =
-                mesh.pools.iter().flat_map(|pool| mesh.others.iter().map(move |node| rule(pool, node)));
-            wanted_rules = rules.collect();
+            wanted_routes = mesh.families.iter().flat_map(|family| routes(mesh, *family, index)).collect();
+            wanted_rules = mesh.families.iter().flat_map(|family| routing_rules(mesh, *family)).collect();
         }
         let routes: BTreeSet<Route> =
             socket.routes()?.into_iter().filter(|route| is_ours(route, link)).collect();
@@ -187,47 +178,69 @@ pub fn apply(host: &Host, desired: &DesiredLinks) -> Result<()> {
     })
 }
 
+/// Describes the mesh link or its routing rules if other software has removed or changed them, as
+/// systemd-networkd does with rules when it restarts. `present` lists all addresses on the node.
+pub(super) fn find_damage(host: &Host, mesh: &Mesh, present: &[Address]) -> Result<Option<String>> {
+    let address = |family: &IpFamily| Subnet::new(mesh.own.gateway(*family), family.width());
+    if !host.is_link_intact(MESH_LINK, &mesh.families.iter().map(address).collect::<Vec<_>>(), present)? {
+        return Ok(Some(format!("interface {MESH_LINK}")));
+    }
+    // Listing thousands of rules is too slow to repeat this often. The periodic reconciliation covers them.
+    if mesh.others.len() >= GROUP_SIZE as usize {
+        return Ok(None);
+    }
+    let rules: BTreeSet<Rule> = host.route("mesh", |socket| socket.mark_rules())?.into_iter().collect();
+    let is_complete = mesh.families.iter().all(|family| routing_rules(mesh, *family).is_subset(&rules));
+    Ok((!is_complete).then(|| "routing rules".to_owned()))
+}
+
 /// Returns whether a route belongs to the routing mesh. All routes in the mesh's routing tables belong to the
 /// mesh, as do routes to a mesh subnet through the mesh link.
 fn is_ours(route: &Route, link: Option<u32>) -> bool {
-    let table = is_mark(route.table);
     // The kernel's own local route for the link's address has the full prefix length.
-    let to_mesh = |pool: Subnet| pool.contains(route.destination) && route.prefix == mesh_prefix(pool);
-    table || Some(route.link) == link && (to_mesh(MESH_POOL) || to_mesh(MESH_POOL_6))
+    let to_mesh = |(pool, prefix): (Subnet, u8)| pool.contains(route.destination) && route.prefix == prefix;
+    let pools = [(MESH_POOL, 24), (LARGE_MESH_POOL, 18), (MESH_POOL_6, 64)];
+    is_mark(route.table) || Some(route.link) == link && pools.into_iter().any(to_mesh)
 }
 
-/// Returns the prefix length of each node's mesh subnet.
-fn mesh_prefix(pool: Subnet) -> u8 {
-    match pool.family() {
-        IpFamily::V4 => 24,
-        IpFamily::V6 => 64,
-    }
-}
-
-fn routes(mesh: &Mesh, pool: Subnet, link: u32) -> BTreeSet<Route> {
-    let own_prefix = mesh.own.prefix(pool);
-    let own = Route {
-        local: true,
-        table: LOCAL,
-        ..Route::on_link(own_prefix.address(), own_prefix.prefix(), link)
-    };
-    let mut routes = BTreeSet::from([own]);
+fn routes(mesh: &Mesh, family: IpFamily, link: u32) -> BTreeSet<Route> {
+    let to = |prefix: Subnet| Route::on_link(prefix.address(), prefix.prefix(), link);
+    let local = |entry: &MeshNode| Route { local: true, table: LOCAL, ..to(mesh.own.prefix(entry, family)) };
+    let mut routes = BTreeSet::from([local(&mesh.own)]);
     for node in &mesh.others {
-        let gateway = Some(node.gateway(pool));
-        let prefix = node.prefix(pool);
-        let to = Route::on_link(prefix.address(), prefix.prefix(), link);
         // The gateway is outside the link's subnets, so the route needs the `onlink` flag.
-        let via = Route { gateway, onlink: true, ..to };
-        routes.insert(Route { table: MAIN, ..via });
-        let back = Route {
-            table: ROUTE_TABLE_BASE + u32::from(node.index),
-            destination: pool.family().unspecified(),
-            prefix: 0,
-            ..via
-        };
-        routes.insert(back);
+        let via =
+            |prefix| Route { gateway: Some(node.gateway(family)), onlink: true, table: MAIN, ..to(prefix) };
+        let table = ROUTE_TABLE_BASE + u32::from(node.index);
+        let back = Route { table, ..via(Subnet::new(family.unspecified(), 0)) };
+        routes.extend([
+            local(node),
+            via(node.prefix(&mesh.own, family)),
+            via(node.prefix(node, family)),
+            back,
+        ]);
     }
     routes
+}
+
+/// Returns the rules that select an entry node's routing table by the mark of a reply.
+fn routing_rules(mesh: &Mesh, family: IpFamily) -> BTreeSet<Rule> {
+    let family = if family == IpFamily::V4 { Version::V4 } else { Version::V6 };
+    let rule =
+        |priority, index: u32, mask, action| Rule { family, priority, mark: MESH_MARK | index, mask, action };
+    // Each group has two priorities: the first for the rule that skips it, the second for its members.
+    let members = |group: u32| RULE_PRIORITY + 2 * group;
+    let indexes = || mesh.others.iter().map(|node| u32::from(node.index));
+    let lookup =
+        |index| rule(members(index / GROUP_SIZE), index, u32::MAX, Action::Lookup(ROUTE_TABLE_BASE + index));
+    let mut rules: BTreeSet<Rule> = indexes().map(lookup).collect();
+    let groups = indexes().max().unwrap_or(0) / GROUP_SIZE;
+    for group in 1..=groups {
+        let skip = Action::SkipOthers(members(group) + 1);
+        rules.insert(rule(members(group) - 1, group * GROUP_SIZE, !(GROUP_SIZE - 1), skip));
+    }
+    rules.extend((groups > 0).then(|| rule(members(groups) + 1, 0, u32::MAX, Action::Nop)));
+    rules
 }
 
 /// Returns whether any mesh target was removed between `old` and `new`. If `old` is `None`, the previous
@@ -320,8 +333,15 @@ mod tests {
             local: vec![],
             leaving: vec![],
             wakes: false,
+            is_yielded: false,
         };
-        MeshRules { link: MESH_LINK.into(), entries: vec![], others: vec![], ports: vec![port] }
+        MeshRules {
+            link: MESH_LINK.into(),
+            entries: vec![],
+            others: vec![],
+            probe_port: 7946,
+            ports: vec![port],
+        }
     }
 
     #[test]

@@ -173,6 +173,8 @@ mod tests {
             gateways: vec![],
             mtu: None,
             internal: false,
+            encrypted: false,
+            ingress: false,
             endpoints: endpoints.iter().map(|item| (*item).clone()).collect(),
             services: services.iter().map(|item| (*item).clone()).collect(),
         }

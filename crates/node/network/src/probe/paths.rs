@@ -2,7 +2,8 @@
 //! current time.
 
 use gantry_model::id::NodeId;
-use gantry_model::overlay::{MESH_POOL, MeshNode};
+use gantry_model::overlay::{IpFamily, MeshNode};
+use gantry_model::ports::WIREGUARD;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
@@ -53,6 +54,8 @@ pub enum PathState {
         /// Size in bytes of the largest probe delivered through the tunnel.
         largest: u32,
     },
+    /// Only the packets of unencrypted networks are delivered.
+    WireGuardDown,
     /// The node does not respond at all.
     Unreachable,
 }
@@ -140,7 +143,7 @@ impl Paths {
     /// Records a packet that came through the tunnel.
     pub fn heard_tunnel(&mut self, from: &NodeId, address: IpAddr, size: u32, now: Instant) {
         if let Some(peer) = self.peers.get_mut(from)
-            && peer.node.gateway(MESH_POOL) == address
+            && peer.node.gateway(IpFamily::V4) == address
             && (peer.heard.len() < 64 || peer.heard.contains_key(&size))
         {
             peer.heard.insert(size, now);
@@ -159,7 +162,7 @@ impl Paths {
         now: Instant,
     ) {
         if let Some(peer) = self.peers.get_mut(from)
-            && peer.node.address == address
+            && [peer.node.address, peer.node.gateway(IpFamily::V4)].contains(&address)
         {
             let then = |ago: u64| now.checked_sub(Duration::from_millis(ago)).unwrap_or(now);
             let heard = heard.iter().take(64).map(|(size, ago)| (*size, then(*ago))).collect();
@@ -290,6 +293,20 @@ impl Paths {
     }
 }
 
+/// Marks the outgoing path to `peer` as blocked, if nothing but WireGuard is wrong with it.
+pub fn report_wireguard_failure(reports: &mut [PathReport], own: &MeshNode, peer: &MeshNode) {
+    let is_affected = |it: &&mut PathReport| it.peer == peer.id && it.direction == Direction::Outgoing;
+    for report in reports.iter_mut().filter(is_affected).filter(|it| it.state == PathState::Ok) {
+        report.state = PathState::WireGuardDown;
+        report.detail = format!(
+            "encrypted networks do not work between node {} and node {}. Open UDP port {WIREGUARD} in the \
+             firewalls between the two nodes, and run `gantry doctor` on both",
+            name(own),
+            name(peer)
+        );
+    }
+}
+
 fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
@@ -313,7 +330,9 @@ fn detail(
     };
     match state {
         PathState::Pending => format!("the path from node {from} to node {to} is being probed"),
-        PathState::Ok => format!("the path from node {from} to node {to} carries packets of {full} bytes"),
+        PathState::Ok | PathState::WireGuardDown => {
+            format!("the path from node {from} to node {to} carries packets of {full} bytes")
+        }
         PathState::Blocked => format!(
             "UDP port {vxlan} is blocked from node {from} to node {to}. VXLAN packets do not arrive, \
              although other packets do. Open UDP port {vxlan} in the firewalls between the two nodes"
@@ -326,8 +345,9 @@ fn detail(
             largest + 50
         ),
         PathState::Unreachable => format!(
-            "node {} is unreachable from node {}. Either the unreachable node is down, the network is \
-             partitioned, or UDP port {control} is blocked",
+            "node {} is unreachable from node {}. Either the unreachable node is down or has \
+             another address now, the network is partitioned, both nodes are behind NAT, or UDP port {control} \
+             is blocked",
             name(peer),
             name(own)
         ),
@@ -343,6 +363,8 @@ mod tests {
             id: NodeId::parse(&format!("n{n}")).expect("id"),
             hostname: format!("host{n}"),
             index: n,
+            mtu: None,
+            public_key: String::new(),
             address: IpAddr::from([192, 0, 2, u8::try_from(n).expect("small")]),
         }
     }
@@ -366,7 +388,7 @@ mod tests {
 
         fn hear(&mut self, seconds: u64, sizes: &[u32]) {
             for size in sizes {
-                self.paths.heard_tunnel(&node(2).id, node(2).gateway(MESH_POOL), *size, self.at(seconds));
+                self.paths.heard_tunnel(&node(2).id, node(2).gateway(IpFamily::V4), *size, self.at(seconds));
             }
         }
 
@@ -475,7 +497,7 @@ mod tests {
     #[test]
     fn a_stranger_changes_nothing() {
         let mut test = Test::new();
-        test.paths.heard_tunnel(&node(2).id, node(3).gateway(MESH_POOL), 1450, test.at(5));
+        test.paths.heard_tunnel(&node(2).id, node(3).gateway(IpFamily::V4), 1450, test.at(5));
         test.paths.heard_control(&node(2).id, node(3).address, (1450, 60_000), &[], test.at(5));
         assert_eq!(test.states(6), [PathState::Unreachable; 2]);
     }

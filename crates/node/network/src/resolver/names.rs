@@ -187,6 +187,7 @@ mod tests {
                 links: BTreeMap::new(),
             }],
             servers: vec![],
+            zones: BTreeMap::new(),
         }
     }
 

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 /// The resolver's helper process identity. Increment the version suffix whenever the protocol or behavior
 /// changes.
 pub const IDENTITY: Identity =
-    Identity { name: "resolver", version: concat!(env!("CARGO_PKG_VERSION"), "-6") };
+    Identity { name: "resolver", version: concat!(env!("CARGO_PKG_VERSION"), "-7") };
 
 /// A request from the daemon to the resolver.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -55,6 +55,9 @@ pub struct SandboxNames {
     pub networks: Vec<EndpointNames>,
     /// Upstream DNS servers, used for names that the resolver cannot answer itself.
     pub servers: Vec<IpAddr>,
+    /// The interface name or index of each link-local server.
+    #[serde(default)]
+    pub zones: BTreeMap<IpAddr, String>,
 }
 
 /// A sandbox's endpoint in a network.

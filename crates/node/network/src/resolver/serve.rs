@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use rustix::fd::OwnedFd;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -174,21 +174,35 @@ impl QueryContext {
             Action::Respond(response) => return Some(response),
             Action::Forward { fallback } => fallback,
         };
-        let servers =
-            self.names.lock().sandbox(&self.id).map(|sandbox| sandbox.servers.clone()).unwrap_or_default();
+        let address = |sandbox: &SandboxNames, ip: &IpAddr| match (ip, sandbox.zones.get(ip)) {
+            (IpAddr::V6(ip), Some(zone)) => Some(SocketAddrV6::new(*ip, 53, 0, scope_id(zone)?).into()),
+            _ => Some(SocketAddr::new(*ip, 53)),
+        };
+        let servers: Vec<SocketAddr> = {
+            let names = self.names.lock();
+            let sandbox = names.sandbox(&self.id);
+            sandbox.iter().flat_map(|it| it.servers.iter().filter_map(|ip| address(it, ip))).collect()
+        };
         Some(forward(bytes, &servers, transport).await.unwrap_or(fallback))
     }
 }
 
+/// Resolves a zone ID. Names are looked up for each query, because a recreated interface has a new index.
+fn scope_id(zone: &str) -> Option<u32> {
+    let by_name = || {
+        rustix::net::netdevice::name_to_index(std::os::unix::net::UnixDatagram::unbound().ok()?, zone).ok()
+    };
+    zone.parse().ok().or_else(by_name)
+}
+
 /// Forwards a query to each upstream server in turn until one responds. The query is sent unchanged, except
 /// that its ID is randomized to resist spoofing.
-async fn forward(question: &[u8], servers: &[IpAddr], transport: QueryTransport) -> Option<Vec<u8>> {
-    for server in servers {
+async fn forward(question: &[u8], servers: &[SocketAddr], transport: QueryTransport) -> Option<Vec<u8>> {
+    for &address in servers {
         let mut sent = question.to_vec();
         let mut number = [0; 2];
         getrandom::fill(&mut number).ok()?;
         sent.get_mut(..2)?.copy_from_slice(&number);
-        let address = SocketAddr::new(*server, 53);
         let asked = async {
             match transport {
                 QueryTransport::Udp => ask_udp(&sent, address).await,

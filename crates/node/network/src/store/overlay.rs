@@ -150,6 +150,8 @@ mod tests {
             gateways: vec![],
             mtu: None,
             internal: false,
+            encrypted: false,
+            ingress: false,
             endpoints: members.map(endpoint).collect(),
             services: vec![],
         };

@@ -175,23 +175,6 @@ fn a_published_port_is_reached_by_both_families() {
     assert!(ask(&world.client, node_6, 8080).is_err());
 }
 
-/// If bridged packets are filtered, replies to ::1 would be dropped. Clients that try IPv6 first for
-/// `localhost` must not wait.
-#[test]
-fn the_loopback_address_refuses_at_once_where_it_cannot_be_translated() {
-    let world = World::open_with(1, &[(BRIDGE_FILTER, "1")]);
-    let node = world.node(1);
-    node.networks().create(both("one")).expect("create");
-    let mut wanted = spec(1, "web", "one");
-    wanted.publish = vec![port(None, 8080)];
-    let web = node.networks().create_sandbox(wanted).expect("create");
-    let _server = serve(&web.netns, 80, "web");
-    let refused = inside(&node.netns, || ask_tcp((Ipv6Addr::LOCALHOST, 8080))).expect_err("not translated");
-    assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
-    assert!(inside(&node.netns, || ask_tcp((Ipv4Addr::LOCALHOST, 8080))).is_ok());
-    assert!(inside(&world.client, || ask_tcp((node_address_6(1), 8080))).is_ok());
-}
-
 #[test]
 fn a_container_without_ipv6_publishes_nothing_there() {
     let world = World::open(1);

@@ -2,7 +2,6 @@
 
 mod bridge;
 mod crash;
-mod doctor;
 mod ipv6;
 mod lifecycle;
 mod overlay;

@@ -37,13 +37,23 @@ struct Cluster {
     backends: Vec<u8>,
     ports: Vec<IngressPort>,
     nodes: usize,
+    /// The index of each real node, followed by those of simulated nodes.
+    indexes: Vec<u16>,
     /// The family of the addresses at which the nodes reach one another.
     underlay: IpFamily,
 }
 
 impl Cluster {
     fn new(nodes: usize) -> Self {
-        Self { members: BTreeMap::new(), backends: vec![], ports: vec![], nodes, underlay: IpFamily::V4 }
+        let indexes = (1..).take(nodes).collect();
+        Self {
+            members: BTreeMap::new(),
+            backends: vec![],
+            ports: vec![],
+            nodes,
+            indexes,
+            underlay: IpFamily::V4,
+        }
     }
 
     fn node_id(n: usize) -> NodeId {
@@ -72,12 +82,15 @@ impl Cluster {
             leaving: vec![],
             wakes: false,
         };
-        let node = |n: usize| MeshNode {
-            id: Self::node_id(n),
-            hostname: format!("host{n}"),
-            index: u16::try_from(n).expect("few"),
-            address: self.node_address(n),
+        let node = |(position, index): (usize, &u16)| {
+            let n = position + 1;
+            // Simulated nodes have addresses that nothing answers on.
+            let [high, low] = index.to_be_bytes();
+            let address = if n <= self.nodes { self.node_address(n) } else { [100, 64, high, low].into() };
+            MeshNode::new(Self::node_id(n), format!("host{n}"), *index, address)
         };
+        let mut nodes: Vec<MeshNode> = self.indexes.iter().enumerate().map(node).collect();
+        nodes.sort_by_key(|node| node.index);
         OverlayState {
             node_id: Self::node_id(n),
             node_address: self.node_address(n),
@@ -90,6 +103,8 @@ impl Cluster {
                     gateways: ips(1),
                     mtu: None,
                     internal: false,
+                    encrypted: false,
+                    ingress: false,
                     endpoints: self.members.iter().map(|member| endpoint(member).into()).collect(),
                     services: vec![service.into()],
                 }
@@ -98,8 +113,9 @@ impl Cluster {
             ingress: Some(
                 IngressState {
                     vni: 4096,
-                    nodes: (1..=self.nodes).map(node).collect(),
+                    nodes: nodes.into_iter().map(Into::into).collect(),
                     ports: self.ports.clone(),
+                    ..IngressState::default()
                 }
                 .into(),
             ),
@@ -188,6 +204,32 @@ fn nodes_that_know_each_other_by_ipv6_carry_both_families() {
 }
 
 /// Sends requests until `expected` distinct responses have been seen, and returns them.
+#[test]
+fn the_mesh_works_among_ten_thousand_nodes() {
+    let world = World::open(3);
+    let real = [7, 5_000, 10_000];
+    let indexes = real.into_iter().chain((1..10_000).filter(|index| !real.contains(index))).collect();
+    let mut cluster = Cluster { indexes, members: [(11, 1), (13, 3)].into(), ..Cluster::new(3) };
+    cluster.apply(&world);
+    let _servers = [(1, 11), (3, 13)]
+        .map(|(node, last)| serve(&container(&world, node, last).netns, 80, &format!("c{last}")));
+    for task in [11, 13] {
+        cluster.backends = vec![task];
+        cluster.publish(&[Transport::Tcp]);
+        // IPv6 would double the time that the test needs to create the routes.
+        cluster.ports[0].tasks[0].addresses.truncate(1);
+        cluster.apply(&world);
+        for entry in 1..=3 {
+            let answer = inside(&world.client, || ask_tcp((node_address(entry), 8080)));
+            assert_eq!(answer.expect("an answer"), format!("c{task} {CLIENT}"), "through node {entry}");
+        }
+    }
+    let probed = until("probes start", Duration::from_secs(10), || {
+        Some(world.node(2).networks().probe_reports()).filter(|reports| !reports.is_empty())
+    });
+    assert_eq!(probed.len(), 2 * 32);
+}
+
 fn collect(
     what: &str,
     expected: usize,

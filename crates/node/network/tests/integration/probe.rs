@@ -8,13 +8,11 @@ use std::time::Duration;
 
 fn state(n: usize, nodes: usize) -> OverlayState {
     let id = |n: usize| NodeId::parse(&format!("node{n}")).expect("id");
-    let node = |n: usize| MeshNode {
-        id: id(n),
-        hostname: format!("host{n}"),
-        index: u16::try_from(n).expect("few"),
-        address: node_address(n).into(),
+    let node = |n: usize| {
+        MeshNode::new(id(n), format!("host{n}"), u16::try_from(n).expect("few"), node_address(n).into())
+            .into()
     };
-    let ingress = IngressState { vni: 4096, nodes: (1..=nodes).map(node).collect(), ports: vec![] };
+    let ingress = IngressState { vni: 4096, nodes: (1..=nodes).map(node).collect(), ..Default::default() };
     OverlayState {
         node_id: id(n),
         node_address: node_address(n).into(),
@@ -77,7 +75,7 @@ fn a_blocked_and_a_narrow_path_are_named() {
         Some(PathState::Ok),
         "other nodes are not accused"
     );
-    let trouble = world.node(1).networks().path_problems();
+    let trouble = world.node(1).networks().connectivity().problems;
     assert_eq!(trouble.iter().map(|t| t.peer.as_str()).collect::<Vec<_>>(), ["node2"]);
     nft(&world, 2, "delete table ip block");
     reach(&world, 1, 2, Direction::Outgoing, |state| state == PathState::Ok);

@@ -40,6 +40,8 @@ fn state(backend: u8) -> OverlayState {
                 gateways: vec![ip(1)],
                 mtu: None,
                 internal: false,
+                encrypted: false,
+                ingress: false,
                 endpoints: vec![],
                 services: vec![service.into()],
             }
