@@ -86,7 +86,7 @@ pub fn http_ingress_services(state: &State) -> Vec<Shared<HttpIngressService>> {
 pub struct Assigner {
     state: Arc<State>,
     networks: HashMap<NetworkId, SharedNetwork>,
-    ingress: Option<Shared<IngressState>>,
+    ingress: Shared<IngressState>,
     ingress_revision: u64,
     http_ingress: http_ingress::HttpIngressServices,
     ingress_config: Option<Shared<IngressConfig>>,
@@ -131,7 +131,7 @@ pub enum AffectedNodes {
 impl Assigner {
     /// Creates an assigner for `state`.
     pub fn new(state: Arc<State>) -> Self {
-        let ingress = mesh::ingress(&state).map(Shared::from);
+        let ingress = mesh::ingress(&state, None).into();
         Self {
             http_ingress: http_ingress::whole(&state),
             ingress_config: ingress_config(&state),
@@ -160,7 +160,7 @@ impl Assigner {
         }
         let common = (self.ingress_revision, self.http_ingress_revision, self.state.indexes.data_touched);
         if mesh::concerns_mesh(&self.state, state) {
-            let ingress = mesh::ingress(state).map(Shared::from);
+            let ingress = Shared::from(mesh::ingress(state, Some(&self.ingress)));
             if ingress != self.ingress {
                 self.ingress = ingress;
                 self.revisions += 1;
@@ -186,7 +186,10 @@ impl Assigner {
                 nodes.insert(gone.id.clone());
             }
         });
+        // Sessions also carry the CA certificates.
+        let trusted = |state: &State| state.cluster().map(|record| record.cluster.tls_info.clone());
         if has_new_rights
+            || old.cluster() != state.cluster() && trusted(&old) != trusted(state)
             || common != (self.ingress_revision, self.http_ingress_revision, state.indexes.data_touched)
         {
             return AffectedNodes::All;
@@ -287,7 +290,12 @@ impl Assigner {
         let node_address = data_address(self.state.node(node)?)?;
         let networks = networks.iter().filter(|id| !is_of_node(id.as_str()));
         let networks = networks.filter_map(|id| self.shared(id).network.clone()).collect();
-        Some(OverlayState { node_id: node.clone(), node_address, networks, ingress: self.ingress.clone() })
+        Some(OverlayState {
+            node_id: node.clone(),
+            node_address,
+            networks,
+            ingress: Some(self.ingress.clone()),
+        })
     }
 
     /// Returns the cached network, building it on first use.

@@ -16,7 +16,9 @@ const DEFAULT_HEARTBEAT_PERIOD: Duration = Duration::from_secs(5);
 
 /// Returns whether a node accepts new tasks.
 pub fn is_open(node: &Node) -> bool {
-    node.status.state == NodeState::Ready && node.availability() == Availability::Active
+    node.status.state == NodeState::Ready
+        && node.availability() == Availability::Active
+        && !node.data_path_down
 }
 
 /// Returns whether a node matches any entry in `platforms`. An empty list matches every node. Within an
@@ -59,8 +61,7 @@ pub fn eligibility(node: &Node, service: &Service, constraints: &Constraints) ->
     {
         return Eligibility::Closed;
     }
-    let open = node.availability() == Availability::Active && node.status.state == NodeState::Ready;
-    if open { Eligibility::Open } else { Eligibility::Kept }
+    if is_open(node) { Eligibility::Open } else { Eligibility::Kept }
 }
 
 /// Whether a task can stay on its node.

@@ -9,7 +9,7 @@
 
 use crate::state::State;
 use gantry_model::id::NodeId;
-use gantry_model::node::NodeState;
+use gantry_model::node::{Connectivity, NodeState, PathProblem};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -53,6 +53,32 @@ impl FailureDetector {
 /// heartbeats any earlier.
 pub fn is_late(silent: Option<Duration>, listening: Duration, period: Duration) -> bool {
     silent.unwrap_or(listening).min(listening) > period * MAX_MISSED_HEARTBEATS
+}
+
+/// Evaluates a node's probe results. Returns its path problems, and whether its data path is down.
+///
+/// `silence` returns the time since a node's last heartbeat. An unreachable peer is a path problem only if it
+/// has sent a heartbeat during the outage, because otherwise the peer itself may be down.
+pub fn judge_data_path(
+    state: &State,
+    is_leader: bool,
+    report: Connectivity,
+    silence: impl Fn(&NodeId) -> Option<Duration>,
+) -> (Vec<PathProblem>, bool) {
+    let is_alive = |(problem, outage): &(PathProblem, u64)| {
+        let silence = NodeId::parse(&problem.peer).ok().and_then(|peer| silence(&peer));
+        silence.is_some_and(|silence| silence < Duration::from_millis(*outage))
+    };
+    let mut problems = report.problems;
+    problems.extend(report.unreachable.into_iter().filter(is_alive).map(|(problem, _)| problem));
+    // If no two nodes can reach each other, one of them must still accept tasks.
+    let others_work = || {
+        let working =
+            state.nodes().iter().filter(|it| it.status.state == NodeState::Ready && !it.data_path_down);
+        working.filter(|other| problems.iter().any(|problem| problem.peer == other.id.as_str())).count() >= 2
+    };
+    let is_down = report.is_isolated && !problems.is_empty() && (!is_leader || others_work());
+    (problems, is_down)
 }
 
 /// Returns the nodes that `evidence` confirms as dead.

@@ -56,6 +56,7 @@ pub mod clock;
 mod draft;
 pub mod edit;
 mod eligibility;
+mod encryption;
 pub mod error;
 pub mod failure_detector;
 pub mod fault;

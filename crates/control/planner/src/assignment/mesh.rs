@@ -2,28 +2,32 @@
 
 use super::network::{data_address, finishes, is_fallback, receives};
 use super::traffic::TrafficSplit;
+use crate::encryption::{is_encrypted, is_mesh_encrypted};
 use crate::state::State;
 use crate::subnet::address_of;
 use crate::table::Keyed;
 use gantry_model::id::NetworkId;
-use gantry_model::overlay::{IngressPort, IngressState, IngressTask, MeshNode};
+use gantry_model::overlay::{
+    IngressPort, IngressState, IngressTask, MAX_MESH_NODES, MAX_SMALL_MESH_NODES, MeshNode,
+};
 use gantry_model::service::{PublishMode, Service};
+use gantry_model::shared::Shared;
 use gantry_model::task::{NetworkAttachment, Task};
 use std::net::IpAddr;
 
 /// VNI of the routing mesh. Network VNIs start above it.
 pub const MESH_VNI: u32 = 4096;
-/// Maximum number of nodes in the mesh's address space (see [`MeshNode`]).
-const MAX_MESH_NODES: u16 = 254;
 
-/// Returns whether the changes from `old` to `new` affect the routing mesh. This is the case for changes to a
-/// node, a network, a service with ingress ports, or a task of such a service.
+/// Returns whether the changes from `old` to `new` affect the routing mesh. This is the case for changes to
+/// the cluster, a node, a network, a service with ingress ports, or a task of such a service.
 pub fn concerns_mesh(old: &State, new: &State) -> bool {
     let publishes = |state: &State, service: &str| {
         let ports = state.services().get(service).map(|service| service.endpoint.ports.as_slice());
         ports.is_some_and(|ports| ports.iter().any(|port| port.publish_mode == PublishMode::Ingress))
     };
-    let same = new.nodes().is_same(old.nodes()) && new.networks().is_same(old.networks());
+    let same = new.nodes().is_same(old.nodes())
+        && new.networks().is_same(old.networks())
+        && new.cluster() == old.cluster();
     let mut concerns = !same;
     new.indexes.by_service.differences(&old.indexes.by_service, &mut |_, before, after| {
         for group in [before, after].into_iter().flatten() {
@@ -33,22 +37,39 @@ pub fn concerns_mesh(old: &State, new: &State) -> bool {
     concerns
 }
 
-pub fn ingress(state: &State) -> Option<IngressState> {
-    state.ingress_network().filter(|network| network.is_allocated())?;
-    let mut nodes: Vec<MeshNode> = state
+/// Builds the routing mesh. Nodes that are unchanged from `old` are shared with it, which makes comparisons
+/// cheap. Without an ingress network the mesh has no ports, but nodes still need each other's addresses.
+pub fn ingress(state: &State, old: Option<&IngressState>) -> IngressState {
+    let network = state.ingress_network().filter(|network| network.is_allocated());
+    let cluster = state.cluster().map(|record| &record.cluster);
+    // Feature version 0 has a smaller address space, and ignores the cluster's VXLAN port.
+    let is_current = state.feature_version() > 0;
+    let limit = if is_current { MAX_MESH_NODES } else { MAX_SMALL_MESH_NODES };
+    let encrypted = is_mesh_encrypted(state);
+    let needs_keys = encrypted || state.networks().iter().any(|network| is_encrypted(state, network));
+    let known = old.map_or(&[][..], |old| &old.nodes);
+    let mut nodes: Vec<Shared<MeshNode>> = state
         .nodes()
         .iter()
-        .filter(|node| (1..=MAX_MESH_NODES).contains(&node.index))
+        .filter(|node| (1..=limit).contains(&node.index))
         .filter_map(|node| {
-            let (id, hostname) = (node.id.clone(), node.description.hostname.clone());
-            Some(MeshNode { id, hostname, index: node.index, address: data_address(node)? })
+            let (id, description) = (node.id.clone(), &node.description);
+            let new = MeshNode {
+                mtu: description.engine.mtu,
+                public_key: if needs_keys { description.engine.wireguard_key.clone() } else { String::new() },
+                ..MeshNode::new(id, description.hostname.clone(), node.index, data_address(node)?)
+            };
+            let same = known.binary_search_by_key(&node.index, |old| old.index).ok().map(|at| &known[at]);
+            Some(same.filter(|old| **old == new).cloned().unwrap_or_else(|| new.into()))
         })
         .collect();
     nodes.sort_unstable_by_key(|node| node.index);
-    let mut ports: Vec<IngressPort> =
-        state.persistent_services().flat_map(|service| ingress_ports(state, service)).collect();
+    let services = state.persistent_services().filter(|_| network.is_some());
+    let mut ports: Vec<IngressPort> = services.flat_map(|service| ingress_ports(state, service)).collect();
     ports.sort_unstable_by_key(|port| (port.published, port.protocol));
-    Some(IngressState { vni: MESH_VNI, nodes, ports })
+    let vxlan_port = cluster.and_then(|cluster| u16::try_from(cluster.data_path_port).ok());
+    let vxlan_port = vxlan_port.filter(|port| is_current && ![0, gantry_model::ports::VXLAN].contains(port));
+    IngressState { vni: MESH_VNI, encrypted, vxlan_port, nodes, ports }
 }
 
 fn ingress_ports(state: &State, service: &Service) -> Vec<IngressPort> {

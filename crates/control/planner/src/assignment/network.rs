@@ -3,6 +3,7 @@
 
 use super::traffic::TrafficSplit;
 use crate::allocator::{network_of, targets};
+use crate::encryption::{can_wake_through, encrypts_all, is_encrypted};
 use crate::index::is_placed;
 use crate::live_migration::{arrives, holder};
 use crate::object::ClusterNetwork;
@@ -12,7 +13,7 @@ use crate::subnet::address_of;
 use gantry_model::id::{NetworkId, ServiceId};
 use gantry_model::job;
 use gantry_model::node::{Node, NodeState};
-use gantry_model::overlay::{OverlayEndpoint, OverlayNetwork, ServiceVip};
+use gantry_model::overlay::{OverlayEndpoint, OverlayNetwork, ServiceVip, wireguard_address};
 use gantry_model::service::Service;
 use gantry_model::shared::Shared;
 use gantry_model::task::{Task, TaskContainerStatus, TaskState};
@@ -102,13 +103,17 @@ fn addresses_in(task: &Task, network: &NetworkId) -> Vec<IpAddr> {
 }
 
 /// Returns a task's addresses on a network and its node's tunnel endpoint. Returns `None` if the task is
-/// unscheduled or terminal, or if the source task of a live migration still holds the addresses.
+/// unscheduled or terminal, or if the source task of a live migration still holds the addresses. Tasks have
+/// no location on the ingress network, because they cannot reach each other through it.
 fn location_of(state: &State, task: &Task, network: &NetworkId) -> Option<(Vec<IpAddr>, IpAddr)> {
     if !is_placed(task) || task.status.state.is_terminal() || holder(state, task).is_some() {
         return None;
     }
     let addresses = addresses_in(task, network);
-    let node = state.node(&task.node_id).and_then(|node| data_address(node))?;
+    let network = state.network(network).filter(|network| !network.network.spec.ingress)?;
+    let node = state.node(&task.node_id)?;
+    let node =
+        if is_encrypted(state, network) { wireguard_address(node.index).into() } else { data_address(node)? };
     (!addresses.is_empty()).then_some((addresses, node))
 }
 
@@ -137,6 +142,8 @@ pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> 
         gateways: spec.subnets().filter_map(|(_, config)| address_of(&config.gateway)).collect(),
         mtu: spec.options.get(MTU_OPTION).and_then(|mtu| mtu.parse().ok()),
         internal: spec.internal,
+        encrypted: is_encrypted(state, network),
+        ingress: spec.ingress,
         endpoints,
         services,
     })
@@ -154,9 +161,12 @@ pub struct Changes<'s> {
 }
 
 impl<'s> Changes<'s> {
-    /// Diffs two states. Returns `None` if their nodes or networks differ.
+    /// Diffs two states. Returns `None` if their nodes, networks or encryption differ.
     pub fn between(old: &'s State, new: &'s State) -> Option<Self> {
-        if !new.nodes().is_same(old.nodes()) || !new.networks().is_same(old.networks()) {
+        if !new.nodes().is_same(old.nodes())
+            || !new.networks().is_same(old.networks())
+            || encrypts_all(new) != encrypts_all(old)
+        {
             return None;
         }
         let (mut tasks, mut services, mut names) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
@@ -356,7 +366,8 @@ fn aliases_in(state: &State, service: &Service, network: &ClusterNetwork) -> Opt
 /// Returns a service's virtual IPs and backends on a network, or `None` if it is not attached.
 fn service_vip(state: &State, service: &Service, network: &ClusterNetwork) -> Option<ServiceVip> {
     let id = &network.network.id;
-    let aliases = aliases_in(state, service, network).filter(|_| !job::is_transient(&service.spec))?;
+    let is_listed = !job::is_transient(&service.spec) && !network.network.spec.ingress;
+    let aliases = aliases_in(state, service, network).filter(|_| is_listed)?;
     let vips = service.endpoint.virtual_ips.iter().filter(|vip| vip.network_id == *id);
     let (mut backends, mut starting, mut leaving) = (Vec::new(), Vec::new(), Vec::new());
     let mut fallback = Vec::new();
@@ -393,6 +404,6 @@ fn service_vip(state: &State, service: &Service, network: &ClusterNetwork) -> Op
         vips: vips.filter_map(|vip| address_of(&vip.addr)).collect(),
         backends,
         leaving,
-        wakes: state.labels(&service.id).scales_to_zero(&service.spec),
+        wakes: state.labels(&service.id).scales_to_zero(&service.spec) && can_wake_through(state, network),
     })
 }

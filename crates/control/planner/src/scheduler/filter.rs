@@ -4,7 +4,9 @@ use super::generic;
 use crate::allocator::{joined_by, network_of};
 use crate::constraint::Constraints;
 use crate::eligibility::{is_named, is_open, runs_platform};
+use crate::encryption::is_encrypted;
 use crate::index::{NodeLoad, holds_resources, is_live};
+use crate::object::ClusterNetwork;
 use crate::state::State;
 use gantry_model::container::DeviceRequest;
 use gantry_model::id::ServiceId;
@@ -55,6 +57,8 @@ pub struct NodeKind {
     devices: Vec<DeviceRequest>,
     /// Services that must have a running task on the node.
     colocation: Vec<String>,
+    /// Whether the task joins an encrypted network.
+    encryption: bool,
 }
 
 impl NodeKind {
@@ -65,6 +69,7 @@ impl NodeKind {
             && self.plugins.is_empty()
             && self.devices.is_empty()
             && self.colocation.is_empty()
+            && !self.encryption
     }
 }
 
@@ -111,6 +116,7 @@ impl Requirements {
                 plugins: plugins(state, task),
                 devices: host_options(task).flat_map(|host| host.resources.device_requests.clone()).collect(),
                 colocation: colocation(task),
+                encryption: networks(state, task).any(|network| is_encrypted(state, network)),
             },
             nano_cpus: reserved.nano_cpus,
             memory_bytes: reserved.memory_bytes,
@@ -182,12 +188,16 @@ fn plugins(state: &State, task: &Task) -> Vec<(&'static str, String)> {
     {
         plugins.push(("Log", log.name.clone()));
     }
-    let joined = joined_by(state.service(&task.service_id).map(Arc::as_ref), task);
-    let networks = joined.iter().filter_map(|config| network_of(state, &config.target));
-    plugins.extend(networks.filter_map(|network| Some(("Network", network.plugin()?.to_owned()))));
+    plugins
+        .extend(networks(state, task).filter_map(|network| Some(("Network", network.plugin()?.to_owned()))));
     plugins.sort_unstable();
     plugins.dedup();
     plugins
+}
+
+fn networks<'s>(state: &'s State, task: &'s Task) -> impl Iterator<Item = &'s ClusterNetwork> {
+    let joined = joined_by(state.service(&task.service_id).map(Arc::as_ref), task);
+    joined.iter().filter_map(|config| Some(&**network_of(state, &config.target)?))
 }
 
 /// A node and its load.
@@ -242,6 +252,8 @@ pub enum Filter {
     Constraints,
     /// The node's operating system or architecture does not match.
     Platform,
+    /// The task joins an encrypted network, but WireGuard does not work on the node.
+    Encryption,
     /// The task must run next to another service, for example to join its network namespace, but that service
     /// has no running task on the node.
     Colocation,
@@ -253,7 +265,7 @@ pub enum Filter {
 
 impl Filter {
     /// All filters, in the order in which they are applied.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Ready,
         Self::Reserved,
         Self::Resources,
@@ -261,13 +273,14 @@ impl Filter {
         Self::Devices,
         Self::Constraints,
         Self::Platform,
+        Self::Encryption,
         Self::Colocation,
         Self::HostPorts,
         Self::MaxReplicas,
     ];
     /// Filters whose results do not depend on the tasks already placed on a node.
-    pub const STATIC: [Self; 5] =
-        [Self::Plugins, Self::Devices, Self::Constraints, Self::Platform, Self::Colocation];
+    pub const STATIC: [Self; 6] =
+        [Self::Plugins, Self::Devices, Self::Constraints, Self::Platform, Self::Encryption, Self::Colocation];
 
     /// Returns whether the node passes this filter.
     pub fn passes(self, needs: &Requirements, seen: NodeWithLoad<'_>) -> bool {
@@ -286,6 +299,10 @@ impl Filter {
                 needs.constraints.as_ref().is_some_and(|constraints| constraints.met_by(node))
             }
             Self::Platform => runs_platform(node, &needs.platforms),
+            // A node reports a failure of its own WireGuard device as a problem with itself.
+            Self::Encryption => {
+                !needs.kind.encryption || node.paths.iter().all(|it| it.peer != node.id.as_str())
+            }
             Self::Colocation => needs.kind.colocation.iter().all(|service| seen.runs(service)),
             Self::HostPorts => {
                 !load.is_some_and(|load| needs.ports.iter().any(|port| load.host_ports.contains_key(port)))
@@ -307,6 +324,7 @@ impl Filter {
             Self::Devices => format!("requested devices not available on {on}"),
             Self::Constraints => format!("scheduling constraints not satisfied on {on}"),
             Self::Platform => format!("unsupported platform on {on}"),
+            Self::Encryption => format!("encrypted networks do not work on {on}"),
             Self::Colocation => format!("required co-located service not running on {on}"),
             Self::HostPorts => format!("host-mode port already in use on {on}"),
             Self::MaxReplicas => "max replicas per node limit exceed".to_owned(),

@@ -172,12 +172,8 @@ pub fn check_config(spec: &DataSpec) -> Result<(), ValidationError> {
 
 /// Rejects a container spec that version 0 nodes could not run.
 pub(crate) fn check_container(state: &State, container: &ContainerSpec) -> Result<(), ValidationError> {
-    if !container.init_containers().is_empty() && state.feature_version() == 0 {
-        return Err(ValidationError::Precondition(
-            "init containers (pre_start) are not available at the cluster's current feature version. Raise \
-             it with `gantry swarm finalize-upgrade`"
-                .to_owned(),
-        ));
+    if !container.init_containers().is_empty() {
+        require_current(state, "init containers (pre_start) are")?;
     }
     let has_soft_limit = container.host.as_ref().is_some_and(|host| host.resources.memory_reservation != 0);
     if has_soft_limit && state.feature_version() == 0 {
@@ -186,6 +182,21 @@ pub(crate) fn check_container(state: &State, container: &ContainerSpec) -> Resul
         ));
     }
     Ok(())
+}
+
+/// Rejects a feature that version 0 lacks. `subject` begins the error message, as in `CA rotation is`.
+///
+/// # Errors
+///
+/// Returns [`ValidationError::Precondition`] at feature version 0.
+pub fn require_current(state: &State, subject: &str) -> Result<(), ValidationError> {
+    if state.feature_version() > 0 {
+        return Ok(());
+    }
+    Err(ValidationError::Precondition(format!(
+        "{subject} not available at the cluster's current feature version. Raise it with `gantry swarm \
+         finalize-upgrade`"
+    )))
 }
 
 /// Rejects swap settings, which version 0 nodes would silently drop.

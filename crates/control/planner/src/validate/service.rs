@@ -3,6 +3,7 @@
 use super::{ValidationError, check_dns_name, handover, job, spec, update_strategy};
 use crate::allocator::{is_of_node, network_of};
 use crate::constraint::{Constraints, is_spread};
+use crate::encryption::can_wake_through;
 use crate::state::{State, upgrade};
 use crate::volume;
 use crate::{find, team};
@@ -358,9 +359,22 @@ pub fn service_warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
     let preferences = descriptors.filter(|descriptor| !is_spread(descriptor)).map(|descriptor| {
         format!("placement preference {descriptor:?} has no effect: tasks can only be spread by node.labels.* or engine.labels.*")
     });
-    let others = unanswered_ports(state, wanted).into_iter().chain(team::warnings(state, wanted));
+    let networks = unanswered_ports(state, wanted).into_iter().chain(wake_warning(state, wanted));
+    let others = networks.chain(team::warnings(state, wanted));
     let data = data_warning(wanted).into_iter().chain(volume::change::sharing_warning(state, wanted));
     preferences.chain(others).chain(data).chain(job::warnings(state, wanted)).collect()
+}
+
+/// Warns if the service scales to zero, but connections on one of its networks cannot wake it.
+fn wake_warning(state: &State, wanted: &ServiceSpec) -> Option<String> {
+    crate::labels::ParsedLabels::parse(wanted).filter(|labels| labels.scales_to_zero(wanted))?;
+    let mut networks = wanted.effective_networks().iter().filter_map(|it| network_of(state, &it.target));
+    let name = &networks.find(|network| !can_wake_through(state, network))?.network.spec.name;
+    Some(format!(
+        "connections on the encrypted network {name} are refused while the service is scaled to zero, because \
+         waking it would send them through the unencrypted routing mesh. Set a minimum of 1 replica, or encrypt \
+         the ingress network (docs/guides/encryption.md)"
+    ))
 }
 
 /// Warns if two containers would write to the same data.

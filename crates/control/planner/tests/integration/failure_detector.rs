@@ -2,9 +2,10 @@
 
 use crate::world::{World, node, replicated};
 use gantry_model::id::NodeId;
-use gantry_model::node::NodeState;
-use gantry_planner::failure_detector::{Evidence, dead_nodes};
+use gantry_model::node::{Connectivity, NodeState, PathProblem};
+use gantry_planner::failure_detector::{Evidence, dead_nodes, judge_data_path};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// Builds evidence with node 1 as leader. Each `silent` pair is a reporting node and a peer that it cannot
 /// reach.
@@ -88,4 +89,29 @@ fn a_node_that_comes_back_is_not_gone() {
     world.regain(2);
     let back = world.state.node(&node(2)).expect("the node").status.clone();
     assert_eq!((back.state, back.gone), (NodeState::Ready, false));
+}
+
+/// Judges a node that has not reached any of `peers` for 10 seconds, whose last heartbeats are `silence` old.
+fn is_data_path_down(world: &World, is_leader: bool, peers: &[usize], silence: u64) -> bool {
+    let outage =
+        |peer: &usize| (PathProblem { peer: node(*peer).to_string(), detail: String::new() }, 10_000);
+    let unreachable = peers.iter().map(outage).collect();
+    let report = Connectivity { unreachable, is_isolated: true, ..Connectivity::default() };
+    judge_data_path(&world.state, is_leader, report, |_| Some(Duration::from_secs(silence))).1
+}
+
+#[test]
+fn a_data_path_is_down_only_if_the_unreachable_peers_are_alive() {
+    let world = World::new(3);
+    assert!(is_data_path_down(&world, false, &[1, 2], 1));
+    assert!(!is_data_path_down(&world, false, &[1, 2], 11));
+}
+
+#[test]
+fn the_leader_accepts_tasks_if_no_two_nodes_reach_each_other() {
+    assert!(!is_data_path_down(&World::new(2), true, &[2], 1));
+    let mut world = World::new(3);
+    assert!(is_data_path_down(&world, true, &[2, 3], 1));
+    world.change_node(3, |node| node.data_path_down = true);
+    assert!(!is_data_path_down(&world, true, &[2, 3], 1));
 }

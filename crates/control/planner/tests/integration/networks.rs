@@ -475,3 +475,59 @@ fn a_network_that_each_node_makes_itself_needs_no_addresses_of_the_cluster() {
     assert_eq!(told.networks.iter().map(|network| network.id.clone()).collect::<Vec<_>>(), [lan]);
     assert!(told.overlay.is_none_or(|overlay| overlay.networks.is_empty()));
 }
+
+#[test]
+fn the_mesh_includes_nodes_beyond_254() {
+    let mut world = World::new(300);
+    world.settle();
+    let mesh = overlay(&world, 300).ingress.expect("a mesh");
+    assert_eq!(mesh.nodes.len(), 300);
+}
+
+#[test]
+fn an_encrypted_network_locates_tasks_by_wireguard_address() {
+    let mut world = World::new(2);
+    world.change_node(2, |node| node.description.engine.wireguard_key = "key".into());
+    world.settle();
+    let key = |world: &World| overlay(world, 1).ingress.expect("a mesh").nodes[1].public_key.clone();
+    assert_eq!(key(&world), "", "keys are distributed only when a network needs them");
+    let options = [("encrypted".to_owned(), String::new())].into();
+    world.create_network("private", NetworkSpec { options, ..NetworkSpec::default() });
+    world.create(joined("web", 2, "private"));
+    world.steps(10);
+    assert_eq!(key(&world), "key");
+    let network = overlay(&world, 1).networks[0].clone();
+    assert!(network.encrypted);
+    let nodes: BTreeSet<IpAddr> = network.endpoints.iter().map(|endpoint| endpoint.node_address).collect();
+    assert_eq!(nodes, [1, 2].map(|index| gantry_model::overlay::wireguard_address(index).into()).into());
+}
+
+#[test]
+fn a_connection_on_an_encrypted_network_is_not_relayed_through_an_unencrypted_mesh() {
+    for (nodes, wakes) in [(1, true), (2, false)] {
+        let mut world = World::new(nodes);
+        let options = [("encrypted".to_owned(), String::new())].into();
+        world.create_network("private", NetworkSpec { options, ..NetworkSpec::default() });
+        let mut spec = joined("web", 2, "private");
+        spec.labels
+            .extend([("min", "0"), ("max", "2")].map(|(key, n)| (format!("gantry.scale.{key}"), n.into())));
+        let warnings = validate::service_warnings(&world.state, &spec).concat();
+        assert_eq!(warnings.contains("are refused while the service is scaled to zero"), !wakes);
+        world.create(spec);
+        world.steps(10);
+        assert_eq!(overlay(&world, 1).networks[0].services[0].wakes, wakes);
+    }
+}
+
+#[test]
+fn a_node_without_wireguard_gets_only_tasks_that_do_not_need_it() {
+    let mut world = World::new(2);
+    let problem = gantry_model::node::PathProblem { peer: node(2).to_string(), detail: String::new() };
+    world.change_node(2, |node| node.paths = vec![problem]);
+    let options = [("encrypted".to_owned(), String::new())].into();
+    world.create_network("private", NetworkSpec { options, ..NetworkSpec::default() });
+    let (private, plain) =
+        (world.create(joined("private", 2, "private")), world.create(replicated("plain", 2)));
+    world.steps(10);
+    assert_eq!((world.spread(&private), world.spread(&plain)), (vec![2, 0], vec![1, 1]));
+}

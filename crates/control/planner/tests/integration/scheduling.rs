@@ -239,3 +239,18 @@ fn a_generic_resource_has_one_holder_and_those_who_wait_are_told_who() {
     world.until("the second runs", |world| world.running(&second).len() == 1);
     assert_eq!(shares(&world, &second), ["a b"]);
 }
+
+#[test]
+fn a_mixed_cluster_runs_tasks_only_on_their_platform() {
+    let mut world = World::new(3);
+    world.change_node(2, |node| node.description.platform.architecture = "aarch64".into());
+    let only = |architecture: &str, mut spec: ServiceSpec| {
+        let platform = NodePlatform { os: "linux".into(), architecture: architecture.into() };
+        spec.task_template.placement.platforms = vec![platform];
+        spec
+    };
+    let arm = world.create(only("arm64", replicated("arm", 3)));
+    let intel = world.create(only("amd64", global("intel")));
+    world.steps(10);
+    assert_eq!((world.spread(&arm), world.spread(&intel)), (vec![0, 3, 0], vec![1, 0, 1]));
+}
