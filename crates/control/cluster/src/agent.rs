@@ -34,7 +34,7 @@ use crate::proto::{Empty, Payload};
 use crate::request::{AttachRequest, Attachment, Reply};
 use crate::rpc::leader::LeaderClient;
 use gantry_model::id::{NetworkId, NodeId, ReportedContainerId, TaskId};
-use gantry_model::node::NodeRole;
+use gantry_model::node::{NodeRole, TlsInfo};
 use gantry_model::task::{Goal, Task};
 use gantry_model::task_volume::Inventory;
 use gantry_planner::Assignment;
@@ -61,20 +61,25 @@ pub struct AgentConfig {
     pub keystore: Keystore,
     /// ID of this node.
     pub node_id: NodeId,
-    /// Address advertised to other nodes.
-    pub addr: String,
-    /// Address of this node's overlay tunnel endpoint.
-    pub data_path_addr: String,
-    /// Address on which this node accepts streams from other nodes.
-    pub stream_addr: String,
+    /// The addresses that the agent reports at first.
+    pub addresses: NodeAddresses,
     /// TLS credentials for node-to-node streams.
     pub credentials: Credentials,
-    /// Root CA certificate in PEM format, reported in the node description.
-    pub root_pem: String,
     /// Client for RPCs to the leader.
     pub calls: LeaderClient,
     /// Executor that runs the tasks.
     pub executor: Arc<dyn Executor>,
+}
+
+/// The addresses that a node reports to the managers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeAddresses {
+    /// IP address advertised to other nodes.
+    pub advertised: String,
+    /// IP address of the node's overlay tunnel endpoint.
+    pub data_path: String,
+    /// Address (`IP:PORT`) on which the node accepts streams from other nodes. Empty in single-node mode.
+    pub stream: String,
 }
 
 /// A running agent. Clones are handles to the same agent.
@@ -96,6 +101,10 @@ struct Shared {
     settled: watch::Sender<u64>,
     lease: lease::Lease,
     role: watch::Sender<Option<NodeRole>>,
+    /// The trust root and issuer that the managers want this node to have, if known.
+    wanted_tls: watch::Sender<Option<TlsInfo>>,
+    /// Also signaled when another part of the node's description has changed.
+    addresses: watch::Sender<NodeAddresses>,
     link: watch::Sender<ConnectionState>,
     reports: Arc<Reports>,
     /// Volume inventory last reported to the managers.
@@ -146,6 +155,8 @@ impl Agent {
             settled: watch::Sender::default(),
             lease: lease::Lease::default(),
             role: watch::Sender::default(),
+            wanted_tls: watch::Sender::default(),
+            addresses: watch::Sender::new(config.addresses.clone()),
             link: watch::Sender::default(),
             reports: Arc::new(Reports::new(saved.map(|saved| saved.statuses).unwrap_or_default())),
             reported_volumes: tokio::sync::Mutex::default(),
@@ -167,6 +178,17 @@ impl Agent {
     /// Subscribes to this node's desired role, which is `None` until the managers send it.
     pub fn wanted_role(&self) -> watch::Receiver<Option<NodeRole>> {
         self.shared.role.subscribe()
+    }
+
+    /// Returns whether the managers have asked for another trust root or issuer than `own` since the last
+    /// call. They ask again in each session.
+    pub fn take_tls_request(&self, own: &TlsInfo) -> bool {
+        self.shared.wanted_tls.send_replace(None).is_some_and(|wanted| wanted != *own)
+    }
+
+    /// Reports the node's current description to the managers at once, with these addresses.
+    pub fn report_description(&self, addresses: NodeAddresses) {
+        self.shared.addresses.send_replace(addresses);
     }
 
     /// Writes the assignment and the observed statuses to disk.

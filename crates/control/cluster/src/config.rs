@@ -87,6 +87,8 @@ pub struct InitRequest {
     pub subnet_size: u32,
     /// VXLAN port; 0 means 4789.
     pub data_path_port: u32,
+    /// Whether all traffic between nodes is encrypted.
+    pub encrypt: bool,
     /// Whether to recover from quorum loss. If true, the cluster keeps its existing state and this node
     /// becomes the only manager.
     pub force_new_cluster: bool,

@@ -32,7 +32,7 @@ use gantry_model::ingress_config::IngressConfig;
 use gantry_model::job::RunId;
 use gantry_model::load::ServiceLoad;
 use gantry_model::network::Network;
-use gantry_model::node::{NodeDescription, PathProblem};
+use gantry_model::node::{Connectivity, NodeDescription};
 use gantry_model::overlay::{OverlayState, Transport};
 use gantry_model::secret::{Config, Secret};
 use gantry_model::shared::Shared;
@@ -121,8 +121,12 @@ pub trait Executor: Send + Sync + 'static {
     /// Streams the logs of a current or past task on this node.
     async fn logs(&self, task: &Task, options: &LogOptions) -> Result<LogStream, TaskError>;
 
-    /// Returns the currently broken data paths to other nodes. Called for every heartbeat.
-    fn path_problems(&self) -> Vec<PathProblem>;
+    /// Returns the state of the data paths to other nodes. Called for every heartbeat.
+    fn connectivity(&self) -> Connectivity;
+
+    /// Replaces the key that encrypts the data path. Called when the node joins a cluster or renews its
+    /// certificate.
+    async fn rotate_data_path_key(&self) {}
 
     /// Returns the request load and resource usage of autoscaled services. Called for every heartbeat.
     async fn loads(&self) -> Vec<ServiceLoad> {

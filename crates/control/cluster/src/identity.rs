@@ -7,6 +7,7 @@
 pub mod ca;
 pub mod files;
 pub mod keystore;
+pub mod rotation;
 pub mod tls;
 pub mod token;
 
@@ -128,6 +129,11 @@ impl Subject {
             not_before: instant(validity.not_before.timestamp()),
             not_after: instant(validity.not_after.timestamp()),
         })
+    }
+
+    /// Returns whether the certificate is valid at `now`.
+    pub fn is_valid_at(&self, now: SystemTime) -> bool {
+        (self.not_before..=self.not_after).contains(&now)
     }
 
     /// Returns the time at which to renew the certificate. `jitter` is a number from 0 to 1. With 0, renewal

@@ -1,6 +1,7 @@
 //! Detects the start and end of leadership terms and provides the built-in controllers.
 
 mod autoscaler;
+mod ca_rotation;
 mod members;
 mod nodes;
 mod notify;
@@ -23,6 +24,7 @@ pub fn register(controllers: &Controllers) {
     controllers.register(autoscaler::Autoscalers::new);
     controllers.register(|_| webhooks::JobWebhooks::default());
     controllers.register(members::MembershipController::new);
+    controllers.register(|_| ca_rotation::CaRotation);
     controllers.register(|_| resources::ResourceCollector::default());
 }
 

@@ -15,7 +15,7 @@ pub mod join;
 mod stream_listener;
 mod supervisor;
 
-use crate::agent::{Agent, AgentConfig};
+use crate::agent::{Agent, AgentConfig, NodeAddresses};
 use crate::backend::Members;
 use crate::config::{RemoteManager, Timing};
 use crate::error::{Error, Result};
@@ -76,6 +76,10 @@ pub struct Settings {
     pub advertise: String,
     /// Address of the node's overlay tunnel endpoint.
     pub data_path: String,
+    /// Whether the user left the choice of the advertised address to this node, which then chooses again if
+    /// it loses that address.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_detected: bool,
     /// Last known managers.
     pub managers: Vec<RemoteManager>,
 }
@@ -92,6 +96,22 @@ impl Settings {
     /// Returns a member list containing only this node.
     pub fn as_only_member(&self) -> Members {
         Members::from([(self.node_id.clone(), self.advertise.clone())])
+    }
+
+    /// Changes the advertised address, and the tunnel endpoint if it was the same.
+    pub fn move_to(&mut self, advertise: SocketAddr) {
+        if self.data_path == address::host(&self.advertise) {
+            self.data_path = advertise.ip().to_string();
+        }
+        self.advertise = advertise.to_string();
+    }
+
+    fn addresses(&self) -> NodeAddresses {
+        NodeAddresses {
+            advertised: address::host(&self.advertise).to_owned(),
+            data_path: self.data_path.clone(),
+            stream: if self.is_single_node() { String::new() } else { self.advertise.clone() },
+        }
     }
 
     /// Returns the address at which this node connects to its own manager.
@@ -194,7 +214,7 @@ impl Node {
     ) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
             let layout = Layout(config.state_dir.clone());
-            let (role, root_pem) = (identity.subject.role, identity.root_pem.clone());
+            let role = identity.subject.role;
             let credentials =
                 Credentials::new(identity).map_err(|e| Error::from_cause("load the node certificate", &e))?;
             let dialer = Dialer::new(credentials.clone(), settings.own_addr());
@@ -209,15 +229,8 @@ impl Node {
                 dir: layout.agent(),
                 keystore: keystore.clone(),
                 node_id: settings.node_id.clone(),
-                addr: address::host(&settings.advertise).to_owned(),
-                data_path_addr: settings.data_path.clone(),
-                stream_addr: if settings.is_single_node() {
-                    String::new()
-                } else {
-                    settings.advertise.clone()
-                },
+                addresses: settings.addresses(),
                 credentials: credentials.clone(),
-                root_pem,
                 calls: calls.clone(),
                 executor: Arc::clone(&config.executor),
             });

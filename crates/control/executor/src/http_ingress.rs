@@ -2,7 +2,7 @@
 
 use gantry_cluster::HttpIngressUpdate;
 use gantry_model::http_ingress::{CHALLENGE_HOST_LABEL, CHALLENGE_LABEL};
-use gantry_model::overlay::{MESH_POOL, OverlayState, Transport};
+use gantry_model::overlay::{IpFamily, OverlayState, Transport};
 use gantry_model::secret::{Config, DataSpec};
 use gantry_router::http_ingress::{DesiredRouterState, HttpIngress};
 use gantry_router::protocol::{Challenge, NodeConfig};
@@ -37,14 +37,14 @@ pub fn set_location(wanted: &mut DesiredRouterState, overlay: &OverlayState) {
     let nodes = overlay.ingress.iter().flat_map(|ingress| &ingress.nodes);
     let (own, others): (Vec<_>, Vec<_>) = nodes.partition(|node| node.id == overlay.node_id);
     // There is no routing mesh in single-node mode.
-    wanted.relay = own.first().filter(|own| !own.address.is_loopback()).map(|own| own.gateway(MESH_POOL));
+    wanted.relay = own.first().filter(|own| !own.address.is_loopback()).map(|own| own.gateway(IpFamily::V4));
     let ports = overlay.ingress.iter().flat_map(|ingress| &ingress.ports);
     let ports = ports
         .filter(|port| port.protocol == Transport::Tcp && port.host_ip.is_none_or(|ip| ip.is_unspecified()));
     wanted.mesh_ports = ports.map(|port| port.published).collect();
     wanted.place = NodeConfig {
         node: overlay.node_id.clone(),
-        others: others.iter().map(|node| (node.id.clone(), node.gateway(MESH_POOL))).collect(),
+        others: others.iter().map(|node| (node.id.clone(), node.gateway(IpFamily::V4))).collect(),
         access_log: None,
     };
 }

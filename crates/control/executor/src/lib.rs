@@ -67,7 +67,7 @@ use gantry_model::id::{NodeId, TaskId};
 use gantry_model::job::RunId;
 use gantry_model::load::ServiceLoad;
 use gantry_model::network::Network;
-use gantry_model::node::{NodeDescription, PathProblem};
+use gantry_model::node::{Connectivity, NodeDescription};
 use gantry_model::overlay::OverlayState;
 use gantry_model::service::{ContainerSpec, ServiceSpec};
 use gantry_model::task::Task;
@@ -213,7 +213,17 @@ impl Executor for NodeExecutor {
         // the next description.
         let plugins = self.engine.config().plugins.clone();
         gantry_task::spawn(async move { plugins.discover().await });
-        self.description.node(&self.engine, self.engine.device_names())
+        let mut description = self.description.node(&self.engine, self.engine.device_names());
+        let networks = Arc::clone(&self.networks);
+        let data_path = move || {
+            let key = networks.wireguard_key();
+            let key = key
+                .inspect_err(|error| tracing::debug!(error = chain(error), "this node has no WireGuard key"));
+            (networks.uplink_mtu(), key.unwrap_or_default())
+        };
+        (description.engine.mtu, description.engine.wireguard_key) =
+            gantry_task::spawn_blocking(data_path).await.unwrap_or_default();
+        description
     }
 
     async fn learn_overlay(&self, overlay: OverlayState) {
@@ -386,8 +396,15 @@ impl Executor for NodeExecutor {
         Some(self.http_ingress.waiting())
     }
 
-    fn path_problems(&self) -> Vec<PathProblem> {
-        self.networks.path_problems()
+    fn connectivity(&self) -> Connectivity {
+        self.networks.connectivity()
+    }
+
+    async fn rotate_data_path_key(&self) {
+        let networks = Arc::clone(&self.networks);
+        if let Ok(Err(error)) = gantry_task::spawn_blocking(move || networks.rotate_wireguard_key()).await {
+            tracing::warn!(error = chain(&error), "failed to rotate the WireGuard key");
+        }
     }
 
     fn silent_nodes(&self) -> Vec<NodeId> {

@@ -65,7 +65,7 @@ async fn connect(addr: &str, config: Arc<ClientConfig>) -> Outcome<Channel> {
 
 async fn join(leader: &str, root: String, token: String) -> Outcome<Arc<ClientConfig>> {
     let (key, csr_pem) = ca::request()?;
-    let mut client = IdentityClient::new(connect(leader, tls::joiner_config(&root)?).await?);
+    let mut client = IdentityClient::new(connect(leader, tls::joiner_config(ca::der_of(&root)?)?).await?);
     let issued = client.issue(IssueRequest { csr_pem, token, availability: String::new() }).await?;
     let identity = NodeIdentity::new(root, issued.into_inner().certificate_pem, key)?;
     Ok(Arc::clone(&tls::Credentials::new(identity)?.current().client))
@@ -125,7 +125,8 @@ async fn beat(
         last = Instant::now();
         let (applied, clock) = (*index.borrow_and_update(), jiff::Timestamp::now().as_millisecond());
         let (session_id, paths, loads) = (id.into(), b"[]".to_vec(), b"[]".to_vec());
-        beats.send(HeartbeatRequest { session_id, paths, silent: Vec::new(), applied, loads, clock }).await?;
+        let heartbeat = HeartbeatRequest { session_id, paths, applied, loads, clock, ..Default::default() };
+        beats.send(heartbeat).await?;
         replies.message().await?.ok_or("the leader closed the heartbeat stream")?;
     }
 }

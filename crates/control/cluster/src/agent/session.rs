@@ -2,19 +2,18 @@
 //! reconnects indefinitely when the session breaks.
 
 use super::heartbeat::HeartbeatSender;
-use super::{Agent, ConnectionState, ReceivedAssignment, lease, logs, tunnel};
+use super::{Agent, ConnectionState, NodeAddresses, ReceivedAssignment, lease, logs, tunnel};
 use crate::assignment::AssignmentChange;
 use crate::config::RemoteManager;
 use crate::error::{Error, ErrorKind, Result};
 use crate::executor::next_waiting;
-use crate::identity::ca;
 use crate::manager::logs::NodeLogRequest;
 use crate::proto::dispatcher_client::DispatcherClient;
 use crate::proto::{HeartbeatRequest, SessionMessage, SessionRequest, StatusRequest};
 use crate::rpc::dial::MAX_MESSAGE_BYTES;
 use crate::rpc::status::error_of;
 use gantry_model::id::NodeId;
-use gantry_model::node::{NodeDescription, NodeRole};
+use gantry_model::node::NodeRole;
 use gantry_model::task::TaskState;
 use gantry_planner::Assignment;
 use std::sync::Arc;
@@ -91,22 +90,24 @@ fn jittered(pause: Duration) -> Duration {
     pause / 2 + pause * draw / 512
 }
 
-async fn session(agent: &Agent) -> Result<()> {
+/// Builds the request that opens a session, from the node's current description and addresses.
+async fn describe(agent: &Agent) -> Result<SessionRequest> {
     let config = &agent.shared.config;
-    let described = config.executor.describe().await;
-    let mut description = described.clone();
+    let mut description = config.executor.describe().await;
+    let addresses = agent.shared.addresses.borrow().clone();
     gantry_planner::upgrade::advertise(&mut description.engine);
-    description.engine.stream_addr.clone_from(&config.stream_addr);
-    description.tls_info =
-        ca::tls_info(&config.root_pem).map_err(|e| Error::from_cause("describe the node", &e))?;
+    description.engine.stream_addr = addresses.stream;
+    description.tls_info = config.credentials.current().info.clone();
     let description =
         serde_json::to_vec(&description).map_err(|e| Error::from_cause("describe the node", &e))?;
-    let request = SessionRequest {
-        description,
-        addr: config.addr.clone(),
-        data_path_addr: config.data_path_addr.clone(),
-        takes_changes: true,
-    };
+    let (addr, data_path_addr) = (addresses.advertised, addresses.data_path);
+    Ok(SessionRequest { description, addr, data_path_addr, takes_changes: true })
+}
+
+async fn session(agent: &Agent) -> Result<()> {
+    let config = &agent.shared.config;
+    let updates = agent.shared.addresses.subscribe();
+    let request = describe(agent).await?;
     let opened = config.calls.call(|channel| {
         let request = request.clone();
         async move {
@@ -134,15 +135,14 @@ async fn session(agent: &Agent) -> Result<()> {
         ended = beat(agent, channel.clone(), session.clone(), opened_at, periods) => ended,
         ended = report(agent, channel.clone(), session) => ended,
         ended = super::volumes::report_changes(agent) => ended,
-        () = changed(agent, &described) => Err(Error::unavailable("the node description changed; reconnecting")),
+        () = changed(agent, &request, updates) => Err(Error::unavailable("the node description changed; reconnecting")),
     }
 }
 
 /// Waits until the node description changes, for example because a device was added.
-async fn changed(agent: &Agent, described: &NodeDescription) {
-    let executor = &agent.shared.config.executor;
-    while executor.describe().await == *described {
-        tokio::time::sleep(DESCRIBE_INTERVAL).await;
+async fn changed(agent: &Agent, described: &SessionRequest, mut updates: watch::Receiver<NodeAddresses>) {
+    while describe(agent).await.as_ref().ok() == Some(described) {
+        drop(tokio::time::timeout(DESCRIBE_INTERVAL, updates.changed()).await);
     }
 }
 
@@ -172,6 +172,9 @@ fn take(agent: &Agent, channel: &Channel, mut message: SessionMessage, period: &
     agent.calls().learn(managers);
     if let Ok(role) = message.role.parse::<NodeRole>() {
         agent.shared.role.send_replace(Some(role));
+    }
+    if let Ok(wanted) = crate::json::from_slice(&message.tls_info) {
+        agent.shared.wanted_tls.send_replace(Some(wanted));
     }
     match assignment(agent, &message) {
         Ok(Some(assignment)) => {
@@ -253,14 +256,24 @@ async fn beat(
         if let Some(leader) = agent.calls().leader().filter(|leader| told.contains(&leader.node_id)) {
             return Err(Error::unavailable(format!("manager {} is unresponsive", leader.addr)));
         }
-        let paths = serde_json::to_vec(&agent.shared.config.executor.path_problems())
-            .map_err(|e| Error::from_cause("encode the node connectivity report", &e))?;
+        let report = agent.shared.config.executor.connectivity();
+        let failed = |e| Error::from_cause("encode the node connectivity report", &e);
+        let paths = serde_json::to_vec(&report.problems).map_err(failed)?;
+        let connectivity = serde_json::to_vec(&report).map_err(failed)?;
         let silent = told.iter().map(ToString::to_string).collect();
         let applied = *networked.borrow_and_update();
         let loads = serde_json::to_vec(&agent.shared.config.executor.loads().await)
             .map_err(|e| Error::from_cause("encode the request load report", &e))?;
         let clock = jiff::Timestamp::now().as_millisecond();
-        let request = HeartbeatRequest { session_id: session.clone(), paths, silent, applied, loads, clock };
+        let request = HeartbeatRequest {
+            session_id: session.clone(),
+            paths,
+            silent,
+            applied,
+            loads,
+            clock,
+            connectivity,
+        };
         // An assignment from before this session may contain singletons that have since been rescheduled.
         let wants_lease = has_singletons(agent) && *agent.shared.followed.borrow() >= opened_at;
         let now = if wants_lease { now.min(lease::MAX_RENEWAL_INTERVAL) } else { now };

@@ -133,6 +133,8 @@ mod tests {
             gateways: vec![address(1)],
             mtu: None,
             internal: false,
+            encrypted: false,
+            ingress: false,
             endpoints: services.clone().map(endpoint).collect(),
             services: services.clone().map(service).map(Shared::from).collect(),
         };
@@ -152,7 +154,12 @@ mod tests {
             node_address: Ipv4Addr::LOCALHOST.into(),
             networks: vec![network.into()],
             ingress: Some(
-                IngressState { vni: 4096, nodes: vec![], ports: services.clone().map(port).collect() }.into(),
+                IngressState {
+                    vni: 4096,
+                    ports: services.clone().map(port).collect(),
+                    ..IngressState::default()
+                }
+                .into(),
             ),
         };
         let tasks = services.map(task).map(Shared::from).collect();

@@ -6,7 +6,7 @@ use crate::backend::key::StoreKey;
 use crate::backend::{Seed, blocking};
 use crate::config::{ClusterMode, InitRequest, JoinRequest, LocalNodeState, RemoteManager};
 use crate::error::{Error, ErrorKind, Result};
-use crate::identity::ca::{self, Authority};
+use crate::identity::ca::Authority;
 use crate::identity::files::{self, NodeIdentity};
 use crate::identity::keystore::{Keystore, KeystoreError, UnlockKey};
 use crate::identity::{random, token};
@@ -31,8 +31,6 @@ use tokio_util::sync::CancellationToken;
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Delay between attempts to start swarm mode.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
-/// Lifetime of the first certificate, which is issued before the cluster settings are available.
-const INITIAL_CERT_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
 
 /// Returns the local node state and an error message, which is empty if the node is healthy.
 pub(super) fn condition(node: &Node) -> (LocalNodeState, String) {
@@ -289,6 +287,8 @@ impl Cluster {
 
     /// Removes files left by a previous cluster, creates a keystore and saves the node identity.
     pub(super) async fn begin(&self, settings: &Settings, identity: &NodeIdentity) -> Result<Keystore> {
+        // The old key may be known to another cluster, or shared with a clone of this machine.
+        self.shared.config.executor.rotate_data_path_key().await;
         let (layout, identity) = (self.shared.layout.clone(), identity.clone());
         tracing::info!(node = %settings.node_id, cluster = %settings.cluster_id, address = settings.advertise, "joining swarm");
         blocking(move || {
@@ -310,11 +310,17 @@ impl Cluster {
         if settings.is_single_node() {
             return self.let_others_in(node, request).await;
         }
+        if request.encrypt {
+            return Err(Error::invalid(
+                "--encrypt cannot be used with --force-new-cluster, which keeps the cluster's settings",
+            ));
+        }
         if !request.listen_addr.is_empty() {
             settings.listen = Some(address::listen(&request.listen_addr)?);
         }
         if let Some(listen) = settings.listen.filter(|_| !request.advertise_addr.is_empty()) {
-            settings.advertise = address::advertise(&request.advertise_addr, listen, None)?.to_string();
+            settings.move_to(address::advertise(&request.advertise_addr, listen, None)?);
+            settings.is_detected = false;
         }
         let manager = self.continue_at(&node, settings).await?;
         demote_lost(&manager).await?;
@@ -396,6 +402,7 @@ impl Cluster {
         let admission = join::admission(request).await?;
         let advertise = address::advertise(&request.advertise_addr, listen, Some(&admission.remote))?;
         let data_path = address::data_path(&request.data_path_addr, advertise)?;
+        let is_detected = request.advertise_addr.is_empty() && listen.ip().is_unspecified();
         let listen = address::listen_for(listen, advertise);
         let subject = &admission.identity.subject;
         let settings = Settings {
@@ -405,6 +412,7 @@ impl Cluster {
             listen: Some(listen),
             advertise: advertise.to_string(),
             data_path,
+            is_detected,
             managers: admission.managers,
         };
         let keystore = self.begin(&settings, &admission.identity).await?;
@@ -477,6 +485,7 @@ pub(super) struct Addresses {
     pub listen: Option<SocketAddr>,
     pub advertise: String,
     pub data_path: String,
+    pub is_detected: bool,
 }
 
 impl Addresses {
@@ -488,10 +497,11 @@ impl Addresses {
     /// Resolves the listen, advertise and data path addresses.
     pub fn new(listen: &str, advertise: &str, data_path: &str) -> Result<Self> {
         let listen = address::listen(listen)?;
+        let is_detected = advertise.is_empty() && listen.ip().is_unspecified();
         let advertise = address::advertise(advertise, listen, None)?;
         let data_path = address::data_path(data_path, advertise)?;
         let listen = Some(address::listen_for(listen, advertise));
-        Ok(Self { listen, advertise: advertise.to_string(), data_path })
+        Ok(Self { listen, advertise: advertise.to_string(), data_path, is_detected })
     }
 
     /// Builds settings with these addresses and this node as the only manager.
@@ -505,13 +515,19 @@ impl Addresses {
             listen: self.listen,
             advertise: self.advertise,
             data_path: self.data_path,
+            is_detected: self.is_detected,
         }
     }
 
     /// Returns the addresses for single-node mode, which has no network listener.
     fn single_node() -> Self {
         let address = Ipv4Addr::LOCALHOST;
-        Self { listen: None, advertise: format!("{address}:0"), data_path: address.to_string() }
+        Self {
+            listen: None,
+            advertise: format!("{address}:0"),
+            data_path: address.to_string(),
+            is_detected: false,
+        }
     }
 }
 
@@ -529,7 +545,6 @@ impl BootstrapData {
         let authority = Authority::generate(now).map_err(failed)?;
         let cluster_id = ClusterId::from_random(random().map_err(failed)?);
         let node_id = NodeId::from_random(random().map_err(failed)?);
-        let identity = first_identity(&authority, &node_id, &cluster_id, life)?;
         let root = authority.root_der().map_err(failed)?;
         let cluster = ClusterObject {
             id: cluster_id,
@@ -542,6 +557,7 @@ impl BootstrapData {
             } else {
                 request.data_path_port
             },
+            encrypted: request.encrypt,
             ..ClusterObject::default()
         };
         let unlock_key = crate::manager::writes::swarm::unlock_key(&cluster.spec, "", false)?;
@@ -552,23 +568,10 @@ impl BootstrapData {
             join_tokens: token::generate_pair(&root).map_err(failed)?,
             ..ClusterSecrets::default()
         };
-        Ok(Self { request: request.clone(), record: ClusterRecord { cluster, secrets }, identity })
+        let record = ClusterRecord { cluster, secrets };
+        let identity = NodeIdentity::self_issued(&record, &node_id, life)?;
+        Ok(Self { request: request.clone(), record, identity })
     }
-}
-
-/// Issues the first manager's key and certificate directly from the CA.
-pub(super) fn first_identity(
-    authority: &Authority,
-    node: &NodeId,
-    cluster: &ClusterId,
-    life: Option<Duration>,
-) -> Result<NodeIdentity> {
-    let failed = |e| Error::from_cause("issue this node's certificate", &e);
-    let (key_pem, csr_pem) = ca::request().map_err(failed)?;
-    let (now, life) = (SystemTime::now(), life.unwrap_or(INITIAL_CERT_LIFETIME));
-    let certificate =
-        authority.sign(&csr_pem, node, NodeRole::Manager, cluster, now, life).map_err(failed)?;
-    NodeIdentity::new(authority.root_pem.clone(), certificate, key_pem).map_err(failed)
 }
 
 /// Waits until this node has a session with the leader. If this node is a manager, also waits until the node

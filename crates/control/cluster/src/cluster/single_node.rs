@@ -26,8 +26,11 @@ impl Cluster {
                 Error::precondition(format!("failed to listen on remote API address {place}: {error}"))
             })?);
         }
-        let Addresses { listen, advertise, data_path } = addresses;
-        let settings = Settings { listen, advertise, data_path, ..node.settings() };
+        if let Some(manager) = node.manager().filter(|_| request.encrypt) {
+            gantry_planner::upgrade::require_current(&manager.store.read(), "encryption is")?;
+        }
+        let Addresses { listen, advertise, data_path, is_detected } = addresses;
+        let settings = Settings { listen, advertise, data_path, is_detected, ..node.settings() };
         let manager = self.continue_at(&node, settings).await?;
         swarm::open(&manager, request, spec).await?;
         wait_joined(&self.inside()?).await?;

@@ -3,30 +3,44 @@
 use super::{BACKDATE, IdentityError, random, role_unit};
 use gantry_model::id::{ClusterId, NodeId};
 use gantry_model::node::{NodeRole, TlsInfo};
+use gantry_planner::ClusterRecord;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType, SerialNumber,
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use serde::{Deserialize, Serialize};
 use std::time::{Duration, SystemTime};
 use x509_parser::prelude::{FromDer, X509Certificate};
+
+/// The name under which the cluster's secrets hold the cross-signed certificate.
+pub(super) const CROSS_SIGNED: &str = "cross-signed-ca";
 
 /// Lifetime of the CA, the same as SwarmKit's.
 const CA_LIFETIME: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 
 /// The CA certificate and private key, which are kept in the replicated state.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Authority {
     /// Root certificate in PEM format.
     pub root_pem: String,
     key_pem: String,
+    /// During a rotation, this CA's certificate as issued by the previous CA. It is appended to every issued
+    /// certificate, so that nodes which trust only the previous CA accept them. Otherwise empty.
+    pub(super) cross_signed_pem: String,
 }
 
 impl std::fmt::Debug for Authority {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Authority").finish_non_exhaustive()
+    }
+}
+
+/// Returns the lifetime of the cluster's node certificates.
+pub fn certificate_lifetime(record: &ClusterRecord) -> Duration {
+    match u64::try_from(record.cluster.spec.ca_config.node_cert_expiry) {
+        Ok(nanoseconds @ 1..) => Duration::from_nanos(nanoseconds),
+        _ => Duration::from_secs(90 * 24 * 3600),
     }
 }
 
@@ -41,22 +55,50 @@ impl Authority {
     ///
     /// Fails if key generation, serial number generation or signing fails.
     pub fn generate(now: SystemTime) -> Result<Self, IdentityError> {
+        Self::create("swarm-ca", None, now)
+    }
+
+    /// Generates a CA to replace this one, and cross-signs it.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::generate`], or if this CA's key or certificate is invalid.
+    pub fn successor(&self, now: SystemTime) -> Result<Self, IdentityError> {
+        // Certificates identify their issuer by name.
+        Self::create(&format!("swarm-ca-{:016x}", u64::from_be_bytes(random()?)), Some(self), now)
+    }
+
+    fn issuer(&self) -> Result<Issuer<'static, KeyPair>, IdentityError> {
+        let key = KeyPair::from_pem(&self.key_pem).map_err(failed("failed to parse the CA key"))?;
+        Issuer::from_ca_cert_pem(&self.root_pem, key).map_err(failed("failed to parse the CA certificate"))
+    }
+
+    fn create(name: &str, previous: Option<&Self>, now: SystemTime) -> Result<Self, IdentityError> {
         let key = KeyPair::generate().map_err(failed("failed to generate the CA key"))?;
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
-        params.distinguished_name.push(DnType::CommonName, "swarm-ca");
+        params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.not_before = rcgen::date_time_ymd(1970, 1, 1) + since_epoch(now - BACKDATE);
         params.not_after = rcgen::date_time_ymd(1970, 1, 1) + since_epoch(now + CA_LIFETIME);
         params.serial_number = Some(serial()?);
         let certificate = params.self_signed(&key).map_err(failed("failed to sign the CA certificate"))?;
-        Ok(Self { root_pem: certificate.pem(), key_pem: key.serialize_pem() })
+        let cross_signed_pem = match previous {
+            Some(previous) => params
+                .signed_by(&key, &previous.issuer()?)
+                .map_err(failed("failed to cross-sign the CA"))?
+                .pem(),
+            None => String::new(),
+        };
+        Ok(Self { root_pem: certificate.pem(), key_pem: key.serialize_pem(), cross_signed_pem })
     }
 
-    /// Reconstructs the CA from its stored certificate and key.
-    pub fn from_parts(root_pem: String, key_pem: String) -> Self {
-        Self { root_pem, key_pem }
+    /// Reconstructs the CA that currently issues the cluster's certificates.
+    pub fn from_record(record: &ClusterRecord) -> Self {
+        let secrets = &record.secrets;
+        let cross_signed_pem = secrets.other.get(CROSS_SIGNED).cloned().unwrap_or_default();
+        Self { root_pem: secrets.ca_certificate.clone(), key_pem: secrets.ca_key.clone(), cross_signed_pem }
     }
 
     /// Returns the private key in PEM format, for storage.
@@ -73,7 +115,8 @@ impl Authority {
         der_of(&self.root_pem)
     }
 
-    /// Issues a node certificate. Only the public key is taken from the CSR; the CA sets all other fields.
+    /// Issues a node certificate, and returns its chain. Only the public key is taken from the CSR; the CA
+    /// sets all other fields.
     ///
     /// # Errors
     ///
@@ -89,9 +132,7 @@ impl Authority {
     ) -> Result<String, IdentityError> {
         let request = CertificateSigningRequestParams::from_pem(csr_pem)
             .map_err(failed("failed to parse the certificate request"))?;
-        let key = KeyPair::from_pem(&self.key_pem).map_err(failed("failed to parse the CA key"))?;
-        let issuer = Issuer::from_ca_cert_pem(&self.root_pem, key)
-            .map_err(failed("failed to parse the CA certificate"))?;
+        let issuer = self.issuer()?;
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::OrganizationName, cluster.as_str());
@@ -112,7 +153,7 @@ impl Authority {
         let certificate = params
             .signed_by(&request.public_key, &issuer)
             .map_err(failed("failed to sign the certificate"))?;
-        Ok(certificate.pem())
+        Ok(certificate.pem() + &self.cross_signed_pem)
     }
 
     /// Returns the public CA information shown by the API.
@@ -121,26 +162,39 @@ impl Authority {
     ///
     /// Fails if the root certificate cannot be parsed.
     pub fn tls_info(&self) -> Result<TlsInfo, IdentityError> {
-        tls_info(&self.root_pem)
+        tls_info(&self.root_pem, &self.root_pem)
     }
 }
 
-/// Extracts the trust root, issuer subject and public key from a CA certificate.
+/// Describes the trust root `roots_pem` and the issuer of the first certificate in `chain_pem`.
 ///
 /// # Errors
 ///
-/// Fails if `root_pem` is not a valid PEM certificate.
-pub fn tls_info(root_pem: &str) -> Result<TlsInfo, IdentityError> {
+/// Fails if a certificate is malformed, or the issuer is in neither argument.
+pub fn tls_info(roots_pem: &str, chain_pem: &str) -> Result<TlsInfo, IdentityError> {
     use base64::Engine;
     let base64 = base64::engine::general_purpose::STANDARD;
-    let der = der_of(root_pem)?;
-    let (_, certificate) =
-        X509Certificate::from_der(&der).map_err(|e| IdentityError::Unreadable(e.to_string()))?;
+    let all = [chain_of(chain_pem)?, chain_of(roots_pem)?].concat();
+    let parsed = all.iter().map(|der| X509Certificate::from_der(der).map(|(_, certificate)| certificate));
+    let parsed: Vec<_> =
+        parsed.collect::<Result<_, _>>().map_err(|e| IdentityError::Unreadable(e.to_string()))?;
+    let issuer = parsed.first().and_then(|first| parsed.iter().find(|it| it.subject() == first.issuer()));
+    let issuer = issuer.ok_or_else(|| IdentityError::Unreadable("its issuer is unknown".to_owned()))?;
     Ok(TlsInfo {
-        trust_root: root_pem.to_owned(),
-        cert_issuer_subject: base64.encode(certificate.subject().as_raw()),
-        cert_issuer_public_key: base64.encode(certificate.public_key().raw),
+        trust_root: roots_pem.to_owned(),
+        cert_issuer_subject: base64.encode(issuer.subject().as_raw()),
+        cert_issuer_public_key: base64.encode(issuer.public_key().raw),
     })
+}
+
+/// Decodes all certificates in `pem`.
+///
+/// # Errors
+///
+/// Fails if a certificate block is malformed.
+pub fn chain_of(pem: &str) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
+    let all = CertificateDer::pem_slice_iter(pem.as_bytes());
+    all.collect::<Result<_, _>>().map_err(|e| IdentityError::Unreadable(e.to_string()))
 }
 
 /// Generates a private key and a CSR for it, both in PEM format.

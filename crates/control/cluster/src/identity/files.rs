@@ -8,10 +8,14 @@ use super::{IdentityError, Subject, ca};
 use crate::error::Error;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use gantry_model::id::NodeId;
+use gantry_model::node::NodeRole;
+use gantry_planner::ClusterRecord;
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
 
 /// Keystore label for sealing the private key.
 const KEY_SEAL_LABEL: &str = "the node's private key";
@@ -23,9 +27,9 @@ const KEY_END: &str = "-----END GANTRY SEALED KEY-----";
 pub struct NodeIdentity {
     /// Identity stated in the certificate.
     pub subject: Subject,
-    /// The CA's certificate, as PEM.
+    /// The trusted CA certificates, as PEM. There are two during a CA rotation.
     pub root_pem: String,
-    /// The node's certificate, as PEM.
+    /// The node's certificate chain, as PEM.
     pub certificate_pem: String,
     /// The node's key, as PEM.
     pub key_pem: String,
@@ -46,6 +50,23 @@ impl NodeIdentity {
     pub fn new(root_pem: String, certificate_pem: String, key_pem: String) -> Result<Self, IdentityError> {
         let subject = Subject::of_der(&ca::der_of(&certificate_pem)?)?;
         Ok(Self { subject, root_pem, certificate_pem, key_pem })
+    }
+
+    /// Issues a manager's key and certificate directly from the cluster's CA. `life` overrides the lifetime
+    /// in the cluster's spec.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the CA is invalid or the key cannot be generated.
+    pub fn self_issued(record: &ClusterRecord, node: &NodeId, life: Option<Duration>) -> Result<Self, Error> {
+        let issue = || {
+            let ((key_pem, csr_pem), cluster) = (ca::request()?, &record.cluster);
+            let (now, life) = (SystemTime::now(), life.unwrap_or_else(|| ca::certificate_lifetime(record)));
+            let authority = ca::Authority::from_record(record);
+            let chain = authority.sign(&csr_pem, node, NodeRole::Manager, &cluster.id, now, life)?;
+            Self::new(cluster.tls_info.trust_root.clone(), chain, key_pem)
+        };
+        issue().map_err(|e| Error::from_cause("issue this node's certificate", &e))
     }
 
     /// Loads the identity from `dir`, or returns `None` if there is none.
@@ -157,9 +178,7 @@ pub(crate) fn remove(path: &Path, operation: impl Fn(&Path) -> std::io::Result<(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gantry_model::id::{ClusterId, NodeId};
-    use gantry_model::node::NodeRole;
-    use std::time::{Duration, SystemTime};
+    use gantry_model::id::ClusterId;
 
     #[test]
     fn an_identity_comes_back_from_disk() {

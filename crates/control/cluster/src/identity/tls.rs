@@ -2,14 +2,19 @@
 //! configurations. Connections that are already open are not affected.
 
 use super::files::NodeIdentity;
-use super::{IdentityError, ca};
+use super::{IdentityError, Subject, ca};
+use gantry_model::node::TlsInfo;
 use parking_lot::RwLock;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    ClientConfig, DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig, SignatureScheme,
+};
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 /// ALPN protocol for node-to-node streams, which share a port with gRPC.
 pub const STREAM_PROTOCOL: &[u8] = b"gantry-stream/1";
@@ -24,6 +29,8 @@ pub struct Credentials {
 pub struct Tls {
     /// Identity from which the configurations were built.
     pub identity: NodeIdentity,
+    /// The trust root and issuer of `identity`.
+    pub info: TlsInfo,
     /// Configuration for incoming gRPC and stream connections.
     pub server: Arc<ServerConfig>,
     /// Configuration for outgoing gRPC connections.
@@ -69,9 +76,11 @@ fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-fn roots(root_pem: &str) -> Result<RootCertStore, IdentityError> {
+fn roots(certificates: Vec<CertificateDer<'static>>) -> Result<RootCertStore, IdentityError> {
     let mut roots = RootCertStore::empty();
-    roots.add(ca::der_of(root_pem)?).map_err(failed("failed to load the cluster CA certificate"))?;
+    for certificate in certificates {
+        roots.add(certificate).map_err(failed("failed to load the cluster CA certificate"))?;
+    }
     Ok(roots)
 }
 
@@ -84,9 +93,9 @@ fn client_builder() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::WantsV
 impl Tls {
     fn new(identity: NodeIdentity) -> Result<Self, IdentityError> {
         let unreadable = |e: rustls::pki_types::pem::Error| IdentityError::Unreadable(e.to_string());
-        let chain = vec![ca::der_of(&identity.certificate_pem)?, ca::der_of(&identity.root_pem)?];
+        let chain = ca::chain_of(&identity.certificate_pem)?;
         let key = PrivateKeyDer::from_pem_slice(identity.key_pem.as_bytes()).map_err(unreadable)?;
-        let roots = Arc::new(roots(&identity.root_pem)?);
+        let roots = Arc::new(roots(ca::chain_of(&identity.root_pem)?)?);
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider())
             .allow_unauthenticated()
             .build()
@@ -94,7 +103,7 @@ impl Tls {
         let mut server = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(failed("failed to configure TLS 1.3"))?
-            .with_client_cert_verifier(verifier)
+            .with_client_cert_verifier(Arc::new(AllowExpired(verifier)))
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(failed("failed to load the node certificate"))?;
         server.alpn_protocols = vec![b"h2".to_vec(), STREAM_PROTOCOL.to_vec()];
@@ -110,6 +119,7 @@ impl Tls {
         stream_server.alpn_protocols = vec![STREAM_PROTOCOL.to_vec()];
         stream_client.alpn_protocols = vec![STREAM_PROTOCOL.to_vec()];
         Ok(Self {
+            info: ca::tls_info(&identity.root_pem, &identity.certificate_pem)?,
             identity,
             server: Arc::new(server),
             client: Arc::new(client),
@@ -123,9 +133,9 @@ impl Tls {
 ///
 /// # Errors
 ///
-/// Fails if `root_pem` is not a valid CA certificate.
-pub fn joiner_config(root_pem: &str) -> Result<Arc<ClientConfig>, IdentityError> {
-    let mut config = client_builder()?.with_root_certificates(roots(root_pem)?).with_no_client_auth();
+/// Fails if `root` is not a valid CA certificate.
+pub fn joiner_config(root: CertificateDer<'static>) -> Result<Arc<ClientConfig>, IdentityError> {
+    let mut config = client_builder()?.with_root_certificates(roots(vec![root])?).with_no_client_auth();
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(Arc::new(config))
 }
@@ -143,6 +153,55 @@ pub fn unverified_config() -> Result<Arc<ClientConfig>, IdentityError> {
         .with_no_client_auth();
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(Arc::new(config))
+}
+
+/// Verifies client certificates, but accepts those that have expired, so that a node which was switched off
+/// can renew its certificate. [`crate::rpc::listen::Caller`] restricts such a client to renewal.
+#[derive(Debug)]
+struct AllowExpired(Arc<dyn ClientCertVerifier>);
+
+impl ClientCertVerifier for AllowExpired {
+    fn client_auth_mandatory(&self) -> bool {
+        self.0.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.0.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        let expiry =
+            Subject::of_der(end_entity).ok().and_then(|it| it.not_after.duration_since(UNIX_EPOCH).ok());
+        let time = expiry.map_or(now, |expiry| now.min(UnixTime::since_unix_epoch(expiry)));
+        self.0.verify_client_cert(end_entity, intermediates, time)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
+    }
 }
 
 /// Accepts every certificate, but still checks the signature of the handshake.

@@ -13,14 +13,16 @@ use crate::proto::{
     SessionRequest, StatusRequest,
 };
 use crate::request::{AttachRequest, Request as Write};
+use crate::rpc::listen::Caller;
 use crate::rpc::status::{self, status};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use gantry_model::id::{NodeId, TaskId};
 use gantry_model::job::RunId;
-use gantry_model::node::{Node, NodeDescription, NodeState, PathProblem};
+use gantry_model::node::{Connectivity, Node, NodeDescription, NodeState, TlsInfo};
 use gantry_model::task::TaskStatus;
 use gantry_model::task_volume::Inventory;
 use gantry_model::volume_move::MoveReport;
+use gantry_planner::failure_detector::judge_data_path;
 use gantry_planner::lease::LEASE_DURATION;
 use gantry_planner::{AffectedNodes, Assignment, Change, Object, Revision, usage, volume_move};
 use jiff::Timestamp;
@@ -64,9 +66,12 @@ impl DispatcherService {
 
     /// Checks that the caller is a cluster node and that this manager is the leader.
     fn admit<T>(&self, request: &Request<T>) -> Result<Subject, Status> {
-        let subject = status::subject(request)?;
-        self.manager.admit(&subject.node_id)?;
-        Ok(subject)
+        // A removed node must learn that it was removed, even if its certificate has expired too.
+        if let Some(subject) = request.extensions().get::<Caller>().and_then(|caller| caller.subject.as_ref())
+        {
+            self.manager.admit(&subject.node_id)?;
+        }
+        status::subject(request)
     }
 }
 
@@ -112,7 +117,17 @@ impl Manager {
     }
 
     async fn node_arrived(&self, subject: &Subject, request: &SessionRequest) -> Result<(), Status> {
-        let description: NodeDescription = status::parse(&request.description, "the node description")?;
+        let mut description: NodeDescription = status::parse(&request.description, "the node description")?;
+        // WireGuard identifies peers by key, so a duplicate would take the traffic of the node that has it.
+        let (state, key) = (self.store.read(), &description.engine.wireguard_key);
+        let has_key = |node: &Arc<Node>| node.description.engine.wireguard_key == *key;
+        if !key.is_empty()
+            && !state.node(&subject.node_id).is_some_and(has_key)
+            && state.nodes().iter().any(has_key)
+        {
+            tracing::warn!(node = %subject.node_id, "ignoring a WireGuard key that belongs to another node");
+            description.engine.wireguard_key.clear();
+        }
         let (supported, needed) = (description.engine.feature_version, self.store.read().feature_version());
         if supported < needed {
             return Err(status::refusal(
@@ -170,14 +185,21 @@ impl Manager {
             let loads = status::parse(&beat.loads, "the node's load report")?;
             self.sessions.record_loads(id, loads);
         }
-        let paths: Vec<PathProblem> = status::parse(&beat.paths, "the node's connectivity report")?;
-        if node.paths != paths || node.status.state != NodeState::Ready {
+        let what = "the node's connectivity report";
+        let report = match beat.connectivity.is_empty() {
+            true => Connectivity { problems: status::parse(&beat.paths, what)?, ..Connectivity::default() },
+            false => status::parse(&beat.connectivity, what)?,
+        };
+        let silence = |peer: &NodeId| self.sessions.steady_silence(peer);
+        let (paths, is_down) = judge_data_path(&self.store.read(), id == self.store.id(), report, silence);
+        if (&node.paths, node.data_path_down) != (&paths, is_down) || node.status.state != NodeState::Ready {
             for trouble in paths.iter().filter(|trouble| !node.paths.contains(trouble)) {
                 tracing::warn!(node = %id, peer = %trouble.peer, "{}", trouble.detail);
             }
             let changed = self.change_node(id, |node| {
-                let same = node.paths == paths && node.status.state == NodeState::Ready;
-                node.paths = paths.clone();
+                let same = (&node.paths, node.data_path_down) == (&paths, is_down)
+                    && node.status.state == NodeState::Ready;
+                (node.paths, node.data_path_down) = (paths.clone(), is_down);
                 node.status.state = NodeState::Ready;
                 node.status.message = String::new();
                 !same
@@ -204,6 +226,7 @@ struct SentState {
     assignment: Option<Assignment>,
     managers: Vec<KnownManager>,
     role: String,
+    tls_info: TlsInfo,
     /// Pending stop requests for tasks that may still be receiving traffic. Each request is identified by its
     /// store index. Once all nodes have applied that index, the leader notifies the task's node and removes
     /// the entry.
@@ -245,6 +268,15 @@ impl SentState {
         message.managers.clone_from(&managers);
         role.clone_into(&mut message.role);
         (self.managers, self.role) = (managers, role.to_owned());
+        news
+    }
+
+    /// Adds the cluster's trust root and issuer to `message` if they changed, and returns whether they did.
+    fn take_tls_info(&mut self, message: &mut SessionMessage, info: &TlsInfo) -> bool {
+        let news = *info != self.tls_info;
+        if news {
+            (message.tls_info, self.tls_info) = (json_of(info), info.clone());
+        }
         news
     }
 
@@ -344,6 +376,7 @@ impl SessionTask {
         let managers =
             members.map(|m| KnownManager { node_id: m.node_id.to_string(), addr: m.addr }).collect();
         news |= told.take_managers_and_role(&mut message, managers, object.spec.role.as_str());
+        news |= told.take_tls_info(&mut message, &state.cluster()?.cluster.tls_info);
         news |= told.take_settled(&mut message, settled);
         Some(news.then_some(message))
     }

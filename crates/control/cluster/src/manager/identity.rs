@@ -18,9 +18,6 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tonic::{Request, Response, Status};
 
-/// Certificate lifetime used if the swarm spec sets none.
-const DEFAULT_CERT_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
-
 /// Implementation of the `Identity` gRPC service.
 pub struct IdentityService {
     manager: Manager,
@@ -43,11 +40,9 @@ impl IdentityService {
         node: &NodeId,
         role: NodeRole,
     ) -> Result<CertificateReply, Status> {
-        let authority =
-            Authority::from_parts(record.secrets.ca_certificate.clone(), record.secrets.ca_key.clone());
-        let expiry = u64::try_from(record.cluster.spec.ca_config.node_cert_expiry).unwrap_or(0);
-        let by_spec = if expiry == 0 { DEFAULT_CERT_LIFETIME } else { Duration::from_nanos(expiry) };
-        let life = self.manager.timing.certificate_validity.unwrap_or(by_spec);
+        let authority = Authority::from_record(record);
+        let life =
+            self.manager.timing.certificate_validity.unwrap_or_else(|| ca::certificate_lifetime(record));
         let now =
             UNIX_EPOCH + Duration::from_millis(self.manager.store.now().as_millisecond().unsigned_abs());
         let certificate_pem =
@@ -60,8 +55,9 @@ impl IdentityService {
         Ok(CertificateReply {
             node_id: node.to_string(),
             certificate_pem,
-            root_pem: authority.root_pem,
+            root_pem: record.cluster.tls_info.trust_root.clone(),
             role: role.as_str().into(),
+            rotates_key: false,
         })
     }
 }
@@ -80,7 +76,7 @@ pub fn new_node(id: NodeId, role: NodeRole, availability: Availability) -> Node 
 #[tonic::async_trait]
 impl Identity for IdentityService {
     async fn get_root(&self, _: Request<RootRequest>) -> Result<Response<RootReply>, Status> {
-        let root_pem = self.cluster()?.secrets.ca_certificate.clone();
+        let root_pem = self.cluster()?.cluster.tls_info.trust_root.clone();
         ca::der_of(&root_pem).map_err(|e| status(Error::from_cause("read the CA", &e)))?;
         Ok(Response::new(RootReply { root_pem }))
     }
@@ -117,7 +113,9 @@ impl Identity for IdentityService {
     }
 
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<CertificateReply>, Status> {
-        let subject = status::subject(&request)?;
+        // An expired certificate still proves which node is calling. Removing the node revokes it.
+        let certificate = request.extensions().get::<Caller>().and_then(|caller| caller.subject.clone());
+        let subject = certificate.map_or_else(|| status::subject(&request), Ok)?;
         if !self.manager.store.leads() {
             return Err(self.manager.not_leading());
         }
@@ -130,6 +128,11 @@ impl Identity for IdentityService {
         // can still reach it as a peer.
         let member = self.manager.store.members().iter().any(|member| member.node_id == subject.node_id);
         let role = if member { NodeRole::Manager } else { node.spec.role };
-        self.sign(&record, &request.get_ref().csr_pem, &subject.node_id, role).map(Response::new)
+        let reply = self.sign(&record, &request.get_ref().csr_pem, &subject.node_id, role)?;
+        // A node whose daemon is stopped cannot learn a new key, and its containers would be cut off. A CA
+        // rotation ends with another renewal, after every node has taken part.
+        let rotates_key = !record.cluster.root_rotation_in_progress
+            && state.nodes().iter().all(|node| node.status.state == gantry_model::node::NodeState::Ready);
+        Ok(Response::new(CertificateReply { rotates_key, ..reply }))
     }
 }

@@ -54,6 +54,7 @@ struct Inner {
 
 struct Session {
     id: String,
+    opened: Instant,
     /// Sender for the session's stream. It is `None` until the first message is queued, because that message
     /// carries the session ID and must arrive before any other.
     sender: Option<SessionSender>,
@@ -126,7 +127,15 @@ impl Sessions {
     /// a notifier that fires when there may be updates to send to the node.
     pub fn open(&self, node: NodeId, id: String, end: CancellationToken) -> Arc<Notify> {
         let (news, silent, progress) = (Arc::<Notify>::default(), BTreeSet::new(), Progress::default());
-        let session = Session { id, sender: None, end, silent, progress, notify: Arc::clone(&news) };
+        let session = Session {
+            id,
+            opened: Instant::now(),
+            sender: None,
+            end,
+            silent,
+            progress,
+            notify: Arc::clone(&news),
+        };
         self.expect(&node);
         let mut inner = self.lock();
         inner.end(&node);
@@ -339,6 +348,15 @@ impl Sessions {
     /// Returns the time of a node's last contact with this leader.
     pub fn last_heard(&self, node: &NodeId) -> Option<Instant> {
         self.lock().heard.get(node).copied()
+    }
+
+    /// Returns the time since a node's last heartbeat, or `None` if it has no session or has only just
+    /// connected. Until its peers have probed it again, their reports describe the time when it was down.
+    pub fn steady_silence(&self, node: &NodeId) -> Option<Duration> {
+        const PROBE_DELAY: Duration = Duration::from_secs(5);
+        let inner = self.lock();
+        inner.sessions.get(node).filter(|session| session.opened.elapsed() > PROBE_DELAY)?;
+        Some(inner.leased.get(node)?.elapsed())
     }
 
     /// Returns when this leader last renewed a node's lease.

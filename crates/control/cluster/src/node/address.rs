@@ -99,6 +99,18 @@ fn parse(text: &str) -> Option<SocketAddr> {
     text.parse::<SocketAddr>().ok().or_else(|| ip(text).map(|ip| SocketAddr::new(ip, DEFAULT_PORT)))
 }
 
+/// Returns the address to advertise instead of `advertised`, if that is no longer assigned to this host and
+/// there is a route to one of the `managers`, or a default route.
+pub fn replacement<'m>(advertised: &str, managers: impl Iterator<Item = &'m str>) -> Option<SocketAddr> {
+    let old: SocketAddr = advertised.parse().ok()?;
+    let is_gone =
+        UdpSocket::bind((old.ip(), 0)).is_err_and(|e| e.kind() == std::io::ErrorKind::AddrNotAvailable);
+    let mut found = managers.map(Some).chain([None]).filter(|_| is_gone).filter_map(outgoing);
+    found
+        .find(|ip| ip.is_ipv4() == old.is_ipv4() && !ip.is_loopback())
+        .map(|ip| SocketAddr::new(ip, old.port()))
+}
+
 /// Returns the source address that the kernel would use to reach `peer`. The address is found by connecting a
 /// UDP socket, which sends no packets.
 fn outgoing(peer: Option<&str>) -> Option<IpAddr> {

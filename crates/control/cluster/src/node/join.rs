@@ -13,6 +13,7 @@ use crate::rpc::dial::{Callee, channel_with};
 use crate::rpc::status::error_of;
 use gantry_model::id::NodeId;
 use gantry_model::node::Availability;
+use rustls::pki_types::CertificateDer;
 use std::time::Duration;
 use tonic::Request;
 
@@ -62,14 +63,14 @@ async fn ask(
     token: &JoinToken,
     availability: Availability,
 ) -> Result<(NodeIdentity, Vec<RemoteManager>)> {
-    let root_pem = fetch_root(remote, token).await?;
+    let root = fetch_root(remote, token).await?;
     let (key_pem, csr_pem) = ca::request().map_err(refused)?;
-    let (reply, managers) = issue(remote, &root_pem, &csr_pem, token, availability).await?;
-    let identity = NodeIdentity::new(root_pem, reply.certificate_pem, key_pem).map_err(refused)?;
+    let (reply, managers) = issue(remote, &root, &csr_pem, token, availability).await?;
+    let identity = NodeIdentity::new(reply.root_pem, reply.certificate_pem, key_pem).map_err(refused)?;
     Ok((identity, managers))
 }
 
-async fn fetch_root(remote: &str, token: &JoinToken) -> Result<String> {
+async fn fetch_root(remote: &str, token: &JoinToken) -> Result<CertificateDer<'static>> {
     let unreachable =
         |text: String| Error::unavailable(format!("could not reach the manager at {remote}: {text}"));
     let config = tls::unverified_config().map_err(refused)?;
@@ -80,15 +81,15 @@ async fn fetch_root(remote: &str, token: &JoinToken) -> Result<String> {
         .await
         .map_err(|_| unreachable("timed out".into()))?
         .map_err(|s| unreachable(error_of(&s).0.message))?;
-    let root_pem = reply.into_inner().root_pem;
-    let der = ca::der_of(&root_pem).map_err(refused)?;
+    // The token vouches only for the first certificate.
+    let der = ca::der_of(&reply.into_inner().root_pem).map_err(refused)?;
     token.check_root(&der).map_err(refused)?;
-    Ok(root_pem)
+    Ok(der)
 }
 
 async fn issue(
     remote: &str,
-    root_pem: &str,
+    root: &CertificateDer<'static>,
     csr_pem: &str,
     token: &JoinToken,
     availability: Availability,
@@ -99,7 +100,7 @@ async fn issue(
     for _ in 0..MAX_REDIRECTS {
         let callee =
             if next.node_id.is_empty() { Callee::Manager } else { Callee::Node(next.node_id.clone()) };
-        let config = tls::joiner_config(root_pem).map_err(refused)?;
+        let config = tls::joiner_config(root.clone()).map_err(refused)?;
         let channel = channel_with(&next.addr, &callee, config).map_err(|e| Error::invalid(e.to_string()))?;
         let request = IssueRequest {
             csr_pem: csr_pem.to_owned(),

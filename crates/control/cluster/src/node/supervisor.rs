@@ -1,7 +1,8 @@
-//! Reconciles the node's role and certificate with its spec, and persists the list of known managers.
+//! Reconciles the node's role, certificate and address, and persists the list of known managers.
 
-use super::{Node, generation_watch, start_manager};
+use super::{Node, address, generation_watch, start_manager};
 use crate::backend::blocking;
+use crate::config::RemoteManager;
 use crate::error::{Error, Result};
 use crate::identity::ca;
 use crate::identity::files::NodeIdentity;
@@ -12,7 +13,7 @@ use crate::proto::RenewRequest;
 use crate::proto::identity_client::IdentityClient;
 use crate::store::store_dir::{self, Description};
 use gantry_model::node::NodeRole;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::watch;
 
 /// Interval between reconciliation passes.
@@ -23,6 +24,17 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// appears to succeed and then fails again. The delay keeps the error visible long enough for users to see
 /// it.
 const MANAGER_RESTART_DELAY: Duration = Duration::from_secs(5);
+/// How long the advertised address must be missing before the node chooses another. An interface may only be
+/// restarting.
+const ADDRESS_LOSS_DELAY: Duration = Duration::from_secs(5);
+
+/// What the supervisor remembers between passes.
+struct Timers {
+    /// When to renew the certificate.
+    renewal: SystemTime,
+    /// When the advertised address was first found missing.
+    address_lost: Option<Instant>,
+}
 
 pub async fn run(node: Node) {
     let (found, successors) = watch::channel(Description::default());
@@ -32,7 +44,7 @@ pub async fn run(node: Node) {
 
 async fn supervise(node: Node, mut successors: watch::Receiver<Description>) {
     let mut wanted = node.agent().wanted_role();
-    let mut renewal = next_renewal(&node);
+    let mut timers = Timers { renewal: next_renewal(&node), address_lost: None };
     let stop = node.shared.stop.clone();
     loop {
         let role = *wanted.borrow_and_update();
@@ -40,7 +52,7 @@ async fn supervise(node: Node, mut successors: watch::Receiver<Description>) {
         // Not cancelable, so that the manager is never left half restarted.
         let followed = follow(&node, successor).await;
         let step = tokio::select! {
-            step = step(&node, role, &mut renewal) => followed.and(step),
+            step = step(&node, role, &mut timers) => followed.and(step),
             () = stop.cancelled() => return,
         };
         let pause = match step {
@@ -78,7 +90,7 @@ fn next_renewal(node: &Node) -> SystemTime {
     node.shared.credentials.current().identity.subject.renew_at(jitter)
 }
 
-async fn step(node: &Node, wanted: Option<NodeRole>, renewal: &mut SystemTime) -> Result<()> {
+async fn step(node: &Node, wanted: Option<NodeRole>, timers: &mut Timers) -> Result<()> {
     if let Some(manager) = node.manager()
         && let Some(reason) = manager.store.stopped()
     {
@@ -91,11 +103,15 @@ async fn step(node: &Node, wanted: Option<NodeRole>, renewal: &mut SystemTime) -
         return wipe_stores(node).await;
     }
     lock(node).await?;
-    let role = node.shared.credentials.current().identity.subject.role;
-    let changes = wanted.is_some_and(|wanted| wanted != role);
-    if changes || SystemTime::now() >= *renewal {
+    follow_address(node, &mut timers.address_lost).await?;
+    let (tls, now) = (node.shared.credentials.current(), SystemTime::now());
+    if node.agent().take_tls_request(&tls.info) {
+        timers.renewal = now;
+    }
+    let is_role_changed = wanted.is_some_and(|wanted| wanted != tls.identity.subject.role);
+    if is_role_changed || now >= timers.renewal || !tls.identity.subject.is_valid_at(now) {
         renew(node).await?;
-        *renewal = next_renewal(node);
+        timers.renewal = next_renewal(node);
     }
     let role = node.shared.credentials.current().identity.subject.role;
     match (role, node.manager()) {
@@ -114,9 +130,12 @@ async fn step(node: &Node, wanted: Option<NodeRole>, renewal: &mut SystemTime) -
         (NodeRole::Manager, Some(_)) => {}
     }
     // The leader sends the member list with the assignment. A manager missing from the list has been admitted
-    // but not yet added.
+    // but not yet added, and one that is listed with another address has moved.
     let settings = node.settings();
-    let listed = node.shared.calls.managers().iter().any(|manager| manager.node_id == settings.node_id);
+    let is_own = |it: &RemoteManager| {
+        it.node_id == settings.node_id && (!settings.is_detected || it.addr == settings.advertise)
+    };
+    let listed = node.shared.calls.managers().iter().any(is_own);
     // A manager without a log may still be listed from a previous membership.
     if let Some(manager) = node.manager()
         && (!listed || manager.store.embedded().is_some_and(|raft| raft.rejoin_guard().is_waiting()))
@@ -125,6 +144,24 @@ async fn step(node: &Node, wanted: Option<NodeRole>, renewal: &mut SystemTime) -
         node.join_raft(&manager).await?;
     }
     remember(node).await
+}
+
+/// Advertises another address if the node chose its address itself and has lost it, for example to DHCP.
+async fn follow_address(node: &Node, lost: &mut Option<Instant>) -> Result<()> {
+    let old = node.settings();
+    let others = old.managers.iter().filter(|manager| manager.node_id != old.node_id);
+    let others = others.map(|manager| manager.addr.as_str());
+    let Some(new) = old.is_detected.then(|| address::replacement(&old.advertise, others)).flatten() else {
+        *lost = None;
+        return Ok(());
+    };
+    if lost.get_or_insert_with(Instant::now).elapsed() < ADDRESS_LOSS_DELAY {
+        return Ok(());
+    }
+    tracing::warn!(old = old.advertise, %new, "this node's address has changed");
+    node.shared.settings.lock().move_to(new);
+    node.agent().report_description(node.settings().addresses());
+    node.save().await
 }
 
 /// Updates the keystore to use the cluster's current unlock key. On workers, and when autolock is off, the
@@ -201,23 +238,20 @@ async fn wipe_stores(node: &Node) -> Result<()> {
     blocking(move || store_dir::wipe(&layout.0)).await
 }
 
-/// Obtains a new key and certificate. The leader determines the certificate's role.
+/// Replaces the node's certificate, its trust root and its keys.
 async fn renew(node: &Node) -> Result<()> {
     let operation = "renew the node's certificate";
-    let (key_pem, csr_pem) = ca::request().map_err(|e| Error::from_cause(operation, &e))?;
-    let reply = node
-        .shared
-        .calls
-        .call(|channel| {
-            let request = RenewRequest { csr_pem: csr_pem.clone() };
-            async move { IdentityClient::new(channel).renew(request).await }
-        })
-        .await?
-        .into_inner();
-    let current = node.shared.credentials.current().identity.clone();
-    let fresh = NodeIdentity::new(current.root_pem.clone(), reply.certificate_pem, key_pem)
-        .map_err(|e| Error::from_cause(operation, &e))?;
-    if fresh.subject.node_id != current.subject.node_id {
+    let subject = node.shared.credentials.current().identity.subject.clone();
+    // Managers with expired certificates cannot elect a leader, but they have the CA's key.
+    let manager = node.manager().filter(|_| !subject.is_valid_at(SystemTime::now()));
+    let (fresh, rotates_key) = match manager.and_then(|manager| manager.store.newest().cluster().cloned()) {
+        Some(record) => {
+            let life = node.shared.config.timing.certificate_validity;
+            (NodeIdentity::self_issued(&record, &subject.node_id, life)?, false)
+        }
+        None => request_identity(node, operation).await?,
+    };
+    if fresh.subject.node_id != subject.node_id {
         return Err(Error::internal(
             "the leader returned a renewed certificate that was issued for another node instead of this node",
         ));
@@ -226,7 +260,25 @@ async fn renew(node: &Node) -> Result<()> {
     tracing::debug!(role = fresh.subject.role.as_str(), "renewed the node certificate");
     node.shared.credentials.replace(fresh).map_err(|e| Error::from_cause(operation, &e))?;
     node.shared.calls.reconnect();
+    if rotates_key {
+        node.shared.config.executor.rotate_data_path_key().await;
+    }
+    node.agent().report_description(node.settings().addresses());
     Ok(())
+}
+
+/// Asks the leader for a certificate. The leader determines its role, and whether the data path key is
+/// rotated too.
+async fn request_identity(node: &Node, operation: &str) -> Result<(NodeIdentity, bool)> {
+    let (key_pem, csr_pem) = ca::request().map_err(|e| Error::from_cause(operation, &e))?;
+    let asked = node.shared.calls.call(|channel| {
+        let request = RenewRequest { csr_pem: csr_pem.clone() };
+        async move { IdentityClient::new(channel).renew(request).await }
+    });
+    let reply = asked.await?.into_inner();
+    NodeIdentity::new(reply.root_pem, reply.certificate_pem, key_pem)
+        .map(|identity| (identity, reply.rotates_key))
+        .map_err(|e| Error::from_cause(operation, &e))
 }
 
 /// Persists the manager list received from the leader.

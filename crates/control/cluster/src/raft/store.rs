@@ -241,15 +241,22 @@ impl Backend for Embedded {
     async fn add_member(&self, id: NodeId, addr: String, incarnation: String) -> Result<()> {
         let member = Member { addr, incarnation };
         let known = self.metrics(|metrics| metrics.membership_config.membership().get_node(&id).cloned());
-        if let Some(known) = known
+        if let Some(known) = &known
             && !member.incarnation.is_empty()
             && known.incarnation != member.incarnation
         {
             // The node lost its log, so its old votes and the leader's replication progress for it are
             // invalid.
             self.remove_member(&id).await?;
-        } else if self.voters().contains(&id) {
-            return Ok(());
+        } else if let Some(known) = known.filter(|_| self.voters().contains(&id)) {
+            if known.addr == member.addr {
+                return Ok(());
+            }
+            // TLS verifies the node's ID, so a wrong address cannot make one node count as two voters.
+            let operation = format!("failed to change the address of manager {id} to {}", member.addr);
+            let change = ChangeMembers::SetNodes([(id, Member { addr: member.addr, ..known })].into());
+            let changed = self.raft.change_membership(change, true);
+            return outcome(tokio::time::timeout(Duration::from_secs(10), changed).await, &operation);
         }
         let limit = Duration::from_secs(30);
         let operation = || format!("failed to add manager {id} at {}", member.addr);

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
@@ -22,6 +22,9 @@ use tonic::transport::server::Connected;
 
 /// A handshake that takes longer than this is aborted.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a connection with an expired certificate stays open. Closing it makes the peer connect again with
+/// its new certificate.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of established connections that can be queued for the server.
 const BACKLOG: usize = 64;
 
@@ -30,6 +33,8 @@ const BACKLOG: usize = 64;
 pub struct Caller {
     /// Identity from the client certificate, or `None` for a joining node that has no certificate yet.
     pub subject: Option<Subject>,
+    /// Whether the certificate had expired when the connection was made. The caller may then only renew it.
+    pub is_expired: bool,
     /// Remote socket address.
     pub addr: SocketAddr,
 }
@@ -125,8 +130,18 @@ async fn accept_tls(
     if stream.get_ref().1.alpn_protocol() == Some(STREAM_PROTOCOL) {
         return serve_stream(stream, subject, handler).await;
     }
-    let stopped = Box::pin(stop.cancelled_owned());
-    drop(ready.send(Ok(Connection { stream, caller: Caller { subject, addr }, stopped })).await);
+    let is_expired = subject.as_ref().is_some_and(has_expired);
+    let stop = stop.child_token();
+    let stopped = Box::pin(stop.clone().cancelled_owned());
+    drop(ready.send(Ok(Connection { stream, caller: Caller { subject, is_expired, addr }, stopped })).await);
+    if is_expired {
+        tokio::time::sleep(RENEWAL_TIMEOUT).await;
+        stop.cancel();
+    }
+}
+
+fn has_expired(subject: &Subject) -> bool {
+    subject.not_after < SystemTime::now()
 }
 
 /// Performs the TLS handshake and returns the connection and the client's identity, if it presented a
@@ -157,9 +172,9 @@ async fn handshake(
     Some((stream, subject))
 }
 
-/// Passes a stream to `handler`. Unlike gRPC, streams always require a client certificate.
+/// Passes a stream to `handler`. Unlike gRPC, streams always require a valid client certificate.
 async fn serve_stream(stream: TlsStream<Stream>, subject: Option<Subject>, handler: StreamHandler) {
-    let Some(Subject { node_id, .. }) = subject else { return };
+    let Some(Subject { node_id, .. }) = subject.filter(|subject| !has_expired(subject)) else { return };
     match tokio::time::timeout(HANDSHAKE_TIMEOUT, NodeStream::accept(stream, node_id.clone())).await {
         Ok(Ok(stream)) => handler(stream),
         _ => tracing::debug!(node = %node_id, "another node opened a stream without specifying a service"),

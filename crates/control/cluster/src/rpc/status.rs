@@ -106,6 +106,9 @@ pub fn never_connected(status: &Status) -> bool {
 /// Returns the caller's identity, rejecting callers without a certificate.
 pub fn subject<T>(request: &Request<T>) -> Result<Subject, Status> {
     let caller = request.extensions().get::<Caller>();
+    if caller.is_some_and(|caller| caller.is_expired) {
+        return Err(status(Error::unavailable("this node's certificate has expired and is being renewed")));
+    }
     caller.and_then(|caller| caller.subject.clone()).ok_or_else(|| {
         status(Error::denied("Permission denied: this request requires a swarm node certificate"))
     })

@@ -3,11 +3,11 @@
 use super::{Backup, REJOIN_HINT, Recovery, absent, seconds, summary};
 use crate::backend::key::StoreKey;
 use crate::backend::{Seed, blocking, moved_to};
-use crate::cluster::lifecycle::{Addresses, first_identity, wait_joined};
+use crate::cluster::lifecycle::{Addresses, wait_joined};
 use crate::cluster::{Cluster, Membership};
 use crate::error::{Error, Result};
 use crate::etcd::{Access, Tree};
-use crate::identity::ca::Authority;
+use crate::identity::files::NodeIdentity;
 use crate::manager::identity::new_node;
 use crate::node::Node;
 use crate::store::store_dir::Description;
@@ -157,14 +157,7 @@ impl Cluster {
         place: Description,
     ) -> Result<()> {
         let record = state.cluster().ok_or_else(|| Error::invalid("the backup contains no swarm"))?;
-        let authority =
-            Authority::from_parts(record.secrets.ca_certificate.clone(), record.secrets.ca_key.clone());
-        let identity = first_identity(
-            &authority,
-            id,
-            &record.cluster.id,
-            self.shared.config.timing.certificate_validity,
-        )?;
+        let identity = NodeIdentity::self_issued(record, id, self.shared.config.timing.certificate_validity)?;
         let settings = addresses.settings(&identity);
         let keystore = self.begin(&settings, &identity).await?;
         let seed = Seed::next(state, settings.as_only_member(), 0);

@@ -1,24 +1,35 @@
 //! Write handlers for the swarm spec and join tokens.
 
 use super::commit;
+use crate::backend::key::StoreKey;
 use crate::config::{InitRequest, Rotate};
 use crate::error::{Error, Result};
 use crate::identity::keystore::UnlockKey;
-use crate::identity::{ca, token};
+use crate::identity::{ca, rotation, token};
 use crate::manager::Manager;
 use crate::request::Reply;
 use gantry_model::service::Version;
 use gantry_model::swarm::SwarmSpec;
-use gantry_planner::{Change, ClusterRecord, Object, validate};
+use gantry_planner::{Change, ClusterRecord, Object, State, upgrade, validate};
+use std::time::SystemTime;
 
-/// Rejects a swarm spec update that requests CA rotation (a changed `force_rotate`), which is not supported.
-pub fn offered(old: &SwarmSpec, new: &SwarmSpec) -> Result<()> {
-    if new.ca_config.force_rotate != old.ca_config.force_rotate {
-        return Err(Error::unsupported(
-            "replacing the certificate authority is not supported by this version of Gantry",
-        ));
+/// Number of nodes that an error message lists.
+const MAX_LISTED_NODES: usize = 5;
+
+fn rotate_ca(state: &State, record: &mut ClusterRecord) -> Result<()> {
+    upgrade::require_current(state, "CA rotation is")?;
+    if record.cluster.root_rotation_in_progress {
+        let pending = rotation::pending_nodes(state).take(MAX_LISTED_NODES);
+        let names: Vec<String> =
+            pending.map(|node| format!("{} ({})", node.description.hostname, node.id)).collect();
+        return Err(Error::precondition(format!(
+            "cannot rotate the CA: the previous rotation is still waiting for these nodes: {}. Try again \
+             later. If a node is down, start it or remove it with `gantry node rm`",
+            names.join(", ")
+        )));
     }
-    Ok(())
+    StoreKey::pin(record);
+    rotation::begin(record, SystemTime::now()).map_err(|e| Error::from_cause("rotate the CA", &e))
 }
 
 /// Returns the unlock key to store with `spec`. If autolock is off, returns an empty string. If `rotate` is
@@ -40,15 +51,17 @@ pub async fn update(manager: &Manager, version: Version, spec: SwarmSpec, rotate
         if record.cluster.version != version {
             return Err(Error::out_of_sequence());
         }
-        offered(&record.cluster.spec, &spec)?;
         let mut record = ClusterRecord::clone(record);
+        if spec.ca_config.force_rotate != record.cluster.spec.ca_config.force_rotate {
+            rotate_ca(state, &mut record)?;
+        }
         record.cluster.spec = validate::swarm_spec(spec.clone())?;
         record.secrets.unlock_key =
             unlock_key(&record.cluster.spec, &record.secrets.unlock_key, rotate.manager_unlock_key)?;
         if rotate.worker_token || rotate.manager_token {
             let operation = "generate join tokens";
-            let root =
-                ca::der_of(&record.secrets.ca_certificate).map_err(|e| Error::from_cause(operation, &e))?;
+            let root = ca::der_of(&record.cluster.tls_info.trust_root)
+                .map_err(|e| Error::from_cause(operation, &e))?;
             let fresh = token::generate_pair(&root).map_err(|e| Error::from_cause(operation, &e))?;
             if rotate.worker_token {
                 record.secrets.join_tokens.worker = fresh.worker;
@@ -70,6 +83,7 @@ pub async fn open(manager: &Manager, request: &InitRequest, spec: SwarmSpec) -> 
         cluster.spec = spec.clone();
         cluster.spec.encryption_config.auto_lock_managers |= request.auto_lock_managers;
         record.secrets.unlock_key = unlock_key(&cluster.spec, "", false)?;
+        cluster.encrypted = request.encrypt;
         // Existing networks keep their subnets.
         cluster.default_addr_pool.clone_from(&request.default_addr_pool);
         if request.subnet_size != 0 {

@@ -13,7 +13,7 @@ use gantry_cluster::{
     async_trait,
 };
 use gantry_model::id::{NodeId, ReportedContainerId, TaskId};
-use gantry_model::node::{NodeDescription, NodePlatform, NodeResources, NodeRole, PathProblem};
+use gantry_model::node::{Connectivity, NodeDescription, NodePlatform, NodeResources, NodeRole, PathProblem};
 use gantry_model::overlay::OverlayState;
 use gantry_model::service::{ContainerSpec, ServiceMode, ServiceSpec, TaskSpec};
 use gantry_model::task::{Task, TaskContainerStatus, TaskState};
@@ -141,8 +141,9 @@ impl Executor for FakeExecutor {
         Ok(Box::pin(all.filter(is_asked)))
     }
 
-    fn path_problems(&self) -> Vec<PathProblem> {
-        self.containers.path_problems.lock().unwrap().clone()
+    fn connectivity(&self) -> Connectivity {
+        let problems = self.containers.path_problems.lock().unwrap().clone();
+        Connectivity { problems, ..Connectivity::default() }
     }
 
     fn silent_nodes(&self) -> Vec<NodeId> {
