@@ -27,6 +27,7 @@ use gantry_model::digest::Digest;
 use gantry_model::fault::FaultSpec;
 use gantry_model::network::{Ipam, IpamConfig, NetworkSpec};
 use gantry_model::node::Node;
+use gantry_model::platform::Platform;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{PortConfig, PublishMode, ServiceSpec};
 use gantry_model::subnet::Subnet;
@@ -105,6 +106,8 @@ pub struct Image {
     pub volumes: Vec<String>,
     /// TCP ports that the image exposes.
     pub ports: Vec<u16>,
+    /// The platforms that nodes can get the image for. Empty if unknown.
+    pub platforms: Vec<Platform>,
 }
 
 /// A file read from the host that holds the project.
@@ -151,6 +154,8 @@ pub struct Facts {
     pub is_upgrading: bool,
     /// Hostname and ID of this node.
     pub this_node: Vec<String>,
+    /// The platform of this node, if known.
+    pub platform: Option<Platform>,
     /// If the cluster has exactly one node, that node. The conversion then drops any placement constraint
     /// that the node cannot satisfy. If the value is `None`, the conversion keeps all constraints.
     pub only_node: Option<Node>,

@@ -177,14 +177,24 @@ pub(super) async fn usage(
 async fn inspect(daemon: &Daemon, name: &str, call: &RequestContext) -> Reply {
     let name = transfer::meant(daemon, name, call).await?;
     let (engine, all) = (daemon.engine.clone(), call.since(48) && call.query.flag("manifests"));
-    let (image, manifests) = blocking(daemon, move |images| {
+    // `gantry up` uses this extension to keep tasks off nodes that cannot run the image.
+    let with_indexes = call.query.flag("indexes");
+    let (image, manifests, indexes) = blocking(daemon, move |images| {
         let image = images.get(&name)?;
         let manifests = all.then(|| manifests::for_image(images, &engine, &image.id, false));
-        Ok((image, manifests))
+        let indexes = with_indexes.then(|| manifests::indexes(images, &image));
+        Ok((image, manifests, indexes))
     })
     .await?;
     let inspect = ImageInspect { manifests, ..view(&image, call) };
-    if call.since(52) { stream::json(&without_empty_fields(&inspect)) } else { stream::json(&inspect) }
+    if !call.since(52) && indexes.is_none() {
+        return stream::json(&inspect);
+    }
+    let mut document = without_empty_fields(&inspect);
+    if let Some(indexes) = indexes {
+        document["GantryIndexes"] = serde_json::json!(indexes);
+    }
+    stream::json(&document)
 }
 
 /// Removes the empty fields that API 1.52 and later omit.

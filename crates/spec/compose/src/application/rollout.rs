@@ -2,7 +2,7 @@
 
 use super::container::nanos;
 use super::network::has_link_address;
-use super::{Diagnostics, ServiceContext, extension};
+use super::{Diagnostics, Image, ServiceContext, extension};
 use crate::model::{
     Deploy, DeployMode, FailureAction as OnFailure, MountKind, Order, PortMode, Resource, Restart,
     RestartCondition as Condition, RestartPolicy, Test, Update,
@@ -10,11 +10,13 @@ use crate::model::{
 use gantry_model::http_ingress::is_scaled;
 use gantry_model::job::is_singleton;
 use gantry_model::node::NodePlatform;
+use gantry_model::platform::Platform;
 use gantry_model::service::{
     DiscreteResource, FailureAction, GenericResource, LIFECYCLE_LABEL, Lifecycle, LogDriver, Placement,
     PlacementPreference, ResourceRequirements, RestartCondition, ServiceMode, ServiceSpec, SpreadOver,
     TaskResources, TaskRestartPolicy, UpdateConfig, UpdateOrder,
 };
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Default restart delay. `docker compose` instead backs off exponentially from 100 ms.
@@ -245,22 +247,43 @@ fn resources(subject: &ServiceContext<'_>, deploy: &Deploy, notes: &mut Diagnost
     ResourceRequirements { limits: some(limits), reservations: some(reservations), ..Default::default() }
 }
 
+/// Returns the platforms of the nodes that can run the service's image and its init containers. An empty
+/// list allows all nodes.
+fn platforms(subject: &ServiceContext<'_>) -> Vec<NodePlatform> {
+    let (service, facts) = (subject.service, subject.facts);
+    if !service.platform.is_empty() {
+        let mut parts = service.platform.splitn(3, '/').map(str::to_owned);
+        let (os, architecture) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+        return vec![NodePlatform { architecture, os }];
+    }
+    let hosts = |image: &Image| -> BTreeSet<(String, String)> {
+        let of = |Platform { os, architecture, .. }: &Platform| {
+            let wider = [("386", "amd64"), ("arm", "arm64")].into_iter().find(|pair| pair.0 == architecture);
+            let all = [architecture.as_str()].into_iter().chain(wider.map(|pair| pair.1));
+            all.map(|architecture| (os.clone(), architecture.to_owned())).collect::<Vec<_>>()
+        };
+        image.platforms.iter().flat_map(of).collect()
+    };
+    let init_images = service.init_images().filter_map(|name| facts.mounted.get(name));
+    let images = facts.images.get(subject.key).into_iter().chain(init_images);
+    let common =
+        images.map(hosts).filter(|hosts| !hosts.is_empty()).reduce(|a, b| &a & &b).unwrap_or_default();
+    // On a single node, an image for another platform may run under emulation, as with Docker Compose.
+    let is_native = |own: &Platform| common.contains(&(own.os.clone(), own.architecture.clone()));
+    if facts.is_upgrading || !facts.has_other_nodes && !facts.platform.as_ref().is_some_and(is_native) {
+        return Vec::new();
+    }
+    common.into_iter().map(|(os, architecture)| NodePlatform { architecture, os }).collect()
+}
+
 fn placement(subject: &ServiceContext<'_>, deploy: &Deploy) -> Placement {
     let spread = |preference: &crate::model::Preference| PlacementPreference {
         spread: Some(SpreadOver { spread_descriptor: preference.spread.clone() }),
-    };
-    let platform = |text: &str| {
-        let mut parts = text.splitn(3, '/').map(str::to_owned);
-        NodePlatform { os: parts.next().unwrap_or_default(), architecture: parts.next().unwrap_or_default() }
     };
     Placement {
         constraints: deploy.placement.constraints.clone(),
         preferences: deploy.placement.preferences.iter().map(spread).collect(),
         max_replicas: deploy.placement.max_replicas_per_node,
-        platforms: Some(subject.service.platform.as_str())
-            .filter(|text| !text.is_empty())
-            .map(platform)
-            .into_iter()
-            .collect(),
+        platforms: platforms(subject),
     }
 }

@@ -278,6 +278,25 @@ fn a_volume_without_a_name_stays_with_its_slot() {
 }
 
 #[test]
+fn tasks_go_only_to_nodes_that_can_run_their_images() {
+    let linux = |architecture: &str| gantry_model::platform::Platform::new("linux", architecture, None);
+    let image = |list: &str| Image { platforms: list.split(' ').map(linux).collect(), ..Image::default() };
+    for (own, init, has_other_nodes, expected) in [
+        ("amd64 arm64 s390x", "arm64 amd64", true, "amd64 arm64"),
+        ("amd64 arm64", "arm", true, "arm64"),
+        ("amd64", "amd64", false, "amd64"),
+        ("arm64", "arm64", false, ""),
+    ] {
+        let (images, mounted) = ([("web".into(), image(own))].into(), [("init".into(), image(init))].into());
+        let facts = Facts { images, mounted, has_other_nodes, platform: Some(linux("x86_64")), ..facts() };
+        let made =
+            made("image: web, pre_start: [{image: init, command: [a]}]", &facts).expect("an application");
+        let platforms = made.services["web"].task_template.placement.platforms.iter();
+        assert_eq!(platforms.map(|it| it.architecture.as_str()).collect::<Vec<_>>().join(" "), expected);
+    }
+}
+
+#[test]
 fn published_ports_keep_their_address() {
     let web = made("ports: ['127.0.0.1:8080-8085:80', {target: 81, mode: host}]", &facts());
     let web = web.expect("an application").services.remove("web").and_then(|web| web.endpoint_spec);

@@ -13,8 +13,10 @@ use gantry_compose::application::{Facts, Image};
 use gantry_compose::model::{MountKind, PullPolicy};
 use gantry_compose::{Project, Service};
 use gantry_model::digest::Digest;
+use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
+use serde::Deserialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -137,7 +139,7 @@ pub async fn find_mounted(
 fn to_mount(name: &str, found: &Value, context: &Context) -> Result<Image> {
     let mut image = image(name, found);
     if context.config()?.header_for(name)?.is_some() {
-        found.text("Id").clone_into(&mut image.id);
+        (image.id, image.platforms) = (found.text("Id").to_owned(), own(found));
     }
     Ok(image)
 }
@@ -194,7 +196,7 @@ pub fn order(project: &Project) -> Vec<String> {
 }
 
 async fn inspect_image(name: &str, context: &Context) -> Result<Option<Value>> {
-    match context.client.get(format!("/images/{}/json", image_path(name))).await {
+    match context.client.get(format!("/images/{}/json?indexes=1", image_path(name))).await {
         Ok(found) => Ok(Some(found)),
         Err(error) if error.is_missing_image() => Ok(None),
         Err(error) => Err(error),
@@ -337,21 +339,26 @@ fn image(name: &str, found: &Value) -> Image {
     let ports = ports.filter_map(|(port, _)| port.strip_suffix("/tcp")?.parse().ok()).collect();
     let is_id = name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
     let named = if is_id { format!("sha256:{name}") } else { name.to_owned() };
-    let local = Image { reference: named, id: found.text("Id").to_owned(), volumes, ports };
+    let local =
+        Image { reference: named, id: found.text("Id").to_owned(), volumes, ports, platforms: own(found) };
     let Ok(reference) = Reference::parse(name) else { return local };
     let repository = reference.familiar_name();
     let digest = found.list("RepoDigests").iter().filter_map(Value::as_str).find_map(|known| {
         let (name, digest) = known.split_once('@')?;
         (name == repository).then(|| Digest::parse(digest).ok()).flatten()
     });
-    match digest {
-        Some(_) if reference.digest().is_some() => Image { id: String::new(), ..local },
-        Some(digest) => {
-            let reference = format!("{}@{digest}", reference.with_default_tag().familiar());
-            Image { reference, id: String::new(), ..local }
-        }
-        None => local,
-    }
+    let Some(digest) = digest else { return local };
+    let (reference, digest) = match reference.digest() {
+        Some(given) => (local.reference, given),
+        None => (format!("{}@{digest}", reference.with_default_tag().familiar()), digest),
+    };
+    let listed = Vec::deserialize(&found["GantryIndexes"][digest.to_string()]);
+    Image { reference, id: String::new(), platforms: listed.unwrap_or(local.platforms), ..local }
+}
+
+/// Returns the platform of the inspected image itself, without the other platforms of its index.
+fn own(found: &Value) -> Vec<Platform> {
+    vec![Platform::new(found.text("Os"), found.text("Architecture"), None)]
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use gantry_compose::application::{Facts, HostFile, LABEL_PROJECT, LABEL_STACK, f
 use gantry_compose::model::{FileMount, MountKind, Secret, Service, Unprinted};
 use gantry_compose::{Cause, Project, load};
 use gantry_model::node::{Node, NodeRole};
+use gantry_model::platform::Platform;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
@@ -145,6 +146,7 @@ pub async fn facts(project: &Project, context: &Context) -> Result<Facts> {
         has_other_nodes,
         is_local,
         is_upgrading: info.at("Swarm.GantryFeatureVersion").as_u64() == Some(0),
+        platform: Some(Platform::new(info.text("OSType"), info.text("Architecture"), None)),
         this_node: texts([info.at("Name"), info.at("Swarm.NodeID")].into_iter()),
         ..Facts::default()
     })

@@ -24,14 +24,16 @@ pub async fn pin(spec: &mut ServiceSpec, context: &Context) -> Result<()> {
     let (is_job, template) = (is_job(spec), &mut spec.task_template);
     let Some(container) = template.container_spec.as_mut() else { return Ok(()) };
     let Ok(reference) = Reference::parse(&container.image) else { return Ok(()) };
-    if reference.digest().is_some() {
-        return Ok(());
-    }
     let path = format!("/distribution/{}/json", image_path(&container.image));
     let auth = context.config()?.header_for(&container.image)?;
     let Ok(answer) = context.client.json(Call::get(path).header_option("X-Registry-Auth", auth)).await else {
+        if reference.digest().is_some() {
+            return Ok(());
+        }
         if is_job && let Ok(image) = object(Kind::Image, &container.image, false, context).await {
             container.image_id = image.text("Id").to_owned();
+            let (architecture, os) = (image.text("Architecture").to_owned(), image.text("Os").to_owned());
+            template.placement.platforms = vec![NodePlatform { architecture, os }];
             return Ok(());
         }
         eprintln!(
@@ -41,10 +43,10 @@ pub async fn pin(spec: &mut ServiceSpec, context: &Context) -> Result<()> {
         );
         return Ok(());
     };
-    if let Some(pinned) = pinned(&reference, &answer) {
+    template.placement.platforms = platforms(&answer);
+    if let Some(pinned) = pinned(&reference, &answer).filter(|_| reference.digest().is_none()) {
         container.image = pinned;
         container.image_id.clear();
-        template.placement.platforms = platforms(&answer);
     }
     Ok(())
 }

@@ -166,6 +166,7 @@ pub async fn update(
     if let Some(container) = &mut spec.task_template.container_spec {
         if current.text("Spec.TaskTemplate.ContainerSpec.Image") != container.image {
             container.image_id.clear();
+            spec.task_template.placement.platforms.clear();
         }
         container.secrets.retain(|s| !arguments.secret_rm.contains(&s.secret_name));
         for secret in files::secrets(&arguments.secret_add, context).await? {

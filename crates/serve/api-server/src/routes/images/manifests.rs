@@ -2,11 +2,12 @@
 
 use gantry_api::image::{ImageData, ImageIdentity, ImageManifest, ManifestSize, PullIdentity, UnpackedSize};
 use gantry_engine::Engine;
-use gantry_images::oci::{Descriptor, IndexPlatform};
+use gantry_images::oci::{self, Descriptor, Index, IndexPlatform};
 use gantry_images::{Image, Store};
 use gantry_model::digest::ImageId;
+use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the manifests of an image and its other platform variants, skipping any that were removed.
 /// Performs blocking disk I/O.
@@ -18,6 +19,20 @@ pub(super) fn for_image(
 ) -> Vec<ImageManifest> {
     let family = images.family(id).into_iter().filter_map(|id| images.image(&id).ok());
     family.map(|image| describe(images, engine, &image, with_identity)).collect()
+}
+
+/// Returns the platforms of each index that the image was pulled from or pushed as, by the index's digest.
+/// Performs blocking disk I/O.
+pub(super) fn indexes(images: &Store, image: &Image) -> BTreeMap<String, Vec<Platform>> {
+    let read = |name: &String| {
+        let digest = Reference::parse(name).ok()?.digest()?;
+        let index: Index = oci::read(&images.content().read(&digest, oci::MAX_MANIFEST).ok()?).ok()?;
+        let all = index.manifests.iter().filter_map(|entry| entry.platform.as_ref());
+        // Attestations have the platform `unknown/unknown`.
+        let platforms: Vec<_> = all.filter(|it| it.os != "unknown").map(IndexPlatform::normal).collect();
+        (!platforms.is_empty()).then(|| (digest.to_string(), platforms))
+    };
+    image.repo_digests.iter().filter_map(read).collect()
 }
 
 fn describe(images: &Store, engine: &Engine, image: &Image, with_identity: bool) -> ImageManifest {
