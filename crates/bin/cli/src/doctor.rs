@@ -2,8 +2,8 @@
 //! impact and fix.
 //!
 //! The host's configuration is never changed. Where possible, a check exercises the feature in isolation, for
-//! example by mounting an overlay, creating a VXLAN device or adding a firewall rule. All other checks are
-//! read-only.
+//! example by mounting an overlay, creating a VXLAN device or adding a firewall rule. The daemon sends real
+//! traffic through a temporary network. All other checks are read-only.
 
 mod host;
 mod kernel;

@@ -29,6 +29,7 @@ use std::process::ExitCode;
 use gantry_dashboard::DashboardSettings;
 use gantry_engine::config::BUILTIN_RUNTIME_NAMES;
 use gantry_monitoring::alerts::rules::{self, RulesError};
+use gantry_network::FirewallMode;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -281,6 +282,8 @@ pub struct Settings {
     pub warnings: Vec<String>,
     /// Name of the nftables table.
     pub nft_table: Option<String>,
+    /// How Gantry works with the host's own firewall.
+    pub host_firewall: FirewallMode,
     /// UDP port for VXLAN traffic.
     pub vxlan_port: Option<u16>,
     /// Cluster heartbeat interval in milliseconds, which also determines the election timeout. Intended for
@@ -338,6 +341,7 @@ impl Default for Settings {
             group: None,
             warnings: Vec::new(),
             nft_table: None,
+            host_firewall: FirewallMode::default(),
             vxlan_port: None,
             cluster_heartbeat_ms: None,
         }
@@ -488,6 +492,7 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
         "default-shm-size" => settings.default_shm_size = Some(bytes(name, value)?),
         "default-ulimits" => settings.default_ulimits.push(text()),
         "nft-table" => settings.nft_table = Some(text()),
+        "host-firewall" => settings.host_firewall = firewall_mode(name, value)?,
         "vxlan-port" => settings.vxlan_port = Some(number(name, value, "a port")?),
         "cluster-heartbeat-ms" => settings.cluster_heartbeat_ms = Some(number(name, value, "milliseconds")?),
         // The fields of this object have already been flattened into separate settings.
@@ -626,6 +631,15 @@ pub(crate) fn number<T: std::str::FromStr>(
     expected: &'static str,
 ) -> Result<T, SettingsError> {
     value.parse().map_err(|_| bad(name, value, expected))
+}
+
+fn firewall_mode(name: &str, value: &str) -> Result<FirewallMode, SettingsError> {
+    match value {
+        "enforce" => Ok(FirewallMode::Enforce),
+        "bypass" => Ok(FirewallMode::Bypass),
+        "unmanaged" => Ok(FirewallMode::Unmanaged),
+        _ => Err(bad(name, value, "enforce, bypass or unmanaged")),
+    }
 }
 
 /// Parses a duration. Also accepts days, such as `30d`.

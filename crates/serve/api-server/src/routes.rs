@@ -9,6 +9,7 @@ mod configs;
 mod connections;
 mod containers;
 mod dashboard;
+mod diagnostics;
 mod exec;
 mod faults;
 async fn metrics(daemon: Shared) -> Reply {
@@ -108,6 +109,7 @@ fn table() -> Routes {
         .merge(history::routes())
         .merge(connections::routes())
         .merge(alerts::routes())
+        .merge(diagnostics::routes())
         .merge(gc::routes())
         .merge(services::routes())
         .merge(tasks::routes())

@@ -178,6 +178,7 @@ const TABLE: &[(&str, Requirement)] = &[
         All(Read, Kind::System),
     ),
     ("GET /gantry/volumes", All(Read, Kind::System)),
+    ("POST /gantry/diagnostics/network", Everything),
     ("POST /gantry/gc", All(Delete, Kind::System)),
     ("GET /gantry/registry", All(Read, Kind::Repository)),
     ("POST /gantry/registry/prune", All(Delete, Kind::Repository)),

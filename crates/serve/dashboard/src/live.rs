@@ -225,6 +225,8 @@ struct NodeRow<'a> {
     memory_bytes: i64,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     paths: &'a [gantry_model::node::PathProblem],
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    data_path_down: bool,
     /// The URL of the manager's own dashboard, if it serves one.
     #[serde(rename = "Panel", skip_serializing_if = "Option::is_none")]
     dashboard: Option<String>,
@@ -245,6 +247,7 @@ fn node_row(node: &Node) -> NodeRow<'_> {
         nano_cpus: node.description.resources.nano_cpus,
         memory_bytes: node.description.resources.memory_bytes,
         paths: &node.paths,
+        data_path_down: node.data_path_down,
         dashboard: manager.and_then(|_| node.addresses().find(|address| address.starts_with("https://"))),
     }
 }

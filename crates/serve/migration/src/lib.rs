@@ -125,7 +125,10 @@ impl Migrations {
     pub async fn plan(&self, request: &Request) -> Result<Plan> {
         let mut docker = self.take_inventory(request).await?;
         docker = blocking(move || Ok(docker.with_sizes_of_volumes())).await?;
-        Ok(plan::make(&docker, &NodeState::from_node(&self.node).await?, request).plan)
+        let mut work = plan::make(&docker, &NodeState::from_node(&self.node).await?, request);
+        let blocked = plan::blocked_ports(&work, &self.node.networks);
+        work.plan.notes.extend(blocked);
+        Ok(work.plan)
     }
 
     /// Migrates Docker's workloads to Gantry, streaming progress to `client`.

@@ -4,6 +4,7 @@
 mod containers;
 mod networks;
 mod obstacle;
+mod ports;
 mod swarm;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ use gantry_model::error::chain;
 use gantry_model::network::{IpamConfig, Network};
 use gantry_planner::state::State;
 use obstacle::Obstacle;
+pub use ports::blocked_ports;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

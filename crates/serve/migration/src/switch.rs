@@ -70,7 +70,7 @@ async fn take_over(
     let (own, bridges, bridge, networks) =
         (Arc::clone(node), docker.networks.clone(), work.bridge.take(), std::mem::take(&mut work.networks));
     blocking(move || {
-        firewall::clear(&bridges, &own.networks.link_prefixes())?;
+        firewall::clear(&bridges)?;
         if let Some(subnets) = bridge {
             own.networks
                 .renumber_default(subnets)

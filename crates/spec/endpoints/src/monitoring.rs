@@ -30,8 +30,26 @@ endpoints! {
         volume: Option<String>,
     } -> 200 Json<Charts>;
 
+    /// Tests this node's networking with real traffic from temporary network namespaces, and reports the
+    /// ports that the host's firewall blocks. Takes up to a few seconds.
+    DiagnoseNetwork: POST "/gantry/diagnostics/network" {} -> 200 Json<Vec<NetworkCheck>>;
+
     /// Lists container TCP connections on this node, including connections closed within the last minute.
     ListConnections: GET "/gantry/connections" {} -> 200 Json<Vec<ContainerConnections>>;
+}
+
+/// The result of one network test.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct NetworkCheck {
+    /// What was tested, such as `container to container`.
+    pub name: String,
+    /// What was observed.
+    pub detail: String,
+    /// How serious the problem is. Unset if the test passed.
+    pub severity: Option<Severity>,
+    /// How to fix the problem. Empty if the test passed or `Detail` says how.
+    pub remedy: String,
 }
 
 /// The health of a node or a cluster.

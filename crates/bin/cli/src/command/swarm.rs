@@ -26,7 +26,7 @@ pub enum Swarm {
     FinalizeUpgrade,
     /// Back up the swarm state, encrypted with the store key
     Backup(backup::Arguments),
-    /// Display the root CA certificate
+    /// Display and rotate the root CA
     Ca(ca::Arguments),
     /// Initialize a swarm
     Init(init::Arguments),

@@ -2,6 +2,7 @@
 
 use super::Finding;
 use gantry_linux::netlink::link::{Kind, NewLink, OuterFragments, Peer};
+use gantry_linux::netlink::route::MAIN;
 use gantry_linux::netlink::{Error, Socket};
 use gantry_linux::netns::NetNs;
 use gantry_linux::nft::expr::Rule;
@@ -20,7 +21,7 @@ pub fn findings(daemon_runs: bool) -> Vec<Finding> {
     let mut found = tries();
     found.push(forwarding());
     found.push(reverse_path());
-    found.push(bridge_filter());
+    found.extend(legacy_iptables());
     found.push(uplink());
     if !daemon_runs {
         found.extend(ports());
@@ -139,25 +140,26 @@ fn interfaces() -> Vec<String> {
     links.into_iter().map(|l| l.name).filter(|n| n != "lo").collect()
 }
 
-fn bridge_filter() -> Finding {
-    match sysctl::read("net.bridge.bridge-nf-call-iptables").as_deref() {
-        Ok("1") => Finding::warn(
-            "network br_netfilter",
-            "bridged packets are filtered by the host's IP firewall",
-            "if the host firewall drops forwarded packets, the firewall also drops traffic between \
-             containers on the same network",
-            "set net.bridge.bridge-nf-call-iptables=0, unless other software such as Kubernetes needs \
-             bridged packets to be filtered",
-        ),
-        _ => Finding::ok("network br_netfilter", "bridged packets bypass the host's IP firewall"),
-    }
+fn legacy_iptables() -> Option<Finding> {
+    let tables = std::fs::read_to_string("/proc/net/ip_tables_names").unwrap_or_default();
+    tables.lines().any(|table| table == "filter").then(|| {
+        Finding::warn(
+            "network iptables-legacy",
+            "the host uses iptables-legacy, whose rules Gantry can neither read nor change",
+            "its FORWARD chain may block containers, and its INPUT chain does not protect published ports",
+            "run `update-alternatives --set iptables /usr/sbin/iptables-nft`, do the same for ip6tables, and reboot",
+        )
+    })
 }
 
 fn uplink() -> Finding {
     let look = || -> Result<Option<(String, u32)>, Error> {
         let mut socket = Socket::route()?;
         let routes = socket.routes()?;
-        let out = routes.iter().find(|r| r.prefix == 0 && r.destination.is_ipv4()).map(|r| r.link);
+        let out = routes
+            .iter()
+            .find(|r| r.prefix == 0 && r.table == MAIN && r.destination.is_ipv4())
+            .map(|r| r.link);
         let links = socket.links()?;
         Ok(out.and_then(|index| links.into_iter().find(|l| l.index == index)).map(|l| (l.name, l.mtu)))
     };

@@ -5,7 +5,7 @@ use super::Finding;
 use crate::client::Client;
 use crate::error::Error;
 use gantry_api::system::WarningKind;
-use gantry_endpoints::monitoring::{Alert, ListAlerts};
+use gantry_endpoints::monitoring::{self, Alert, DiagnoseNetwork, ListAlerts, NetworkCheck};
 use serde_json::Value;
 use std::path::PathBuf;
 
@@ -56,15 +56,21 @@ pub struct Daemon {
     info: Result<Value, Error>,
     nodes: Option<Vec<Value>>,
     alerts: Vec<Alert>,
+    network: Result<Vec<NetworkCheck>, Error>,
 }
 
 impl Daemon {
-    /// Fetches the daemon's system information, nodes and alerts.
+    /// Fetches the daemon's system information, nodes and alerts, and has it test the network.
     pub async fn ask(client: &Client) -> Self {
         let info = client.get("/info").await;
         let nodes = client.get::<Value>("/nodes").await.ok().and_then(|n| n.as_array().cloned());
         let alerts = client.call(ListAlerts {}).await;
-        Self { info, nodes, alerts: alerts.unwrap_or_default() }
+        Self {
+            info,
+            nodes,
+            alerts: alerts.unwrap_or_default(),
+            network: client.call(DiagnoseNetwork {}).await,
+        }
     }
 
     /// Returns whether the daemon responded.
@@ -100,6 +106,13 @@ impl Daemon {
         let version = info["GantryVersion"].as_str().or(info["ServerVersion"].as_str()).unwrap_or_default();
         let mut found = vec![Finding::ok("daemon", format!("version {version} is running"))];
         found.extend(warnings(info));
+        match &self.network {
+            Ok(checks) => found.extend(checks.iter().map(of_check)),
+            Err(reason) => {
+                let what = gantry_model::error::chain(reason);
+                found.push(Finding::warn("traffic", what, "networking was not tested", ""));
+            }
+        }
         found.extend(self.cluster(info));
         found.extend(self.alerts.iter().filter_map(of_alert));
         found
@@ -124,10 +137,19 @@ impl Daemon {
             }
         }
         let Some(nodes) = &self.nodes else {
-            let what = "this node is a worker. To check connectivity between nodes, run `gantry doctor` on a manager";
+            let what = "this node is a worker. To check the other nodes, run `gantry doctor` on a manager";
             return vec![Finding::ok("cluster", what)];
         };
         nodes.iter().flat_map(|node| node_findings(node, nodes)).collect()
+    }
+}
+
+fn of_check(check: &NetworkCheck) -> Finding {
+    let (name, what) = (format!("traffic {}", check.name), check.detail.clone());
+    match check.severity {
+        None => Finding::ok(&name, what),
+        Some(monitoring::Severity::Critical) => Finding::fail(&name, what, "", &check.remedy),
+        Some(_) => Finding::warn(&name, what, "", &check.remedy),
     }
 }
 
@@ -212,8 +234,8 @@ fn node_findings(node: &Value, all: &[Value]) -> Vec<Finding> {
                     text(&trouble["Detail"]),
                     "connections to tasks on the other node fail, or hang when they send large packets. \
                      This affects connections by name, by virtual IP and by published port",
-                    "open udp port 4789 in every firewall and security group between the nodes. Also make \
-                     sure that every link between the nodes uses the same MTU",
+                    "open the ports in docs/reference/ports.md in every firewall and security group between \
+                     the nodes, and check that each node still has its advertised address",
                 ),
             }
         })

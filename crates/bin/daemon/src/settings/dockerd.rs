@@ -51,8 +51,8 @@ const ROWS: &[Row] = &[
     (
         "iptables",
         &["true"],
-        "Gantry always creates firewall rules because container networks require them. The rules are kept \
-         in a separate nftables table",
+        "Gantry always creates firewall rules because container networks require them. To keep Gantry \
+         from changing the host's own firewall, set host-firewall to unmanaged",
     ),
     ("live-restore", &["true"], "containers always keep running while the daemon is down"),
     ("max-concurrent-downloads", &["3"], "download concurrency is not configurable"),

@@ -265,6 +265,13 @@ fn networks() -> Vec<Arg> {
             "Address pool from which the subnets of new networks are allocated, repeatable",
         )
         .id("default-address-pools"),
+        option(
+            "host-firewall",
+            "MODE",
+            "How to work with the host's firewall: \"enforce\" applies its input rules to published ports, \
+             \"bypass\" opens them to everyone as Docker does, and \"unmanaged\" leaves the firewall alone \
+             (docs/guides/firewalls.md) [default: enforce]",
+        ),
         option("nft-table", "NAME", "Name of the nftables tables that the daemon manages [default: gantry]"),
         option("vxlan-port", "PORT", "UDP port for VXLAN traffic on overlay networks [default: 4789]"),
     ]

@@ -7,7 +7,7 @@ use gantry_cluster::Timing;
 use gantry_engine::{EngineConfig, RuntimeEntry, RuntimeKind, ids};
 use gantry_model::container::{Dns, Ulimit};
 use gantry_model::overlay::{IpFamily, Subnet};
-use gantry_network::{AddressPool, IsolatedNetns, NetworkConfig};
+use gantry_network::{AddressPool, NetworkConfig};
 use gantry_plugin::PluginsConfig;
 use gantry_router::http_ingress::{HttpIngress, HttpIngressConfig};
 use std::ffi::OsString;
@@ -159,10 +159,9 @@ pub(super) fn network_config(settings: &Settings) -> Result<NetworkConfig, Start
     if let Some(table) = &settings.nft_table {
         config.table.clone_from(table);
     }
-    config.isolated_netns = settings.rootless().map(|dir| IsolatedNetns {
-        netns: dir.netns(),
-        forwarder: vec![own.clone().into_os_string(), OsString::from("forwarder")],
-    });
+    config.host_firewall = settings.host_firewall;
+    config.isolated_netns = settings.rootless().map(|dir| dir.netns());
+    config.forwarder = Some(vec![own.clone().into_os_string(), OsString::from("forwarder")]);
     config.resolver = Some(vec![own.into_os_string(), OsString::from("resolver")]);
     Ok(config)
 }

@@ -100,6 +100,7 @@ impl<'s> Node<'s> {
             );
         }
         let (images, networks, engine) = open_engine(settings, engine_config, network_config).await?;
+        networks.on_repair(engine.repair_listener(name.clone()));
         registries.refusals = Some(crate::signatures::report_refusals(engine.clone()));
         let puller = Arc::new(Puller::new(Arc::clone(&images), registries));
         let id = identity(&settings.data_root)?;

@@ -1,4 +1,4 @@
-//! Moves helper processes (monitors, the resolver and the reverse proxy) out of the systemd unit's cgroup so
+//! Moves helper processes (such as monitors and the reverse proxy) out of the systemd unit's cgroup so
 //! that the helpers can outlive the daemon.
 //!
 //! Moving a process takes milliseconds and blocks cgroup creation. Moving each helper as it is spawned would
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 /// Name of the helper cgroup, a sibling of the container cgroups.
 const CGROUP_NAME: &str = "keepers";
 /// The `argv[1]` values that identify helper processes.
-const KINDS: [&str; 3] = ["monitor", "resolver", "router"];
+const KINDS: [&str; 4] = ["monitor", "resolver", "router", "forwarder"];
 /// Interval at which helpers are moved while the daemon is running.
 const GATHER_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -109,7 +109,7 @@ fn members(dir: Option<PathBuf>) -> Vec<i32> {
 
 fn looks_like_helper(pid: i32) -> bool {
     let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    line.split('\0').nth(1).is_some_and(|word| KINDS.contains(&word))
+    line.starts_with("wireguard-go\0") || line.split('\0').nth(1).is_some_and(|word| KINDS.contains(&word))
 }
 
 fn parent(pid: i32) -> Option<i32> {

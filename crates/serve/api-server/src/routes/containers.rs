@@ -180,6 +180,7 @@ async fn create(
         files: Vec::new(),
     };
     warnings.extend(volumes_elsewhere(&daemon, &principal, &request));
+    warnings.extend(super::diagnostics::blocked_container_ports(&daemon, &request.spec));
     let created = admission::container::create(&daemon.authorizer, &principal, request).await?;
     let warnings = created.warnings.into_iter().chain(warnings).collect();
     let answer = CreateResponse { id: created.id.to_string(), warnings };

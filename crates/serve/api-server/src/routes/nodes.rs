@@ -63,7 +63,9 @@ fn shown(mut node: Node) -> Node {
     node.volumes = None;
     if node.status.message.is_empty() {
         let paths = node.paths.iter().map(|path| path.detail.clone());
-        let details: Vec<String> = node.maintenance.iter().map(ToString::to_string).chain(paths).collect();
+        let down = node.data_path_down.then(|| "gets no new tasks because its data path is down".to_owned());
+        let details: Vec<String> =
+            node.maintenance.iter().map(ToString::to_string).chain(down).chain(paths).collect();
         node.status.message = details.join("; ");
     }
     node

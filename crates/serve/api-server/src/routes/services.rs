@@ -121,7 +121,7 @@ async fn create(
     admission::service::write(&daemon.authorizer, &principal, &mut spec, None).await?;
     prepare(&daemon, &call, &mut spec).await?;
     ignored.extend(without_effect(&spec));
-    ignored.extend(http_ingress_warnings(&daemon, &spec));
+    ignored.extend(routing_warnings(&daemon, &spec));
     let named = !spec.name.is_empty();
     let mut attempt = 0;
     let cluster = daemon.cluster.on_behalf_of(span::current());
@@ -158,10 +158,12 @@ fn without_effect(spec: &ServiceSpec) -> Vec<String> {
     given.collect()
 }
 
-/// Returns warnings for unknown `gantry.*` labels and for labels that the reverse proxy does not support.
-fn http_ingress_warnings(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
+/// Returns warnings for unknown `gantry.*` labels, for labels that the reverse proxy does not support, and
+/// for ports that this node's firewall blocks.
+fn routing_warnings(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
     let state = daemon.cluster.known_state().unwrap_or_default();
-    [unknown_labels(spec), super::ingress_config::label_warnings(&state, &[spec])].concat()
+    let blocked = super::diagnostics::blocked_service_ports(daemon, spec);
+    [unknown_labels(spec), super::ingress_config::label_warnings(&state, &[spec]), blocked].concat()
 }
 
 fn unknown_labels(spec: &ServiceSpec) -> Vec<String> {
@@ -258,7 +260,7 @@ async fn update(
     }
     take_auth(&mut spec, &call);
     ignored.extend(without_effect(&spec));
-    ignored.extend(http_ingress_warnings(&daemon, &spec));
+    ignored.extend(routing_warnings(&daemon, &spec));
     let from = match call.query.text("registryAuthFrom") {
         None | Some("spec") => RegistryAuthFrom::Spec,
         Some("previous-spec") => RegistryAuthFrom::PreviousSpec,

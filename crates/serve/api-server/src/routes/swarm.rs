@@ -51,6 +51,9 @@ pub(super) struct InitBody {
     /// Whether to create a single-node cluster that does not listen on a port.
     #[serde(rename = "GantryAlone", deserialize_with = "nullable")]
     alone: bool,
+    /// Whether to encrypt all traffic between nodes.
+    #[serde(rename = "GantryEncrypt", deserialize_with = "nullable")]
+    encrypt: bool,
     /// The storage backend for the cluster state.
     #[serde(rename = "GantryStore", deserialize_with = "nullable")]
     store: StoreSpec,
@@ -157,6 +160,7 @@ async fn init(daemon: Shared, principal: Principal, Json(body): Json<InitBody>) 
             size => size,
         },
         data_path_port: body.data_path_port,
+        encrypt: body.encrypt,
         force_new_cluster: body.force_new_cluster,
         auto_lock_managers: body.auto_lock_managers || body.spec.encryption_config.auto_lock_managers,
         spec: with_defaults(body.spec),

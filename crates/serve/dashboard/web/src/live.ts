@@ -29,6 +29,7 @@ export interface Node {
   NanoCPUs: number;
   MemoryBytes: number;
   Paths?: { Peer: string; Detail: string }[];
+  DataPathDown?: boolean;
   /** The manager's dashboard URL, if it serves one. */
   Panel?: string;
 }

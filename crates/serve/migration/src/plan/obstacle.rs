@@ -22,8 +22,6 @@ pub(super) enum Obstacle {
 
     #[error("its subnet overlaps Gantry's network {0}")]
     SubnetOverlap(String),
-    #[error("encrypted networks are not supported yet")]
-    EncryptedNetwork,
     #[error("the network uses the network plugin {0}, but plugins cannot be migrated")]
     NetworkPlugin(String),
     #[error(transparent)]

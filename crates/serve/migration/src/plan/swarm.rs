@@ -100,7 +100,6 @@ impl Planner<'_> {
                 || self.here.networks.iter().any(|own| own.spec.name == spec.name);
             let verdict = match overlapping(&spec, state.networks().iter().map(|own| &own.network.spec)) {
                 _ if is_named => Err(Obstacle::NameInUse(Kind::Network)),
-                _ if spec.options.contains_key("encrypted") => Err(Obstacle::EncryptedNetwork),
                 Some(other) => Err(Obstacle::SubnetOverlap(other.to_owned())),
                 None if drivers::names().contains(&&*spec.driver) => Ok(action(&spec)),
                 None => Err(Obstacle::NetworkPlugin(spec.driver.clone())),

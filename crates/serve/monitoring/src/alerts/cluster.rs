@@ -36,7 +36,7 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
     if alerts.iter().all(|alert| alert.rule != "NoLeader") {
         alerts.extend(nodes.iter().filter_map(lost));
         alerts.extend(nodes.iter().filter_map(|node| incomplete_drain(&state, node)));
-        alerts.extend(nodes.iter().flat_map(paths));
+        alerts.extend(nodes.iter().flat_map(|node| paths(&state, node)));
         alerts.extend(nodes.iter().filter_map(clock));
         alerts.extend(monitor.alerts.invalid_routes.lock().evaluate(&state));
         alerts.extend(monitor.alerts.certificates.lock().evaluate(
@@ -202,9 +202,10 @@ fn incomplete_drain(state: &State, node: &Node) -> Option<Alert> {
     })
 }
 
-fn paths(node: &Node) -> impl Iterator<Item = Alert> {
+fn paths(state: &State, node: &Node) -> impl Iterator<Item = Alert> {
     node.paths.iter().map(|path| {
-        let about = format!("{} – {}", name(node), path.peer);
+        let peer = state.nodes().get(path.peer.as_str()).map_or(&*path.peer, |peer| &peer.description.hostname);
+        let about = if path.peer == node.id.as_str() { peer.to_owned() } else { format!("{} – {peer}", name(node)) };
         let advice = "Containers on these nodes cannot reach each other. On both nodes, check the firewall and routes with `gantry doctor`";
         Alert::new("PathBroken", Severity::Critical, about).summary(&path.detail).advice(advice).after(10)
     })

@@ -22,6 +22,7 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
     let mut alerts: Vec<Alert> = disk(monitor, limits).into_iter().chain(filling(monitor)).collect();
     alerts.extend(certificates(monitor, limits));
     alerts.extend(http_ingress(monitor));
+    alerts.extend(networking(monitor));
     alerts.extend(controllers(monitor));
     alerts.extend(job_trace(monitor));
     alerts.extend(faults(monitor));
@@ -96,6 +97,19 @@ fn http_ingress(monitor: &Monitor) -> Option<Alert> {
     let summary = format!("HTTP ingress is unavailable on {}: {}.", monitor.name, reason.join("; "));
     let advice = "Use `ss -ltnp` to find the process that holds the port, then stop that process. Alternatively, move the reverse proxy to another address with --http-ingress-listen or --http-ingress-tls-listen";
     Some(Alert::new("HttpIngressDown", Severity::Critical, &monitor.name).summary(summary).advice(advice))
+}
+
+/// Returns an alert if the node cannot apply a part of its network configuration.
+fn networking(monitor: &Monitor) -> Option<Alert> {
+    let problems = Some(monitor.networks.problems()).filter(|problems| !problems.is_empty())?;
+    let summary = format!("Networking on {} is degraded: {}.", monitor.name, problems.join("; "));
+    let advice = "Run `gantry doctor` on the node";
+    Some(
+        Alert::new("NetworkDegraded", Severity::Warning, &monitor.name)
+            .summary(summary)
+            .advice(advice)
+            .after(10),
+    )
 }
 
 /// Returns an alert for each failing controller. An alert fires only after the controller has been failing

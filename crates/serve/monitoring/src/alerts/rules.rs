@@ -41,6 +41,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("CertificateExpires", "A TLS certificate expires within the configured number of days. For ACME certificates, the alert fires only if renewal is overdue"),
     ("FaultInjected", "Fault injection is active on a container or node"),
     ("HttpIngressDown", "The reverse proxy cannot listen, usually because another process uses port 80 or 443"),
+    ("NetworkDegraded", "A node cannot update its firewall rules, interfaces or WireGuard device, or a host process uses a port of the routing mesh"),
     ("CertificateOrderFailed", "The ACME server did not issue a certificate for a hostname"),
     ("CertificateMissing", "A certificate cannot be ordered for a public hostname, for example because `acme-email` is not set, or its order has been pending for 10 minutes"),
     ("AcmeSettingsDiffer", "A manager's ACME settings differ from the leader's"),

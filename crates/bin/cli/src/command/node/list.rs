@@ -28,10 +28,14 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let nodes = context.client.json(Call::get("/nodes").query(query)).await?;
     let info: Value = context.client.get("/info").await?;
     let format = context.format(arguments.format.as_deref(), "nodesFormat")?;
-    list(&nodes, info.text("Swarm.NodeID"))
+    list(&nodes, info.text("Swarm.NodeID"), info.at("Swarm.Cluster.TLSInfo"))
         .print(&ListOptions { format: format.as_deref(), quiet: arguments.quiet })?;
     if format.is_none() && !arguments.quiet {
         for node in nodes.list("") {
+            if node.flag("GantryDataPathDown") {
+                let name = node.text("Description.Hostname");
+                eprintln!("WARNING: node {name} gets no new tasks because its data path is down");
+            }
             for path in node.list("GantryPaths") {
                 eprintln!("WARNING: {}", path.text("Detail"));
             }
@@ -40,7 +44,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     Ok(())
 }
 
-fn list(nodes: &Value, own: &str) -> List {
+fn list(nodes: &Value, own: &str, tls_info: &Value) -> List {
     let mut list = List::new(
         &[
             // The current node is marked with an asterisk; other rows are padded to the same width.
@@ -80,8 +84,12 @@ fn list(nodes: &Value, own: &str) -> List {
             ("EngineVersion", node.text("Description.Engine.EngineVersion").to_owned()),
             (
                 "TLSStatus",
-                if node.text("Description.TLSInfo.TrustRoot").is_empty() { "Unknown" } else { "Ready" }
-                    .to_owned(),
+                match node.at("Description.TLSInfo") {
+                    own if own.text("TrustRoot").is_empty() || tls_info.is_null() => "Unknown",
+                    own if own == tls_info => "Ready",
+                    _ => "Needs Rotation",
+                }
+                .to_owned(),
             ),
             ("Address", node.text("Status.Addr").to_owned()),
             ("Paths", paths.join("; ")),
@@ -116,7 +124,7 @@ mod tests {
         let nodes = json!([{"ID": "b", "Description": {"Hostname": "n2"}, "Status": {"State": "down"}, "Spec": {"Availability": "active"}},
             {"ID": "a", "Description": {"Hostname": "n1"}, "Status": {"State": "ready"}, "Spec": {"Availability": "drain"},
              "ManagerStatus": {"Leader": true, "Reachability": "reachable"}}]);
-        let text = list(&nodes, "a").render(&ListOptions::default()).unwrap();
+        let text = list(&nodes, "a", &Value::Null).render(&ListOptions::default()).unwrap();
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[1].starts_with("a *       n1         Ready     Drain          Leader"), "{text}");
         assert!(lines[2].starts_with("b         n2         Down      Active"), "{text}");

@@ -33,6 +33,9 @@ pub struct Arguments {
     /// Default address pool subnet mask length
     #[arg(long, default_value_t = 24)]
     default_addr_pool_mask_length: u32,
+    /// Encrypt all traffic between nodes with WireGuard
+    #[arg(long)]
+    encrypt: bool,
     /// Force create a new cluster from current state
     #[arg(long)]
     force_new_cluster: bool,
@@ -63,6 +66,9 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
         "Availability": arguments.availability,
         "Spec": spec,
     });
+    if arguments.encrypt {
+        body["GantryEncrypt"] = true.into();
+    }
     let store = arguments.access.to_option(arguments.store.as_deref())?;
     let is_etcd = arguments.store.is_some_and(|url| url != "embedded");
     if let Some(store) = store {

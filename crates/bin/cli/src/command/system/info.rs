@@ -166,6 +166,9 @@ fn swarm(swarm: &Value) -> String {
         line("Default Address Pool", pools.join("  "));
         line("SubnetSize", swarm.int("Cluster.SubnetSize").to_string());
         line("Data Path Port", swarm.int("Cluster.DataPathPort").to_string());
+        if swarm.flag("Cluster.GantryEncrypted") {
+            line("Data Path Encryption", "WireGuard".to_owned());
+        }
     }
     line("Node Address", swarm.text("NodeAddr").to_owned());
     let managers: Vec<&str> = swarm.list("RemoteManagers").iter().map(|m| m.text("Addr")).collect();

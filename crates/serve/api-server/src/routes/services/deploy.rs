@@ -554,6 +554,7 @@ impl<'a> Admission<'a> {
         warnings.extend(
             [without_effect(spec), unknown_labels(spec), validate::service_warnings(after, &stored)].concat(),
         );
+        warnings.extend(crate::routes::diagnostics::blocked_service_ports(self.daemon, spec));
         let has_same_tasks = |old: &ServiceSpec| {
             !old.is_stopped() && old.task_template == stored.task_template && old.ports() == stored.ports()
         };

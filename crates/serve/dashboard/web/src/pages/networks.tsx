@@ -60,7 +60,7 @@ export function NetworkPage({ way, id }: { way: string; id: string }) {
   const [answer, error] = usePolled((signal) => read(way, id, places, signal), 5_000, way, id, places.map((place) => place.way).join());
   if (!answer) return <Page title="Network">{error ? <Trouble text={error} /> : <p class="quiet">Loading…</p>}</Page>;
   const { network, members, virtual, silent } = answer;
-  const words = [network.Internal && "internal", network.Attachable && "attachable", network.Ingress && "ingress", network.EnableIPv6 && "IPv6"].filter(Boolean);
+  const words = [network.Internal && "internal", network.Attachable && "attachable", network.Ingress && "ingress", !["false", "0"].includes(network.Options?.encrypted ?? "0") && "encrypted", network.EnableIPv6 && "IPv6"].filter(Boolean);
   const remove = <Remove way={way} path={`/networks/${network.Id}`} name={network.Name} command={`network rm ${network.Name}`} then={() => (location.hash = to("networks"))} />;
   return (
     <Page kind="Network" title={network.Name} actions={!isBuiltIn(network.Name) && remove}>

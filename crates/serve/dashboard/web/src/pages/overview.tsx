@@ -101,6 +101,7 @@ function Paths() {
   const all = [...nodes.value.values()].sort((a, b) => a.Name.localeCompare(b.Name));
   const broken = new Set(all.flatMap((node) => (node.Paths ?? []).map((path) => [node.ID, path.Peer].sort().join())));
   const details = all.flatMap((node) => node.Paths ?? []).map((path) => path.Detail);
+  const isolated = all.filter((node) => node.DataPathDown).map((node) => `${node.Name} gets no new tasks because its data path is down`);
   const place = (index: number): [number, number] => {
     const angle = (2 * Math.PI * index) / all.length - Math.PI / 2;
     return [200 + 150 * Math.cos(angle), 100 + 62 * Math.sin(angle)];
@@ -133,7 +134,7 @@ function Paths() {
           );
         })}
       </svg>
-      {details.map((detail) => <p key={detail} class="error">{detail}</p>)}
+      {[...isolated, ...details].map((detail) => <p key={detail} class="error">{detail}</p>)}
     </Card>
   );
 }
