@@ -1,5 +1,5 @@
 //! Runs the `cargo xtask vm` guests, which provide a different kernel, pure cgroup v2, SELinux, AppArmor,
-//! CRIU or systemd.
+//! CRIU, systemd or another architecture.
 
 use acceptance::suite::{Case, Suite, full};
 use std::process::Command;
@@ -13,6 +13,8 @@ const CASES: &[Case<()>] = &[
     full("engine-selinux", |()| boot("engine-selinux")),
     full("checkpoint", |()| boot("checkpoint")),
     full("systemd", |()| boot("systemd")),
+    full("package", |()| boot("package")),
+    full("package-arm64", |()| boot("package-arm64")),
 ];
 
 /// Registers the tests of this area. Software emulation occupies two CPUs, and the guests share a build

@@ -1,12 +1,9 @@
 //! Builds `gantry`, the static `gantry-runtime`, the sample server and the helper executables.
 
+use crate::arch::{AMD64, Arch, HOST};
 use crate::{Outcome, cargo, create_directory, root, run};
 use std::path::PathBuf;
 use std::process::Command;
-
-/// The target triple. With an explicit target, cargo does not apply the `RUSTFLAGS` for static linking to
-/// build scripts and procedural macros.
-pub const TARGET: &str = "x86_64-unknown-linux-gnu";
 
 /// The cargo profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +22,7 @@ impl Profile {
 
     /// Sets the compiler flags. For reproducibility, release builds ignore inherited flags and remap all host
     /// paths.
-    pub fn set_flags(self, command: &mut Command, flags: &[&str]) {
+    pub fn set_flags(self, command: &mut Command, arch: Arch, flags: &[&str]) {
         if self == Self::Dev {
             command.envs((!flags.is_empty()).then(|| ("RUSTFLAGS", flags.join(" "))));
             return;
@@ -34,8 +31,10 @@ impl Profile {
         let places = [(root(), "/gantry"), (target(), "/gantry/target"), (cargo_home(), "/cargo")];
         let maps = places.map(|(here, there)| format!("{}={there}", here.display()));
         let of_rust = maps.iter().map(|map| format!("--remap-path-prefix={map}"));
-        // Many instances of generics compile to identical code, which the linker can merge.
-        let flags = flags.iter().chain(&["-Clink-arg=-Wl,--icf=all"]);
+        // Many instances of generics compile to identical code, which LLD can merge. Rust uses it only
+        // for native x86-64 builds, and GNU ld rejects the option.
+        let merge = (arch == HOST && arch == AMD64).then_some(&"-Clink-arg=-Wl,--icf=all");
+        let flags = flags.iter().chain(merge);
         let of_rust: Vec<String> = flags.map(|flag| (*flag).to_owned()).chain(of_rust).collect();
         command.env("CARGO_ENCODED_RUSTFLAGS", of_rust.join("\x1f"));
         // ring and zstd contain C code.
@@ -82,11 +81,11 @@ impl Artifacts {
 pub fn all(profile: Profile) -> Result<Artifacts, String> {
     let target = target();
     let directory = target.join(profile.directory());
-    let static_directory = target.join(static_path(profile));
+    let static_directory = target.join(static_path(profile, HOST));
     let built = Artifacts { directory: target.join("dist").join(profile.directory()) };
     crate::dashboard::bundle()?;
     let mut command = cargo();
-    profile.set_flags(&mut command, &[]);
+    profile.set_flags(&mut command, HOST, &[]);
     let (bins, flags): (&[&str], &[&str]) = match profile {
         // Cargo unifies the features of everything that one command builds. With a test among the targets
         // (this is the smallest), the executables get the same features as the tests, and no crate is
@@ -98,7 +97,7 @@ pub fn all(profile: Profile) -> Result<Artifacts, String> {
     // The largest crates are compiled one after the other, and the static build uses the CPUs that they leave
     // idle.
     let (main, statics) = std::thread::scope(|scope| {
-        let statics = scope.spawn(|| run(&mut with_low_priority(static_build(profile).arg("--quiet"))));
+        let statics = scope.spawn(|| run(&mut with_low_priority(static_build(profile, HOST).arg("--quiet"))));
         (run(&mut command), statics.join())
     });
     main.and(statics.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))?;
@@ -114,26 +113,51 @@ pub fn all(profile: Profile) -> Result<Artifacts, String> {
     Ok(built)
 }
 
-/// Builds gantry-runtime and the executables used in test images.
-pub fn static_executables(profile: Profile) -> Outcome {
-    run(&mut static_build(profile))
+/// Builds `gantry` and `gantry-runtime` for another architecture.
+pub fn cross(profile: Profile, arch: Arch) -> Result<Artifacts, String> {
+    arch.install_cross_tools()?;
+    crate::dashboard::bundle()?;
+    let (triple, rustc) = (arch.triple(), arch.rustc()?);
+    let mut main = cargo();
+    profile.set_flags(&mut main, arch, &[]);
+    main.args(["build", "--package", "gantry", "--bin", "gantry", "--target", &triple]);
+    main.arg("--target-dir").arg(target().join("cross"));
+    if profile == Profile::Release {
+        main.args(["--release", "--locked"]);
+    }
+    let linker = format!("CARGO_TARGET_{}_LINKER", triple.to_uppercase().replace('-', "_"));
+    let built = Artifacts { directory: target().join("dist").join(arch.name).join(profile.directory()) };
+    create_directory(&built.directory)?;
+    for (mut command, output, name) in [
+        (main, ["cross", &triple, profile.directory()].iter().collect(), "gantry"),
+        (static_build(profile, arch), static_path(profile, arch), "gantry-runtime"),
+    ] {
+        run(command.env("RUSTC", &rustc).env(&linker, arch.tool("gcc")))?;
+        place(&target().join(output).join(name), &built.directory.join(name))?;
+    }
+    Ok(built)
 }
 
-fn static_build(profile: Profile) -> Command {
+/// Builds gantry-runtime and the executables used in test images.
+pub fn static_executables(profile: Profile) -> Outcome {
+    run(&mut static_build(profile, HOST))
+}
+
+fn static_build(profile: Profile, arch: Arch) -> Command {
     let mut command = cargo();
+    command.args(["build", "--bins", "--package", "gantry-runtime"]);
+    if arch == HOST {
+        command.args(["--package", "sample", "--package", "probe"]);
+    }
     // Packed relative relocations reduce the work done at startup.
     let flags = match profile {
         Profile::Dev => STATIC,
         Profile::Release => "-C target-feature=+crt-static -C link-arg=-Wl,-z,pack-relative-relocs",
     };
-    profile.set_flags(&mut command, &flags.split(' ').collect::<Vec<_>>());
+    profile.set_flags(&mut command, arch, &flags.split(' ').collect::<Vec<_>>());
     let chosen: &[&str] = if profile == Profile::Release { &["--profile", "static"] } else { &[] };
-    command
-        .args(["build", "--package", "gantry-runtime", "--package", "sample", "--package", "probe", "--bins"])
-        .args(["--target", TARGET])
-        .arg("--target-dir")
-        .arg(target().join("static"))
-        .args(chosen);
+    // With an explicit target, cargo does not apply the flags to build scripts and procedural macros.
+    command.args(["--target", &arch.triple()]).arg("--target-dir").arg(target().join("static")).args(chosen);
     command
 }
 
@@ -151,18 +175,18 @@ fn with_low_priority(command: &Command) -> Command {
 
 /// Returns the directory of the static executables used by tests.
 pub fn static_directory() -> PathBuf {
-    target().join(static_path(Profile::Dev))
+    target().join(static_path(Profile::Dev, HOST))
 }
 
 /// Returns the static executables' directory, relative to the target directory.
-pub fn static_path(profile: Profile) -> PathBuf {
-    ["static", TARGET, profile.static_directory()].iter().collect()
+pub fn static_path(profile: Profile, arch: Arch) -> PathBuf {
+    ["static", &arch.triple(), profile.static_directory()].iter().collect()
 }
 
 /// Makes a cargo command build static executables for tests, in the same directory as those of [`all`].
 pub fn make_static(command: &mut Command) {
     command
-        .args(["--target", TARGET])
+        .args(["--target", &HOST.triple()])
         .arg("--target-dir")
         .arg(target().join("static"))
         .env("RUSTFLAGS", STATIC);

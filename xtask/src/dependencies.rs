@@ -1,7 +1,8 @@
 //! Checks the workspace's dependencies: each is used and has a stated reason. cargo-deny checks their
 //! licenses.
 
-use crate::{build, cargo, printed, root};
+use crate::arch::{Arch, HOST};
+use crate::{cargo, printed, root};
 use std::fs;
 use std::path::Path;
 
@@ -9,15 +10,15 @@ use std::path::Path;
 const GENERATED: &[(&str, &str)] = &[("gantry-cluster", "prost"), ("gantry-cluster", "tonic-prost")];
 
 /// Returns the parsed output of `cargo metadata`.
-pub fn metadata() -> Result<serde_json::Value, String> {
+pub fn metadata(arch: Arch) -> Result<serde_json::Value, String> {
     let text =
-        printed(cargo().args(["metadata", "--format-version", "1", "--filter-platform", build::TARGET]))?;
+        printed(cargo().args(["metadata", "--format-version", "1", "--filter-platform", &arch.triple()]))?;
     serde_json::from_str(&text).map_err(|e| format!("failed to read cargo metadata: {e}"))
 }
 
 /// Appends a message to `broken` for each violation.
 pub fn check(broken: &mut Vec<String>) -> Result<(), String> {
-    let metadata = metadata()?;
+    let metadata = metadata(HOST)?;
     let list = |value: &serde_json::Value| value.as_array().cloned().unwrap_or_default();
     let ours = list(&metadata["workspace_members"]);
     for package in list(&metadata["packages"]) {

@@ -25,9 +25,6 @@ const TARGETS: &[&str] = &[
     "http2_headers",
 ];
 
-/// The target triple. With an explicit target, cargo builds the build scripts without instrumentation.
-const TRIPLE: &str = "x86_64-unknown-linux-gnu";
-
 /// Enables LLVM's SanitizerCoverage, which gives libFuzzer branch coverage and comparison operands.
 const INSTRUMENTATION: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
@@ -65,13 +62,15 @@ pub fn fuzz(args: &[String]) -> Outcome {
     let built = root().join("target/fuzz");
     let mut build = cargo();
     build.current_dir(root().join("fuzz")).env("RUSTFLAGS", INSTRUMENTATION);
-    build.args(["build", "--release", "--target", TRIPLE, "--target-dir"]).arg(&built);
+    // With an explicit target, cargo builds the build scripts without instrumentation.
+    let triple = crate::arch::HOST.triple();
+    build.args(["build", "--release", "--target", &triple, "--target-dir"]).arg(&built);
     for target in &wish.targets {
         build.args(["--bin", target]);
     }
     run(&mut build)?;
     for target in wish.targets {
-        run_one(&built.join(TRIPLE).join("release").join(target), target, wish.seconds)?;
+        run_one(&built.join(&triple).join("release").join(target), target, wish.seconds)?;
     }
     Ok(())
 }

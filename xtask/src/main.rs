@@ -1,6 +1,8 @@
 //! `cargo xtask`: workspace automation for checks, builds, packaging, tests, the demo, benchmarks, fuzzing
 //! and VMs.
 
+mod apt;
+mod arch;
 mod build;
 mod cycles;
 mod dashboard;
@@ -38,11 +40,12 @@ const USAGE: &str = "cargo xtask COMMAND
   build            Build gantry, gantry-runtime (static) and the sample server; --release optimizes them
   build-runtime    Build only the static release executables
   package          Build gantry.deb, gantry-docker.deb and gantry.tar.gz in target/dist/release/package; --debug uses a development build
+      --arch NAME    Build for amd64 or arm64; a cross build is in target/dist/NAME/release/package
   reproduce        Build the packages twice in different directories and compare them; --runtime compares only gantry-runtime
   vm [GUEST…] [TEXT]
                    Run tests in virtual machines with Debian's cloud kernel and cgroup v2 only. Guests: runtime, oci, selinux,
-                   checkpoint, systemd, engine, engine-classes, engine-selinux. With one guest, TEXT selects
-                   tests by substring (by prefix for oci)
+                   checkpoint, systemd, engine, engine-classes, engine-selinux, package, package-arm64. With one guest,
+                   TEXT selects tests by substring (by prefix for oci)
   bench [NAME…]    Run benchmarks against other tools. Names: runtime, engine, rootless, images, build, applications, network,
                    qos-classes, memory, router, functions, handover, autoscaling, jobs, idle-jobs (100,000 jobs), services, burst,
                    plugins, rbac, status, volume-move, decisions, planner, cluster, hundred-nodes, starts (--count N containers,
@@ -236,7 +239,7 @@ fn bench_example((name, package, example): &Example) -> Outcome {
         packages::install(packages::ETCD)?;
     }
     let mut command = cargo();
-    build::Profile::Release.set_flags(&mut command, &[]);
+    build::Profile::Release.set_flags(&mut command, arch::HOST, &[]);
     run(command.args(["run", "--release", "--quiet", "--package", package, "--example"]).args(*example))
 }
 

@@ -7,6 +7,7 @@ mod deb;
 pub mod sbom;
 pub mod tree;
 
+use crate::arch::{Arch, HOST};
 use crate::build::{self, Artifacts, Profile};
 use crate::{Outcome, packages, printed, root, run};
 use std::path::{Path, PathBuf};
@@ -19,6 +20,7 @@ pub const PRODUCTS: [&str; 3] = ["gantry.deb", "gantry-docker.deb", "gantry.tar.
 /// Inputs and settings for packaging.
 struct Source<'a> {
     built: &'a Artifacts,
+    arch: Arch,
     profile: Profile,
     /// Unix timestamp of the last commit.
     epoch: u64,
@@ -26,27 +28,37 @@ struct Source<'a> {
     version: String,
 }
 
-/// Builds and packages the executables. `--debug` uses the dev profile.
-pub fn run_all(args: &[String]) -> Outcome {
-    let profile = match args {
-        [] => Profile::Release,
-        [flag] if flag == "--debug" => Profile::Dev,
-        _ => return Err("usage: cargo xtask package [--debug]".to_owned()),
-    };
-    packages::install(packages::FOR_BUILDS)?;
-    let directory = make(&build::all(profile)?, profile)?;
+/// Builds and packages the executables. `--debug` uses the dev profile, and `--arch` cross-builds.
+pub fn run_all(mut args: &[String]) -> Outcome {
+    let (mut arch, mut profile) = (HOST, Profile::Release);
+    loop {
+        match args {
+            [] => break,
+            [flag, rest @ ..] if flag == "--debug" => (profile, args) = (Profile::Dev, rest),
+            [flag, name, rest @ ..] if flag == "--arch" => (arch, args) = (Arch::parse(name)?, rest),
+            _ => return Err("usage: cargo xtask package [--debug] [--arch NAME]".to_owned()),
+        }
+    }
+    let directory = build(arch, profile)?;
     run(Command::new("sha256sum").args(PRODUCTS.map(|name| directory.join(name))))
 }
 
+/// Builds and packages the executables, and returns the directory containing the [`PRODUCTS`].
+pub fn build(arch: Arch, profile: Profile) -> Result<PathBuf, String> {
+    packages::install(packages::FOR_BUILDS)?;
+    let built = if arch == HOST { build::all(profile) } else { build::cross(profile, arch) };
+    make(&built?, arch, profile)
+}
+
 /// Packages prebuilt executables and returns the directory containing the [`PRODUCTS`].
-pub fn make(built: &Artifacts, profile: Profile) -> Result<PathBuf, String> {
+pub fn make(built: &Artifacts, arch: Arch, profile: Profile) -> Result<PathBuf, String> {
     if profile == Profile::Release && !root().join("crates/serve/dashboard/dist/index.html.gz").exists() {
         return Err("release packages must include the dashboard; install npm to build it".to_owned());
     }
     packages::install(packages::FOR_PACKAGES)?;
     let epoch = epoch()?;
     let version = format!("{}+{}", env!("CARGO_PKG_VERSION"), date(epoch, "+%Y%m%d%H%M%S")?);
-    let source = Source { built, profile, epoch, version };
+    let source = Source { built, arch, profile, epoch, version };
     // Publish all outputs with one rename, so that a failure never leaves stale or partial ones.
     let directory = built.directory.join("package");
     tree::remove(&directory)?;
@@ -87,7 +99,13 @@ fn archive(source: &Source<'_>, shared: &Tree, work: &Tree, product: &Path) -> O
     tree.link_all(shared, "")?;
     tree.write("share/doc/gantry/LICENSE", tree::read(&root().join("LICENSE"))?)?;
     contents::units(&tree, "", "/usr/local/bin")?;
-    contents::completions(&source.built.directory.join("gantry"), &tree, "share", "site-functions")?;
+    contents::completions(
+        source.arch,
+        &source.built.directory.join("gantry"),
+        &tree,
+        "share",
+        "site-functions",
+    )?;
     tree.settle(source.epoch)?;
     let level = if source.profile == Profile::Release { "-9" } else { "-1" };
     let mut tar = Command::new("tar");

@@ -7,9 +7,11 @@ use std::process::Command;
 
 /// A package, and a file whose presence shows that it is installed.
 #[derive(Clone, Copy)]
-pub struct Package {
-    name: &'static str,
-    shown_by: &'static [&'static str],
+pub struct Package<'a> {
+    /// The name of the package.
+    pub name: &'a str,
+    /// The package counts as installed if any of these files exists.
+    pub shown_by: &'a [&'a str],
 }
 
 /// Packages needed to build the dashboard.
@@ -21,7 +23,10 @@ pub const FOR_BUILDS: &[Package] =
 pub const FOR_FULL_TESTS: &[Package] = &[
     Package { name: "podman", shown_by: &["/usr/bin/podman"] },
     Package { name: "catatonit", shown_by: &["/usr/bin/catatonit"] },
-    Package { name: "libfaketime", shown_by: &["/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1"] },
+    Package { name: "libfaketime", shown_by: &["/usr/share/doc/libfaketime"] },
+    Package { name: "python3-dbus", shown_by: &["/usr/lib/python3/dist-packages/dbus"] },
+    Package { name: "python3-gi", shown_by: &["/usr/lib/python3/dist-packages/gi"] },
+    Package { name: "python3-nftables", shown_by: &["/usr/lib/python3/dist-packages/nftables"] },
     Package { name: "patch", shown_by: &["/usr/bin/patch"] },
 ];
 
@@ -32,15 +37,15 @@ pub const FOR_TESTS: &[Package] = &[
     Package { name: "crun", shown_by: &["/usr/bin/crun"] },
     Package { name: "iproute2", shown_by: &["/usr/bin/ip", "/bin/ip", "/usr/sbin/ip", "/sbin/ip"] },
     Package { name: "nftables", shown_by: &["/usr/sbin/nft"] },
+    Package { name: "iptables", shown_by: &["/usr/sbin/iptables-nft"] },
+    Package { name: "tcpdump", shown_by: &["/usr/bin/tcpdump"] },
+    Package { name: "wireguard-go", shown_by: &["/usr/bin/wireguard-go"] },
     Package { name: "rclone", shown_by: &["/usr/bin/rclone"] },
     Package { name: "fuse3", shown_by: &["/usr/bin/fusermount3"] },
     Package { name: "bindfs", shown_by: &["/usr/bin/bindfs"] },
     Package { name: "zsh", shown_by: &["/usr/bin/zsh", "/bin/zsh"] },
     Package { name: "fish", shown_by: &["/usr/bin/fish"] },
-    Package {
-        name: "python3-seccomp",
-        shown_by: &["/usr/lib/python3/dist-packages/seccomp.cpython-311-x86_64-linux-gnu.so"],
-    },
+    Package { name: "python3-seccomp", shown_by: &["/usr/share/doc/python3-seccomp"] },
     Package { name: "git", shown_by: &["/usr/bin/git", "/usr/local/bin/git"] },
     Package { name: "curl", shown_by: &["/usr/bin/curl"] },
     Package { name: "openssl", shown_by: &["/usr/bin/openssl"] },
@@ -61,7 +66,7 @@ pub const FOR_TESTS: &[Package] = &[
     Package { name: "chromium", shown_by: &["/usr/bin/chromium"] },
     Package { name: "systemd", shown_by: &["/usr/bin/systemd-analyze"] },
     Package { name: "postgresql", shown_by: &["/usr/lib/postgresql/15/bin/postgres"] },
-    Package { name: "rsyslog-gnutls", shown_by: &["/usr/lib/x86_64-linux-gnu/rsyslog/lmnsd_gtls.so"] },
+    Package { name: "rsyslog-gnutls", shown_by: &["/usr/share/doc/rsyslog-gnutls"] },
 ];
 
 /// Packages needed by the cluster store tests and benchmark.
@@ -76,10 +81,10 @@ pub const FOR_PACKAGES: &[Package] = &[
     Package { name: "dpkg-dev", shown_by: &["/usr/bin/dpkg-shlibdeps"] },
 ];
 
-/// Packages needed by `cargo xtask vm`. The kernel is downloaded separately and not installed.
+/// Packages needed by `cargo xtask vm`. QEMU and the kernel depend on the guest.
 pub const FOR_VM: &[Package] = &[
     Package { name: "busybox-static", shown_by: &["/bin/busybox", "/usr/bin/busybox"] },
-    Package { name: "qemu-system-x86", shown_by: &["/usr/bin/qemu-system-x86_64"] },
+    Package { name: "kmod", shown_by: &["/sbin/depmod"] },
     Package { name: "apparmor", shown_by: &["/usr/sbin/apparmor_parser"] },
     Package { name: "passt", shown_by: &["/usr/bin/pasta"] },
     Package { name: "uidmap", shown_by: &["/usr/bin/newuidmap"] },
@@ -91,6 +96,8 @@ pub const FOR_VM: &[Package] = &[
 
 /// Packages needed by `cargo xtask bench`.
 pub const FOR_BENCHMARKS: &[Package] = &[
+    Package { name: "wireguard-go", shown_by: &["/usr/bin/wireguard-go"] },
+    Package { name: "wireguard-tools", shown_by: &["/usr/bin/wg"] },
     Package { name: "busybox-static", shown_by: &["/bin/busybox", "/usr/bin/busybox"] },
     Package { name: "runc", shown_by: &["/usr/sbin/runc"] },
     Package { name: "crun", shown_by: &["/usr/bin/crun"] },

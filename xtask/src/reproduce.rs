@@ -1,6 +1,7 @@
 //! `cargo xtask reproduce`: builds the release twice, with different source and Cargo home paths, and checks
 //! that the results are byte-identical.
 
+use crate::arch::HOST;
 use crate::build::{self, Profile};
 use crate::package::tree::{self, Tree};
 use crate::{Outcome, cargo, package, printed, root, run};
@@ -15,7 +16,7 @@ pub fn run_all(args: &[String]) -> Outcome {
             (&["package"], packages.to_vec())
         }
         [flag] if flag == "--runtime" => {
-            (&["build-runtime"], vec![build::static_path(Profile::Release).join("gantry-runtime")])
+            (&["build-runtime"], vec![build::static_path(Profile::Release, HOST).join("gantry-runtime")])
         }
         _ => return Err("usage: cargo xtask reproduce [--runtime]".to_owned()),
     };

@@ -61,7 +61,7 @@ pub fn run_all(args: &[String]) -> Outcome {
         // These take minutes to build, so only the tests that use them pay for it.
         let is_selected = |part: &str| selected.iter().any(|test| !test.skipped && test.name.contains(part));
         if is_selected("package::") && std::env::var_os("GANTRY_DEB").is_none() {
-            package::make(&built, Profile::Dev)?;
+            package::make(&built, crate::arch::HOST, Profile::Dev)?;
         }
         if is_selected("the previous build") {
             command.env("GANTRY_BEFORE", previous_build::gantry()?);

@@ -10,9 +10,11 @@ mod engine;
 mod guests;
 mod initramfs;
 mod kernel;
+mod package;
 mod programs;
 
-use crate::{Outcome, create_directory, packages, run};
+use crate::packages::{self, Package};
+use crate::{Outcome, create_directory, run};
 use guests::{Guest, Root, SecurityModule};
 use initramfs::Archive;
 use std::path::{Path, PathBuf};
@@ -27,18 +29,16 @@ pub fn run_all(args: &[String]) -> Outcome {
     packages::install(packages::FOR_VM)?;
     let directory = crate::build::target().join("vm");
     create_directory(&directory)?;
-    let kernel = kernel::get(&directory)?;
     let (chosen, filter) = guests::choose(args)?;
-    let has_engine = |guest: &&Guest| guest.root == Root::Engine;
-    let built =
-        if chosen.iter().all(has_engine) { Vec::new() } else { programs::build(&directory, &chosen)? };
-    if chosen.iter().any(has_engine) {
+    let has_programs = chosen.iter().any(|guest| !guest.programs.is_empty());
+    let built = if has_programs { programs::build(&directory, &chosen)? } else { Vec::new() };
+    if chosen.iter().any(|guest| guest.root == Root::Engine) {
         engine::build(&directory)?;
     }
     let mut failed = Vec::new();
     for guest in chosen {
         let start = std::time::Instant::now();
-        let outcome = try_guest(guest, &kernel, &built, &directory, &filter);
+        let outcome = try_guest(guest, &built, &directory, &filter);
         println!("gantry-vm: guest {} took {} s", guest.name, start.elapsed().as_secs());
         if let Err(reason) = outcome {
             failed.push(format!("guest {}: {reason}", guest.name));
@@ -47,15 +47,8 @@ pub fn run_all(args: &[String]) -> Outcome {
     if failed.is_empty() { Ok(()) } else { Err(failed.join("\n")) }
 }
 
-fn try_guest(
-    guest: &Guest,
-    kernel: &kernel::Kernel,
-    programs: &[programs::Program],
-    directory: &Path,
-    filter: &str,
-) -> Outcome {
-    let archive = directory.join(format!("{}.cpio", guest.name));
-    pack(guest, kernel, programs, directory, filter)?.write(&archive)?;
+fn try_guest(guest: &Guest, programs: &[programs::Program], directory: &Path, filter: &str) -> Outcome {
+    let kernel = &kernel::get(directory, guest.arch())?;
     let disks = match guest.root {
         Root::Memory => {
             let disk = directory.join("disk.ext4");
@@ -64,7 +57,10 @@ fn try_guest(
         }
         Root::Engine => engine::disks(directory)?,
         Root::Debian { .. } => vec![debian::disk(directory)?],
+        Root::Package(arch) => vec![package::disk(directory, arch, kernel)?],
     };
+    let archive = directory.join(format!("{}.cpio", guest.name));
+    pack(guest, kernel, programs, directory, filter)?.write(&archive)?;
     console::watch(boot(guest, kernel, &archive, &disks)?, guest.limit)
 }
 
@@ -85,7 +81,12 @@ fn pack(
     let mut archive = Archive::new();
     archive.file("/init", 0o755, include_bytes!("vm/init.sh"));
     archive.file("/sbin-init", 0o755, include_bytes!("vm/run.sh"));
-    archive.copy("/bin/busybox", Path::new("/bin/busybox"))?;
+    if let Root::Package(_) = guest.root {
+        archive.copy("/bin/busybox", &package::busybox(directory))?;
+        archive.file("/tests/package", 0o755, include_bytes!("vm/package.sh"));
+    } else {
+        archive.copy("/bin/busybox", Path::new("/bin/busybox"))?;
+    }
     let more = if guest.root == Root::Engine { engine::MODULES } else { &[] };
     if guest.root == Root::Engine {
         engine::pack(&mut archive, guest, directory)?;
@@ -157,10 +158,15 @@ fn boot(
     archive: &Path,
     disks: &[PathBuf],
 ) -> Result<std::process::Child, String> {
-    let line = guest.kernel_line();
-    let mut command = Command::new("/usr/bin/qemu-system-x86_64");
-    command.args(["-accel", "tcg,thread=multi", "-cpu", "max", "-smp", "2", "-m", "1536"]);
-    command.args(["-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio"]);
+    let (line, arch) = (guest.kernel_line(), guest.arch());
+    let qemu = format!("/usr/bin/qemu-system-{}", arch.cpu);
+    packages::install(&[Package { name: arch.qemu_package, shown_by: &[&qemu] }])?;
+    let mut command = Command::new(&qemu);
+    command.args(arch.qemu_machine).args(["-accel", "tcg,thread=multi", "-smp", "2", "-m", "1536"]);
+    command.args(["-nodefaults", "-display", "none", "-serial", "stdio"]);
+    if !matches!(guest.root, Root::Package(_)) {
+        command.arg("-no-reboot");
+    }
     command.arg("-kernel").arg(&kernel.image).arg("-initrd").arg(archive).args(["-append", &line]);
     for (number, disk) in disks.iter().enumerate() {
         // A guest's writes to the disk are discarded, so the next guest finds the disk unchanged.
@@ -170,6 +176,6 @@ fn boot(
         command.arg("-device").arg(format!("virtio-blk-pci,drive=disk{number}"));
     }
     command.stdin(Stdio::null()).stdout(Stdio::piped());
-    eprintln!("+ qemu-system-x86_64 with {} for {}", kernel.release, guest.name);
-    command.spawn().map_err(|e| format!("failed to start qemu-system-x86_64: {e}"))
+    eprintln!("+ {qemu} with {} for {}", kernel.release, guest.name);
+    command.spawn().map_err(|e| format!("failed to start {qemu}: {e}"))
 }

@@ -2,6 +2,7 @@
 
 use super::tree::{self, Tree};
 use super::{Source, date, sbom};
+use crate::arch::Arch;
 use crate::{Outcome, printed, root};
 use std::path::Path;
 use std::process::Command;
@@ -22,7 +23,7 @@ pub fn is_given(name: &str) -> bool {
 pub fn shared(source: &Source<'_>, work: &Tree) -> Result<Tree, String> {
     let tree = Tree::fresh(work.path("shared"))?;
     for name in ["gantry", "gantry-runtime"] {
-        let mut strip = Command::new("strip");
+        let mut strip = Command::new(source.arch.tool("strip"));
         strip.args(["--remove-section=.comment", "-o"]).arg(tree.place(&format!("bin/{name}"))?);
         printed(strip.arg(source.built.directory.join(name)))?;
     }
@@ -47,7 +48,7 @@ pub fn shared(source: &Source<'_>, work: &Tree) -> Result<Tree, String> {
     ] {
         tree.write(target, tree::read(&root().join(source))?)?;
     }
-    let parts = sbom::Sbom::find()?;
+    let parts = sbom::Sbom::find(source.arch)?;
     tree.write(
         "share/gantry/gantry.cdx.json",
         parts.cyclonedx(&source.version, &date(source.epoch, "+%FT%TZ")?),
@@ -68,14 +69,14 @@ pub fn units(tree: &Tree, prefix: &str, programs: &str) -> Outcome {
 
 /// Writes shell completions named after the executable. `of_zsh` is zsh's directory, which differs between
 /// /usr and /usr/local.
-pub fn completions(program: &Path, tree: &Tree, share: &str, of_zsh: &str) -> Outcome {
+pub fn completions(arch: Arch, program: &Path, tree: &Tree, share: &str, of_zsh: &str) -> Outcome {
     let name = program.file_name().unwrap_or_default().display();
     for (shell, file) in [
         ("bash", format!("bash-completion/completions/{name}")),
         ("zsh", format!("zsh/{of_zsh}/_{name}")),
         ("fish", format!("fish/vendor_completions.d/{name}.fish")),
     ] {
-        tree.write(&format!("{share}/{file}"), printed(Command::new(program).args(["completion", shell]))?)?;
+        tree.write(&format!("{share}/{file}"), printed(arch.command(program).args(["completion", shell]))?)?;
     }
     Ok(())
 }
@@ -85,7 +86,9 @@ pub fn completions(program: &Path, tree: &Tree, share: &str, of_zsh: &str) -> Ou
 fn manual(source: &Source<'_>, tree: &Tree) -> Outcome {
     let day = date(source.epoch, "+%F")?;
     printed(
-        Command::new(tree.path("bin/gantry"))
+        source
+            .arch
+            .command(&tree.path("bin/gantry"))
             .args(["manual", "--date", &day])
             .arg(tree.directory("share/man/man1")?),
     )?;
@@ -94,7 +97,7 @@ fn manual(source: &Source<'_>, tree: &Tree) -> Outcome {
         ("gantry-registry", "gantry", &["registry", "--help"], "an OCI registry"),
         ("gantry-runtime", "gantry-runtime", &["--help"], "an OCI runtime compatible with runc"),
     ] {
-        let help = printed(Command::new(tree.path("bin").join(program)).args(words))?;
+        let help = printed(source.arch.command(&tree.path("bin").join(program)).args(words))?;
         tree.write(&format!("share/man/man8/{name}.8"), page(name, about, &day, &help))?;
     }
     tree.compress("share/man")

@@ -3,6 +3,7 @@
 use super::contents::{self, given};
 use super::tree::Tree;
 use super::{Source, date};
+use crate::arch::{Arch, HOST};
 use crate::build::Profile;
 use crate::{Outcome, printed, run};
 use std::path::Path;
@@ -24,11 +25,11 @@ pub fn gantry(source: &Source<'_>, shared: &Tree, work: &Tree, product: &Path) -
     let tree = Tree::fresh(work.path("gantry"))?;
     tree.link_all(shared, "usr")?;
     contents::units(&tree, "usr/", "/usr/bin")?;
-    contents::completions(&shared.path("bin/gantry"), &tree, "usr/share", "vendor-completions")?;
+    contents::completions(source.arch, &shared.path("bin/gantry"), &tree, "usr/share", "vendor-completions")?;
     tree.directory("etc/gantry")?;
     tree.write("etc/needrestart/conf.d/gantry.conf", given("needrestart.conf")?)?;
     tree.write("usr/share/lintian/overrides/gantry", given("deb/gantry/lintian-overrides")?)?;
-    finish(source, "gantry", &tree, ("@LIBRARIES@", &libraries(shared, work)?), product)
+    finish(source, "gantry", &tree, ("@LIBRARIES@", &libraries(source, shared, work)?), product)
 }
 
 /// Builds the `gantry-docker` package.
@@ -38,19 +39,25 @@ pub fn gantry_docker(source: &Source<'_>, work: &Tree, product: &Path) -> Outcom
     tree.link("usr/share/man/man1/docker.1.gz", "gantry.1.gz")?;
     tree.write("usr/lib/tmpfiles.d/gantry-docker.conf", given("docker-socket.conf")?)?;
     work.link("docker", "shared/bin/gantry")?;
-    contents::completions(&work.path("docker"), &tree, "usr/share", "vendor-completions")?;
+    contents::completions(source.arch, &work.path("docker"), &tree, "usr/share", "vendor-completions")?;
     finish(source, "gantry-docker", &tree, ("@DIVERTED@", &DIVERTED.join(" ")), product)
 }
 
 /// Returns the shared library packages that `gantry` depends on, with minimum versions.
-fn libraries(shared: &Tree, work: &Tree) -> Result<String, String> {
+fn libraries(source: &Source<'_>, shared: &Tree, work: &Tree) -> Result<String, String> {
     // The tool works only in a directory that looks like a source package.
     work.write("debian/control", "")?;
-    let told = printed(
-        Command::new("dpkg-shlibdeps").arg("-O").arg(shared.path("bin/gantry")).current_dir(work.path("")),
-    )?;
+    let mut command = Command::new("dpkg-shlibdeps");
+    let Arch { name, cpu, .. } = source.arch;
+    command.env("DEB_HOST_ARCH", name).current_dir(work.path(""));
+    if source.arch != HOST {
+        command.arg(format!("-l/usr/{cpu}-linux-gnu/lib"));
+    }
+    let told = printed(command.arg("-O").arg(shared.path("bin/gantry")))?;
     let list = told.lines().find_map(|line| line.strip_prefix("shlibs:Depends="));
-    list.map(str::to_owned).ok_or(format!("dpkg-shlibdeps reported no libraries: {told}"))
+    // The cross libraries' packages have other names than those on the target machine.
+    let list = list.map(|list| list.replace(&format!("-{name}-cross"), "").replace(&format!(":{name}"), ""));
+    list.ok_or(format!("dpkg-shlibdeps reported no libraries: {told}"))
 }
 
 /// Adds the common files and builds the package. `own` is a package-specific placeholder and its value for
@@ -72,7 +79,13 @@ fn finish(source: &Source<'_>, name: &str, tree: &Tree, own: (&str, &str), produ
             .current_dir(tree.path("")),
     )?;
     tree.write("DEBIAN/md5sums", sums)?;
-    let values = [("@VERSION@", version.as_str()), ("@MAINTAINER@", MAINTAINER), ("@SIZE@", &size), own];
+    let values = [
+        ("@VERSION@", version.as_str()),
+        ("@MAINTAINER@", MAINTAINER),
+        ("@SIZE@", &size),
+        ("@ARCHITECTURE@", source.arch.name),
+        own,
+    ];
     for file in ["control", "conffiles"].into_iter().chain(SCRIPTS) {
         let template = format!("deb/{name}/{file}");
         if !contents::is_given(&template) {

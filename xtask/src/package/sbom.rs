@@ -2,7 +2,8 @@
 //! standard libraries. Build-only tools are excluded.
 
 use super::tree::read;
-use crate::{build, cargo, dependencies, printed, root};
+use crate::arch::Arch;
+use crate::{cargo, dependencies, printed, root};
 use base64::Engine as _;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,22 +37,22 @@ pub struct Sbom {
 
 impl Sbom {
     /// Collects the components from Cargo and the lock files.
-    pub fn find() -> Result<Self, String> {
+    pub fn find(arch: Arch) -> Result<Self, String> {
         // With the workspace selected, crates have the features of the release build.
         let mut tree = cargo();
         tree.args(["tree", "--locked", "--workspace", "--edges=normal,no-proc-macro", "--prefix=depth"]);
-        let mut graph = graph_of(&printed(tree.args(["--target", build::TARGET]))?);
+        let mut graph = graph_of(&printed(tree.args(["--target", &arch.triple()]))?);
         keep_reachable(&mut graph, shipped().collect());
         let mut materials = Self { parts: BTreeMap::new(), graph };
-        materials.describe_crates()?;
+        materials.describe_crates(arch)?;
         materials.add_npm()?;
-        materials.add_standard_libraries()?;
+        materials.add_standard_libraries(arch)?;
         Ok(materials)
     }
 
-    fn describe_crates(&mut self) -> Result<(), String> {
+    fn describe_crates(&mut self, arch: Arch) -> Result<(), String> {
         let lock = read(&root().join("Cargo.lock"))?;
-        for package in dependencies::metadata()?["packages"].as_array().into_iter().flatten() {
+        for package in dependencies::metadata(arch)?["packages"].as_array().into_iter().flatten() {
             let text = |key: &str| package[key].as_str().unwrap_or_default().to_owned();
             let (name, version) = (text("name"), text("version"));
             let url = crate_url(&name, &version);
@@ -105,14 +106,14 @@ impl Sbom {
     }
 
     /// Adds Rust's standard library to both executables, and libc to the static one.
-    fn add_standard_libraries(&mut self) -> Result<(), String> {
+    fn add_standard_libraries(&mut self, arch: Arch) -> Result<(), String> {
         let part = |name: &str, version: &str, licence: &str| Component {
             name: name.to_owned(),
             version: version.to_owned(),
             licence: licence.to_owned(),
             ..Component::default()
         };
-        let rustc = printed(Command::new("rustc").arg("--version"))?;
+        let rustc = printed(Command::new(arch.rustc()?).arg("--version"))?;
         let rust = rustc.split(' ').nth(1).unwrap_or_default();
         self.add(
             shipped(),
@@ -122,9 +123,9 @@ impl Sbom {
         let glibc = printed(Command::new("dpkg-query").args([
             "--show",
             "--showformat=${Version}",
-            "libc6-dev:amd64",
+            &arch.libc_package(),
         ]))?;
-        let url = format!("pkg:deb/debian/libc6-dev@{}?arch=amd64", glibc.replace('+', "%2B"));
+        let url = format!("pkg:deb/debian/libc6-dev@{}?arch={}", glibc.replace('+', "%2B"), arch.name);
         self.add(shipped().skip(1), url, part("libc6-dev", &glibc, "LGPL-2.1-or-later"));
         Ok(())
     }

@@ -6,6 +6,9 @@ use crate::{Outcome, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// The Debian release of the guests.
+pub const RELEASE: &str = "bookworm";
+
 /// CRIU, systemd, D-Bus, the tools that they and the tests run, and all required libraries.
 const PACKAGES: &[&str] = &[
     "base-files",
@@ -109,7 +112,7 @@ const FILES: &[(&str, &str)] = &[
     (
         "etc/systemd/system/gantry-vm.service",
         "[Unit]\nRequires=dbus.service\nAfter=dbus.service\n\
-         [Service]\nType=oneshot\nExecStart=/sbin-init\nStandardOutput=tty\nStandardError=tty\nTTYPath=/dev/ttyS0\n",
+         [Service]\nType=oneshot\nExecStart=/sbin-init\nStandardOutput=tty\nStandardError=tty\nTTYPath=/dev/console\n",
     ),
 ];
 
@@ -145,16 +148,20 @@ pub fn disk(directory: &Path) -> Result<PathBuf, String> {
     }
     finish(&tree)?;
     let half = directory.join("debian.part");
-    let _ = std::fs::remove_file(&half);
-    let mut make = Command::new("/usr/sbin/mkfs.ext4");
-    run(make.args(["-q", "-F", "-d"]).arg(&tree).arg(&half).arg(SIZE))?;
+    make_disk(&tree, &half, SIZE)?;
     std::fs::rename(&half, &disk).map_err(|e| format!("failed to rename {}: {e}", half.display()))?;
     std::fs::write(&list, wanted).map_err(|e| format!("failed to write {}: {e}", list.display()))?;
     Ok(disk)
 }
 
+/// Creates an ext4 image with the contents of `tree`. `size` has a unit, such as `512M`.
+pub fn make_disk(tree: &Path, disk: &Path, size: &str) -> Outcome {
+    let _absent = std::fs::remove_file(disk);
+    run(Command::new("/usr/sbin/mkfs.ext4").args(["-q", "-F", "-d"]).arg(tree).arg(disk).arg(size))
+}
+
 /// Emulates the packages' maintainer scripts and removes unused files.
-fn finish(tree: &Path) -> Outcome {
+pub fn finish(tree: &Path) -> Outcome {
     for (name, text) in FILES {
         let path = tree.join(name);
         std::fs::write(&path, text).map_err(|e| format!("failed to write {}: {e}", path.display()))?;

@@ -1,5 +1,6 @@
 //! Guest definitions: each VM's configuration and test executables.
 
+use crate::arch::{ARM64, Arch, HOST};
 use std::time::Duration;
 
 /// The root file system of a guest.
@@ -14,6 +15,8 @@ pub enum Root {
         /// The init process.
         first: Init,
     },
+    /// A disk with Debian and systemd, on which package.sh installs the package for this architecture.
+    Package(Arch),
 }
 
 /// The guest's PID 1.
@@ -120,9 +123,30 @@ pub const GUESTS: &[Guest] = &[
         without: &[],
         limit: Duration::from_secs(300),
     },
+    Guest {
+        name: "package",
+        programs: &[],
+        root: Root::Package(HOST),
+        module: SecurityModule::None,
+        without: &[],
+        limit: Duration::from_secs(1200),
+    },
+    Guest {
+        name: "package-arm64",
+        programs: &[],
+        root: Root::Package(ARM64),
+        module: SecurityModule::None,
+        without: &[],
+        limit: Duration::from_secs(1200),
+    },
 ];
 
 impl Guest {
+    /// Returns the architecture of the emulated machine.
+    pub fn arch(&self) -> Arch {
+        if let Root::Package(arch) = self.root { arch } else { HOST }
+    }
+
     /// Returns the kernel command line.
     pub fn kernel_line(&self) -> String {
         let module = match self.module {
@@ -138,8 +162,17 @@ impl Guest {
                 "guest_root=disk guest_first=/lib/systemd/systemd systemd.unit=gantry-vm.service systemd.firstboot=off \
                  systemd.show_status=0 systemd.log_target=console"
             }
+            // A complete boot shows whether the package has enabled its units.
+            Root::Package(_) => {
+                "guest_root=disk guest_first=/lib/systemd/systemd systemd.unit=multi-user.target \
+                 systemd.wants=gantry-vm.service systemd.mask=getty.target systemd.firstboot=off \
+                 systemd.show_status=0"
+            }
         };
-        format!("console=ttyS0 quiet panic=-1 cgroup_no_v1=all hugepages=8 mitigations=off {module} {root}")
+        let console = self.arch().console;
+        format!(
+            "console={console} quiet panic=-1 cgroup_no_v1=all hugepages=8 mitigations=off {module} {root}"
+        )
     }
 }
 

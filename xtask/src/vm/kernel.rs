@@ -1,11 +1,10 @@
 //! Debian's cloud kernel for the guests, unpacked in the target directory rather than installed.
 
-use crate::{Outcome, run};
+use crate::apt::Apt;
+use crate::arch::Arch;
+use crate::{Outcome, printed, run};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-
-/// The package that depends on the newest kernel package.
-const PACKAGE: &str = "linux-image-cloud-amd64";
 
 /// Kernel modules for virtio disks, overlayfs, I/O weights and CRIU's network namespace support, in
 /// dependency order.
@@ -43,12 +42,13 @@ pub struct Kernel {
     pub release: String,
     /// The image that qemu boots.
     pub image: PathBuf,
-    modules: PathBuf,
+    /// The directory `lib/modules/RELEASE`.
+    pub modules: PathBuf,
 }
 
 /// Unpacks the kernel into the directory, unless an earlier run has done so.
-pub fn get(directory: &Path) -> Result<Kernel, String> {
-    let unpacked = directory.join("kernel");
+pub fn get(directory: &Path, arch: Arch) -> Result<Kernel, String> {
+    let unpacked = directory.join(format!("kernel-{}", arch.name));
     if let Some(kernel) = find(&unpacked) {
         return Ok(kernel);
     }
@@ -56,8 +56,9 @@ pub fn get(directory: &Path) -> Result<Kernel, String> {
     // An interrupted run may have left an incomplete directory.
     let _ = std::fs::remove_dir_all(&half);
     crate::create_directory(&half)?;
-    let package = newest()?;
-    run(Command::new("apt-get").args(["download", "-q", &package]).current_dir(&half))?;
+    let apt = Apt::new(super::debian::RELEASE, arch)?;
+    let package = newest(&apt, arch)?;
+    run(apt.command("apt-get").args(["download", &package]).current_dir(&half))?;
     let archives = list(&half)?;
     let archive = archives.iter().find(|path| path.extension().is_some_and(|e| e == "deb"));
     let archive =
@@ -74,19 +75,18 @@ pub fn unpack(archive: &Path, into: &Path) -> Outcome {
 }
 
 /// Returns the versioned name of the latest kernel package.
-fn newest() -> Result<String, String> {
-    let output = Command::new("apt-cache").args(["depends", PACKAGE]).output();
-    let output = output.map_err(|e| format!("failed to run apt-cache depends {PACKAGE}: {e}"))?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+fn newest(apt: &Apt, arch: Arch) -> Result<String, String> {
+    let package = format!("linux-image-cloud-{}", arch.name);
+    let text = printed(apt.command("apt-cache").args(["depends", &package]))?;
     let named = text.lines().find_map(|line| line.trim().strip_prefix("Depends: "));
-    named.map(str::to_owned).ok_or_else(|| format!("package {PACKAGE} not found; run apt-get update"))
+    named.map(str::to_owned).ok_or_else(|| format!("package {package} depends on no kernel"))
 }
 
 fn find(unpacked: &Path) -> Option<Kernel> {
     let release = std::fs::read_dir(unpacked.join("lib/modules")).ok()?.flatten().next()?;
     let release = release.file_name().to_string_lossy().into_owned();
     let image = unpacked.join("boot").join(format!("vmlinuz-{release}"));
-    let modules = unpacked.join("lib/modules").join(&release).join("kernel");
+    let modules = unpacked.join("lib/modules").join(&release);
     image.exists().then_some(Kernel { release, image, modules })
 }
 
@@ -101,7 +101,7 @@ impl Kernel {
     /// Returns the module files in load order, appending `more` and excluding `without`.
     pub fn modules(&self, without: &[&str], more: &[&str]) -> Result<Vec<PathBuf>, String> {
         let path = |name: &&str| {
-            let path = self.modules.join(format!("{name}.ko"));
+            let path = self.modules.join(format!("kernel/{name}.ko"));
             if path.exists() { Ok(path) } else { Err(format!("{} has no module {name}", self.release)) }
         };
         MODULES.iter().chain(more).filter(|name| !without.contains(name)).map(path).collect()

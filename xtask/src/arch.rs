@@ -1,0 +1,127 @@
+//! The supported CPU architectures, and the tools that build and run executables for them.
+
+use crate::apt::Apt;
+use crate::package::tree::Tree;
+use crate::packages::{self, Package};
+use crate::{Outcome, build, printed};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// A CPU architecture.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Arch {
+    /// Debian's name, which `--arch` takes.
+    pub name: &'static str,
+    /// The name that Rust, GNU tools and QEMU use.
+    pub cpu: &'static str,
+    /// The Debian package with the system emulator.
+    pub qemu_package: &'static str,
+    /// QEMU's options for the machine and the CPU.
+    pub qemu_machine: &'static [&'static str],
+    /// The serial console of that machine.
+    pub console: &'static str,
+}
+
+/// x86-64.
+pub const AMD64: Arch = Arch {
+    name: "amd64",
+    cpu: "x86_64",
+    qemu_package: "qemu-system-x86",
+    qemu_machine: &["-cpu", "max"],
+    console: "ttyS0",
+};
+
+/// 64-bit ARM.
+pub const ARM64: Arch = Arch {
+    name: "arm64",
+    cpu: "aarch64",
+    qemu_package: "qemu-system-arm",
+    // `max` has pointer authentication, which is very slow to emulate.
+    qemu_machine: &["-machine", "virt", "-cpu", "neoverse-n1"],
+    console: "ttyAMA0",
+};
+
+/// The architecture of this machine.
+pub const HOST: Arch = if cfg!(target_arch = "aarch64") { ARM64 } else { AMD64 };
+
+impl Arch {
+    /// Looks up an architecture by Debian's name.
+    pub fn parse(name: &str) -> Result<Self, String> {
+        let all = [AMD64, ARM64];
+        let unknown = || format!("unknown architecture {name:?}: use {}", all.map(|a| a.name).join(" or "));
+        all.into_iter().find(|arch| arch.name == name).ok_or_else(unknown)
+    }
+
+    /// Returns Rust's target triple.
+    pub fn triple(self) -> String {
+        format!("{}-unknown-linux-gnu", self.cpu)
+    }
+
+    /// Returns the name of a GNU tool, such as `gcc` or `strip`, for this architecture.
+    pub fn tool(self, name: &str) -> String {
+        format!("{}-linux-gnu-{name}", self.cpu)
+    }
+
+    /// Returns the installed Debian package that provides the static C library.
+    pub fn libc_package(self) -> String {
+        format!(
+            "libc6-dev{}",
+            if self == HOST { format!(":{}", self.name) } else { format!("-{}-cross", self.name) }
+        )
+    }
+
+    /// Returns a command that runs an executable of this architecture, in an emulator if necessary.
+    pub fn command(self, executable: &Path) -> Command {
+        if self == HOST {
+            return Command::new(executable);
+        }
+        let mut qemu = Command::new(format!("qemu-{}", self.cpu));
+        qemu.args(["-L", &format!("/usr/{}-linux-gnu", self.cpu)]).arg(executable);
+        qemu
+    }
+
+    /// Installs the C cross compiler, the C library and the emulator for [`Self::command`].
+    pub fn install_cross_tools(self) -> Outcome {
+        let cpu = self.cpu;
+        packages::install(&[
+            Package {
+                name: &format!("gcc-{}-linux-gnu", cpu.replace('_', "-")),
+                shown_by: &[&format!("/usr/bin/{}", self.tool("gcc"))],
+            },
+            Package { name: &self.libc_package(), shown_by: &[&format!("/usr/{cpu}-linux-gnu/lib/libc.a")] },
+            Package { name: "qemu-user", shown_by: &[&format!("/usr/bin/qemu-{cpu}")] },
+        ])
+    }
+
+    /// Returns the default Rust compiler if it has this target. Otherwise returns Debian forky's, which is
+    /// unpacked into `target/tools` on first use.
+    pub fn rustc(self) -> Result<PathBuf, String> {
+        let default = PathBuf::from(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
+        let query = ["--print", "target-libdir", "--target", &self.triple()];
+        if Path::new(printed(Command::new(&default).args(query))?.trim()).exists() {
+            return Ok(default);
+        }
+        let directory = build::target().join("tools").join(format!("rust-{}", self.name));
+        let rustc = directory.join("rustc");
+        if rustc.exists() {
+            return Ok(rustc);
+        }
+        eprintln!(
+            "xtask: using the Rust compiler of Debian forky; to use your own, run: rustup target add {}",
+            self.triple()
+        );
+        let tree = Tree::fresh(directory)?;
+        // Downloaded without its dependencies, rustc uses the host's linker.
+        Apt::new("forky", HOST)?.unpack(&["rustc"], &["libstd-rust-dev"], &tree)?;
+        Apt::new("forky", self)?.unpack(&["libstd-rust-dev"], &[], &tree)?;
+        // The compiler needs forky's C library. LD_LIBRARY_PATH would also affect the linker.
+        let script = format!(
+            "#!/bin/sh\nusr=${{0%/*}}/usr\nlib=$usr/lib/{}-linux-gnu\n\
+             exec \"$lib\"/ld-linux-*.so.? --library-path \"$lib\" \"$usr/bin/rustc\" --sysroot \"$usr\" \"$@\"\n",
+            HOST.cpu
+        );
+        tree.write("wrapper", script)?;
+        printed(Command::new("chmod").arg("755").arg(tree.path("wrapper")))?;
+        build::place(&tree.path("wrapper"), &rustc).map(|()| rustc)
+    }
+}
