@@ -17,6 +17,7 @@ pub mod images;
 pub mod jobs;
 pub mod memory;
 pub mod network;
+pub mod overlay;
 pub mod plugins;
 pub mod previous_build;
 pub mod qos_classes;

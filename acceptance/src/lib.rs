@@ -23,6 +23,7 @@ pub mod demo;
 pub mod docker;
 pub mod etcd;
 pub mod fake_registry;
+pub mod firewall;
 pub mod fixtures;
 pub mod forky;
 pub mod http;

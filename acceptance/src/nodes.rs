@@ -165,6 +165,26 @@ impl Nodes {
         inside(&netns, || command.spawn()).unwrap_or_else(|e| panic!("start a program on node {number}: {e}"))
     }
 
+    /// Runs a script in the network and mount namespaces of node `number`.
+    pub fn try_sh(&self, number: usize, script: &str) -> CommandOutput {
+        let holder = self.node(number).holder().to_string();
+        crate::sandbox::finish(Command::new("nsenter").args(["-t", &holder, "-m", "-n", "sh", "-ec", script]))
+    }
+
+    /// Keeps the sockets of wireguard-go, which remain after it is killed, out of the host's /run.
+    pub fn isolate_wireguard_sockets(&self) {
+        for number in 1..=self.all().len() {
+            self.sh(number, "mkdir -p /run/wireguard; mount -t tmpfs sockets /run/wireguard");
+        }
+    }
+
+    /// Like [`Nodes::try_sh`], but returns the trimmed stdout and panics on failure.
+    pub fn sh(&self, number: usize, script: &str) -> String {
+        let answer = self.try_sh(number, script);
+        assert_eq!(answer.code, 0, "{script}: {}{}", answer.out, answer.err);
+        answer.out.trim_end().to_owned()
+    }
+
     /// Listens on an address of node `number`.
     pub fn listen_on(&self, number: usize, address: &str) -> TcpListener {
         let netns = self.playground.borrow().netns(number).unwrap_or_else(|e| panic!("node {number}: {e}"));

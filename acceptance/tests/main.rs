@@ -16,6 +16,7 @@ mod game_day;
 mod gantry_cli;
 mod gc;
 mod handover;
+mod hosts;
 mod http_ingress;
 mod ipv6_cluster;
 mod isolation;
@@ -53,6 +54,7 @@ fn main() -> std::process::ExitCode {
     game_day::register(&mut suite);
     gantry_cli::register(&mut suite);
     handover::register(&mut suite);
+    hosts::register(&mut suite);
     ipv6_cluster::register(&mut suite);
     isolation::register(&mut suite);
     jobs::register(&mut suite);

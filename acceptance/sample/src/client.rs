@@ -64,7 +64,7 @@ pub fn udp(address: &str, text: &str, count: u64) -> Result<(), String> {
         .ok_or_else(|| format!("{address} has no address"))?;
     for _ in 0..count {
         let fail = |e: std::io::Error| format!("{target}: {e}");
-        let socket = UdpSocket::bind("0.0.0.0:0").map_err(fail)?;
+        let socket = UdpSocket::bind(if target.is_ipv6() { "[::]:0" } else { "0.0.0.0:0" }).map_err(fail)?;
         socket.set_read_timeout(Some(REQUEST_TIMEOUT)).map_err(fail)?;
         // A connected socket ignores replies from other addresses.
         socket.connect(target).map_err(fail)?;

@@ -2,8 +2,8 @@
 
 use acceptance::bench::{
     applications, autoscaling, build, burst, docker_comparison, engine, functions, handover, hundred_nodes,
-    images, jobs, memory, network, plugins, previous_build, qos_classes, rbac, rootless, router, runtime, s3,
-    services, starts, status, syslog, volume_move,
+    images, jobs, memory, network, overlay, plugins, previous_build, qos_classes, rbac, rootless, router,
+    runtime, s3, services, starts, status, syslog, volume_move,
 };
 use std::process::ExitCode;
 
@@ -18,6 +18,7 @@ const ALL: &[Bench] = &[
     ("build", build::run),
     ("applications", applications::run),
     ("network", network::run),
+    ("overlay", overlay::run),
     ("qos-classes", qos_classes::run),
     ("memory", memory::run),
     ("router", || router::run(count(router::DEFAULT_ROUNDS)?)),

@@ -34,6 +34,14 @@ pub fn obstacles((): &()) {
     }
     let skip = "--skip twin --skip passing --skip data --skip user";
     assert!(gantry.fails(&machine.line(skip)).out.contains("Nothing was changed"), "nobody has agreed");
+    let firewall =
+        "table ip own { chain input { type filter hook input priority 0; tcp dport 8080 drop; }; }";
+    machine.nodes.sh(1, &format!("nft '{firewall}'"));
+    machine.until("the plan lists the port that the firewall would block", || {
+        let plan = machine.migrate(&format!("--dry-run {skip}"));
+        wait::that(plan.contains("port 8080/tcp is blocked by the nftables table ip own"), plan)
+    });
+    machine.nodes.sh(1, "nft delete table ip own");
     let own = gantry.fails(&format!("migrate docker --from {}", gantry.socket().display()));
     assert!(own.err.contains("served by Gantry itself"), "{}", own.err);
     let running = gantry.fails(&format!("migrate docker --data-root {}", machine.root().display()));

@@ -348,8 +348,7 @@ fn ipv6_beside_ipv4(nodes: &Nodes) {
     // A container keeps its addresses as long as it exists.
     docker.ok("restart -t 0 asker");
     assert_eq!(docker.inspect("asker")["NetworkSettings"]["Networks"]["twofold"]["GlobalIPv6Address"], other);
-    let refused = docker.fails(&format!("run --rm -p [::1]:8092:80 {IMAGE} true"));
-    assert!(refused.err.contains("has no IPv6 address"), "{}", refused.err);
+    assert!(nodes.on_node(1, "http://[::1]:8091/").contains("host="));
     docker.ok("rm -f six asker");
     docker.ok("network rm twofold");
 }
