@@ -13,7 +13,7 @@
 //! - Engine objects: [`container`], [`network`], [`endpoint`], [`volume`], [`build`].
 //! - Cluster objects: [`swarm`], [`node`], [`service`], [`task`], [`secret`], [`overlay`], [`store`].
 //! - Gantry extensions: [`job`], [`function`], [`handover`], [`http_ingress`], [`qos_class`], [`team`],
-//!   [`fault`].
+//!   [`fault`], [`member`], [`plan`], [`backup`].
 //! - Value formats: [`duration`], [`size`], [`rate`], [`time`], [`subnet`].
 //! - Go compatibility: [`json`], [`template`].
 //!
@@ -28,6 +28,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+pub mod backup;
 pub mod build;
 pub mod container;
 pub mod digest;
@@ -48,12 +49,14 @@ pub mod json;
 mod lifecycle;
 pub mod list;
 pub mod load;
+pub mod member;
 pub mod names;
 pub mod network;
 pub mod node;
 pub mod offer;
 pub mod one_or_many;
 pub mod overlay;
+pub mod plan;
 pub mod platform;
 pub mod ports;
 pub mod proxy_protocol;
@@ -65,6 +68,7 @@ pub mod secret;
 pub mod service;
 pub mod shared;
 pub mod size;
+mod stateful;
 pub mod store;
 pub mod string_enum;
 pub mod subnet;

@@ -12,6 +12,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
+/// A secret or config that is mounted as the file NAME in this directory also becomes the environment
+/// variable NAME. The value is not stored in the container's configuration.
+pub const ENVIRONMENT_DIR: &str = "/run/gantry/env/";
+
 /// A secret (Docker API: `Secret`). The API never shows its data.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

@@ -105,6 +105,12 @@ pub struct Service {
     /// tasks used, because a rollback may need those paths again.
     #[serde(rename = "GantryAnonymousVolumes", skip_serializing_if = "Vec::is_empty")]
     pub anonymous_volumes: Vec<String>,
+    /// The members of a stateful service, sorted by slot.
+    #[serde(rename = "GantryMembers", skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<crate::member::Member>,
+    /// The latest run of each plan.
+    #[serde(rename = "GantryPlans", skip_serializing_if = "Vec::is_empty")]
+    pub plans: Vec<crate::plan::Plan>,
 }
 
 /// A blue-green or canary update before its promotion. The service's own spec describes the new version.

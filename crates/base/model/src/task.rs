@@ -196,6 +196,12 @@ pub struct Task {
     /// The part of a job run that this task executes. Unset if the task does not belong to a job run.
     #[serde(rename = "GantryWork", skip_serializing_if = "Option::is_none")]
     pub work: Option<Box<WorkItem>>,
+    /// If the task belongs to a stateful service, what it is told about the members. Set by the scheduler.
+    #[serde(rename = "GantryMember", skip_serializing_if = "Option::is_none")]
+    pub member: Option<Box<crate::member::MemberInfo>>,
+    /// The step of a plan that this task runs.
+    #[serde(rename = "GantryOperation", skip_serializing_if = "Option::is_none")]
+    pub operation: Option<Box<crate::plan::Operation>>,
 }
 
 impl Task {
@@ -373,6 +379,9 @@ pub struct TaskContainerStatus {
     /// Mounted volumes whose data exists only on this node.
     #[serde(rename = "GantryVolumes", skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<TaskVolume>,
+    /// The role that a member's health check reports, such as `primary`.
+    #[serde(rename = "GantryRole", skip_serializing_if = "String::is_empty")]
+    pub role: String,
 }
 
 impl TaskContainerStatus {
@@ -448,6 +457,8 @@ impl Keyed for Task {
             moved_from: _,
             trace: _,
             work: _,
+            member: _,
+            operation: _,
         } = self;
         (id, created_at, name, spec_version, slot, desired_state, start_after, job_iteration)
             == (

@@ -13,6 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Label that, when `true`, marks a volume as disposable. Such a volume does not pin its service to a node.
 pub const CACHE_LABEL: &str = "gantry.cache";
 
+/// The option of the local driver that sets a volume's size.
+pub const SIZE_OPTION: &str = "size";
+/// The option of the local driver that gives a volume its own file system.
+pub const FILESYSTEM_OPTION: &str = "filesystem";
+/// The option of the local driver that compresses a volume with its own file system.
+pub const COMPRESSION_OPTION: &str = "compression";
+
 /// The label that Docker puts on anonymous volumes.
 pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
@@ -82,7 +89,12 @@ pub fn is_node_bound(
     options: &BTreeMap<String, String>,
     labels: &BTreeMap<String, String>,
 ) -> bool {
-    matches!(driver, "" | "local") && options.keys().all(|key| key == "size") && !is_cache(labels)
+    matches!(driver, "" | "local") && has_own_storage(options) && !is_cache(labels)
+}
+
+/// Returns whether the local driver stores a volume with these options itself, instead of mounting a device.
+pub fn has_own_storage(options: &BTreeMap<String, String>) -> bool {
+    options.keys().all(|key| [SIZE_OPTION, FILESYSTEM_OPTION, COMPRESSION_OPTION].contains(&key.as_str()))
 }
 
 fn is_cache(labels: &BTreeMap<String, String>) -> bool {
@@ -141,6 +153,12 @@ impl Mount {
         let Some(volume) = &self.volume_options else { return self.is_volume() };
         let driver = volume.driver_config.clone().unwrap_or_default();
         self.is_volume() && is_node_bound(&driver.name, &driver.options, &volume.labels)
+    }
+
+    /// Returns whether the options in this mount describe a volume that supports snapshots.
+    pub fn supports_snapshots(&self) -> bool {
+        let driver = self.volume_options.as_ref().and_then(|volume| volume.driver_config.as_ref());
+        self.is_node_bound() && driver.is_some_and(|driver| driver.options.contains_key(FILESYSTEM_OPTION))
     }
 
     /// Returns whether the mount gives write access to persistent data, which a replacement task would also
@@ -261,9 +279,9 @@ impl Task {
 
     /// Returns the volume names and host paths to which the task can write data.
     pub fn writable_data(&self) -> BTreeSet<String> {
-        // An invocation of a resident job has no container of its own.
+        // An invocation of a resident job has no mounts of its own.
         let (replica, mounts) =
-            (self.replica(), if self.call().is_some() { &[] } else { self.spec.mounts() });
+            (self.replica(), if self.borrows_container() { &[] } else { self.spec.mounts() });
         let named: Vec<String> = mounts.iter().filter_map(|mount| replica.source(mount)).collect();
         let reported = self.reported_volumes().iter().filter(|volume| !volume.anonymous_path.is_empty());
         let anonymous = self.volumes.iter().filter(|volume| !named.contains(&volume.name)).chain(reported);

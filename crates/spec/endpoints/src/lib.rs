@@ -7,7 +7,7 @@
 //!
 //! # Modules
 //!
-//! - Workloads: [`applications`], [`jobs`], [`schedulers`], [`images`].
+//! - Workloads: [`applications`], [`jobs`], [`plans`], [`schedulers`], [`images`].
 //! - Administration: [`auth`], [`cluster`], [`node`], [`resources`], [`monitoring`], [`faults`].
 //! - Unstable endpoints for Gantry's own components: [`internal`].
 //! - Body formats and the API document: [`content`], [`openapi`].
@@ -37,6 +37,7 @@ pub mod monitoring;
 pub mod node;
 pub mod openapi;
 mod parameter;
+pub mod plans;
 pub mod resources;
 pub mod schedulers;
 

@@ -1,4 +1,5 @@
-//! Maintenance of one node: garbage collection, volume backups, terminals, and the migration from Docker.
+//! Maintenance of one node: garbage collection, volume snapshots and backups, terminals, and the migration
+//! from Docker.
 
 use crate::content::{Empty, Json, JsonLines, Zstd};
 use gantry_api::migration::{Plan, Request, Status};
@@ -23,6 +24,55 @@ endpoints! {
         /// Selects every object that would be removed if the disk were full.
         all: bool,
     } -> 200 Json<GcReport>;
+
+    /// Lists the snapshots of a btrfs volume, oldest first.
+    ListSnapshots: GET "/gantry/volumes/{name}/snapshots" {
+        /// The name of the volume.
+        name: String,
+    } -> 200 Json<Vec<VolumeSnapshot>>;
+
+    /// Takes a snapshot of a btrfs volume.
+    CreateSnapshot: POST "/gantry/volumes/{name}/snapshots" {
+        /// The name of the volume.
+        name: String,
+        /// The name of the snapshot. Defaults to the current time.
+        snapshot: Option<String>,
+    } -> 201 Json<VolumeSnapshot>;
+
+    /// Removes a snapshot.
+    RemoveSnapshot: DELETE "/gantry/volumes/{name}/snapshots/{snapshot}" {
+        /// The name of the volume.
+        name: String,
+        /// The name of the snapshot.
+        snapshot: String,
+    } -> 204 Empty;
+
+    /// Reverts a volume that no running container uses to a snapshot. Returns a new snapshot with the
+    /// replaced files.
+    RestoreSnapshot: POST "/gantry/volumes/{name}/snapshots/{snapshot}/restore" {
+        /// The name of the volume.
+        name: String,
+        /// The name of the snapshot.
+        snapshot: String,
+    } -> 200 Json<VolumeSnapshot>;
+
+    /// Creates a copy-on-write clone of a btrfs volume on the same node.
+    CloneVolume: POST "/gantry/volumes/{name}/clone" {
+        /// The name of the volume.
+        name: String,
+        /// The name of the new volume.
+        to: String,
+        /// The snapshot to clone. Defaults to the volume's current files.
+        snapshot: Option<String>,
+    } -> 201 Json<VolumeInfo>;
+
+    /// Grows a btrfs volume, which may be in use.
+    ResizeVolume: POST "/gantry/volumes/{name}/resize" {
+        /// The name of the volume.
+        name: String,
+        /// The new size, such as `20g`.
+        size: String,
+    } -> 204 Empty;
 
     /// Returns a backup of a volume.
     BackUpVolume: GET "/gantry/volumes/backup" {
@@ -70,6 +120,18 @@ endpoints! {
 
     /// Removes Docker's data. The migration cannot be reverted afterwards.
     FinishMigration: POST "/gantry/migration/finish" {} -> 200 JsonLines<JsonMessage>;
+}
+
+/// A snapshot of a btrfs volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct VolumeSnapshot {
+    /// The snapshot's name.
+    pub name: String,
+    /// When the snapshot was taken.
+    pub created_at: Time,
+    /// The read-only directory with the snapshot's files on the node.
+    pub path: String,
 }
 
 /// The result of a garbage collection run or dry run.

@@ -5,8 +5,8 @@
 //! parse are preserved. Typed access goes through the [`Resource`] trait.
 //!
 //! Kinds are registered in `gantry_planner::kinds`. This crate defines the kinds that clients also need:
-//! [`application`], [`release`], [`certificate`], [`silence`], [`volume`] and [`volume_move`]. The
-//! [`constraint`] module evaluates placement constraints.
+//! [`application`], [`backup_config`], [`release`], [`certificate`], [`silence`], [`volume`] and
+//! [`volume_move`]. The [`constraint`] module evaluates placement constraints.
 //!
 //! # Examples
 //!
@@ -23,6 +23,7 @@
 //! ```
 
 pub mod application;
+pub mod backup_config;
 pub mod certificate;
 pub mod constraint;
 pub mod ingress_config;

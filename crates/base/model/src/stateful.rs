@@ -1,0 +1,51 @@
+//! Accessors for the members and plans of services and tasks.
+
+use crate::http_ingress::all_labels;
+use crate::member::{self, Member};
+use crate::plan::Plan;
+use crate::service::{Service, ServiceSpec};
+use crate::task::Task;
+
+impl ServiceSpec {
+    /// Returns whether a feature is enabled by `label` or by a setting below it. `label=false` disables it.
+    pub fn enables(&self, label: &str) -> bool {
+        let is_own =
+            |key: &str| key.strip_prefix(label).is_some_and(|it| it.is_empty() || it.starts_with('.'));
+        let switch = || all_labels(self).filter(|(key, _)| *key == label).last();
+        all_labels(self).any(|(key, _)| is_own(key)) && switch().is_none_or(|(_, value)| value != "false")
+    }
+
+    /// Returns whether the service's replicas are members.
+    pub fn is_stateful(&self) -> bool {
+        self.enables(member::LABEL)
+    }
+}
+
+impl Service {
+    /// Returns the member in `slot`.
+    pub fn member(&self, slot: u64) -> Option<&Member> {
+        self.members.binary_search_by_key(&slot, |member| member.slot).ok().map(|index| &self.members[index])
+    }
+
+    /// Returns the plan with this name.
+    pub fn plan(&self, name: &str) -> Option<&Plan> {
+        self.plans.iter().find(|plan| plan.name == name)
+    }
+
+    /// Returns the plan that keeps the replica in `slot` from starting.
+    pub fn holder(&self, slot: u64) -> Option<&Plan> {
+        self.plans.iter().find(|plan| plan.held.contains(&slot))
+    }
+}
+
+impl Task {
+    /// Returns whether the task works in another task's container instead of having its own.
+    pub fn borrows_container(&self) -> bool {
+        self.call().is_some() || self.operation.is_some()
+    }
+
+    /// Returns the role that the task's health check reports. Nodes are not trusted to have validated it.
+    pub fn role(&self) -> Option<&str> {
+        Some(self.status.container_status.as_ref()?.role.as_str()).filter(|role| member::is_valid_role(role))
+    }
+}
