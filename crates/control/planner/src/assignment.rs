@@ -1,6 +1,7 @@
 //! Node assignments: a node's tasks, along with the secrets, configs and networks that they use.
 
 mod http_ingress;
+mod member;
 mod mesh;
 mod network;
 mod rbac;
@@ -25,6 +26,7 @@ use gantry_model::service::Version;
 use gantry_model::shared::Shared;
 use gantry_model::task::{Task, TaskState};
 use gantry_model::volume_move::MoveAssignment;
+use gantry_resources::backup_config::{self, BackupConfig};
 use network::data_address;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap};
@@ -250,7 +252,7 @@ impl Assigner {
     /// Builds a node's current assignment.
     pub fn assignment(&mut self, node: &NodeId) -> Assignment {
         let placed = self.state.tasks_of_node(node).filter(|task| task.status.state != TaskState::Orphaned);
-        let mut tasks: Vec<Shared<Task>> = placed.map(|task| Arc::clone(task).into()).collect();
+        let mut tasks: Vec<Shared<Task>> = placed.map(|task| with_repository(&self.state, task)).collect();
         tasks.sort_unstable_by(|a, b| a.id.cmp(&b.id));
         let live = || tasks.iter().filter(|task| !task.status.state.is_terminal());
         let containers = || live().filter_map(|task| task.spec.container_spec.as_ref());
@@ -306,6 +308,20 @@ impl Assigner {
             SharedNetwork { revision: self.revisions, network: seen(state, id) }
         })
     }
+}
+
+/// Adds the credentials of its service's backup repository to a task that needs them. They are not stored in
+/// the task, so only its node sees them.
+fn with_repository(state: &State, task: &Arc<Task>) -> Shared<Task> {
+    let with_credentials = || {
+        task.operation.as_ref().filter(|it| it.kind.uses_repository() && !task.status.state.is_terminal())?;
+        let config = state.resources().get::<BackupConfig>(backup_config::NAME)?.spec;
+        let (repository, mut task) =
+            (config.service_repository(&state.service(&task.service_id)?.spec), Task::clone(task));
+        task.operation.as_mut()?.repository = Some(repository);
+        Some(task.into())
+    };
+    with_credentials().unwrap_or_else(|| Arc::clone(task).into())
 }
 
 /// Builds an overlay network from scratch.

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// One change to the store.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "the largest variant is also the most frequent")]
 pub enum Change {
     /// Creates or replaces an object. The store sets its version and timestamps.
     Put {

@@ -15,6 +15,7 @@ use crate::subnet::{AddressSet, address_of};
 use crate::table::{Handle, Keyed, Table, TableBuilder};
 use gantry_model::id::{NetworkId, NodeId, ServiceId};
 use gantry_model::job::{self, Run};
+use gantry_model::member::{Member, Reservation};
 use gantry_model::node::{Node, NodeState};
 use gantry_model::overlay::Transport;
 use gantry_model::service::{PortConfig, PublishMode, Service};
@@ -96,7 +97,7 @@ impl Keyed for NetworkUse {
     }
 }
 
-/// Resources held by the tasks on a node.
+/// Resources held by the tasks and members on a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeLoad {
     /// Reserved CPU, in billionths of a core.
@@ -155,8 +156,18 @@ impl NodeLoad {
         self.count(task, -1);
     }
 
+    fn count_member(&mut self, reserved: &Reservation, sign: i32) {
+        self.nano_cpus = self.nano_cpus.saturating_add(reserved.nano_cpus.saturating_mul(i64::from(sign)));
+        self.memory_bytes =
+            self.memory_bytes.saturating_add(reserved.memory_bytes.saturating_mul(i64::from(sign)));
+        reserved.ports.iter().for_each(|port| adjust(&mut self.host_ports, *port, sign));
+    }
+
     fn count(&mut self, task: &Task, sign: i32) {
-        if holds_resources(task) {
+        if holds_resources(task) && task.member.is_some() {
+            // The member holds the resources, so that they stay reserved between its tasks.
+            self.active = self.active.saturating_add_signed(if is_live(task) { sign } else { 0 });
+        } else if holds_resources(task) {
             if let Some(reserved) = task.spec.reserved() {
                 self.nano_cpus =
                     self.nano_cpus.saturating_add(reserved.nano_cpus.saturating_mul(i64::from(sign)));
@@ -242,11 +253,12 @@ pub struct Indexes {
     pub persistent: NumberSet,
     /// Services by their stack label.
     pub by_stack: Table<StackServices>,
-    /// Parsed job, autoscaling and function labels, by service handle. Services without any of these labels
-    /// have no entry.
+    /// Parsed labels, by service handle. Services without any of these labels have no entry.
     pub labels: Radix<ParsedLabels>,
     /// Handles of the services whose labels do not parse.
     pub invalid_labels: NumberSet,
+    /// Handles of the services that have affinity or anti-affinity rules.
+    pub with_affinity: NumberSet,
     /// Downstream jobs, by the name of the upstream job.
     pub followers: Names,
     /// Handles of the unfinished runs.
@@ -412,8 +424,8 @@ impl Indexes {
         }
     }
 
-    /// Updates the indexes of persistent services, stacks, published ports, owners and virtual IPs after a
-    /// service changes.
+    /// Updates the indexes of persistent services, stacks, published ports, owners, virtual IPs and members
+    /// after a service changes.
     fn service_uses(&mut self, handle: Handle, old: Option<&Service>, new: Option<&Service>) {
         move_between(&mut self.persistent, handle, old, new, |service| !job::is_transient(&service.spec));
         self.service_stack(handle, old, new);
@@ -425,6 +437,23 @@ impl Indexes {
                 self.mark(&vip.network_id, &vip.addr, mark);
             }
         }
+        let [old, new] = [old, new].map(|service| service.map_or(&[][..], |service| &service.members));
+        if old != new {
+            new.iter().for_each(|member| self.member(member, Mark::Use));
+            old.iter().for_each(|member| self.member(member, Mark::Free));
+        }
+    }
+
+    /// Takes or releases a member's addresses and its reservation.
+    fn member(&mut self, member: &Member, mark: Mark) {
+        for network in &member.addresses {
+            network.addresses.iter().for_each(|address| self.mark(&network.network_id, address, mark));
+        }
+        if !member.node_id.is_empty() && member.reservation != Reservation::default() {
+            let node =
+                self.by_node.entry(member.node_id.as_str(), |key| NodeTasks { key, ..NodeTasks::default() });
+            node.load.count_member(&member.reservation, if matches!(mark, Mark::Use) { 1 } else { -1 });
+        }
     }
 
     /// Replaces a service's parsed labels and updates the derived indexes.
@@ -435,6 +464,7 @@ impl Indexes {
         };
         let (old, new) = (old.as_deref(), new.as_deref());
         move_between(&mut self.invalid_labels, handle, old, new, |labels| labels.error().is_some());
+        move_between(&mut self.with_affinity, handle, old, new, |labels| labels.affinity.is_some());
         for leader in old.into_iter().flat_map(ParsedLabels::dependencies) {
             self.followers.remove(&leader.job, id);
         }
@@ -518,7 +548,9 @@ impl Indexes {
     pub fn forget_node(&mut self, id: &NodeId, is_there: bool) {
         let empty = self.by_node.get(id.as_str()).is_none_or(|node| node.tasks.is_empty());
         if !is_there && empty {
-            self.by_node.remove(id.as_str());
+            if self.by_node.get(id.as_str()).is_some_and(|node| node.load == NodeLoad::default()) {
+                self.by_node.remove(id.as_str());
+            }
             if self.silent.contains(id) {
                 Arc::make_mut(&mut self.silent).remove(id);
             }

@@ -16,6 +16,7 @@ use crate::{edit, usage, validate, volume, volume_move};
 use gantry_model::ingress_config::IngressConfig;
 use gantry_model::volume_move::MovePhase;
 use gantry_resources::application::Application;
+use gantry_resources::backup_config::BackupConfig;
 use gantry_resources::certificate::Certificate;
 use gantry_resources::release::Release;
 use gantry_resources::silence::Silence;
@@ -29,6 +30,7 @@ use serde_json::Value;
 /// All registered kinds, sorted by name.
 pub static KINDS: &[Kind] = &[
     Kind::new::<Application>(),
+    Kind::new::<BackupConfig>(),
     Kind::new::<Certificate>(),
     Kind::new::<FaultPolicy>(),
     Kind::new::<IngressConfig>(),
@@ -82,6 +84,19 @@ impl Admission for Quota {
             ));
         }
         Ok(Vec::new())
+    }
+}
+
+impl Admission for BackupConfig {
+    fn admit(state: &State, new: Typed<'_, Self>, _: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
+        upgrade::require_current(state, "backups are")?;
+        let schedule = crate::plan_spec::timetable(new.spec.schedule());
+        schedule.map(|_| Vec::new()).or_else(|error| error::spec(format!("invalid backup schedule: {error}")))
+    }
+
+    fn users(state: &State, _: &str) -> Vec<String> {
+        let services = state.persistent_services().filter(|it| it.spec.enables(gantry_model::backup::LABEL));
+        services.map(|service| service.spec.name.clone()).collect()
     }
 }
 

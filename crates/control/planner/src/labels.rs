@@ -1,4 +1,4 @@
-//! Job, autoscaling and function settings parsed from a stored service's labels.
+//! The settings of jobs, autoscaling, plans and other features, parsed from a stored service's labels.
 //!
 //! [`State`](crate::State) parses the labels when a service spec is written or a snapshot is loaded. The
 //! results are never persisted. Parse errors are retained because previously valid labels may become invalid
@@ -7,7 +7,9 @@
 //! Handover, QoS class and owner labels are excluded because validation copies their values into the task
 //! template.
 
+use crate::affinity::{self, Rule};
 use crate::autoscaler::Policy;
+use crate::plan_spec::{PlanSpecs, StatefulSpec};
 use gantry_model::function::Function;
 use gantry_model::job::{Dependency, JobSpec};
 use gantry_model::service::ServiceSpec;
@@ -29,10 +31,23 @@ pub struct ParsedLabels {
     pub autoscaling: Setting<Policy>,
     /// Function settings from `gantry.function` and `gantry.function.*`.
     pub function: Setting<Function>,
+    /// Member settings from `gantry.stateful` and `gantry.stateful.*`.
+    pub stateful: Setting<StatefulSpec>,
+    /// Plans from `gantry.plan.*`, `gantry.backup` and `gantry.backup.*`.
+    pub plans: Setting<PlanSpecs>,
+    /// Rules from `gantry.affinity` and `gantry.anti-affinity`.
+    pub affinity: Setting<Vec<Rule>>,
 }
 
-/// The value for a service with no job, autoscaling or function labels.
-pub(crate) static NO_LABELS: ParsedLabels = ParsedLabels { job: None, autoscaling: None, function: None };
+/// The value for a service with none of these labels.
+pub(crate) static NO_LABELS: ParsedLabels = ParsedLabels {
+    job: None,
+    autoscaling: None,
+    function: None,
+    stateful: None,
+    plans: None,
+    affinity: None,
+};
 
 impl ParsedLabels {
     /// Parses the labels. Returns `None` if the spec has no relevant labels.
@@ -41,9 +56,37 @@ impl ParsedLabels {
             job: setting(JobSpec::from_service(spec)),
             autoscaling: setting(Policy::from_spec(spec)),
             function: setting(Function::from_spec(spec)),
+            stateful: setting(StatefulSpec::from_spec(spec)),
+            plans: setting(PlanSpecs::from_spec(spec)),
+            affinity: setting(affinity::rules(spec)),
         };
-        (labels.job.is_some() || labels.autoscaling.is_some() || labels.function.is_some())
-            .then(|| Arc::new(labels))
+        let is_empty = matches!(
+            labels,
+            Self {
+                job: None,
+                autoscaling: None,
+                function: None,
+                stateful: None,
+                plans: None,
+                affinity: None
+            }
+        );
+        (!is_empty).then(|| Arc::new(labels))
+    }
+
+    /// Returns the member settings, if present and valid.
+    pub fn valid_stateful(&self) -> Option<&Arc<StatefulSpec>> {
+        self.stateful.as_ref()?.as_ref().ok()
+    }
+
+    /// Returns the plan definitions, if present and valid.
+    pub fn valid_plans(&self) -> Option<&Arc<PlanSpecs>> {
+        self.plans.as_ref()?.as_ref().ok()
+    }
+
+    /// Returns the valid affinity and anti-affinity rules.
+    pub(crate) fn affinity_rules(&self) -> &[Rule] {
+        self.affinity.as_ref().and_then(|rules| rules.as_ref().ok()).map_or(&[], |rules| rules)
     }
 
     /// Returns the job settings, if present and valid.
@@ -69,7 +112,8 @@ impl ParsedLabels {
 
     /// Returns the first parse error, if any.
     pub(crate) fn error(&self) -> Option<&ParseError> {
-        error(&self.job).or(error(&self.autoscaling)).or(error(&self.function))
+        let stateful = error(&self.stateful).or(error(&self.plans)).or(error(&self.affinity));
+        error(&self.job).or(error(&self.autoscaling)).or(error(&self.function)).or(stateful)
     }
 }
 

@@ -13,6 +13,7 @@
 //! - Planning: [`plan`](mod@plan) runs the private `allocator`, `orchestrator` and `scheduler`.
 //! - Derived views: [`assignment`](mod@assignment), [`status`] and [`usage`].
 //! - Workloads: [`application`], [`job`], [`schedule`], [`autoscaler`] and [`live_migration`].
+//! - Stateful services: [`member`], [`plans`], [`plan_spec`] and [`affinity`].
 //! - Volumes: [`volume`] and [`volume_move`].
 //! - Multi-tenancy: [`team`], [`qos_class`] and [`offer`].
 //! - Nodes and managers: [`failure_detector`], [`lease`], [`clock`], [`membership`] and [`maintenance`].
@@ -46,6 +47,7 @@
 //! ```
 
 pub mod acme;
+pub mod affinity;
 mod allocator;
 mod amounts;
 pub mod application;
@@ -70,12 +72,14 @@ pub mod labels;
 pub mod lease;
 pub mod live_migration;
 pub mod maintenance;
+pub mod member;
 pub mod membership;
 pub mod number_set;
 pub mod object;
 pub mod offer;
 mod orchestrator;
 pub mod plan;
+pub mod plan_spec;
 pub mod qos_class;
 mod quota;
 pub mod radix;
@@ -102,7 +106,7 @@ pub use draft::Plan;
 pub use gantry_resources::constraint;
 pub use ids::Ids;
 pub use object::{ClusterNetwork, ClusterRecord, ClusterSecrets, Object, ObjectRef};
-pub use orchestrator::promote;
+pub use orchestrator::{plans, promote};
 pub use plan::{Planner, plan};
 pub use state::{State, upgrade};
 pub use table::{Changed, Keyed};

@@ -101,6 +101,7 @@ fn obstacle(state: &State, service: &Service, task: &Task) -> Option<&'static st
             "only tasks of replicated services can be migrated, not tasks of global services or jobs"
         }
         () if state.labels(&service.id).function.is_some() => "a function has no state to migrate",
+        () if task.member.is_some() => "a member of a stateful service stays on its node",
         () if task.spec.singleton => {
             "the task is a singleton, and a singleton must never run on two nodes, even briefly during a \
              migration"

@@ -5,11 +5,13 @@ mod evict;
 mod gate;
 mod global;
 mod job;
+pub mod plans;
 mod reap;
 mod replicated;
 mod restart;
 mod slot;
 mod staged;
+mod stateful;
 mod update;
 
 pub use evict::evict;
@@ -37,6 +39,7 @@ pub fn orchestrate(draft: &mut Draft<'_>, service: &Arc<Service>) {
         return;
     };
     match service.spec.mode {
+        _ if draft.state.labels(&service.id).stateful.is_some() => stateful::stateful(draft, service),
         ServiceMode::Replicated { replicas } => {
             let replicas = service.replicas().unwrap_or(replicas);
             match service.staged_update.as_deref().filter(|_| !service.spec.is_stopped()) {
@@ -50,5 +53,6 @@ pub fn orchestrate(draft: &mut Draft<'_>, service: &Arc<Service>) {
         }
         ServiceMode::GlobalJob => job::global_job(draft, service, &constraints),
     }
+    plans::reconcile(draft, &service.id);
     reap::reap_history(draft, service);
 }

@@ -5,16 +5,18 @@
 //! the service and then the fewest tasks overall. A task with a volume must run where its data is
 //! ([`crate::volume`]), and a handover [`successor`] must run on its predecessor's node.
 //!
-//! Services are scheduled first, then jobs by priority. A job that does not fit can [`preempt`]
-//! lower-priority jobs.
+//! A [`member`] of a stateful service returns to its node. Members are scheduled first, then the tasks of
+//! other services, then jobs by priority. A job that does not fit can [`preempt`] lower-priority jobs.
 //!
 //! Each owner's tasks stay within its [`quota`]. Owners take turns by [`fair_share`], and can [`reclaim`]
 //! capacity from owners with larger shares.
 
+mod affinity;
 mod fair_share;
 mod filter;
 mod generic;
 mod init;
+mod member;
 mod neighbors;
 mod node_cache;
 mod order;
@@ -81,6 +83,11 @@ pub fn schedule(draft: &mut Draft<'_>) {
         return;
     }
     let mut field = NodeCache::new(draft);
+    let members: Vec<_> =
+        groups.extract_if(.., |((id, _), _)| draft.state.labels(id).stateful.is_some()).collect();
+    for ((service, _), group) in members {
+        member::place_members(draft, &mut field, &service, group);
+    }
     groups.sort_by_cached_key(|(_, group)| Reverse(group.first(draft).map_or(i32::MAX, priority)));
     let groups = groups.into_iter().map(|((service, _), group)| (service, group));
     if field.ledger.is_some() {
@@ -395,7 +402,14 @@ fn wait_for_data(
 ) {
     // The planner can clear these conditions by stopping or starting other tasks.
     let is_temporary = |filter: &Filter| {
-        matches!(filter, Filter::Resources | Filter::HostPorts | Filter::MaxReplicas | Filter::Colocation)
+        matches!(
+            filter,
+            Filter::Resources
+                | Filter::HostPorts
+                | Filter::MaxReplicas
+                | Filter::Colocation
+                | Filter::Affinity
+        )
     };
     let failed = failed_filters(needs, NodeWithLoad::new(&draft.state, node)).min_by_key(is_temporary);
     let mut failures = Failures::default();

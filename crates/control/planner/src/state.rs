@@ -226,10 +226,10 @@ impl State {
 
     /// Returns a service's tasks that have their own container, in arbitrary order.
     pub fn tasks_of_service(&self, id: &ServiceId) -> impl Iterator<Item = &Arc<Task>> {
-        self.tasks_and_calls(id).filter(|task| task.call().is_none())
+        self.tasks_and_calls(id).filter(|task| !task.borrows_container())
     }
 
-    /// Returns all of a service's tasks, including calls into a resident job's containers.
+    /// Returns all of a service's tasks, including calls into a resident job's containers and steps of plans.
     pub fn tasks_and_calls(&self, id: &ServiceId) -> impl Iterator<Item = &Arc<Task>> {
         self.listed(self.indexes.by_service.get(id.as_str()).map(|group| &group.tasks))
     }

@@ -8,6 +8,7 @@ mod job;
 mod network;
 mod node;
 mod service;
+mod stateful;
 mod swarm;
 mod update_strategy;
 

@@ -232,7 +232,7 @@ fn needs(state: &State, task: &Task) -> Vec<Need> {
     let is_orphan = service.is_none() && !task.service_id.is_empty();
     let has_mounts =
         !task.spec.mounts().is_empty() || service.is_some_and(|it| !it.anonymous_volumes.is_empty());
-    if task.slot == 0 || task.call().is_some() || is_orphan || !has_mounts {
+    if task.slot == 0 || task.borrows_container() || is_orphan || !has_mounts {
         return Vec::new();
     }
     let replica = task.replica();
@@ -317,7 +317,20 @@ pub fn service_records(state: &State, service: &Service) -> BTreeSet<String> {
     tasks.chain([&first]).flat_map(|task| record_names(state, task)).collect()
 }
 
-fn first_task(state: &State, spec: &ServiceSpec) -> Task {
+/// Returns whether a task has created any of the volumes of the replica in `slot`.
+pub(crate) fn has_data(state: &State, service: &Service, slot: u64) -> bool {
+    let task = Task { slot, ..first_task(state, &service.spec) };
+    needs(state, &task).iter().any(|need| record(state, &need.record).is_some_and(|bound| !bound.provisional))
+}
+
+/// Binds a task's volumes to `node`, whatever data that node has.
+pub(crate) fn rebind(draft: &mut Draft<'_>, task: &Task, node: &NodeId) {
+    for need in needs(&draft.state, task) {
+        put(draft, &need.record, &Volume { node_id: node.clone(), ..Volume::default() });
+    }
+}
+
+pub(crate) fn first_task(state: &State, spec: &ServiceSpec) -> Task {
     Task {
         spec: spec.task_template.clone().into(),
         service_id: state.service_named(&spec.name).map(|service| service.id.clone()).unwrap_or_default(),

@@ -371,13 +371,23 @@ fn has_unhealthy_task(state: &State, status: &VolumeMoveStatus) -> bool {
         .any(|task| task.is_unhealthy() && status.services.contains(&task.service_name))
 }
 
+/// Returns whether neither a plan nor the disruption budget of a stateful service needs the task.
+fn may_stop(state: &State, task: &Task) -> bool {
+    state.service(&task.service_id).is_none_or(|service| {
+        !service.plans.iter().any(|plan| plan.is_busy())
+            && (task.member.is_none() || crate::member::budget_obstacle(state, service, task.slot).is_none())
+    })
+}
+
 fn stop_users(draft: &mut Draft<'_>, status: &VolumeMoveStatus) -> Option<Next> {
     let users = users(&draft.state, status);
     // Let running jobs finish first: their work cannot be resumed, and they may need the services.
     let state = &draft.state;
     if !users.iter().any(|task| is_job(task) && wanted(task)) {
         for task in users.iter().filter(|task| wanted(task)) {
-            evict(draft, task);
+            if may_stop(&draft.state, task) {
+                evict(draft, task);
+            }
         }
     } else if let Some(held) =
         state.unplaced().find(|task| !is_job(task) && mounts(state, task, &status.records))

@@ -7,6 +7,7 @@ use crate::object::ClusterNetwork;
 use crate::state::State;
 use crate::unallocated::Unallocated;
 use gantry_model::id::NetworkId;
+use gantry_model::member::Member;
 use gantry_model::overlay::Subnet;
 use gantry_model::service::{NetworkAttachmentConfig, Service};
 use gantry_model::task::{NetworkAttachment, Task};
@@ -43,6 +44,17 @@ impl TaskNetworks {
     /// Picks a task's address on each network. On failure, returns the reason that allocation is blocked.
     pub fn addresses(&self, state: &State) -> Result<Vec<NetworkAttachment>, Unallocated> {
         self.0.iter().map(|place| place.attachment(state)).collect()
+    }
+
+    /// Like [`Self::addresses`], but reuses the addresses that a member already has.
+    pub fn of_member(&self, state: &State, member: &Member) -> Result<Vec<NetworkAttachment>, Unallocated> {
+        let kept = |place: &TaskNetwork| {
+            let TaskNetwork::OfCluster { network, aliases, .. } = place else { return None };
+            let network_id = network.network.id.clone();
+            let addresses = member.addresses_on(&network_id)?.clone();
+            Some(NetworkAttachment { network_id, addresses, aliases: aliases.clone() })
+        };
+        self.0.iter().map(|place| kept(place).map_or_else(|| place.attachment(state), Ok)).collect()
     }
 }
 

@@ -171,7 +171,13 @@ impl Step<'_> {
 
         let due = rollout.due();
         for key in &due {
-            let current = rollout.services.get(key);
+            let stateful =
+                spec.services.get(*key).and_then(|wanted| self.state.service_named(&wanted.spec.name));
+            let stateful =
+                stateful.filter(|service| service.spec.is_stateful()).map(|service| service.id.clone());
+            // Forcing an update would restart the healthy members too.
+            let current = rollout.services.get(key).filter(|_| stateful.is_none());
+            stateful.inspect(|id| self.start_stopped_members(id));
             let is_needed = rollout.follows_change(key) || current.is_some_and(ServiceState::needs_restart);
             if let Some(wanted) = spec.services.get(*key).filter(|_| self.plan.changes.len() < MAX_WRITES) {
                 let force =
@@ -231,6 +237,15 @@ impl Step<'_> {
                 |key: &String| rollout.services.get(key.as_str()).is_some_and(|service| service.running > 0);
             (self.status.not_updated, self.status.not_started) =
                 rollout.waiting().map(str::to_owned).partition(runs);
+        }
+    }
+
+    /// Removes the tasks that a user has stopped, so that their members get new ones.
+    fn start_stopped_members(&mut self, id: &ServiceId) {
+        let stopped = self.state.tasks_of_service(id).filter(|task| task.is_stopped_by_user());
+        for task in stopped.map(|task| task.id.clone()).collect::<Vec<_>>() {
+            // A change of the desired state cannot be rejected.
+            drop(self.push(Change::Desire { task, state: gantry_model::task::TaskState::Remove }));
         }
     }
 

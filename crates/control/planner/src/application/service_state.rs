@@ -1,5 +1,6 @@
 //! Summarizes a service's running, completed and failed tasks for a deployment.
 
+use crate::orchestrator::plans::{Rollout, rollout};
 use crate::staging::current_replicas;
 use crate::state::State;
 use crate::status::is_up_to_date;
@@ -55,6 +56,8 @@ pub struct ServiceState {
     has_exited: bool,
     update: Option<UpdateState>,
     awaits_promotion: bool,
+    /// The progress of a stateful service's plan.
+    rollout: Rollout,
     /// If the deployment has marked the service as failed, the reason for the failure.
     pub verdict: Option<&'static str>,
     /// The most recent task error.
@@ -170,6 +173,7 @@ impl ServiceState {
                 > 0,
             update,
             awaits_promotion: service.awaits_promotion(),
+            rollout: rollout(service),
             verdict,
             error: erring.map(|task| task.status.err.clone()).unwrap_or_default(),
             task: erring.map(|task| task.id.clone()).unwrap_or_default(),
@@ -203,6 +207,7 @@ impl ServiceState {
     /// service is settled once all of its tasks have exited.
     pub fn is_settled(&self) -> bool {
         !self.is_updating()
+            && self.rollout == Rollout::Done
             && (self.wanted > 0 || self.stopping == 0)
             && self.running + self.completed >= self.wanted
     }
@@ -249,6 +254,9 @@ impl ServiceState {
 
     /// Returns the reason if the service has failed permanently.
     pub fn failure(&self) -> Option<String> {
+        if let Rollout::Failed(reason) = &self.rollout {
+            return Some(reason.clone());
+        }
         let keeps_failing = self.hard_failures >= MAX_TASK_FAILURES && self.running < self.wanted;
         // During an update, the update's own failure policy applies.
         let has_failed = !self.is_updating() && (self.has_final_failure || keeps_failing);
@@ -271,6 +279,7 @@ impl ServiceState {
                 format!("the new version failed, rolling back{error}")
             }
             _ if self.failure().is_some() => "failed".to_owned(),
+            _ if let Rollout::Running(step) = &self.rollout => step.clone(),
             _ if self.is_updating() => format!("updating{error}"),
             _ if self.awaits_promotion && self.is_settled() => "awaiting promotion".to_owned(),
             _ if wanted == 0 && self.stopping > 0 => "stopping".to_owned(),

@@ -1,6 +1,7 @@
 //! Overlay network state for nodes: endpoints, services and backends. Updates are incremental, so adding a
 //! service stays cheap on a large network.
 
+use super::member;
 use super::traffic::TrafficSplit;
 use crate::allocator::{network_of, targets};
 use crate::encryption::{can_wake_through, encrypts_all, is_encrypted};
@@ -10,7 +11,7 @@ use crate::object::ClusterNetwork;
 use crate::state::State;
 use crate::status::{answers, serves};
 use crate::subnet::address_of;
-use gantry_model::id::{NetworkId, ServiceId};
+use gantry_model::id::{NetworkId, NodeId, ServiceId};
 use gantry_model::job;
 use gantry_model::node::{Node, NodeState};
 use gantry_model::overlay::{OverlayEndpoint, OverlayNetwork, ServiceVip, wireguard_address};
@@ -110,11 +111,30 @@ fn location_of(state: &State, task: &Task, network: &NetworkId) -> Option<(Vec<I
         return None;
     }
     let addresses = addresses_in(task, network);
+    Some(addresses).filter(|it| !it.is_empty()).zip(tunnel_address(state, &task.node_id, network))
+}
+
+/// Returns the address at which a node receives a network's traffic. The ingress network has none.
+fn tunnel_address(state: &State, node: &NodeId, network: &NetworkId) -> Option<IpAddr> {
     let network = state.network(network).filter(|network| !network.network.spec.ingress)?;
-    let node = state.node(&task.node_id)?;
-    let node =
-        if is_encrypted(state, network) { wireguard_address(node.index).into() } else { data_address(node)? };
-    (!addresses.is_empty()).then_some((addresses, node))
+    let node = state.node(node)?;
+    if is_encrypted(state, network) { Some(wireguard_address(node.index).into()) } else { data_address(node) }
+}
+
+/// Returns the endpoints of a service's members on a network.
+fn member_endpoints(state: &State, service: &Service, network: &NetworkId) -> Vec<OverlayEndpoint> {
+    let Some(stored) = state.network(network).filter(|_| !service.members.is_empty()) else {
+        return Vec::new();
+    };
+    let aliases = aliases_in(state, service, stored).unwrap_or_default();
+    let endpoint = |place: member::Place<'_>| {
+        Some(OverlayEndpoint {
+            addresses: place.addresses.iter().filter_map(|address| address_of(address)).collect(),
+            node_address: tunnel_address(state, place.node, network)?,
+            names: place.names,
+        })
+    };
+    member::places(state, service, network, &aliases).into_iter().filter_map(endpoint).collect()
 }
 
 /// Builds an overlay network from scratch.
@@ -130,7 +150,8 @@ pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> 
     // After a live migration, several tasks have the same addresses. The newest one owns them.
     let members =
         state.members_of(id).filter_map(|task| Some((endpoint(state, task, id, &taken)?, task.created_at)));
-    let mut members: Vec<_> = members.collect();
+    let stateful = state.persistent_services().flat_map(|service| member_endpoints(state, service, id));
+    let mut members: Vec<_> = members.chain(stateful.map(|endpoint| (endpoint, None))).collect();
     members.sort_unstable_by(|(a, older), (b, newer)| a.addresses.cmp(&b.addresses).then(newer.cmp(older)));
     members.dedup_by(|(a, _), (b, _)| a.addresses == b.addresses);
     let endpoints: Vec<Shared<OverlayEndpoint>> = members.into_iter().map(|(one, _)| one.into()).collect();
@@ -152,6 +173,7 @@ pub fn whole(state: &State, network: &ClusterNetwork) -> Option<OverlayNetwork> 
 /// The services and tasks that differ between two cluster states. Both states must have the same nodes and
 /// networks.
 pub struct Changes<'s> {
+    old: &'s State,
     state: &'s State,
     /// Old and new version of each changed task.
     tasks: Vec<[Option<&'s Task>; 2]>,
@@ -175,8 +197,9 @@ impl<'s> Changes<'s> {
                 services.insert(&service.id);
                 names.insert(service.spec.name.as_str());
             }
-            // A promotion changes the DNS names of tasks without changing the tasks.
-            if let Some(service) = before.filter(|service| service.staged_update.is_some()) {
+            // A promotion or the removal of a member changes the endpoints of tasks without changing the
+            // tasks.
+            if let Some(service) = before.filter(|it| it.staged_update.is_some() || !it.members.is_empty()) {
                 tasks.extend(new.tasks_of_service(&service.id).map(|task| [None, Some(&**task)]));
             }
         });
@@ -185,7 +208,7 @@ impl<'s> Changes<'s> {
             services.extend(sides.iter().flatten().map(|task: &&Task| &task.service_id));
             tasks.push(sides);
         });
-        Some(Self { state: new, tasks, services, names })
+        Some(Self { old, state: new, tasks, services, names })
     }
 
     /// Applies the diff to `seen`, the overlay network from the old state.
@@ -253,8 +276,18 @@ impl<'s> Changes<'s> {
         let before = self.tasks.iter().filter_map(|[before, _]| *before);
         let mut endpoints: BTreeMap<Vec<IpAddr>, Option<OverlayEndpoint>> =
             before.filter_map(|task| Some((location_of(self.state, task, network)?.0, None))).collect();
+        let members = |state: &'s State| {
+            let services = self.services.iter().filter_map(move |id| state.service(id));
+            services.flat_map(move |service| member_endpoints(state, service, network))
+        };
+        endpoints.extend(members(self.old).map(|endpoint| (endpoint.addresses, None)));
         let now = self.tasks.iter().filter_map(|[_, after]| *after).chain(others.iter().copied());
-        let now = now.filter_map(|task| endpoint(self.state, task, network, taken));
+        // A member's old and new task have the same addresses, so a change to either affects both.
+        let stateful = self.tasks.iter().flatten().flatten().filter(|task| task.member.is_some());
+        let stateful: BTreeSet<&ServiceId> = stateful.map(|task| &task.service_id).collect();
+        let siblings = stateful.into_iter().flat_map(|id| self.state.tasks_of_service(id)).map(AsRef::as_ref);
+        let now = now.chain(siblings).filter_map(|task| endpoint(self.state, task, network, taken));
+        let now = now.chain(members(self.state));
         endpoints.extend(now.map(|endpoint| (endpoint.addresses.clone(), Some(endpoint))));
         endpoints
     }
@@ -300,6 +333,9 @@ fn endpoint(
     network: &NetworkId,
     taken: &HashSet<&str>,
 ) -> Option<OverlayEndpoint> {
+    if member::is_covered(state, task, network) {
+        return None;
+    }
     let (addresses, node_address) = location_of(state, task, network)?;
     let names_of = |task: &Task| endpoint_names(state, task, network, taken);
     let mut names: Vec<String> = match task.shared_sandbox() {

@@ -16,7 +16,8 @@ use std::sync::Arc;
 /// A service's outgoing tasks that may still be running, by slot.
 type StoppingTasks = HashMap<SlotKey, Vec<Arc<Task>>>;
 
-/// Starts each gated task once its restart delay has elapsed and the older tasks in its slot have stopped.
+/// Starts each gated task once its restart delay has elapsed, the older tasks in its slot have stopped and no
+/// plan holds the slot.
 pub fn open_gates(draft: &mut Draft<'_>) {
     let mut by_service: BTreeMap<ServiceId, Vec<Arc<Task>>> = BTreeMap::new();
     for task in draft.state.listed(Some(&draft.state.indexes.gated)).filter(|task| !arrives(task)) {
@@ -27,7 +28,8 @@ pub fn open_gates(draft: &mut Draft<'_>) {
         let goal = goal(&service);
         let leaving = leaving(draft, &service);
         for task in gated {
-            if time_has_come(draft, &task)
+            if service.holder(task.slot).is_none()
+                && time_has_come(draft, &task)
                 && !slot_is_busy(draft, &task, &leaving)
                 && (!task.spec.singleton || clear_slot(draft, &task))
             {
@@ -58,7 +60,8 @@ fn clear_slot(draft: &mut Draft<'_>, task: &Task) -> bool {
 fn leaving(draft: &Draft<'_>, service: &Service) -> StoppingTasks {
     let mut leaving = StoppingTasks::new();
     for task in draft.state.tasks_of_service(&service.id) {
-        let is_to_go = !wanted(task) || is_in_the_way(service, task);
+        let is_active_member = task.member.is_some() && task.desired_state > TaskState::Ready;
+        let is_to_go = !wanted(task) || is_in_the_way(service, task) || is_active_member;
         if is_placed(task) && !task.status.state.is_terminal() && is_to_go {
             leaving.entry(slot_of(task)).or_default().push(Arc::clone(task));
         }
@@ -87,5 +90,10 @@ fn slot_is_busy(draft: &mut Draft<'_>, task: &Task, leaving: &StoppingTasks) -> 
     // Count only older tasks. Otherwise two tasks would wait for each other forever.
     let older = |other: &&Arc<Task>| (&other.created_at, &other.id) < (&task.created_at, &task.id);
     let others = leaving.get(&slot_of(task)).map(Vec::as_slice).unwrap_or_default();
-    others.iter().filter(older).any(|other| !is_placed(task) || !is_lost(draft, &other.node_id))
+    // Both tasks of a member would run when their node returns.
+    let shares_node = |other: &Task| task.member.is_some() && other.node_id == task.node_id;
+    others
+        .iter()
+        .filter(older)
+        .any(|other| !is_placed(task) || shares_node(other) || !is_lost(draft, &other.node_id))
 }

@@ -183,8 +183,9 @@ pub fn fill(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: Optio
         SlotKey::Node(node) => (0, node.clone()),
     };
     let goal = goal(service);
+    let is_gated = !service.members.is_empty() || service.holder(slot_number).is_some();
     let (desired_state, start_after) = match start {
-        Start::Now if !service.spec.task_template.singleton => (goal, None),
+        Start::Now if !service.spec.task_template.singleton && !is_gated => (goal, None),
         Start::Now | Start::AfterOthers => (TaskState::Ready, None),
         Start::After(delay) => (TaskState::Ready, Some(draft.now.after(delay))),
     };
@@ -338,7 +339,8 @@ fn is_superfluous(draft: &mut Draft<'_>, service: &Service, outgoing: &Task, cur
     drained && stuck && (is_bound || draft.passed(current.created_at, DRAIN_TIMEOUT))
 }
 
-fn after_end(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: &Slot, current: &Arc<Task>) {
+/// Applies the restart policy to a slot whose current task has terminated.
+pub fn after_end(draft: &mut Draft<'_>, service: &Service, key: &SlotKey, slot: &Slot, current: &Arc<Task>) {
     let was_wanted = wanted(current);
     match restart::verdict(service, slot) {
         Verdict::Done => draft.desire(current, TaskState::Shutdown),

@@ -114,7 +114,10 @@ pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
         );
         return set_status(draft, service, UpdateState::Paused, &message);
     }
-    start_batch(draft, service, &config, slots, dirty);
+    // A plan updates the members of a stateful service.
+    if service.members.is_empty() {
+        start_batch(draft, service, &config, slots, dirty);
+    }
 }
 
 /// Continues a rolling update that had not finished when a blue-green or canary update was staged. `stable`
@@ -175,7 +178,7 @@ pub fn config_of(service: &Service) -> UpdateConfig {
     let mut config = config.clone().unwrap_or_else(UpdateConfig::standard);
     if hands_over_state(service) || service.staged_update.is_some() {
         config.order = Some(UpdateOrder::StartFirst);
-    } else if volume::is_exclusive(service) {
+    } else if volume::is_exclusive(service) || !service.members.is_empty() {
         config.order = Some(UpdateOrder::StopFirst);
     }
     config

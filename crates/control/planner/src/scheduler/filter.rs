@@ -1,5 +1,6 @@
 //! Scheduling filters, each of which checks one requirement against a node.
 
+use super::affinity::Affinity;
 use super::generic;
 use crate::allocator::{joined_by, network_of};
 use crate::constraint::Constraints;
@@ -10,6 +11,7 @@ use crate::object::ClusterNetwork;
 use crate::state::State;
 use gantry_model::container::DeviceRequest;
 use gantry_model::id::ServiceId;
+use gantry_model::member::Reservation;
 use gantry_model::node::{Node, NodePlatform};
 use gantry_model::overlay::Transport;
 use gantry_model::service::{GenericResource, HostOptions};
@@ -28,6 +30,10 @@ type Port = (Transport, u16);
 #[derive(Debug, Clone)]
 pub struct Requirements {
     service: ServiceId,
+    /// The slot of the task from which the requirements were collected.
+    pub slot: u64,
+    /// Rules that depend on where other tasks are.
+    pub affinity: Affinity,
     /// Requirements that do not depend on node load.
     pub kind: NodeKind,
     /// Reserved CPU, in billionths of a core.
@@ -84,6 +90,7 @@ impl PartialEq for Requirements {
     fn eq(&self, other: &Self) -> bool {
         self.key() == other.key()
             && self.owner == other.owner
+            && self.affinity == other.affinity
             && (self.max_replicas == 0 || self.service == other.service)
     }
 }
@@ -106,6 +113,8 @@ impl Requirements {
         let ports = task.host_ports.iter().filter(|port| port.published_port != 0);
         Self {
             service: task.service_id.clone(),
+            slot: task.slot,
+            affinity: Affinity::for_task(state, task),
             kind: NodeKind {
                 constraints: placement.constraints.clone(),
                 platforms: placement
@@ -135,6 +144,13 @@ impl Requirements {
     pub fn fit_into(&self, nano_cpus: i64, memory_bytes: i64) -> bool {
         (self.nano_cpus <= 0 || nano_cpus >= self.nano_cpus)
             && (self.memory_bytes <= 0 || memory_bytes >= self.memory_bytes)
+    }
+
+    /// Reduces the requirements by what a member has already reserved.
+    pub fn subtract(&mut self, reserved: &Reservation) {
+        self.nano_cpus = (self.nano_cpus - reserved.nano_cpus).max(0);
+        self.memory_bytes = (self.memory_bytes - reserved.memory_bytes).max(0);
+        self.ports.retain(|port| !reserved.ports.contains(port));
     }
 
     /// Returns whether a node has enough free generic resources.
@@ -229,7 +245,7 @@ impl<'s> NodeWithLoad<'s> {
     /// Counts a service's live tasks on the node.
     fn count_of(self, service: &ServiceId) -> u64 {
         let counts = |task: &&Arc<Task>| {
-            task.service_id == *service && task.call().is_none() && holds_resources(task) && is_live(task)
+            task.service_id == *service && !task.borrows_container() && holds_resources(task) && is_live(task)
         };
         u64::try_from(self.state.tasks_of_node(&self.node.id).filter(counts).count()).unwrap_or(u64::MAX)
     }
@@ -261,11 +277,13 @@ pub enum Filter {
     HostPorts,
     /// The node has reached the service's maximum replicas per node.
     MaxReplicas,
+    /// The node breaks an affinity or anti-affinity rule.
+    Affinity,
 }
 
 impl Filter {
     /// All filters, in the order in which they are applied.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Ready,
         Self::Reserved,
         Self::Resources,
@@ -277,6 +295,7 @@ impl Filter {
         Self::Colocation,
         Self::HostPorts,
         Self::MaxReplicas,
+        Self::Affinity,
     ];
     /// Filters whose results do not depend on the tasks already placed on a node.
     pub const STATIC: [Self; 6] =
@@ -310,6 +329,7 @@ impl Filter {
             Self::MaxReplicas => {
                 needs.max_replicas == 0 || seen.count_of(&needs.service) < needs.max_replicas
             }
+            Self::Affinity => needs.affinity.allows(seen.state, &needs.service, needs.slot, node),
         }
     }
 
@@ -328,6 +348,7 @@ impl Filter {
             Self::Colocation => format!("required co-located service not running on {on}"),
             Self::HostPorts => format!("host-mode port already in use on {on}"),
             Self::MaxReplicas => "max replicas per node limit exceed".to_owned(),
+            Self::Affinity => format!("affinity or anti-affinity rules not satisfied on {on}"),
         }
     }
 }

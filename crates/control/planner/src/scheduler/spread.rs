@@ -71,7 +71,7 @@ impl<'r> Picker<'r> {
     ) -> Self {
         let mut picker = Self {
             needs,
-            history: History::for_service(draft, field, service),
+            history: History::for_service(draft, field, service, needs.slot),
             suited: field.suited(&needs.kind),
             stage: Stage::Fresh { after: None },
             labels: Vec::new(),
@@ -214,6 +214,8 @@ fn has_capacity(
         && (needs.max_replicas == 0 || u64::from(history.tasks[place]) < needs.max_replicas)
         && (needs.generic.is_empty() || needs.find_generic(NodeWithLoad::new(&draft.state, node)))
         && (!needs.has_ports() || Filter::HostPorts.passes(needs, NodeWithLoad::new(&draft.state, node)))
+        && (needs.affinity.is_empty()
+            || Filter::Affinity.passes(needs, NodeWithLoad::new(&draft.state, node)))
 }
 
 /// Returns whether a task failed for a node-specific reason that would recur, such as a missing container or
@@ -223,14 +225,14 @@ fn was_refused(task: &Task) -> bool {
 }
 
 impl History {
-    fn for_service(draft: &Draft<'_>, field: &NodeCache, service: &ServiceId) -> Self {
+    fn for_service(draft: &Draft<'_>, field: &NodeCache, service: &ServiceId, slot: u64) -> Self {
         let recently = |ended: Time| ended.after(FAILURE_WINDOW) > draft.now;
         let mut history =
             Self { tasks: vec![0; field.nodes.len()], elsewhere: HashMap::new(), troubled: HashSet::new() };
         let version = draft.state.service(service).map(|service| service.spec_version);
         let mut failures: HashMap<usize, u32> = HashMap::new();
         for task in draft.state.tasks_of_service(service).filter(|task| is_placed(task)) {
-            let live = is_live(task);
+            let live = is_live(task) && task.member.is_none();
             let failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
                 && task.ended_at.is_some_and(recently);
             if !live && !failed {
@@ -244,6 +246,14 @@ impl History {
                 Some(place) => *failures.entry(place).or_default() += 1,
                 None if live => *history.elsewhere.entry(task.node_id.clone()).or_default() += 1,
                 None => {}
+            }
+        }
+        // Members count while they are down.
+        let members = draft.state.service(service).into_iter().flat_map(|service| &service.members);
+        for node in members.filter(|it| it.slot != slot && !it.node_id.is_empty()).map(|it| &it.node_id) {
+            match field.index_of(node) {
+                Some(place) => history.tasks[place] += 1,
+                None => *history.elsewhere.entry(node.clone()).or_default() += 1,
             }
         }
         let troubled = failures.into_iter().filter(|(_, count)| *count >= FAILURE_THRESHOLD);

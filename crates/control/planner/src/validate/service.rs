@@ -1,6 +1,6 @@
 //! Service validation.
 
-use super::{ValidationError, check_dns_name, handover, job, spec, update_strategy};
+use super::{ValidationError, check_dns_name, handover, job, spec, stateful, update_strategy};
 use crate::allocator::{is_of_node, network_of};
 use crate::constraint::{Constraints, is_spread};
 use crate::encryption::can_wake_through;
@@ -73,6 +73,7 @@ fn check_spec(
     handover::check(&mut wanted)?;
     wanted.task_template.lifecycle =
         Lifecycle::from_spec(&wanted).or_else(|error| spec(format!("label {LIFECYCLE_LABEL}: {error}")))?;
+    stateful::check(state, &mut wanted, existing)?;
     // Keep the networks in the field that the client used, top-level or template, because it reads them back
     // from there.
     wanted.networks = wanted.networks.filter(|networks| !networks.is_empty());
@@ -265,6 +266,12 @@ fn check_container(container: &ContainerSpec) -> Result<(), ValidationError> {
     }
     let mut targets = BTreeSet::new();
     for mount in &container.mounts {
+        if !matches!(mount.r#type.to_ascii_lowercase().as_str(), "" | "volume" | "bind" | "tmpfs" | "image") {
+            return spec(format!(
+                "ContainerSpec: the mount at {} has the unsupported type {:?}. Use volume, bind, tmpfs or image",
+                mount.target, mount.r#type
+            ));
+        }
         if !targets.insert(mount.target.as_str()) {
             return spec(format!("ContainerSpec: duplicate mount point: {}", mount.target));
         }
@@ -362,7 +369,12 @@ pub fn service_warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
     let networks = unanswered_ports(state, wanted).into_iter().chain(wake_warning(state, wanted));
     let others = networks.chain(team::warnings(state, wanted));
     let data = data_warning(wanted).into_iter().chain(volume::change::sharing_warning(state, wanted));
-    preferences.chain(others).chain(data).chain(job::warnings(state, wanted)).collect()
+    preferences
+        .chain(others)
+        .chain(data)
+        .chain(job::warnings(state, wanted))
+        .chain(stateful::warnings(state, wanted))
+        .collect()
 }
 
 /// Warns if the service scales to zero, but connections on one of its networks cannot wake it.

@@ -24,6 +24,7 @@ mod services;
 mod shares;
 mod simulation;
 mod staged_updates;
+mod stateful;
 mod status;
 mod store;
 mod teams;

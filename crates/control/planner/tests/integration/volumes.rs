@@ -17,7 +17,7 @@ use gantry_resources::application::LABEL_STACK;
 use gantry_resources::volume::Volume;
 use gantry_resources::{RawResource, Resource};
 
-fn with_volumes(name: &str, replicas: u64, volumes: &[&str]) -> ServiceSpec {
+pub fn with_volumes(name: &str, replicas: u64, volumes: &[&str]) -> ServiceSpec {
     let mut spec = replicated(name, replicas);
     let mount = |(number, source): (usize, &&str)| Mount {
         r#type: "volume".into(),
@@ -55,7 +55,7 @@ fn report(world: &mut World, number: usize, name: &str, found: LocalVolume) {
     });
 }
 
-fn bind(world: &mut World, name: &str, volume: &Volume) {
+pub fn bind(world: &mut World, name: &str, volume: &Volume) {
     let mut wanted = RawResource::new(Volume::KIND, name, volume);
     wanted.metadata.id = world.ids.resource();
     let changes = kinds::put(&world.state, &wanted, kinds::PutMode::Apply, world.now);

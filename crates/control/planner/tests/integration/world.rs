@@ -230,7 +230,10 @@ impl World {
         for (node, agent) in self.agents.iter().filter(|(_, agent)| !agent.cut_off) {
             for (id, state) in &agent.containers {
                 if let Some(task) = self.state.task(id).filter(|task| {
-                    *state == TaskState::Running && !task.service_id.is_empty() && task.work.is_none()
+                    *state == TaskState::Running
+                        && !task.service_id.is_empty()
+                        && task.work.is_none()
+                        && task.operation.is_none()
                 }) {
                     let node = (task.slot == 0).then(|| node.clone());
                     // Each version of a staged update has its own slots.
@@ -291,6 +294,10 @@ impl World {
         for task in self.state.tasks().iter().filter(|task| !task.status.state.is_terminal()) {
             let origin = task.moved_from.as_ref().and_then(|origin| self.state.task(&origin.task));
             if origin.is_some_and(|origin| !origin.status.state.is_terminal()) {
+                continue;
+            }
+            // A member's next task is prepared with the address that its running task still has.
+            if task.member.is_some() && task.status.state < TaskState::Starting {
                 continue;
             }
             let owner = (task.shared_sandbox().unwrap_or(&task.id), &task.node_id);

@@ -6,12 +6,14 @@
 //! - two containers never write to one volume,
 //! - an old version writes after a newer one only if a user has asked for it,
 //! - a container that a user has stopped gets no successor,
+//! - no backup or restore works on a volume that a container writes to,
 //! - a service that waits says why, and all run once the faults are repaired.
 //!
 //! A feature that can affect data adds an [`Operation`]. `GANTRY_SEQUENCES=10000` runs more sequences.
 
 mod machine;
 mod operations;
+mod plans;
 
 use crate::simulation::Rng;
 use crate::world::{World, node};
@@ -45,6 +47,10 @@ struct Model {
     machines: BTreeMap<NodeId, Machine>,
     /// The rows that were acknowledged, by volume or host path.
     acknowledged: BTreeMap<String, u64>,
+    /// The rows in the latest backup of each volume.
+    saved: BTreeMap<String, u64>,
+    /// Whether the service with a volume per slot is stateful.
+    has_members: bool,
     /// The current names of the services.
     names: [String; 5],
     /// The specs of each `up` since the last `down`.
@@ -68,6 +74,8 @@ impl Model {
             rng: Rng(seed),
             machines: (1..=NODES).map(|number| (node(number), Machine::default())).collect(),
             acknowledged: BTreeMap::new(),
+            saved: BTreeMap::new(),
+            has_members: seed % 2 == 1,
             names: ["db", "files", "slots", "image", "web"].map(str::to_owned),
             releases: Vec::new(),
             backup: None,
@@ -114,6 +122,7 @@ impl Model {
             for number in 1..=NODES {
                 if !self.machines[&node(number)].is_cut_off {
                     self.follow_assignment(&node(number));
+                    self.run_steps(&node(number));
                     self.follow_moves(&node(number));
                     // An inventory may arrive after the task that needed it.
                     if self.rng.roll(2) == 0 {

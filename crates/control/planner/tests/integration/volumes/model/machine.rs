@@ -101,6 +101,14 @@ impl Machine {
         self.containers.values().flat_map(|it| &it.volumes).any(|it| it.name == volume)
     }
 
+    pub fn is_written(&self, volume: &str) -> bool {
+        self.containers
+            .values()
+            .filter(|it| it.is_running())
+            .flat_map(|it| &it.volumes)
+            .any(|it| it.name == volume)
+    }
+
     /// Advances one second and returns each writing task with the volume or path that it writes to.
     pub fn run_containers(&mut self) -> Vec<(Arc<Task>, String)> {
         let mut writes = Vec::new();
@@ -141,7 +149,8 @@ impl Model {
     pub(super) fn follow_assignment(&mut self, node: &NodeId) {
         let state = &self.world.state;
         let Machine { containers, volumes, .. } = self.machines.get_mut(node).expect("a machine");
-        for task in state.tasks_of_node(node).filter(|task| !task.status.state.is_terminal()) {
+        let has_container = |task: &&Arc<Task>| !task.status.state.is_terminal() && task.operation.is_none();
+        for task in state.tasks_of_node(node).filter(has_container) {
             // A restore of the store brings back tasks whose containers are gone.
             let state = if task.status.state >= TaskState::Starting {
                 TaskState::Shutdown

@@ -6,6 +6,7 @@ use crate::volumes::{start_first, with_volumes};
 use crate::world::{node, replicated, set_image};
 use gantry_model::container::{BindOptions, Mount};
 use gantry_model::node::{Availability, Node, NodeState};
+use gantry_model::plan::{PlanCommand, PlanRequest, PlanState};
 use gantry_model::service::{
     FailureAction, LIFECYCLE_LABEL, Scale, Service, ServiceMode, ServiceSpec, UpdateConfig,
 };
@@ -13,7 +14,7 @@ use gantry_model::task::{Goal, Task, TaskCondition, TaskState, TaskVolume};
 use gantry_planner::application::{self, Deployer, Submission};
 use gantry_planner::usage::{self, Scope};
 use gantry_planner::volume::pin::Origin;
-use gantry_planner::{Change, Object, ObjectRef, Planner, kinds, upgrade};
+use gantry_planner::{Change, Object, ObjectRef, Planner, kinds, plans, upgrade};
 use gantry_resources::application::{Application, Component, LABEL_DIR, LABEL_SERVICE, LABEL_STACK, Write};
 use gantry_resources::release::Release;
 use gantry_resources::volume::Volume;
@@ -59,6 +60,10 @@ operations![
     CancelMove,
     Backup,
     Restore,
+    RestartPlan,
+    BackUpVolumes,
+    RestoreVolumes,
+    ReplaceMember,
     Partition,
     Kill,
     PowerLoss,
@@ -73,7 +78,14 @@ impl Model {
         let mut image = replicated(&self.names[IMAGE_VOLUME], 1);
         set_image(&mut image, &format!("{WITH_VOLUME}:1"));
         self.world.create(image);
-        self.world.create(with_volumes(&self.names[PER_SLOT], 2, &["slot-{{.Task.Slot}}"]));
+        let mut per_slot = with_volumes(&self.names[PER_SLOT], 2, &["slot-{{.Task.Slot}}"]);
+        if self.has_members {
+            self.world.init_backups();
+            per_slot
+                .labels
+                .extend(super::plans::LABELS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        }
+        self.world.create(per_slot);
         self.world.create(replicated(&self.names[STATELESS], 2));
         self.up(self.file("app"), 1);
     }
@@ -114,7 +126,7 @@ impl Model {
                 let replicas = if index <= BIND_MOUNT { 1 } else { self.rng.roll(3) + 1 };
                 self.scale(index, replicas);
             }
-            Operation::Idle if index > BIND_MOUNT => {
+            Operation::Idle if index > BIND_MOUNT && !(self.has_members && index == PER_SLOT) => {
                 self.set_idle(index, service.is_some_and(|it| it.scale.is_none()))
             }
             Operation::StopContainer => self.stop_container(index % 2),
@@ -135,6 +147,10 @@ impl Model {
                 self.backup = Some((self.world.state.clone(), self.names.clone(), self.releases.clone()));
             }
             Operation::Restore => self.restore(),
+            Operation::RestartPlan => self.control("restart", PlanCommand::Start),
+            Operation::BackUpVolumes => self.control("backup", PlanCommand::Start),
+            Operation::RestoreVolumes => self.request(&PlanRequest::Restore("latest".into())),
+            Operation::ReplaceMember => self.replace_member(index as u64 % 3 + 1, number),
             Operation::Partition => self.set_link(number, false),
             Operation::Kill => self.machine(number).kill_containers(),
             Operation::PowerLoss => {
@@ -387,6 +403,7 @@ impl Model {
         let changes: Vec<Change> = moves.chain(nodes).collect();
         self.world.state.apply(present.index() + 1, self.world.now, &changes).expect("the present nodes");
         self.world.apply(&usage::keep_records(&self.world.state, &present));
+        self.world.apply(&plans::reset(&self.world.state));
         (self.world.planner, self.deployer) = (Planner::default(), Deployer::default());
         (self.names, self.releases, self.reverted) = (names, releases, self.counter);
         self.stopped_by_user.clear();
@@ -412,7 +429,7 @@ impl Model {
             && unstarted.all(|task| task.status.state.is_terminal() || task.volumes.iter().all(is_known))
     }
 
-    fn repair(&mut self, number: usize) {
+    pub(super) fn repair(&mut self, number: usize) {
         let machine = self.machine(number);
         if let Some(volumes) = machine.unmounted.take() {
             machine.kill_containers();
@@ -420,5 +437,10 @@ impl Model {
         }
         self.set_link(number, true);
         self.world.change_node(number, |node| node.spec.availability = Availability::Active);
+        // A failed plan keeps its members stopped until a user decides.
+        let plans = self.service(PER_SLOT).map(|service| service.plans.clone()).unwrap_or_default();
+        for plan in plans.iter().filter(|plan| plan.state == PlanState::Failed) {
+            self.control(&plan.name, PlanCommand::Cancel);
+        }
     }
 }

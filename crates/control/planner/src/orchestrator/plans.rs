@@ -1,0 +1,280 @@
+//! Runs the plans of a service ([`gantry_model::plan`]).
+//!
+//! - `build` creates the steps of each kind of plan.
+//! - `step` runs one step.
+//! - `request` applies the commands of users.
+//!
+//! A service's plans take turns. While one holds a replica or runs an operation, the others wait. A plan that
+//! only waits blocks no other, so that a member can be replaced while an update is waiting for it.
+
+mod build;
+mod request;
+mod step;
+
+pub use request::{apply, check_removable, latest_complete_backup, reset};
+
+use crate::draft::Draft;
+use crate::member;
+use crate::plan_spec::{BACKUP, PlanSpecs, REPLACE, RESTORE, timetable};
+use gantry_model::id::ServiceId;
+use gantry_model::plan::{Action, Plan, PlanState, PlanView, StepState, Target};
+use gantry_model::service::Service;
+use gantry_model::task::TaskState;
+use gantry_model::time::Time;
+use std::sync::Arc;
+use std::time::Duration;
+use step::{Progress, Runner};
+
+/// How long a step of a backup may wait for a replica before the backup continues with the next replica.
+const BACKUP_WAIT_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// Starts the plans that are due, and advances the running ones.
+pub(super) fn reconcile(draft: &mut Draft<'_>, id: &ServiceId) {
+    let Some(stored) = draft.state.service(id).cloned() else { return };
+    let labels = draft.state.labels(id);
+    let is_invalid = matches!(labels.plans, Some(Err(_))) || matches!(labels.stateful, Some(Err(_)));
+    if is_invalid || stored.plans.is_empty() && labels.plans.is_none() && labels.stateful.is_none() {
+        return;
+    }
+    let (specs, mut service) = (labels.valid_plans().cloned(), Service::clone(&stored));
+    follow_definitions(draft, &mut service, specs.as_deref());
+    follow_spec(draft, &mut service);
+    for index in 0..service.plans.len() {
+        advance(draft, &mut service, index);
+    }
+    let tasks = draft.state.tasks_and_calls(id).filter(|task| task.operation.is_some());
+    let abandoned =
+        tasks.filter(|task| service.plans.iter().all(|plan| plan.task_id.as_ref() != Some(&task.id)));
+    for task in abandoned.map(Arc::clone).collect::<Vec<_>>() {
+        draft.desire(&task, TaskState::Remove);
+    }
+    if service != *stored {
+        draft.put_service(service);
+    }
+}
+
+/// Adds and removes the plans that labels define, and starts those whose scheduled time has come.
+fn follow_definitions(draft: &mut Draft<'_>, service: &mut Service, specs: Option<&PlanSpecs>) {
+    service.plans.retain(|plan| {
+        let is_built_in = plan.target.is_some() || plan.name == REPLACE || plan.name == RESTORE;
+        is_built_in || plan.is_busy() || specs.is_some_and(|specs| specs.0.contains_key(&plan.name))
+    });
+    for (name, spec) in specs.iter().flat_map(|specs| &specs.0) {
+        let index = position(service, name);
+        let next = timetable(&spec.schedule).ok().and_then(|times| times.next(draft.now.timestamp()));
+        let due = std::mem::replace(&mut service.plans[index].next_at, next.map(Time::from));
+        next.into_iter().for_each(|next| draft.wake(next.into()));
+        let Some(due) = due.filter(|due| *due <= draft.now && !service.spec.is_stopped()) else { continue };
+        let plan = &mut service.plans[index];
+        plan.due_since.get_or_insert(due);
+        if !matches!(plan.state, PlanState::Running | PlanState::Paused) && !plan.is_busy() {
+            let steps = build::defined(&draft.state, service, spec, draft.now);
+            build::start(&mut service.plans[index], steps, draft.now);
+        }
+    }
+}
+
+/// Returns the index of the named plan, which is added if necessary.
+fn position(service: &mut Service, name: &str) -> usize {
+    service.plans.iter().position(|plan| plan.name == name).unwrap_or_else(|| {
+        service.plans.push(Plan { name: name.to_owned(), ..Plan::default() });
+        service.plans.len() - 1
+    })
+}
+
+fn target(service: &Service) -> Target {
+    Target { spec_version: service.spec_version, replicas: service.replicas().unwrap_or_default() }
+}
+
+/// Starts the plan that makes a stateful service's members match its spec. A service has one such plan, which
+/// is replaced when the spec changes.
+fn follow_spec(draft: &mut Draft<'_>, service: &mut Service) {
+    let Some(spec) = draft.state.labels(&service.id).valid_stateful().cloned() else { return };
+    let index = service.plans.iter().position(|plan| plan.target.is_some());
+    let old = index.map(|index| service.plans[index].clone()).filter(Plan::is_unfinished);
+    if service.spec.is_stopped() || old.as_ref().is_some_and(|old| old.target == Some(target(service))) {
+        return;
+    }
+    if let Some(old) = &old {
+        if !is_interruptible(old) {
+            return;
+        }
+        // The plan was still waiting for a node for this member, so the other members do not know it.
+        service.members.retain(|member| !old.held.contains(&member.slot));
+    }
+    let Some((name, steps)) = build::rollout(draft, service, &spec, old.as_ref()) else {
+        if let Some(index) = index.filter(|_| old.is_some()) {
+            cancel(&mut service.plans[index], "the service has changed");
+        }
+        return;
+    };
+    let mut plan = Plan { name: name.to_owned(), target: Some(target(service)), ..Plan::default() };
+    build::start(&mut plan, steps, draft.now);
+    if old.is_some_and(|old| old.state == PlanState::Paused) {
+        plan.state = PlanState::Paused;
+    }
+    service.plans.retain(|plan| plan.target.is_none());
+    service.plans.insert(0, plan);
+}
+
+/// Returns whether a plan can end now without leaving a member half added or half removed.
+fn is_interruptible(plan: &Plan) -> bool {
+    let Some(index) = plan.current() else { return true };
+    let step = &plan.steps[index];
+    let begins_phase = index == 0 || plan.steps[index - 1].phase != step.phase;
+    match step.action {
+        Action::Add(_) => true,
+        Action::Update | Action::Wait => !plan.is_busy(),
+        _ => begins_phase && !plan.is_busy(),
+    }
+}
+
+fn cancel(plan: &mut Plan, reason: &str) {
+    (plan.state, plan.task_id, plan.message) = (PlanState::Canceled, None, reason.to_owned());
+    plan.held.clear();
+}
+
+/// Runs a plan's steps until one of them waits.
+fn advance(draft: &mut Draft<'_>, service: &mut Service, index: usize) {
+    loop {
+        let plan = &service.plans[index];
+        let is_backup = plan.name == BACKUP;
+        // A paused plan still records the result of its operation.
+        if plan.state != PlanState::Running && plan.task_id.is_none() {
+            return;
+        }
+        let Some(current) = plan.current() else { return finish(&mut service.plans[index], draft.now) };
+        if is_backup && service.spec.is_stopped() {
+            service.plans[index].due_since = None;
+            return cancel(&mut service.plans[index], "the service was stopped");
+        }
+        if let Some(reason) = obstacle(service, index).filter(|_| plan.task_id.is_none()) {
+            let plan = &mut service.plans[index];
+            (plan.message, plan.step_started_at) = (reason, None);
+            return;
+        }
+        let began = *service.plans[index].step_started_at.get_or_insert(draft.now);
+        let progress = Runner { draft, service, index }.run(current);
+        let plan = &mut service.plans[index];
+        match progress {
+            Progress::Done => end_step(plan, current, StepState::Complete),
+            Progress::Waiting(reason)
+                if !is_backup
+                    || plan.task_id.is_some()
+                    || !draft.passed(Some(began), BACKUP_WAIT_TIMEOUT) =>
+            {
+                if !has_failed_step(plan) {
+                    plan.message = reason;
+                }
+                return;
+            }
+            Progress::Waiting(reason) | Progress::Failed(reason) => {
+                let reason = format!("{}: {reason}", describe(service, &service.plans[index]));
+                fail(&mut service.plans[index], current, reason);
+            }
+        }
+    }
+}
+
+/// Returns why a plan cannot start its next step.
+fn obstacle(service: &Service, index: usize) -> Option<String> {
+    if service.spec.is_stopped() {
+        return Some("the service is stopped".to_owned());
+    }
+    let mut others = service.plans.iter().enumerate().filter(|(other, _)| *other != index);
+    let (_, busy) = others.find(|(_, plan)| plan.is_busy() && !service.plans[index].is_busy())?;
+    Some(format!("waiting for plan {}", busy.name))
+}
+
+fn has_failed_step(plan: &Plan) -> bool {
+    plan.steps.iter().any(|step| step.state == StepState::Failed)
+}
+
+fn end_step(plan: &mut Plan, index: usize, state: StepState) {
+    plan.steps[index].state = state;
+    (plan.failures, plan.step_started_at, plan.task_id) = (0, None, None);
+    if !has_failed_step(plan) {
+        plan.message.clear();
+    }
+}
+
+/// Stops a plan at a failed step. A backup instead restarts the replica and continues with the next one.
+fn fail(plan: &mut Plan, index: usize, reason: String) {
+    if !has_failed_step(plan) {
+        plan.message = reason;
+    }
+    if plan.name != BACKUP {
+        (plan.state, plan.task_id) = (PlanState::Failed, None);
+        return;
+    }
+    end_step(plan, index, StepState::Failed);
+    let phase = plan.steps[index].phase.clone();
+    let rest = plan.steps[index + 1..].iter_mut().take_while(|step| step.phase == phase);
+    rest.for_each(|step| step.state = StepState::Skipped);
+    plan.held.clear();
+}
+
+fn finish(plan: &mut Plan, now: Time) {
+    plan.held.clear();
+    if has_failed_step(plan) {
+        plan.state = PlanState::Failed;
+    } else {
+        (plan.state, plan.succeeded_at, plan.due_since) = (PlanState::Complete, Some(now), None);
+    }
+}
+
+/// Describes a plan's current step, such as `stop db-2`. Returns an empty string if the plan has ended.
+fn describe(service: &Service, plan: &Plan) -> String {
+    let step = plan.current().filter(|_| plan.is_unfinished()).map(|index| &plan.steps[index]);
+    step.map(|step| format!("{} {}", step.action, member::name(service, step.slot))).unwrap_or_default()
+}
+
+/// Returns the API representation of a service's plans.
+pub fn views(service: &Service) -> impl Iterator<Item = PlanView> {
+    service.plans.iter().map(|plan| PlanView {
+        service_id: service.id.clone(),
+        service: service.spec.name.clone(),
+        step: describe(service, plan),
+        plan: plan.clone(),
+    })
+}
+
+/// The progress of a stateful service toward its spec.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum Rollout {
+    /// The members match the spec.
+    #[default]
+    Done,
+    /// The rollout is at the described step.
+    Running(String),
+    /// The rollout has stopped for this reason.
+    Failed(String),
+}
+
+/// Returns the progress of the plan that deploys, updates or scales a service.
+pub(crate) fn rollout(service: &Service) -> Rollout {
+    if !service.spec.is_stateful() || service.spec.is_stopped() {
+        return Rollout::Done;
+    }
+    match service.plans.iter().find(|plan| plan.target.is_some() && plan.is_unfinished()) {
+        Some(plan)
+            if plan.state == PlanState::Failed
+                && (plan.target == Some(target(service)) || !is_interruptible(plan)) =>
+        {
+            let (name, service) = (&plan.name, &service.spec.name);
+            Rollout::Failed(format!(
+                "{}. To continue, run `gantry plan retry {service} {name}`",
+                plan.message
+            ))
+        }
+        Some(plan) if plan.state == PlanState::Paused => {
+            Rollout::Running(format!("plan {} is paused", plan.name))
+        }
+        Some(plan) if plan.message.is_empty() => Rollout::Running(describe(service, plan)),
+        Some(plan) => Rollout::Running(format!("{}: {}", describe(service, plan), plan.message)),
+        None if service.members.len() as u64 != target(service).replicas => {
+            Rollout::Running(if service.members.is_empty() { "starting" } else { "scaling" }.to_owned())
+        }
+        None => Rollout::Done,
+    }
+}

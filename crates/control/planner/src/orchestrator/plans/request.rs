@@ -1,0 +1,240 @@
+//! Applies the commands of users to plans.
+
+use super::{build, cancel, end_step, fail, position};
+use crate::change::Change;
+use crate::error::ValidationError;
+use crate::object::{Object, ObjectRef};
+use crate::plan_spec::{BACKUP, REPLACE, RESTORE};
+use crate::state::State;
+use crate::{find, member, scheduler, volume};
+use gantry_model::backup::BackupView;
+use gantry_model::member::StartReason;
+use gantry_model::node::{Availability, Node, NodeState};
+use gantry_model::plan::{Action, PlanCommand, PlanRequest, PlanState, Step, StepState};
+use gantry_model::service::{Service, UpdateState};
+use gantry_model::task::Task;
+use gantry_model::time::Time;
+use jiff::Timestamp;
+
+type Result<T> = std::result::Result<T, ValidationError>;
+
+fn refuse<T>(reason: String) -> Result<T> {
+    Err(ValidationError::Precondition(reason))
+}
+
+/// Returns the change that carries out a user's request. The planner runs the steps afterward.
+///
+/// # Errors
+///
+/// Fails if the service, plan, member or node does not exist, or if the plan's state does not allow the
+/// request.
+pub fn apply(state: &State, service: &str, request: &PlanRequest, now: Timestamp) -> Result<Vec<Change>> {
+    let (mut service, now) = (Service::clone(&*find::service(state, service)?), Time::from(now));
+    let (labels, owner) = (state.labels(&service.id), service.spec.name.clone());
+    match request {
+        PlanRequest::Control(name, PlanCommand::Start) => {
+            let Some(spec) = labels.valid_plans().and_then(|specs| specs.0.get(name)) else {
+                return refuse(format!(
+                    "service {owner} does not define a plan named {name}. See `gantry plan ls`"
+                ));
+            };
+            let steps = build::defined(state, &service, spec, now);
+            start(&mut service, name, steps, now)?;
+        }
+        PlanRequest::Control(name, command) => control(&mut service, name, *command)?,
+        PlanRequest::Replace(slot, node) => {
+            let Some(spec) = labels.valid_stateful().filter(|_| service.member(*slot).is_some()) else {
+                return Err(ValidationError::NotFound {
+                    kind: "member",
+                    name: member::name(&service, *slot),
+                });
+            };
+            let node = node.as_deref().map(|node| find::node(state, node)).transpose()?;
+            node.iter().try_for_each(|node| check_destination(state, &service, *slot, node))?;
+            let steps = build::replace(&service, spec, *slot, node.map(|node| node.id.clone()));
+            start(&mut service, REPLACE, steps, now)?;
+        }
+        PlanRequest::Restore(id) => {
+            let Some(spec) = labels.valid_plans().and_then(|specs| specs.backup()) else {
+                return refuse(format!(
+                    "cannot restore service {owner}: it has no backups. Set x-gantry.backup"
+                ));
+            };
+            if spec.restore_command.is_none() {
+                check_nodes_available(state, &service)?;
+            }
+            let steps = build::restore(state, &service, spec, id.clone());
+            start(&mut service, RESTORE, steps, now)?;
+        }
+    }
+    Ok(vec![Change::replace(Object::Service(Box::new(service)))])
+}
+
+/// Rejects a node for a replaced member before the member is stopped.
+fn check_destination(state: &State, service: &Service, slot: u64, node: &Node) -> Result<()> {
+    let is_own = service.member(slot).is_some_and(|member| member.node_id == node.id);
+    let probe = Task { slot, ..volume::first_task(state, &service.spec) };
+    match scheduler::why_not(state, &probe, node).filter(|_| !is_own) {
+        Some(reason) => refuse(format!(
+            "cannot replace member {} on node {}: {reason}",
+            member::name(service, slot),
+            node.description.hostname
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Rejects a restore that would stop all members and then wait for a node.
+fn check_nodes_available(state: &State, service: &Service) -> Result<()> {
+    let is_available =
+        |node: &Node| node.status.state == NodeState::Ready && node.availability() != Availability::Drain;
+    match service.members.iter().find(|it| !state.node(&it.node_id).is_some_and(|node| is_available(node))) {
+        Some(member) => refuse(format!(
+            "cannot restore service {0}: member {1} is not on an active node. Bring its node back, or run `gantry \
+             member replace {0} {1}`",
+            service.spec.name,
+            member::name(service, member.slot)
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Returns the ID of the latest backup that has everything that a restore of `service` needs. A failed or
+/// canceled backup may lack some replicas. `backups` is sorted by time.
+pub fn latest_complete_backup(state: &State, service: &Service, backups: &[BackupView]) -> Option<String> {
+    let is_dump = state.labels(&service.id).valid_plans()?.backup()?.command.is_some();
+    let replicas = member::slots(state, service).into_iter().map(|slot| format!("replica-{slot}"));
+    let needed: Vec<String> = if is_dump { vec!["dump".to_owned()] } else { replicas.collect() };
+    let has = |id: &String, source: &String| backups.iter().any(|it| it.id == *id && it.source == *source);
+    backups.iter().map(|backup| &backup.id).rfind(|id| needed.iter().all(|source| has(id, source))).cloned()
+}
+
+/// Checks that removing a service does not leave some of its replicas restored and others not.
+///
+/// # Errors
+///
+/// Fails while a restore keeps replicas stopped.
+pub fn check_removable(service: &Service) -> Result<()> {
+    match service.plan(RESTORE).filter(|plan| plan.is_unfinished() && !plan.held.is_empty()) {
+        Some(_) => refuse(format!(
+            "cannot remove service {0} while it is being restored, because only some of its volumes may have the \
+             restored data. Finish the restore, or run `gantry plan cancel {0} restore`",
+            service.spec.name
+        )),
+        None => Ok(()),
+    }
+}
+
+fn start(service: &mut Service, name: &str, steps: Vec<Step>, now: Time) -> Result<()> {
+    let owner = service.spec.name.clone();
+    if service.spec.is_stopped() {
+        return refuse(format!(
+            "cannot start plan {name}: service {owner} is stopped. Start the service first"
+        ));
+    }
+    let index = position(service, name);
+    let plan = &mut service.plans[index];
+    // A new run takes over the replicas that the last one holds, so that they never start on half-written
+    // data.
+    let takes_over = |slot: &u64| {
+        steps.iter().any(|step| step.slot == *slot && matches!(step.action, Action::Stop | Action::ForceStop))
+    };
+    // A replacement may be redone at any time, for example because its new node has no room.
+    let is_redone = name == REPLACE
+        && plan.task_id.is_none()
+        && plan.steps.first().map(|it| it.slot) == steps.first().map(|it| it.slot);
+    let is_active = matches!(plan.state, PlanState::Running | PlanState::Paused) && !is_redone;
+    if is_active || !plan.held.iter().all(takes_over) {
+        return refuse(format!(
+            "plan {name} of service {owner} has not finished. Wait for it, or run `gantry plan cancel {owner} {name}`"
+        ));
+    }
+    build::start(plan, steps, now);
+    Ok(())
+}
+
+fn control(service: &mut Service, name: &str, command: PlanCommand) -> Result<()> {
+    let owner = service.spec.name.clone();
+    let Some(plan) = service.plans.iter_mut().find(|plan| plan.name == name) else {
+        return Err(ValidationError::NotFound { kind: "plan", name: format!("{name} of service {owner}") });
+    };
+    let is_rollout = plan.target.is_some();
+    let paused_update =
+        service.update_status.as_mut().filter(|status| is_rollout && status.state.is_paused());
+    if let Some(status) = paused_update.filter(|_| command == PlanCommand::Retry) {
+        // Failures count against one spec version, so the update needs a new one. Updated members keep
+        // running.
+        service.spec_version += 1;
+        status.state =
+            if status.state.is_rollback() { UpdateState::RollbackStarted } else { UpdateState::Updating };
+        "retried by a user".clone_into(&mut status.message);
+        return Ok(());
+    }
+    let cannot = |reason: &str| refuse(format!("cannot {command} plan {name} of service {owner}: {reason}"));
+    let Some(current) = plan.current().filter(|_| plan.is_unfinished()) else {
+        return match (command, plan.state) {
+            // Dismisses the alert of a failed backup.
+            (PlanCommand::Cancel, PlanState::Failed) => {
+                cancel(plan, "canceled by a user");
+                Ok(())
+            }
+            _ => cannot("it has no steps left"),
+        };
+    };
+    match (command, plan.state) {
+        (PlanCommand::Pause, PlanState::Running | PlanState::Paused) => plan.state = PlanState::Paused,
+        (PlanCommand::Resume, PlanState::Running | PlanState::Paused) => plan.state = PlanState::Running,
+        (PlanCommand::Pause | PlanCommand::Resume | PlanCommand::Start, _) => {
+            return cannot("it has failed. Use `gantry plan retry` or `gantry plan skip`");
+        }
+        (PlanCommand::Retry, _) => {
+            end_step(plan, current, StepState::Pending);
+            plan.state = PlanState::Running;
+        }
+        (PlanCommand::Skip, _)
+            if matches!(plan.steps[current].action, Action::Add(_) | Action::Reassign(_)) =>
+        {
+            return cannot(
+                "the following steps need the member. To add fewer members, scale the service down",
+            );
+        }
+        // An incomplete backup must not count as a success.
+        (PlanCommand::Skip, _) if name == BACKUP => {
+            fail(plan, current, "a user skipped a step".to_owned());
+            plan.state = PlanState::Running;
+        }
+        (PlanCommand::Skip, _) => {
+            end_step(plan, current, StepState::Skipped);
+            plan.state = PlanState::Running;
+        }
+        (PlanCommand::Cancel, _) if is_rollout => {
+            return cannot("it applies the service's spec. Roll back or scale the service, or skip the step");
+        }
+        (PlanCommand::Cancel, _) => cancel(plan, "canceled by a user"),
+    }
+    Ok(())
+}
+
+/// Returns the changes that end all plans in a state that was restored from a backup. Their remaining steps
+/// have long been run, and repeating one could set aside the current data of a member.
+pub fn reset(state: &State) -> Vec<Change> {
+    let operations = state.tasks().iter().filter(|task| task.operation.is_some());
+    let mut changes: Vec<Change> =
+        operations.map(|task| Change::delete(ObjectRef::Task(task.id.clone()))).collect();
+    for stored in state.persistent_services().filter(|service| !service.plans.is_empty()) {
+        let mut service = Service::clone(stored);
+        for plan in &mut service.plans {
+            // A backup that starts at once could save empty volumes as the latest backup.
+            (plan.next_at, plan.due_since) = (None, None);
+            if plan.is_unfinished() {
+                cancel(plan, "the cluster state was restored");
+            }
+        }
+        for member in &mut service.members {
+            (member.start_reason, member.replaced_address) = (StartReason::Restart, None);
+            member.rebinds_volumes = false;
+        }
+        changes.push(Change::force(Object::Service(Box::new(service))));
+    }
+    changes
+}

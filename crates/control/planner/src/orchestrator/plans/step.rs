@@ -1,0 +1,339 @@
+//! Runs one step of a plan. A step is called in every planning pass until it is done, so each call works from
+//! the stored state alone.
+
+use crate::draft::Draft;
+use crate::eligibility::{is_lost, is_open};
+use crate::index::{holds_resources, is_live, is_placed, wanted};
+use crate::member;
+use crate::object::ObjectRef;
+use crate::orchestrator::slot::{SlotKey, Start, fill};
+use crate::orchestrator::stateful::{recreate, slot as tasks_in};
+use crate::orchestrator::update::{config_of, is_as_wanted};
+use crate::plan_spec::{BACKUP, DEFAULT_TIMEOUT, RESTORE};
+use crate::status::answers;
+use gantry_model::duration;
+use gantry_model::id::NodeId;
+use gantry_model::member::{Member, Reservation, StartReason};
+use gantry_model::plan::{Action, Hook, Operation, OperationKind, Plan, Step};
+use gantry_model::service::Service;
+use gantry_model::task::{Task, TaskState, TaskStatus};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a failed hook is repeated. Databases reject membership changes for a moment after the last one.
+const HOOK_RETRIES: u32 = 4;
+/// The delay before the first repetition of a hook. It doubles each time.
+const HOOK_BACKOFF: Duration = Duration::from_secs(1);
+/// Maximum length of a node's error message in a plan, in characters.
+const MAX_ERROR_LEN: usize = 800;
+
+/// The result of one call to a step.
+pub enum Progress {
+    Done,
+    Waiting(String),
+    Failed(String),
+}
+
+/// Runs the steps of `service.plans[index]`. The caller stores `service` afterward.
+pub struct Runner<'r, 'p> {
+    pub draft: &'r mut Draft<'p>,
+    pub service: &'r mut Service,
+    pub index: usize,
+}
+
+/// Which replica's container an operation uses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Host {
+    Own,
+    Peer,
+}
+
+impl Runner<'_, '_> {
+    fn plan(&mut self) -> &mut Plan {
+        &mut self.service.plans[self.index]
+    }
+
+    fn member(&mut self, slot: u64) -> Option<&mut Member> {
+        self.service.members.iter_mut().find(|member| member.slot == slot)
+    }
+
+    pub fn run(&mut self, step: usize) -> Progress {
+        let Step { slot, action, .. } = self.plan().steps[step].clone();
+        if slot == 0 {
+            return Progress::Failed("no replica matches the phase".to_owned());
+        }
+        let is_new = matches!(action, Action::Add(_));
+        if !is_new
+            && self.plan().task_id.is_none()
+            && !member::slots(&self.draft.state, self.service).contains(&slot)
+        {
+            // The replica was scaled down after the plan began.
+            self.plan().held.remove(&slot);
+            return Progress::Done;
+        }
+        match action {
+            Action::Add(reason) => self.add(slot, reason),
+            Action::Remove => {
+                self.service.members.retain(|member| member.slot != slot);
+                self.plan().held.remove(&slot);
+                Progress::Done
+            }
+            Action::Update => self.update(slot),
+            Action::Stop => match member::budget_obstacle(&self.draft.state, self.service, slot) {
+                Some(reason) => Progress::Waiting(reason),
+                None => self.stop(slot),
+            },
+            Action::ForceStop => self.stop(slot),
+            Action::Start(reason) => self.start(slot, reason),
+            Action::Wait if member::ready(&self.draft.state, self.service).contains_key(&slot) => {
+                Progress::Done
+            }
+            Action::Wait => self.not_ready(slot),
+            Action::Reassign(node) => self.reassign(slot, node),
+            Action::Hook(hook) => self.hook(slot, hook),
+            Action::Execute(kind) => self.execute(slot, kind, Host::Own),
+            Action::RunOnPeer(command) => self.execute(slot, OperationKind::Run(command), Host::Peer),
+        }
+    }
+
+    fn not_ready(&self, slot: u64) -> Progress {
+        Progress::Waiting(member::why_not_ready(&self.draft.state, self.service, slot))
+    }
+
+    fn add(&mut self, slot: u64, start_reason: StartReason) -> Progress {
+        let joins = start_reason == StartReason::Join;
+        if let Err(index) = self.service.members.binary_search_by_key(&slot, |member| member.slot) {
+            self.service.members.insert(index, Member { slot, start_reason, ..Member::default() });
+            self.plan().held.extend(joins.then_some(slot));
+            recreate(self.draft, self.service, slot);
+        }
+        // The other members must not be told about a member that has nowhere to run.
+        let is_prepared = |task: &Arc<Task>| is_live(task) && task.status.state >= TaskState::Ready;
+        match joins && !tasks_in(self.draft, self.service, slot).tasks().iter().any(is_prepared) {
+            true => self.not_ready(slot),
+            false => Progress::Done,
+        }
+    }
+
+    fn stop(&mut self, slot: u64) -> Progress {
+        if self.plan().held.insert(slot) {
+            recreate(self.draft, self.service, slot);
+        }
+        let tasks = tasks_in(self.draft, self.service, slot);
+        let mut stopping = tasks.tasks().iter().filter(|task| !wanted(task) && holds_resources(task));
+        match stopping.any(|task| !is_lost(self.draft, &task.node_id)) {
+            true => Progress::Waiting("stopping".to_owned()),
+            false => Progress::Done,
+        }
+    }
+
+    fn start(&mut self, slot: u64, reason: Option<StartReason>) -> Progress {
+        self.plan().held.remove(&slot);
+        if let Some((member, reason)) = self.member(slot).zip(reason) {
+            member.start_reason = reason;
+            recreate(self.draft, self.service, slot);
+        }
+        Progress::Done
+    }
+
+    fn reassign(&mut self, slot: u64, wanted: Option<NodeId>) -> Progress {
+        let own = self.service.member(slot).and_then(|member| self.draft.state.node(&member.node_id));
+        let node =
+            wanted.or(own.filter(|node| is_open(node)).map(|node| node.id.clone())).unwrap_or_default();
+        let Some(member) = self.member(slot) else { return Progress::Done };
+        if member.node_id != node {
+            (member.node_id, member.reservation) = (node, Reservation::default());
+        }
+        // If the member is replaced twice, the others still know it by its first address.
+        member.replaced_address = member.replaced_address.or(member.address());
+        member.addresses.clear();
+        (member.start_reason, member.rebinds_volumes) = (StartReason::Replace, true);
+        self.plan().held.insert(slot);
+        recreate(self.draft, self.service, slot);
+        Progress::Done
+    }
+
+    /// Replaces a member's task. A ready member keeps running until the new container has been created.
+    fn update(&mut self, slot: u64) -> Progress {
+        let (draft, service) = (&mut *self.draft, &*self.service);
+        let tasks = tasks_in(draft, service, slot);
+        let live = tasks.tasks().iter().filter(|task| is_live(task));
+        let (new, old): (Vec<_>, Vec<_>) = live.partition(|task| is_as_wanted(draft, service, task));
+        if old.is_empty() && tasks.current().is_none_or(|task| is_as_wanted(draft, service, task)) {
+            return Progress::Done;
+        }
+        if let Some(status) = service.update_status.as_ref().filter(|status| status.state.is_paused()) {
+            return Progress::Waiting(status.message.clone());
+        }
+        // A member on an unreachable node is probably still serving, and would restart when the node returns.
+        if old.iter().any(|task| is_placed(task) && !answers(&draft.state, &task.node_id)) {
+            return self.not_ready(slot);
+        }
+        if !member::ready(&draft.state, service).contains_key(&slot) {
+            recreate(draft, service, slot);
+            return Progress::Done;
+        }
+        let Some(next) = new.first() else {
+            let began = service.plans[self.index].step_started_at;
+            let has_failed =
+                |task: &&Arc<Task>| task.status.state == TaskState::Rejected && task.created_at >= began;
+            if let Some(failed) = tasks.tasks().iter().find(has_failed) {
+                return Progress::Failed(failed.status.err.clone());
+            }
+            fill(draft, service, &SlotKey::Replica(slot), Some(&tasks), Start::AfterOthers);
+            return Progress::Waiting("preparing the new task".to_owned());
+        };
+        if next.status.state != TaskState::Ready {
+            let reason = Some(&next.status.err).filter(|error| !error.is_empty()).cloned();
+            return Progress::Waiting(reason.unwrap_or_else(|| "preparing the new task".to_owned()));
+        }
+        if let Some(reason) = member::budget_obstacle(&draft.state, service, slot) {
+            return Progress::Waiting(reason);
+        }
+        let config = config_of(service);
+        let updated = member::ready(&draft.state, service).into_values();
+        let updated = updated.filter(|task| task.spec_version == service.spec_version);
+        let latest = updated.filter_map(|task| task.running_at).max();
+        if !draft.passed(latest, config.monitor().max(config.delay())) {
+            return Progress::Waiting("monitoring the updated members".to_owned());
+        }
+        old.into_iter().for_each(|task| draft.desire(task, TaskState::Shutdown));
+        Progress::Done
+    }
+
+    fn hook(&mut self, slot: u64, hook: Hook) -> Progress {
+        let spec = self.draft.state.labels(&self.service.id).valid_stateful();
+        let command = spec.and_then(|spec| spec.hooks.get(&hook)).cloned();
+        let host = if matches!(hook, Hook::BeforeJoin | Hook::AfterLeave) { Host::Peer } else { Host::Own };
+        let Some(command) = command.filter(|_| host == Host::Own || self.service.members.len() > 1) else {
+            return Progress::Done;
+        };
+        let Plan { failures, step_started_at, .. } = *self.plan();
+        let delay = HOOK_BACKOFF * (1 << failures.min(HOOK_RETRIES));
+        if failures > 0 && self.plan().task_id.is_none() && !self.draft.passed(step_started_at, delay) {
+            return Progress::Waiting(self.plan().message.clone());
+        }
+        match self.execute(slot, OperationKind::Run(command), host) {
+            Progress::Failed(reason) if failures < HOOK_RETRIES => {
+                let now = self.draft.now;
+                (self.plan().failures, self.plan().step_started_at) = (failures + 1, Some(now));
+                self.draft.wake(now.after(delay * 2));
+                Progress::Waiting(format!("retrying after: {reason}"))
+            }
+            other => other,
+        }
+    }
+
+    /// Runs an operation on a node, through a task that has no container of its own.
+    fn execute(&mut self, slot: u64, kind: OperationKind, host: Host) -> Progress {
+        if let Some(id) = self.plan().task_id.clone() {
+            let task = self.draft.state.task(&id).cloned();
+            let progress =
+                task.map_or(Progress::Failed("its task was removed".to_owned()), |it| self.watch(&it));
+            if !matches!(progress, Progress::Waiting(_)) {
+                self.plan().task_id = None;
+            }
+            return progress;
+        }
+        let Some(host) = self.host(slot, &kind, host) else {
+            return match host {
+                Host::Own => self.not_ready(slot),
+                Host::Peer => Progress::Waiting("no other replica is ready".to_owned()),
+            };
+        };
+        let operation =
+            Operation { host: host.id.clone(), kind, env: self.environment(slot), repository: None };
+        let now = Some(self.draft.now);
+        let task = Task {
+            id: self.draft.ids.task(),
+            created_at: now,
+            updated_at: now,
+            service_id: self.service.id.clone(),
+            service_name: self.service.spec.name.clone(),
+            slot,
+            node_id: host.node_id.clone(),
+            status: TaskStatus { timestamp: now, state: TaskState::Assigned, ..TaskStatus::default() },
+            desired_state: TaskState::Complete,
+            operation: Some(Box::new(operation)),
+            ..Task::default()
+        };
+        self.plan().task_id = Some(task.id.clone());
+        let progress = self.watch(&task);
+        self.draft.put_task(task);
+        progress
+    }
+
+    fn watch(&mut self, task: &Task) -> Progress {
+        let node = self.draft.state.node(&task.node_id).map(|node| node.description.hostname.clone());
+        let (node, timeout) = (node.unwrap_or_else(|| task.node_id.to_string()), self.timeout());
+        if task.status.state.is_terminal() {
+            self.draft.delete(ObjectRef::Task(task.id.clone()));
+            let error: String = task.status.err.chars().take(MAX_ERROR_LEN).collect();
+            return match task.status.state {
+                TaskState::Complete => Progress::Done,
+                _ => Progress::Failed(format!("on node {node}: {error}")),
+            };
+        }
+        if is_lost(self.draft, &task.node_id) {
+            Progress::Failed(format!("node {node} is down"))
+        } else if self.draft.passed(task.created_at, timeout) {
+            Progress::Failed(format!("timed out after {} on node {node}", duration::format(timeout)))
+        } else {
+            Progress::Waiting(format!("running on node {node}"))
+        }
+    }
+
+    fn timeout(&self) -> Duration {
+        let (labels, name) =
+            (self.draft.state.labels(&self.service.id), &self.service.plans[self.index].name);
+        let name = if name == RESTORE { BACKUP } else { name };
+        let own = labels.valid_plans().and_then(|specs| specs.0.get(name)).map(|spec| spec.timeout);
+        own.or(labels.valid_stateful().map(|spec| spec.timeout)).unwrap_or(DEFAULT_TIMEOUT)
+    }
+
+    /// Returns the task whose container an operation for the replica in `slot` can use now.
+    fn host(&self, slot: u64, kind: &OperationKind, host: Host) -> Option<Arc<Task>> {
+        let state = &self.draft.state;
+        let all = || state.tasks_of_service(&self.service.id);
+        let usable = all().filter(|task| is_live(task) && is_placed(task) && answers(state, &task.node_id));
+        let runs = |task: &Task| task.status.state == TaskState::Running && !task.is_stopped_by_user();
+        // The held task's container exists but has never run, so it identifies the volumes.
+        let is_held = |task: &Task| {
+            task.status.state == TaskState::Ready
+                && task.desired_state == TaskState::Ready
+                && !all().any(|it| {
+                    it.slot == slot && it.id != task.id && it.node_id == task.node_id && holds_resources(it)
+                })
+        };
+        let suits = |task: &&Arc<Task>| match (kind, host) {
+            (_, Host::Peer) => task.slot != slot && runs(task) && task.status.condition.is_none(),
+            (OperationKind::Prune(_) | OperationKind::CheckBackup(_), _) => true,
+            _ if task.slot != slot => false,
+            (OperationKind::Run(_) | OperationKind::Preload | OperationKind::BackupSnapshot(_), _) => {
+                runs(task)
+            }
+            (OperationKind::Backup(source) | OperationKind::Restore(source), _)
+                if source.command.is_some() =>
+            {
+                runs(task)
+            }
+            (OperationKind::Backup(_) | OperationKind::Restore(_) | OperationKind::ClearVolumes, _) => {
+                self.service.holder(slot).is_some() && is_held(task)
+            }
+        };
+        usable.filter(suits).min_by_key(|task| (task.slot != slot, task.slot, task.created_at)).cloned()
+    }
+
+    /// Returns the variables that tell a command which replica the step is about.
+    fn environment(&self, slot: u64) -> Vec<String> {
+        let service = &*self.service;
+        let address = service.member(slot).and_then(Member::address).map(|address| address.to_string());
+        let slots = member::slots(&self.draft.state, service).into_iter();
+        vec![
+            format!("GANTRY_PLAN={}", service.plans[self.index].name),
+            format!("GANTRY_TARGET_MEMBER={}", member::name(service, slot)),
+            format!("GANTRY_TARGET_ADDRESS={}", address.unwrap_or_default()),
+            format!("GANTRY_MEMBERS={}", Vec::from_iter(slots.map(|it| member::name(service, it))).join(",")),
+        ]
+    }
+}

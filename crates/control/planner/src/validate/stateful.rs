@@ -1,0 +1,153 @@
+//! Validation of stateful services, plans, backups and affinity rules.
+
+use super::{ValidationError, spec};
+use crate::plan_spec::{PlanSpecs, StatefulSpec, timetable};
+use crate::state::{State, upgrade};
+use crate::{affinity, staging, volume};
+use gantry_model::container::Mount;
+use gantry_model::function::Function;
+use gantry_model::http_ingress::is_scaled;
+use gantry_model::service::{LIFECYCLE_LABEL, Lifecycle, Service, ServiceMode, ServiceSpec};
+use gantry_model::update_strategy::StrategyKind;
+use gantry_model::{job, member};
+use gantry_resources::backup_config::{self, BackupConfig};
+use gantry_resources::volume::Volume;
+
+/// Each member and each of its steps is stored in the service.
+const MAX_MEMBERS: u64 = 1000;
+
+/// Validates the labels, and gives a stateful service the Compose lifecycle unless it asks for another.
+pub(super) fn check(
+    state: &State,
+    wanted: &mut ServiceSpec,
+    existing: Option<&Service>,
+) -> Result<(), ValidationError> {
+    let is_stateful = StatefulSpec::from_spec(wanted).or_else(spec)?.is_some();
+    let plans = PlanSpecs::from_spec(wanted).or_else(spec)?;
+    if affinity::rules(wanted).or_else(spec)?.is_some() {
+        upgrade::require_current(state, "affinity rules are")?;
+    }
+    if existing.is_some_and(|existing| existing.spec.is_stateful() != is_stateful) {
+        return spec(format!(
+            "label {} cannot be added to or removed from an existing service, because members have their own \
+             volumes and addresses. Deploy the service under a new name, and restore a dump into it",
+            member::LABEL
+        ));
+    }
+    if !is_stateful && plans.is_none() {
+        return Ok(());
+    }
+    upgrade::require_current(state, "stateful services, plans and backups are")?;
+    if let Some(feature) = conflict(wanted, is_stateful) {
+        let subject = if is_stateful { "a stateful service" } else { "a service with plans or backups" };
+        return spec(format!("{subject} cannot {feature}"));
+    }
+    if is_stateful {
+        check_volumes(wanted)?;
+        // Under the Swarm lifecycle, a member that is unhealthy while it recovers would be killed.
+        if !wanted.labels.contains_key(LIFECYCLE_LABEL) {
+            wanted.task_template.lifecycle = Lifecycle::Compose;
+        }
+    }
+    plans.map_or(Ok(()), |plans| check_plans(state, wanted, &plans))
+}
+
+/// Returns the first feature that would start or stop replicas behind a plan's back.
+fn conflict(wanted: &ServiceSpec, is_stateful: bool) -> Option<&'static str> {
+    let template = &wanted.task_template;
+    let ServiceMode::Replicated { replicas } = wanted.mode else {
+        return Some("be global or run to completion");
+    };
+    let has_address = wanted.effective_networks().iter().any(|network| !network.addresses.is_empty());
+    Some(match () {
+        () if job::is_job(wanted) => "be a job",
+        () if matches!(Function::from_spec(wanted), Ok(Some(_))) => "be a function",
+        () if is_scaled(wanted) => "use autoscaling",
+        () if !template.handover.is_empty() => "hand over sockets or state",
+        () if staging::strategy(wanted).kind != StrategyKind::Rolling => "use blue-green or canary updates",
+        () if template.lifecycle == Lifecycle::Once => "have the restart policy \"no\"",
+        () if replicas > MAX_MEMBERS => "have more than 1000 replicas",
+        () if is_stateful && template.singleton => {
+            "be a singleton, which would stop it whenever the managers are down"
+        }
+        () if is_stateful && has_address => {
+            "ask for a static address. Each member gets a fixed address automatically"
+        }
+        () => return None,
+    })
+}
+
+/// Rejects data that members would share, which would also put all of them on one node.
+fn check_volumes(wanted: &ServiceSpec) -> Result<(), ValidationError> {
+    let is_shared = |mount: &&Mount| {
+        mount.is_node_bound() && !mount.source.is_empty() && !mount.source.contains(".Task.")
+    };
+    if let Some(Mount { source, .. }) = wanted.task_template.mounts().iter().find(is_shared) {
+        return spec(format!(
+            "the members of a stateful service cannot share the volume {source}. To give each member its own, name \
+             the volume {source}-{{{{.Task.Slot}}}}"
+        ));
+    }
+    match Volume::host_path_records(&wanted.labels, &wanted.task_template).first() {
+        Some(record) => spec(format!(
+            "a stateful service cannot mount {}, because all members would have to run on the node that has it. Use \
+             a volume for data and `configs` for files, or set bind.create_host_path: false if all nodes have it",
+            Volume::describe(record)
+        )),
+        None => Ok(()),
+    }
+}
+
+fn check_plans(state: &State, wanted: &ServiceSpec, plans: &PlanSpecs) -> Result<(), ValidationError> {
+    for (name, plan) in &plans.0 {
+        timetable(&plan.schedule).or_else(|error| spec(format!("plan {name}: {error}")))?;
+    }
+    let Some(backup) = plans.backup() else { return Ok(()) };
+    if state.resources().get::<BackupConfig>(backup_config::NAME).is_none() {
+        return Err(ValidationError::Precondition(
+            "cannot enable backups because the cluster has no backup destination. Run `gantry backup init` first"
+                .to_owned(),
+        ));
+    }
+    if backup.command.is_some() {
+        return Ok(());
+    }
+    if let Some(shared) = volume::shared_by_replicas(wanted) {
+        return spec(format!(
+            "cannot back up the volume {shared}, because the other replicas write to it while one is stopped. Set \
+             backup.command and backup.restore-command instead"
+        ));
+    }
+    let mut data = wanted.task_template.mounts().iter().filter(|mount| mount.is_writable_data());
+    match data.clone().next().filter(|_| !data.any(Mount::is_node_bound)) {
+        Some(mount) => spec(format!(
+            "cannot back up {}, because it is not a local volume. Use a volume, or set backup.command and \
+             backup.restore-command",
+            mount.source
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Warns about data that backups leave out, and about rules that name no service.
+pub(super) fn warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
+    let plans = PlanSpecs::from_spec(wanted).ok().flatten();
+    let copies_volumes =
+        plans.is_some_and(|plans| plans.backup().is_some_and(|backup| backup.command.is_none()));
+    let mounts = wanted.task_template.mounts().iter();
+    let omitted = mounts.filter(|mount| copies_volumes && mount.is_writable_data() && !mount.is_node_bound());
+    let omitted =
+        omitted.map(|mount| format!("backups omit {}, because it is not a local volume", mount.source));
+    // An application's services are created one by one.
+    let stack = wanted.labels.get(gantry_model::service::LABEL_STACK).map(|stack| format!("{stack}_"));
+    let is_unknown = |name: &String| {
+        *name != wanted.name
+            && state.service_named(name).is_none()
+            && stack.as_ref().is_none_or(|it| !name.starts_with(it))
+    };
+    let rules = affinity::rules(wanted).ok().flatten().unwrap_or_default().into_iter();
+    let unknown = rules.map(|rule| rule.service).filter(is_unknown);
+    omitted
+        .chain(unknown.map(|name| format!("an affinity rule names the service {name}, which does not exist")))
+        .collect()
+}

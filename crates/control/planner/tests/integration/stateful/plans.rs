@@ -1,0 +1,271 @@
+//! Tests of plans: scaling, replacing, user-defined plans, backups and restores.
+
+use super::{STEP, cluster, database};
+use crate::world::{World, node, set_image};
+use gantry_model::backup::BackupView;
+use gantry_model::id::{ServiceId, TaskId};
+use gantry_model::member::StartReason;
+use gantry_model::plan::{Action, OperationKind, Plan, PlanCommand, PlanRequest, PlanState};
+use gantry_model::service::ServiceMode;
+use gantry_planner::{Planner, kinds, plans};
+use gantry_resources::backup_config::{BackupConfig, NAME};
+use gantry_resources::volume::Volume;
+use gantry_resources::{RawResource, Resource};
+use jiff::SignedDuration;
+use std::collections::BTreeSet;
+
+const HOOKS: [(&str, &str); 4] = [
+    ("stateful.after-bootstrap", "init"),
+    ("stateful.before-join", "add"),
+    ("stateful.before-leave", "drain"),
+    ("stateful.after-leave", "forget"),
+];
+
+impl World {
+    fn request(&mut self, request: &PlanRequest) {
+        let changes = plans::apply(&self.state, "db", request, self.now).expect("a valid request");
+        self.apply(&changes);
+    }
+
+    fn control(&mut self, name: &str, command: PlanCommand) {
+        self.request(&PlanRequest::Control(name.into(), command));
+    }
+
+    fn plan_of(&self, id: &ServiceId, name: &str) -> Plan {
+        self.service(id).plan(name).expect("the plan").clone()
+    }
+
+    fn await_plan(&mut self, id: &ServiceId, name: &str, state: PlanState) {
+        self.until(&format!("plan {name} is {state}"), |world| world.plan_of(id, name).state == state);
+    }
+
+    /// Steps until no plan runs, with a new leader at every step. Returns each operation as `WHAT FOR in
+    /// WHERE`, followed by the members that were ready when it began.
+    fn operations(&mut self, id: &ServiceId) -> Vec<String> {
+        let (mut seen, mut log) = (BTreeSet::<TaskId>::new(), Vec::new());
+        for _ in 0..300 {
+            self.planner = Planner::default();
+            self.step();
+            for task in self.state.tasks().iter().filter(|task| seen.insert(task.id.clone())) {
+                let Some(operation) = &task.operation else { continue };
+                let what = match &operation.kind {
+                    OperationKind::Run(command) => command.clone(),
+                    kind => Action::Execute(kind.clone()).to_string(),
+                };
+                let host = self.state.task(&operation.host).expect("the host").slot;
+                log.push(format!("{what} {} in {host} {:?}", task.slot, self.ready(id)));
+            }
+            if self.service(id).plans.iter().all(|plan| plan.state != PlanState::Running) {
+                return log;
+            }
+        }
+        panic!("a plan is still running: {:#?}\n{}", self.service(id).plans, self.table());
+    }
+
+    pub fn init_backups(&mut self) {
+        let config = BackupConfig { root: "/backups".into(), password: "x".repeat(20), ..Default::default() };
+        let mut wanted = RawResource::new(BackupConfig::KIND, NAME, &config);
+        wanted.metadata.id = self.ids.resource();
+        self.apply(
+            &kinds::put(&self.state, &wanted, kinds::PutMode::Apply, self.now).expect("a valid config"),
+        );
+    }
+}
+
+#[test]
+fn hooks_run_around_each_change_of_membership() {
+    let mut world = cluster(4);
+    let db = world.create(database(2, &HOOKS));
+    assert_eq!(world.operations(&db), ["init 1 in 1 [1, 2]"]);
+    world.update(&db, |spec| spec.mode = ServiceMode::Replicated { replicas: 4 });
+    assert_eq!(world.operations(&db), ["add 3 in 1 [1, 2]", "add 4 in 1 [1, 2, 3]"]);
+    let has_data = Volume { node_id: node(world.node_of(&db, 4)), ..Volume::default() };
+    crate::volumes::bind(&mut world, "data-4", &has_data);
+    world.update(&db, |spec| spec.mode = ServiceMode::Replicated { replicas: 3 });
+    assert_eq!(world.operations(&db), ["drain 4 in 4 [1, 2, 3, 4]", "forget 4 in 1 [1, 2, 3]"]);
+    // The member has left the database's cluster, so its old data is of no use.
+    world.update(&db, |spec| spec.mode = ServiceMode::Replicated { replicas: 4 });
+    assert_eq!(world.operations(&db), ["clear-volumes 4 in 4 [1, 2, 3]", "add 4 in 1 [1, 2, 3]"]);
+}
+
+#[test]
+fn a_lost_member_is_replaced_on_another_node_while_an_update_waits_for_it() {
+    let mut world = cluster(4);
+    let db = world.deploy_members(database(3, &HOOKS));
+    let (old, lost) = (world.members(&db)[0].clone(), world.node_of(&db, 1));
+    world.lose(lost);
+    world.update(&db, |spec| set_image(spec, "app:2"));
+    world.steps(40);
+    assert_eq!(world.ready(&db), [2, 3]);
+    world.request(&PlanRequest::Replace(1, None));
+    world.await_plan(&db, "replace", PlanState::Complete);
+    let (new, told) =
+        (world.members(&db)[0].clone(), world.running(&db)[0].member.clone().expect("a member"));
+    assert!(new.node != old.node && new.address != old.address);
+    assert_eq!((told.start_reason, told.replaced_address), (StartReason::Replace, old.address));
+    assert_eq!(told.seeds, ["db-2", "db-3"]);
+    world.regain(lost);
+    assert_eq!(world.converge(&db), 2);
+    assert_eq!(world.spread(&db)[lost - 1], 0);
+}
+
+#[test]
+fn a_replaced_member_stays_stopped_between_its_hooks() {
+    let mut world = cluster(3);
+    let db = world.deploy_members(database(3, &HOOKS));
+    world.request(&PlanRequest::Replace(2, None));
+    assert_eq!(
+        world.operations(&db),
+        ["forget 2 in 1 [1, 3]", "clear-volumes 2 in 2 [1, 3]", "add 2 in 1 [1, 3]"]
+    );
+    assert_eq!(world.ready(&db), [1, 2, 3]);
+}
+
+#[test]
+fn a_plan_can_be_paused_retried_and_skipped() {
+    let mut world = cluster(3);
+    let db = world.deploy_members(database(3, &[("plan.repair", "repair")]));
+    world.broken.insert(STEP.into());
+    world.control("repair", PlanCommand::Start);
+    assert_eq!(world.operations(&db), ["repair 3 in 3 [1, 2, 3]"]);
+    assert!(world.plan_of(&db, "repair").message.starts_with("run db-3: on node host"));
+    world.control("repair", PlanCommand::Retry);
+    assert_eq!(world.operations(&db), ["repair 3 in 3 [1, 2, 3]"]);
+
+    world.broken.clear();
+    world.control("repair", PlanCommand::Skip);
+    world.step();
+    world.control("repair", PlanCommand::Pause);
+    world.steps(30);
+    assert_eq!(world.plan_of(&db, "repair").current(), Some(2));
+    world.control("repair", PlanCommand::Resume);
+    assert_eq!(world.operations(&db), ["repair 1 in 1 [1, 2, 3]"]);
+    assert_eq!(world.plan_of(&db, "repair").state, PlanState::Complete);
+}
+
+#[test]
+fn a_hanging_step_times_out_and_blocks_no_other_service() {
+    let mut world = cluster(1);
+    let plan = r#"{"timeout": "1m", "phases": [{"steps": [{"run": "sleep"}]}]}"#;
+    let db = world.deploy_members(database(1, &[("plan.hang", plan)]));
+    world.short.clear();
+    world.control("hang", PlanCommand::Start);
+    let mut other = database(1, &[]);
+    other.name = "other".into();
+    other.task_template.container_spec.as_mut().expect("a container").mounts.clear();
+    world.deploy_members(other);
+    assert_eq!(world.plan_of(&db, "hang").message, "running on node host1");
+    world.await_plan(&db, "hang", PlanState::Failed);
+    assert_eq!(world.plan_of(&db, "hang").message, "run db-1: timed out after 1m0s on node host1");
+    world.until("the step is stopped", |world| world.state.tasks().iter().all(|it| it.operation.is_none()));
+}
+
+#[test]
+fn a_scheduled_backup_stops_one_member_at_a_time() {
+    let mut world = cluster(2);
+    world.init_backups();
+    let db = world.deploy_members(database(2, &[("backup", "true")]));
+    assert_eq!(world.plan_of(&db, "backup").state, PlanState::Idle);
+    world.now += SignedDuration::from_hours(3);
+    let expected = [
+        "preload 2 in 2 [1, 2]",
+        "back-up 2 in 2 [1]",
+        "preload 1 in 1 [1, 2]",
+        "back-up 1 in 1 [2]",
+        "prune 1 in 1 [1, 2]",
+    ];
+    assert_eq!(world.operations(&db), expected);
+    assert_eq!(world.plan_of(&db, "backup").state, PlanState::Complete);
+}
+
+#[test]
+fn a_failed_backup_leaves_no_member_stopped() {
+    let mut world = cluster(2);
+    world.init_backups();
+    let db = world.deploy_members(database(2, &[("backup", "true")]));
+    world.control("backup", PlanCommand::Start);
+    world.until("a member is stopped", |world| world.ready(&db).len() == 1);
+    world.broken.insert(STEP.into());
+    world.await_plan(&db, "backup", PlanState::Failed);
+    world.until("all members run", |world| world.ready(&db).len() == 2);
+    assert!(world.plan_of(&db, "backup").message.starts_with("back-up db-2"));
+}
+
+#[test]
+fn a_restore_stops_nothing_until_the_backup_is_found_and_starts_nothing_half_restored() {
+    let mut world = cluster(2);
+    world.init_backups();
+    let db = world.deploy_members(database(2, &[("backup", "true")]));
+    world.broken.insert(STEP.into());
+    world.request(&PlanRequest::Restore("typo".into()));
+    assert_eq!(world.operations(&db), ["check-backup 1 in 1 [1, 2]"]);
+
+    world.broken.clear();
+    world.request(&PlanRequest::Restore("1".into()));
+    world.until("the members are stopped", |world| world.ready(&db).is_empty());
+    world.broken.insert(STEP.into());
+    world.steps(60);
+    assert_eq!((world.plan_of(&db, "restore").state, world.ready(&db)), (PlanState::Failed, vec![]));
+    assert!(plans::check_removable(&world.service(&db)).is_err());
+    world.broken.clear();
+    world.control("restore", PlanCommand::Retry);
+    assert_eq!(world.operations(&db), ["restore 1 in 1 []", "restore 2 in 2 []"]);
+    assert_eq!(world.start_reasons(&db), [StartReason::Restore; 2]);
+}
+
+#[test]
+fn an_incomplete_backup_is_neither_a_success_nor_the_latest() {
+    let mut world = cluster(2);
+    world.init_backups();
+    let db = world.deploy_members(database(2, &[("backup", "true")]));
+    world.control("backup", PlanCommand::Start);
+    world.until("a member is stopped", |world| world.ready(&db).len() == 1);
+    world.control("backup", PlanCommand::Skip);
+    world.await_plan(&db, "backup", PlanState::Failed);
+    assert_eq!((world.plan_of(&db, "backup").succeeded_at, world.ready(&db)), (None, vec![1, 2]));
+
+    let backups =
+        [("old", "replica-2"), ("old", "replica-1"), ("new", "replica-2")].map(|(id, source)| BackupView {
+            id: id.into(),
+            source: source.into(),
+            time: world.now.into(),
+            snapshot: String::new(),
+            repository: String::new(),
+        });
+    let latest = |backups| plans::latest_complete_backup(&world.state, &world.service(&db), backups);
+    assert_eq!((latest(&backups), latest(&backups[2..])), (Some("old".into()), None));
+}
+
+#[test]
+fn a_plan_that_cannot_finish_is_rejected_before_it_stops_a_member() {
+    let mut world = cluster(3);
+    world.init_backups();
+    let mut spec = database(2, &[("backup", "true")]);
+    spec.task_template.placement.constraints = vec!["node.hostname!=host3".into()];
+    world.deploy_members(spec);
+    world.drain(1, true);
+    for (request, reason) in [
+        (PlanRequest::Replace(1, Some("host3".into())), "scheduling constraints"),
+        (PlanRequest::Restore("1".into()), "is not on an active node"),
+    ] {
+        let error = plans::apply(&world.state, "db", &request, world.now).expect_err("an error").to_string();
+        assert!(error.contains(reason), "{error}");
+    }
+}
+
+#[test]
+fn only_the_node_that_runs_a_backup_gets_its_password() {
+    let mut world = cluster(2);
+    world.init_backups();
+    let db = world.deploy_members(database(1, &[("backup", "true")]));
+    world.control("backup", PlanCommand::Start);
+    world.step();
+    let has_repository = |number| {
+        let tasks = gantry_planner::assignment(&world.state, &node(number)).tasks;
+        tasks.iter().filter_map(|task| task.operation.as_ref()).any(|it| it.repository.is_some())
+    };
+    assert_eq!([1, 2].map(has_repository), [1, 2].map(|number| number == world.node_of(&db, 1)));
+    assert!(
+        world.state.tasks().iter().filter_map(|it| it.operation.as_ref()).all(|it| it.repository.is_none())
+    );
+}

@@ -1,0 +1,82 @@
+//! The plans of the service with a volume per slot: what users ask for, and what nodes do for each step.
+
+use super::machine::Directory;
+use super::{Model, PER_SLOT};
+use crate::world::node;
+use gantry_model::id::NodeId;
+use gantry_model::plan::{OperationKind, Plan, PlanCommand, PlanRequest};
+use gantry_model::task::{Task, TaskState, TaskStatus};
+use gantry_planner::{Change, plans};
+use std::sync::Arc;
+
+/// The labels that make the service stateful.
+pub const LABELS: [(&str, &str); 3] = [
+    ("gantry.stateful", "true"),
+    ("gantry.backup.schedule", ""),
+    ("gantry.plan.restart", r#"{"phases": [{"steps": ["restart"]}]}"#),
+];
+
+impl Model {
+    /// Sends a request, which the managers may reject.
+    pub(super) fn request(&mut self, request: &PlanRequest) {
+        if let Ok(changes) = plans::apply(&self.world.state, &self.names[PER_SLOT], request, self.world.now) {
+            self.world.apply(&changes);
+        }
+    }
+
+    pub(super) fn control(&mut self, plan: &str, command: PlanCommand) {
+        self.request(&PlanRequest::Control(plan.into(), command));
+    }
+
+    /// Replaces a member in a healthy cluster. Gantry does not fence a member on an unreachable node.
+    pub(super) fn replace_member(&mut self, slot: u64, number: usize) {
+        (1..=self.machines.len()).for_each(|number| self.repair(number));
+        self.request(&PlanRequest::Replace(slot, Some(node(number).to_string())));
+        for _ in 0..300 {
+            let service = self.service(PER_SLOT).expect("the service");
+            if !service.plan("replace").is_some_and(Plan::is_unfinished) {
+                return;
+            }
+            self.seconds(1);
+        }
+        self.fail("the member was not replaced");
+    }
+
+    /// Runs the steps that are assigned to a node.
+    pub(super) fn run_steps(&mut self, node: &NodeId) {
+        let tasks = self.world.state.tasks_of_node(node).filter(|task| !task.status.state.is_terminal());
+        for task in tasks.map(Arc::clone).collect::<Vec<Arc<Task>>>() {
+            let Some(operation) = &task.operation else { continue };
+            let is_done =
+                task.desired_state == TaskState::Complete && self.run_step(node, task.slot, &operation.kind);
+            let state = if is_done { TaskState::Complete } else { TaskState::Failed };
+            let status = TaskStatus { state, ..TaskStatus::default() };
+            self.world.apply(&[Change::Status { task: task.id.clone(), status }]);
+        }
+    }
+
+    fn run_step(&mut self, node: &NodeId, slot: u64, kind: &OperationKind) -> bool {
+        let (name, machine) = (format!("slot-{slot}"), &self.machines[node]);
+        let needs_stop = matches!(
+            kind,
+            OperationKind::Backup(_) | OperationKind::Restore(_) | OperationKind::ClearVolumes
+        );
+        if needs_stop && machine.is_written(&name) {
+            self.fail(&format!("{kind:?} works on {name} while a container writes to it"));
+        }
+        let found = self.machines.get_mut(node).expect("a machine").volumes.get_mut(&name);
+        let (volume, rows): (&mut Directory, u64) = match (kind, found, self.saved.get(&name)) {
+            (OperationKind::ClearVolumes, Some(volume), _) => (volume, 0),
+            (OperationKind::Restore(_), Some(volume), Some(rows)) => (volume, *rows),
+            (OperationKind::Backup(_), Some(volume), _) => {
+                self.saved.insert(name, volume.rows);
+                return true;
+            }
+            (OperationKind::CheckBackup(_), _, saved) => return saved.is_some(),
+            _ => return !needs_stop,
+        };
+        volume.rows = rows;
+        self.acknowledged.insert(name, rows);
+        true
+    }
+}
