@@ -40,6 +40,8 @@ pub const FOR_TESTS: &[Package] = &[
     Package { name: "iptables", shown_by: &["/usr/sbin/iptables-nft"] },
     Package { name: "tcpdump", shown_by: &["/usr/bin/tcpdump"] },
     Package { name: "wireguard-go", shown_by: &["/usr/bin/wireguard-go"] },
+    Package { name: "restic", shown_by: &["/usr/bin/restic"] },
+    Package { name: "btrfs-progs", shown_by: &["/usr/bin/btrfs", "/bin/btrfs"] },
     Package { name: "rclone", shown_by: &["/usr/bin/rclone"] },
     Package { name: "fuse3", shown_by: &["/usr/bin/fusermount3"] },
     Package { name: "bindfs", shown_by: &["/usr/bin/bindfs"] },

@@ -46,6 +46,14 @@ pub enum Error {
     /// No volume has this name.
     #[error("get {0}: no such volume")]
     NoSuchVolume(String),
+    /// The volume has no snapshot with this name.
+    #[error("volume {volume} has no snapshot {snapshot}. See `gantry volume snapshot ls {volume}`")]
+    NoSuchSnapshot {
+        /// Volume name.
+        volume: String,
+        /// Snapshot name.
+        snapshot: String,
+    },
     /// No sandbox has this ID.
     #[error("No such sandbox: {0}")]
     NoSuchSandbox(String),
@@ -265,6 +273,7 @@ impl Error {
             Self::NoSuchContainer(_)
             | Self::NoSuchExec(_)
             | Self::NoSuchVolume(_)
+            | Self::NoSuchSnapshot { .. }
             | Self::NoSuchSandbox(_)
             | Self::NoSuchVolumeDriver(_)
             | Self::NoSuchImage(_)

@@ -99,6 +99,6 @@ pub use spec::default_security::{has_default_paths, is_default_capability};
 pub use stats::Stats;
 pub use view::*;
 pub use volumes::{
-    Contents, DiscoveredVolume, Export, GatherOutcome, OverwritePolicy, Staging, TransferError,
-    TransferProgress, VolumeDriver, VolumeGcInfo, Volumes,
+    BackupRoot, Contents, DiscoveredVolume, Export, GatherOutcome, OverwritePolicy, Replacement, Snapshot,
+    Staging, TransferError, TransferProgress, VolumeDriver, VolumeGcInfo, Volumes,
 };

@@ -37,6 +37,8 @@ pub(crate) struct Environment {
     pub hostname: String,
     /// Environment variables that describe linked containers.
     pub links: Vec<String>,
+    /// Environment variables whose values come from injected files.
+    pub secret_variables: Vec<String>,
     /// The files for /etc/resolv.conf, /etc/hostname and /etc/hosts.
     pub etc: Vec<(&'static str, PathBuf)>,
     /// Mounts with the host paths of their sources.
@@ -141,7 +143,7 @@ fn process(
         user: user(&around.identity),
         args,
         env: environment(
-            &[&around.links[..], &spec.program.env[..]].concat(),
+            &[&around.links[..], &spec.program.env[..], &around.secret_variables[..]].concat(),
             spec.tty,
             &around.hostname,
             &around.identity.home,

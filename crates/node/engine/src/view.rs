@@ -206,6 +206,15 @@ pub struct Health {
     pub log: Vec<HealthResult>,
 }
 
+impl Health {
+    /// Returns the role that the last successful health check printed on a line `role=NAME`.
+    pub fn role(&self) -> Option<&str> {
+        let output = &self.log.iter().rfind(|result| result.exit_code == 0)?.output;
+        let role = output.lines().rev().find_map(|line| line.trim().strip_prefix("role="));
+        role.filter(|role| gantry_model::member::is_valid_role(role))
+    }
+}
+
 /// The result of a health check.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct HealthResult {
@@ -277,5 +286,23 @@ mod tests {
         assert_eq!(reason(true, 137, 0).as_deref(), Some("out of memory (no limit set)"));
         assert_eq!(reason(true, 1, 16 << 20), None);
         assert_eq!(reason(false, 137, 16 << 20), None);
+    }
+
+    #[test]
+    fn the_role_comes_from_the_last_successful_check() {
+        let role = |results: &[(i32, &str)]| {
+            let result = |(exit_code, output): &(i32, &str)| HealthResult {
+                start: Timestamp::UNIX_EPOCH,
+                end: Timestamp::UNIX_EPOCH,
+                exit_code: *exit_code,
+                output: (*output).to_owned(),
+            };
+            let health = Health { log: results.iter().map(result).collect(), ..Health::default() };
+            health.role().map(str::to_owned)
+        };
+        assert_eq!(role(&[(0, "ok\nrole=primary\r\n"), (1, "role=replica")]).as_deref(), Some("primary"));
+        assert_eq!(role(&[(0, "role=primary"), (0, "ok")]), None);
+        assert_eq!(role(&[(0, "role=2")]), None);
+        assert_eq!(role(&[(0, "role=a.b")]), None);
     }
 }

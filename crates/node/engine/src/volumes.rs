@@ -4,6 +4,7 @@
 //! reference tracking. A container references its volumes from the start of its creation until its removal.
 
 mod backup;
+mod btrfs;
 mod copy;
 mod driver;
 mod fill;
@@ -12,15 +13,19 @@ mod identity;
 mod local;
 mod moves;
 mod plugin;
+mod replace;
 mod shared;
+mod snapshots;
 mod transfer;
 mod uses;
 
 pub use backup::OverwritePolicy;
+pub use btrfs::Snapshot;
 pub use driver::{DiscoveredVolume, VolumeDriver};
 pub(crate) use gantry_model::task_volume::ANONYMOUS_LABEL;
 pub use gc::{Contents, VolumeGcInfo};
 pub use moves::{Export, Staging};
+pub use replace::{BackupRoot, Replacement};
 pub use shared::GatherOutcome;
 pub use transfer::{TransferError, TransferProgress};
 
@@ -35,6 +40,7 @@ use crate::record::{Table, VolumeRecord};
 use crate::request::{Filters, PruneResult, VolumeRequest, VolumeView};
 use gantry_model::container::check_volume_name;
 use gantry_model::id::ContainerId;
+use gantry_model::task_volume::{FILESYSTEM_OPTION, SIZE_OPTION, has_own_storage};
 use jiff::Timestamp;
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -189,7 +195,12 @@ impl Volumes {
             check_agrees(&known, &request)?;
             // The plugin may have lost the volume, or another node may have removed it.
             self.provide(&known).await?;
-            return Ok(known);
+            return match request.options.get(SIZE_OPTION) {
+                Some(size) if known.is_btrfs() && request.options != known.options => {
+                    self.grow(known, size).await
+                }
+                _ => Ok(known),
+            };
         }
         self.check_not_moving(&name)?;
         let is_open = request.driver.is_empty() && request.options.is_empty() && !anonymous;
@@ -258,9 +269,9 @@ impl Volumes {
         Ok(list)
     }
 
-    /// Returns whether a volume is a plain local directory without mount options.
+    /// Returns whether a volume is a directory or a btrfs volume of the local driver.
     pub(crate) fn is_plain(&self, name: &str) -> bool {
-        self.get(name).is_ok_and(|volume| volume.driver == "local" && local::is_dir(&volume.options))
+        self.get(name).is_ok_and(|volume| volume.driver == "local" && has_own_storage(&volume.options))
     }
 
     /// Looks up a volume by name without querying plugins.
@@ -347,7 +358,7 @@ impl Volumes {
             return Err(error);
         }
         self.inner.known.lock().remove(&name);
-        driver.discard(&name)?;
+        blocking("removing a volume", move || driver.discard(&name)).await?;
         self.event("destroy", &record);
         Ok(())
     }
@@ -460,11 +471,22 @@ impl Volumes {
             );
             // Anonymous volume names have the same format as container IDs.
             let anonymous = ContainerId::parse(&name).is_ok();
-            let record = VolumeRecord { anonymous, ..VolumeRecord::bare(name, LOCAL.to_owned(), created) };
+            let size = btrfs::Image(&self.dir(&name)).size().ok().map(|bytes| bytes.to_string());
+            let mut record =
+                VolumeRecord { anonymous, ..VolumeRecord::bare(name, LOCAL.to_owned(), created) };
+            if let Some(size) = size {
+                record.options =
+                    [(FILESYSTEM_OPTION.into(), "btrfs".into()), (SIZE_OPTION.into(), size)].into();
+            }
             self.inner.context.records.put(Table::Volumes, &record.name, &record).await?;
             self.know(record);
         }
-        Ok(())
+        let this = self.clone();
+        blocking("mounting volumes", move || {
+            this.mount_images();
+            Ok(())
+        })
+        .await
     }
 
     /// Releases stale volume mounts. Also removes anonymous volumes that were left behind when the creation
@@ -523,7 +545,10 @@ fn check_agrees(known: &VolumeRecord, request: &VolumeRequest) -> Result<()> {
     if !request.driver.is_empty() && request.driver != known.driver {
         return Err(Conflict::VolumeDriver { name: known.name.clone(), driver: known.driver.clone() }.into());
     }
-    if !request.options.is_empty() && request.options != known.options {
+    // A btrfs volume grows to the requested size.
+    let is_fixed = |(key, _): &(&String, &String)| !known.is_btrfs() || *key != SIZE_OPTION;
+    let differs = request.options.iter().filter(is_fixed).ne(known.options.iter().filter(is_fixed));
+    if !request.options.is_empty() && differs {
         return Err(Conflict::VolumeOptions(known.name.clone()).into());
     }
     Ok(())

@@ -56,6 +56,7 @@ impl Containers {
             shm,
             hostname,
             links: self.index.link_environment(record),
+            secret_variables: record.secret_variables()?,
             etc,
             mounts,
             _held: held,

@@ -6,6 +6,7 @@ use crate::dirs::{is_mount_point, remove_small};
 use crate::error::{Result, io, parameter};
 use crate::request::InjectedFile;
 use gantry_model::id::ContainerId;
+use gantry_model::secret::ENVIRONMENT_DIR;
 use parking_lot::Mutex;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -96,6 +97,30 @@ impl Containers {
             written.push((file.path, path));
         }
         Ok(written)
+    }
+}
+
+impl crate::record::Record {
+    /// Reads the injected files that are also environment variables, and returns them as `KEY=VALUE`.
+    pub(crate) fn secret_variables(&self) -> Result<Vec<String>> {
+        let named = self
+            .files
+            .iter()
+            .filter_map(|(target, path)| Some((target.strip_prefix(ENVIRONMENT_DIR)?, path)));
+        let variable = |(name, path): (&str, &PathBuf)| {
+            let value = std::fs::read(path).map_err(io("read", path))?;
+            match str::from_utf8(&value)
+                .ok()
+                .filter(|value| !value.contains('\0') && !name.contains(['=', '/']))
+            {
+                Some(value) => Ok(format!("{name}={}", value.strip_suffix('\n').unwrap_or(value))),
+                None => Err(parameter(format!(
+                    "cannot use {ENVIRONMENT_DIR}{name} as an environment variable: the name must not contain = or \
+                     /, and the content must be text"
+                ))),
+            }
+        };
+        named.map(variable).collect()
     }
 }
 

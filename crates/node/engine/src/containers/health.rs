@@ -130,20 +130,22 @@ impl Containers {
     }
 
     fn record_health(&self, container: &Arc<Container>, check: &Check, result: HealthResult) {
-        let (old, new) = {
+        let (old, new, has_new_role) = {
             let mut record = container.record();
             let over = since_start(record.state.started_at) >= check.start_period;
             let health = record.state.health.take().unwrap_or_default();
-            let old = health.status;
+            let (old, role) = (health.status, health.role().map(str::to_owned));
             let judged = apply_result(check.retries, over, health, result);
-            let new = judged.status;
+            let (new, has_new_role) = (judged.status, judged.role() != role.as_deref());
             record.state.health = Some(judged);
-            (old, new)
+            (old, new, has_new_role)
         };
         if old != new {
             self.index.save_soon(container);
             self.index.event(container, &format!("health_status: {}", new.as_str()), &[]);
-            // Wake tasks that are waiting for the container to become healthy.
+        }
+        if old != new || has_new_role {
+            // Wake tasks that are waiting for the container to become healthy or change its role.
             container.life.send_modify(|_| {});
         }
     }

@@ -123,6 +123,38 @@ pub enum Conflict {
         /// Short IDs of the containers that use the volume.
         users: Vec<String>,
     },
+    /// A move would lose the volume's snapshots.
+    #[error(
+        "volume {0} has snapshots, which cannot be moved. First remove them with `gantry volume snapshot rm`"
+    )]
+    MoveSnapshots(String),
+    /// The operation needs a btrfs volume.
+    #[error(
+        "volume {0} does not support snapshots, clones or resizing. They need the option filesystem=btrfs"
+    )]
+    NotBtrfs(String),
+    /// The volume already has a snapshot with this name.
+    #[error("volume {volume} already has a snapshot {snapshot}")]
+    SnapshotExists {
+        /// Volume name.
+        volume: String,
+        /// Snapshot name.
+        snapshot: String,
+    },
+    /// The volume's directory is a mount point or a link to a directory that the engine does not manage.
+    #[error("the data of volume {0} is outside Gantry's data directory. Set backup.command to back it up")]
+    VolumeElsewhere(String),
+    /// A volume cannot be mounted while its data is being replaced.
+    #[error("the data of volume {0} is being restored. Try again when that has finished")]
+    VolumeReplacing(String),
+    /// A volume's data cannot be replaced while it is mounted.
+    #[error("cannot replace the data of volume {volume}: it is mounted. First stop these containers: {}", users.join(", "))]
+    ReplaceMounted {
+        /// Volume name.
+        volume: String,
+        /// Short IDs of the containers that have mounted the volume.
+        users: Vec<String>,
+    },
     /// A backup cannot be restored to a volume that has a plugin driver or driver options.
     #[error(
         "cannot restore volume {0} because a volume that uses a plugin or driver options cannot be \

@@ -342,6 +342,7 @@ impl Processes {
             if exec.privileged { security::grantable() } else { security::granted(&record.spec)? };
         let mut env = self.index.link_environment(&record);
         env.extend(record.spec.program.env.iter().cloned());
+        env.extend(record.secret_variables()?);
         env.extend(exec.env.iter().cloned());
         let cwd = [&exec.working_dir, &record.spec.program.working_dir]
             .into_iter()
@@ -468,7 +469,7 @@ impl Processes {
     }
 
     /// Kills an exec's process.
-    pub(crate) fn kill(&self, exec: &ExecId) {
+    pub fn kill(&self, exec: &ExecId) {
         let run = self.find(exec).ok().and_then(|exec| exec.state().run.clone());
         if let Some(run) = run {
             run.kill();

@@ -151,6 +151,7 @@ mod tests {
             shm: None,
             hostname: String::new(),
             links: Vec::new(),
+            secret_variables: Vec::new(),
             etc: vec![("/etc/hosts", "/engine/hosts".into())],
             mounts: mounts.iter().map(mount).collect(),
             _held: Vec::new(),

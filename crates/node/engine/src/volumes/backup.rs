@@ -10,7 +10,7 @@
 //! `leaving` directory, which the engine empties on its next start.
 
 use super::{LOCAL, Volumes, local, run_to_completion};
-use crate::context::{blocking, random_id};
+use crate::context::blocking;
 use crate::error::{Cause, Conflict, Result, invalid, io, rejected, whole};
 use crate::request::{VolumeRequest, VolumeView};
 use futures_util::{StreamExt, stream};
@@ -101,20 +101,9 @@ impl Volumes {
     ) -> Result<VolumeView> {
         self.check_restore(name, occupied)?;
         let (this, name) = (self.clone(), name.to_owned());
-        // The leading dot avoids collisions with volume names.
-        let stage = self.inner.context.config.data_dir.join("leaving").join(format!(".{}", random_id()?));
-        run_to_completion("restoring a volume", async move {
-            let restored = this.restore_through(&stage, name, backup, occupied).await;
-            if let Err(error) = this.inner.context.discard(&stage) {
-                tracing::warn!(
-                    error = error.full_message(),
-                    "failed to remove the temporary files used to restore a volume; will retry when the \
-                     daemon restarts"
-                );
-            }
-            restored
-        })
-        .await
+        let stage = self.temp_dir()?;
+        let restore = async move { this.restore_through(stage.path(), name, backup, occupied).await };
+        run_to_completion("restoring a volume", restore).await
     }
 
     async fn restore_through(
@@ -172,7 +161,7 @@ impl Volumes {
     }
 }
 
-fn rename(from: &Path, to: &Path, flags: RenameFlags) -> Result<()> {
+pub(super) fn rename(from: &Path, to: &Path, flags: RenameFlags) -> Result<()> {
     renameat_with(CWD, from, CWD, to, flags)
         .map_err(|errno| io("move restored files to", to)(errno.into()))?;
     to.parent().map_or(Ok(()), local::sync_dir)

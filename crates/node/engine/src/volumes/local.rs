@@ -1,7 +1,7 @@
 //! The `local` driver, which stores data in `<data>/volumes/<name>/_data`.
 //!
 //! The `type`, `device` and `o` options mount another file system on that directory while it is in use. The
-//! `size` option sets a quota.
+//! `size` option sets a quota. The `filesystem` option selects [`super::btrfs`].
 //!
 //! Crash recovery on startup:
 //!
@@ -12,11 +12,13 @@
 //! | empty | no | Delete it, since creation was interrupted |
 //! | not empty | no | Adopt it, since it was copied there or the records were lost |
 
+use super::btrfs::{self, Image};
 use super::driver::{DiscoveredVolume, Options, VolumeDriver};
 use crate::context::Context;
 use crate::dirs::{is_mount_point, names, unmount};
 use crate::error::{Result, invalid, io, parameter};
 use gantry_model::container::check_volume_name;
+use gantry_model::task_volume::{COMPRESSION_OPTION, has_own_storage};
 use gantry_plugin::HostPath;
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -50,16 +52,35 @@ impl Local {
     fn leaving(&self, name: &str) -> PathBuf {
         self.context.config.data_dir.join("leaving").join(name)
     }
+
+    /// Creates a btrfs volume under a temporary name, so that a failure leaves nothing behind.
+    fn create_image(&self, name: &str, options: &Options) -> Result<()> {
+        let (dir, draft) = (self.dir(name), format!(".{name}"));
+        if Image(&dir).exists() {
+            return Image(&dir).mount(options);
+        }
+        let created = Image(&self.leaving(&draft)).create(options).and_then(|()| {
+            std::fs::rename(self.leaving(&draft), &dir).map_err(io("create volume directory", &dir))?;
+            dir.parent().map_or(Ok(()), sync_dir)
+        });
+        created.and(self.discard(&draft))
+    }
 }
 
 impl VolumeDriver for Local {
     fn check(&self, options: &Options) -> Result<()> {
+        if btrfs::is_selected(options) {
+            return btrfs::size(options).map(drop);
+        }
+        if options.contains_key(COMPRESSION_OPTION) {
+            return Err(parameter("the volume option compression requires filesystem=btrfs"));
+        }
         if size(options)?.is_some() {
             return crate::quota::check(SIZE_DESCRIPTION, &self.context.config.data_dir);
         }
         if let Some(key) = options.keys().find(|key| !matches!(key.as_str(), "type" | "o" | "device")) {
             return Err(parameter(format!(
-                "invalid option: \"{key}\"; the local driver supports type, o, device and size"
+                "invalid option: \"{key}\"; the local driver supports type, o, device, size, filesystem and compression"
             )));
         }
         if !options.is_empty() && !options.contains_key("device") {
@@ -69,6 +90,9 @@ impl VolumeDriver for Local {
     }
 
     fn create(&self, name: &str, options: &Options) -> Result<()> {
+        if btrfs::is_selected(options) {
+            return self.create_image(name, options);
+        }
         let path = self.path(name);
         std::fs::create_dir_all(&path).map_err(io("create volume directory", &path))?;
         limit(&path, options)
@@ -80,6 +104,9 @@ impl VolumeDriver for Local {
 
     fn mount(&self, name: &str, options: &Options, user: &str) -> Result<HostPath> {
         let path = self.path(name);
+        if btrfs::is_selected(options) {
+            return Image(&self.dir(name)).mount(options).map(|()| HostPath::from_root(path));
+        }
         if is_dir(options) {
             return if path.is_dir() { Ok(()) } else { self.create(name, options) }
                 .map(|()| HostPath::from_root(path));
@@ -93,7 +120,7 @@ impl VolumeDriver for Local {
     }
 
     fn unmount(&self, name: &str, options: &Options, user: &str) -> Result<()> {
-        if is_dir(options) {
+        if has_own_storage(options) {
             return Ok(());
         }
         let (path, mut mounted) = (self.path(name), self.mounted.lock());
@@ -107,7 +134,7 @@ impl VolumeDriver for Local {
         let path = self.path(name);
         unmount(&path).map_err(io("unmount volume", &path))?;
         let (dir, leaving) = (self.dir(name), self.leaving(name));
-        self.context.discard(&leaving)?;
+        self.discard(name)?;
         match std::fs::rename(&dir, &leaving) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(io("rename", &dir)(error)),
@@ -121,7 +148,9 @@ impl VolumeDriver for Local {
     }
 
     fn discard(&self, name: &str) -> Result<()> {
-        self.context.discard(&self.leaving(name))
+        let dir = self.leaving(name);
+        Image(&dir).release()?;
+        self.context.discard(&dir)
     }
 
     fn filling_mark(&self, name: &str, options: &Options) -> Option<PathBuf> {
@@ -154,7 +183,7 @@ impl VolumeDriver for Local {
             if is_known(&name) || check_volume_name(&name).is_err() || is_removed_empty(&dir) {
                 continue;
             }
-            if dir.join("_data").is_dir() {
+            if dir.join("_data").is_dir() || Image(&dir).exists() {
                 let changed = std::fs::metadata(&dir).and_then(|dir| dir.modified()).ok();
                 let created = changed.and_then(|time| Timestamp::try_from(time).ok());
                 found.push(DiscoveredVolume { name, created: created.unwrap_or_else(Timestamp::now) });
@@ -171,6 +200,9 @@ pub(super) fn is_dir(options: &Options) -> bool {
 
 /// Applies the `size` option, if any, as a quota on an empty directory.
 pub(super) fn limit(dir: &Path, options: &Options) -> Result<()> {
+    if btrfs::is_selected(options) {
+        return Ok(());
+    }
     size(options)?.map_or(Ok(()), |bytes| crate::quota::limit(SIZE_DESCRIPTION, dir, &[], bytes))
 }
 

@@ -9,6 +9,7 @@
 //!
 //! This state is on disk, so a restarted engine enforces it before reconnecting to the cluster.
 
+use super::btrfs::{self, Image};
 use super::identity::{ID_FILE, is_bound};
 use super::transfer::{self, Mirror, Pass, TransferError, TransferProgress};
 use super::{LOCAL, Volumes, local};
@@ -77,9 +78,9 @@ struct OpenStaging {
     /// An open handle to the staging directory. The directory is not accessed by path, because the directory
     /// may be discarded during a copy pass and a new directory may take its name.
     dir: Root,
-    /// File descriptor for syncfs(2). Opened before any data is written, because syncfs(2) only reports
-    /// errors that occurred after the descriptor was opened.
-    sync: File,
+    /// File descriptors for syncfs(2), outermost file system first. Opened before any data is written,
+    /// because syncfs(2) only reports errors that occurred after the descriptor was opened.
+    sync: Vec<File>,
     mirror: Mirror,
     /// Whether an earlier copy pass has stored the volume's manifest. Storing the manifest once is enough,
     /// because a volume's labels and options never change.
@@ -107,23 +108,30 @@ impl Staging {
     ) -> std::result::Result<(), TransferError> {
         let Some(OpenStaging { dir, sync, mirror, has_manifest }) = &mut self.open else { return Ok(()) };
         mirror.receive(stream, is_final, progress, |header| {
-            if std::mem::replace(has_manifest, true) { Ok(()) } else { accept_manifest(dir, header) }
+            if std::mem::replace(has_manifest, true) { Ok(None) } else { accept_manifest(dir, header, sync) }
         })?;
-        rustix::fs::syncfs(&*sync).map_err(|errno| io("sync", dir.host_path())(errno.into()))?;
+        sync.iter()
+            .rev()
+            .try_for_each(rustix::fs::syncfs)
+            .map_err(|errno| io("sync", dir.host_path())(errno.into()))?;
         if is_final {
             dir.rmdir(PARKED_DIR)
                 .and_then(|()| dir.rename(MANIFEST_DRAFT, MANIFEST_FILE))
                 .map_err(Error::from)?;
-            sync.sync_all().map_err(io("sync", dir.host_path()))?;
+            sync[0].sync_all().map_err(io("sync", dir.host_path()))?;
             self.open = None;
         }
         Ok(())
     }
 }
 
-/// Validates and stores the manifest sent by the source node. Also sets the volume's quota, before any data
-/// is copied.
-fn accept_manifest(dir: &Root, header: &[u8]) -> std::result::Result<(), TransferError> {
+/// Validates and stores the manifest sent by the source node, and applies the volume's options before any
+/// data is copied. For a btrfs volume, returns the mirror's directories in the new image.
+fn accept_manifest(
+    dir: &Root,
+    header: &[u8],
+    sync: &mut Vec<File>,
+) -> std::result::Result<Option<(Root, Root)>, TransferError> {
     // Reject options that would mount a device or directory of this node.
     let manifest = serde_json::from_slice::<(Manifest, String)>(header).ok().map(|(manifest, _)| manifest);
     let manifest = manifest.filter(|manifest| is_node_bound(LOCAL, &manifest.options, &manifest.labels));
@@ -132,7 +140,21 @@ fn accept_manifest(dir: &Root, header: &[u8]) -> std::result::Result<(), Transfe
     let mut file = dir.create_new(MANIFEST_DRAFT, 0o600).map_err(Error::from)?;
     let json = serde_json::to_vec(&manifest)
         .expect("serializing a manifest cannot fail because all of its map keys are strings");
-    Ok(file.write_all(&json).map_err(io("write the manifest in", dir.host_path()))?)
+    file.write_all(&json).map_err(io("write the manifest in", dir.host_path()))?;
+    Ok(btrfs::is_selected(&manifest.options)
+        .then(|| stage_image(dir, &manifest.options, sync))
+        .transpose()?)
+}
+
+fn stage_image(dir: &Root, options: &BTreeMap<String, String>, sync: &mut Vec<File>) -> Result<(Root, Root)> {
+    let image = Image(dir.host_path());
+    dir.rmdir(DATA_DIR)?;
+    image.create(options)?;
+    sync.push(File::open(image.mount_point()).map_err(io("open", image.mount_point()))?);
+    // Files can be renamed only within a subvolume.
+    let live = Root::open(image.live()?)?;
+    drop(live.mkdir(PARKED_DIR, 0o700));
+    Ok((live.subroot(DATA_DIR)?, live.subroot(PARKED_DIR)?))
 }
 
 fn create_staging(path: &Path, id: &str) -> Result<Staging> {
@@ -144,7 +166,7 @@ fn create_staging(path: &Path, id: &str) -> Result<Staging> {
     let mut key = [0; 16];
     key.copy_from_slice(&random_bytes()?[..16]);
     let mirror = Mirror::new(dir.subroot(DATA_DIR)?, dir.subroot(PARKED_DIR)?, key);
-    Ok(Staging { open: Some(OpenStaging { dir, sync, mirror, has_manifest: false }) })
+    Ok(Staging { open: Some(OpenStaging { dir, sync: vec![sync], mirror, has_manifest: false }) })
 }
 
 /// Returns the manifest if the staging directory holds a complete copy with this ID.
@@ -200,7 +222,15 @@ impl Volumes {
         if is_final && (!self.fence_path(name).exists() || self.is_mounted(name)) {
             return Err(Conflict::MoveInUse(name.clone()).into());
         }
-        let VolumeRecord { labels, options, created, anonymous, .. } = record;
+        let mut options = record.options.clone();
+        if record.is_btrfs() {
+            // Only the files are copied.
+            if !self.snapshots(name).await?.is_empty() {
+                return Err(Conflict::MoveSnapshots(name.clone()).into());
+            }
+            options = Image(&self.dir(name)).actual(&options)?;
+        }
+        let VolumeRecord { labels, created, anonymous, .. } = record;
         let manifest = Manifest { labels, options, created, anonymous };
         Ok(Export { root: Root::open(self.path(name))?, manifest, is_final })
     }
@@ -303,7 +333,11 @@ impl Volumes {
         };
         // Write the record first. Otherwise crash recovery would adopt the directory without its labels.
         self.inner.context.records.put(Table::Volumes, name, &record).await?;
+        let (is_btrfs, options) = (record.is_btrfs(), record.options.clone());
         blocking("publishing a volume", move || {
+            if is_btrfs {
+                Image(&from).mount(&options)?;
+            }
             std::fs::rename(&from, &to).map_err(io("move the copy to", &to))?;
             // A leftover manifest is harmless.
             drop(std::fs::remove_file(to.join(MANIFEST_FILE)));
@@ -349,6 +383,7 @@ impl Volumes {
     }
 
     fn discard_staging(&self, dir: &Path) -> Result<()> {
+        Image(dir).release()?;
         // Renaming into the trash can fail on a full file system.
         self.inner.context.discard(dir).or_else(|_| remove_small(dir))
     }

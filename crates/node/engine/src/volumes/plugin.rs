@@ -245,6 +245,9 @@ impl Volumes {
             Some(record) => record,
             None => self.locate(name).await?.ok_or_else(missing)?,
         };
+        if record.is_btrfs() {
+            return Ok(VolumeView { status: self.btrfs_status(name), ..self.view(record) });
+        }
         let Some(external) = self.external(&record.driver) else { return Ok(self.view(record)) };
         let described = external.get(name).await?.ok_or_else(missing)?;
         Ok(described.complete(self.view(record)))

@@ -3,7 +3,7 @@
 
 use super::{Users, Volumes, check_agrees, fill, named};
 use crate::context::random_id;
-use crate::error::{ErrorKind, Result, rejected};
+use crate::error::{Conflict, ErrorKind, Result, rejected};
 use crate::events::Event;
 use crate::record::{Table, VolumeRecord};
 use crate::request::VolumeRequest;
@@ -173,7 +173,12 @@ impl Volumes {
     /// mount is recorded before the check so that a move that starts concurrently sees the mount. The caller
     /// must call [`Self::end_use`] even after a failure.
     fn begin_use(&self, name: &str, user: &str) -> Result<()> {
-        self.inner.mounted.lock().insert((name.to_owned(), user.to_owned()));
+        let mut mounted = self.inner.mounted.lock();
+        if mounted.contains(&(name.to_owned(), super::replace::REPLACING.to_owned())) {
+            return Err(Conflict::VolumeReplacing(name.to_owned()).into());
+        }
+        mounted.insert((name.to_owned(), user.to_owned()));
+        drop(mounted);
         self.check_not_moving(name)
     }
 

@@ -67,19 +67,22 @@ impl Mirror {
         Self { data, parked, key, header: Vec::new(), tree: Tree::new(), contents: HashMap::new() }
     }
 
-    /// Receives one pass without syncing to disk. Calls `on_header` before writing anything. If the header
-    /// has changed since the last pass, timestamps are ignored and all files are compared again.
+    /// Receives one pass without syncing to disk. Calls `on_header` before writing anything, which may return
+    /// other directories for the mirror. If the header has changed since the last pass, timestamps are
+    /// ignored and all files are compared again.
     pub fn receive(
         &mut self,
         stream: impl Read + Write,
         is_final: bool,
         progress: &TransferProgress,
-        on_header: impl FnOnce(&[u8]) -> Result<()>,
+        on_header: impl FnOnce(&[u8]) -> Result<Option<(Root, Root)>>,
     ) -> Result<()> {
         let mut wire = Wire::new(stream);
         require(wire.has_entry()?, "no header")?;
         let header = wire.bytes(MAX_HEADER_BYTES)?;
-        on_header(&header)?;
+        if let Some(directories) = on_header(&header)? {
+            (self.data, self.parked) = directories;
+        }
         if header != self.header {
             self.contents.values_mut().for_each(|content| content.version = None);
             self.header = header;

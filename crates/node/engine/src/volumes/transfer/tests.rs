@@ -78,7 +78,7 @@ impl Fixture {
         let received = self.mirror.receive(&mut stream, pass.is_final, &self.progress, |header| {
             assert_eq!(header, b"header");
             meanwhile();
-            Ok(())
+            Ok(None)
         });
         let bytes = limit - stream.input.limit();
         drop(stream);
@@ -120,7 +120,7 @@ impl Fixture {
         wire.flush().unwrap();
         drop(wire);
         let stream = Metered { input: Cursor::new(script.into_inner()).take(u64::MAX), output: io::sink() };
-        self.mirror.receive(stream, false, &self.progress, |_| Ok(()))
+        self.mirror.receive(stream, false, &self.progress, |_| Ok(None))
     }
 }
 
