@@ -35,6 +35,7 @@ use gantry_auth::registry::RegistryAuthorizer;
 use gantry_controllers::acme::{Acme, AcmeController};
 use gantry_controllers::deployments::DeploymentController;
 use gantry_controllers::faults::FaultController;
+use gantry_controllers::state_backup::StateBackupController;
 use gantry_controllers::update_spans::UpdateSpans;
 use gantry_dashboard::DashboardError;
 use gantry_engine::Event;
@@ -404,6 +405,8 @@ fn background_tasks(
 fn register_controllers(settings: &Settings, daemon: &Daemon) {
     let (controllers, faults) = (daemon.cluster.controllers(), Arc::clone(&daemon.faults));
     controllers.register(DeploymentController::new);
+    let cluster = daemon.cluster.clone();
+    controllers.register(move |_| StateBackupController::new(cluster.clone()));
     controllers.register(move |_| FaultController::new(Arc::clone(&faults)));
     if settings.otlp_endpoint.is_some() {
         controllers.register(|_| UpdateSpans::default());

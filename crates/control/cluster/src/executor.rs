@@ -338,6 +338,12 @@ pub trait TaskController: Send + Sync {
         std::future::pending().await
     }
 
+    /// Waits until the role that a member's health check reports differs from `known`, and returns the new
+    /// role.
+    async fn next_role(&self, _known: &str) -> String {
+        std::future::pending().await
+    }
+
     /// Returns the container details for `Status.ContainerStatus`.
     async fn container(&self) -> Option<TaskContainerStatus>;
 

@@ -6,6 +6,7 @@ use gantry_model::id::{ConfigId, NetworkId, NodeId, ReportedContainerId, SecretI
 use gantry_model::job::{JobAction, RunId};
 use gantry_model::network::NetworkSpec;
 use gantry_model::node::NodeSpec;
+use gantry_model::plan::PlanRequest;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{ServiceSpec, Version};
 use gantry_model::store::StoreSpec;
@@ -62,6 +63,10 @@ pub enum Request {
         /// The jobs that [`JobAction::RunFailed`] may rerun. `None` allows all jobs.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         allowed: Option<Vec<ServiceId>>,
+    },
+    Plan {
+        service: ServiceId,
+        request: PlanRequest,
     },
     Launch(Box<Launch>),
     UpdateNode {
@@ -240,6 +245,7 @@ impl Request {
                 | Self::PutStatus(_)
                 | Self::RemoveResource(_)
                 | Self::Deploy(_)
+                | Self::Plan { .. }
                 | Self::RaiseFeatureVersion
                 | Self::BeginMove { .. }
                 | Self::FinishMove { .. }

@@ -3,6 +3,7 @@
 //! - [`acme`] orders and renews TLS certificates.
 //! - [`deployments`] rolls out applications.
 //! - [`faults`] coordinates fault injection across nodes.
+//! - [`state_backup`] backs up the cluster state.
 //! - [`update_spans`] exports service updates as tracing spans.
 //!
 //! Each controller lives for one leadership term. Only the daemon depends on this crate, so changes here
@@ -11,4 +12,5 @@
 pub mod acme;
 pub mod deployments;
 pub mod faults;
+pub mod state_backup;
 pub mod update_spans;

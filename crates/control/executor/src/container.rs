@@ -167,6 +167,7 @@ pub fn request(
         Some(options) => gantry_api::config::host_options(&options.with_containers(company)?)?,
         None => Spec::default(),
     };
+    let has_own_hostname = !host.host_uts && !matches!(host.network, NetworkMode::Container(_));
     let mounts = written.iter().map(|mount| gantry_api::config::mount(mount, ReadOnlyDepth::All));
     let sockets = spec.host.iter().flat_map(|options| &options.api_sockets);
     let sockets = sockets.map(|target| Ok(api_socket(socket.ok_or(SpecError::NoSocket)?, target)));
@@ -176,9 +177,12 @@ pub fn request(
         spec: Spec {
             image: spec.image.clone(),
             program: program(context, spec, &values)?,
-            hostname: match &task.moved_from {
-                Some(origin) => origin.hostname.clone(),
-                None => values.expand(&spec.hostname)?,
+            hostname: match (&task.moved_from, &task.member) {
+                (Some(origin), _) => origin.hostname.clone(),
+                (None, Some(member)) if spec.hostname.is_empty() && has_own_hostname => {
+                    member.name(task.slot)
+                }
+                (None, _) => values.expand(&spec.hostname)?,
             },
             tty: spec.tty,
             open_stdin: spec.open_stdin,
@@ -278,6 +282,7 @@ fn program(
     // Proxies discover an application's port from the container's exposed ports.
     let expected = spec.ready_ports.iter().map(|number| Port { number: *number, protocol: Transport::Tcp });
     let of_run = context.task.work.iter().flat_map(|work| work.environment(&context.task.service_name));
+    let of_member = context.task.member.iter().flat_map(|member| member.environment(context.task.slot));
     Ok(ProcessConfig {
         user: spec.user.clone(),
         env: spec
@@ -286,6 +291,7 @@ fn program(
             .map(|text| values.expand(text))
             .chain(
                 of_run
+                    .chain(of_member)
                     .chain(crate::generic_resources::environment(&context.task.assigned_generic_resources))
                     .map(Ok),
             )

@@ -345,6 +345,12 @@ impl Controller {
         Ok(())
     }
 
+    /// Returns the role that a member's health check reports, or an empty string.
+    fn role<'v>(&self, view: &'v ContainerView) -> &'v str {
+        let health = view.state.health.as_ref().filter(|_| self.context.task.member.is_some());
+        health.and_then(|health| health.role()).unwrap_or_default()
+    }
+
     fn lifecycle(&self) -> Lifecycle {
         self.context.task.spec.lifecycle
     }
@@ -939,6 +945,17 @@ impl TaskController for Controller {
         std::future::pending().await
     }
 
+    async fn next_role(&self, known: &str) -> String {
+        let id = self.context.task.member.as_ref().and_then(|_| self.view()).map(|view| view.id);
+        if let Some(id) = id
+            && let Ok(view) =
+                self.engine.containers.wait_until(id.as_str(), |view| self.role(view) != known).await
+        {
+            return self.role(&view).to_owned();
+        }
+        std::future::pending().await
+    }
+
     async fn chosen_port(&self, protocol: Transport, target: u16) -> Option<u16> {
         let view = self.view()?;
         let bound = view.network.ports.get(&Port { number: target, protocol })?;
@@ -953,6 +970,7 @@ impl TaskController for Controller {
             exit_code: i64::from(view.state.exit_code),
             hostname: view.spec.hostname.clone(),
             volumes: self.volumes(&view).await,
+            role: self.role(&view).to_owned(),
         })
     }
 }

@@ -10,6 +10,7 @@
 //! - `resident_job` calls the warm containers of jobs, and `run_logs` retains the output of runs.
 //! - `functions` starts a container for each invocation of a function.
 //! - `handover` transfers process state to a successor, and `volume_moves` transfers volumes.
+//! - `operation` runs the steps of plans, and [`restic`] reads and writes backups.
 //! - [`faults`] runs fault injectors.
 //!
 //! # Invariants
@@ -44,9 +45,11 @@ mod hooks;
 mod http_ingress;
 mod init_containers;
 mod one_off;
+mod operation;
 mod preflight;
 pub mod pull;
 mod resident_job;
+pub mod restic;
 mod run_logs;
 mod tcp_sockets;
 mod usage;
@@ -276,6 +279,9 @@ impl Executor for NodeExecutor {
         let (engine, run_logs) = (self.engine.clone(), self.run_logs.clone());
         if let Some(call) = task.task.call().cloned() {
             return Arc::new(resident_job::CallController::new(engine, run_logs, task.task, call));
+        }
+        if let Some(operation) = task.task.operation.as_deref().cloned() {
+            return Arc::new(operation::OperationController { engine, slot: task.task.slot, operation });
         }
         let own = OwnNetworks { networks: Arc::clone(&self.networks), known: Arc::clone(&self.own_networks) };
         let images = Images { puller: Arc::clone(&self.puller), source: images };

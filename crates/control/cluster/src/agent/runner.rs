@@ -201,10 +201,11 @@ impl Driver {
         let found = self.controller.adopt().await;
         if found == Adopted::Nothing {
             if before >= TaskState::Starting {
-                return RunOutcome::Failed(
-                    TaskState::Failed,
-                    Error::not_found("the task's container no longer exists").into(),
-                );
+                let reason = match self.task.operation {
+                    Some(_) => "the daemon restarted during the step",
+                    None => "the task's container no longer exists",
+                };
+                return RunOutcome::Failed(TaskState::Failed, Error::not_found(reason).into());
             }
             // Restoring the store can revive terminated tasks. Their volumes may have moved since, so the
             // scheduler must place a new task.
@@ -369,10 +370,25 @@ impl Driver {
         }
     }
 
-    /// Awaits `step` like [`Self::unless_stopped`] while reporting changes to the container's condition.
+    /// Awaits `step` like [`Self::unless_stopped`] while reporting changes to the container's condition and
+    /// role.
     async fn supervised<T>(&mut self, step: impl Future<Output = T>) -> Option<T> {
         let (id, controller, reports) =
             (self.task.id.clone(), Arc::clone(&self.controller), Arc::clone(&self.reports));
+        let roles = {
+            let (id, controller, reports) = (id.clone(), Arc::clone(&controller), Arc::clone(&reports));
+            async move {
+                let container = reports.get(&id).and_then(|status| status.container_status);
+                let mut known = container.map(|container| container.role).unwrap_or_default();
+                loop {
+                    known = controller.next_role(&known).await;
+                    if let Some(mut status) = reports.get(&id) {
+                        status.container_status.get_or_insert_default().role.clone_from(&known);
+                        reports.put(&id, status);
+                    }
+                }
+            }
+        };
         let conditions = async move {
             let mut known = reports.get(&id).and_then(|status| status.condition);
             loop {
@@ -387,6 +403,7 @@ impl Driver {
             biased;
             result = self.unless_stopped(step) => result,
             never = conditions => never,
+            never = roles => never,
         }
     }
 

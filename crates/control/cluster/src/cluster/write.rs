@@ -9,6 +9,7 @@ use gantry_model::id::{ConfigId, NetworkId, SecretId, ServiceId, TaskId};
 use gantry_model::job::{JobAction, RunId};
 use gantry_model::network::NetworkSpec;
 use gantry_model::node::NodeSpec;
+use gantry_model::plan::PlanRequest;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{ServiceSpec, Version};
 use gantry_model::swarm::SwarmSpec;
@@ -143,6 +144,17 @@ impl Cluster {
     pub async fn promote_service(&self, reference: &str) -> Result<()> {
         let id = find::service(self.state().await?.as_ref(), reference)?.id.clone();
         self.write(Request::PromoteService { id }).await.map(drop)
+    }
+
+    /// Starts or controls one of a service's plans.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the service or the plan does not exist, or the plan's state does not allow the request. Also
+    /// fails if this node is not a manager or there is no leader.
+    pub async fn control_plan(&self, reference: &str, request: PlanRequest) -> Result<()> {
+        let service = find::service(self.state().await?.as_ref(), reference)?.id.clone();
+        self.write(Request::Plan { service, request }).await.map(drop)
     }
 
     /// Performs an action on a job and returns the runs that it created or stopped.

@@ -4,6 +4,7 @@ use super::Manager;
 use crate::request::Request;
 use gantry_model::job::Run;
 use gantry_model::node::Node;
+use gantry_model::plan::PlanState;
 use gantry_model::secret::{Config, Secret};
 use gantry_model::service::Service;
 use gantry_planner::kinds::KINDS;
@@ -129,8 +130,14 @@ fn service_changes(old: &Service, new: &Service) -> Option<Differences> {
         changes.0.push(("reason".to_owned(), scale.reason.clone()));
     }
     changes.add("updatestate", state(old), state(new));
-    // `updated_at` changes only with the user's updates, not when the planner records ports.
-    (old.updated_at != new.updated_at || !changes.0.is_empty()).then_some(changes)
+    for plan in new.plans.iter().filter(|plan| plan.state != PlanState::Idle) {
+        let before = old.plan(&plan.name).map(|plan| plan.state).unwrap_or_default();
+        changes.add(&format!("plan.{}", plan.name), Some(before), Some(plan.state));
+    }
+    // A plan writes its service at every step.
+    let is_progress =
+        old.spec_since == new.spec_since && (old.plans != new.plans || old.members != new.members);
+    (old.updated_at != new.updated_at && !is_progress || !changes.0.is_empty()).then_some(changes)
 }
 
 /// Attributes describing an update, with keys such as `replicas.old` and `replicas.new`.

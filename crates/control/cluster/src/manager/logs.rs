@@ -110,7 +110,7 @@ impl LogRequest {
         // A task without a container has no output yet.
         let started = task.status.state >= TaskState::Starting && !task.node_id.is_empty();
         started
-            && task.call().is_none()
+            && !task.borrows_container()
             && (self.tasks.contains(&task.id) || self.services.contains(&task.service_id))
     }
 }

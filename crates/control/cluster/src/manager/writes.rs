@@ -20,7 +20,9 @@ use futures_util::future::BoxFuture;
 use gantry_model::id::ServiceId;
 use gantry_model::service::{Scale, Service};
 use gantry_planner::validate::ValidationError;
-use gantry_planner::{Change, ChangeError, Object, State, application, kinds, live_migration, upgrade};
+use gantry_planner::{
+    Change, ChangeError, Object, State, application, kinds, live_migration, plans, upgrade,
+};
 use std::sync::Arc;
 
 /// Maximum number of attempts for a write that conflicts with concurrent changes. Applies to writes for which
@@ -50,6 +52,10 @@ async fn carry_out(manager: &Manager, request: Request) -> Result<Reply> {
         Request::PromoteService { id } => services::promote(manager, &id).await,
         Request::RemoveService { id } => services::remove(manager, &id).await,
         Request::Job { name, action, allowed } => services::job_action(manager, &name, action, allowed).await,
+        Request::Plan { service, request } => {
+            change(manager, |state| plans::apply(state, service.as_str(), &request, manager.store.now()))
+                .await
+        }
         Request::Launch(wanted) => services::launch(manager, &wanted).await,
         Request::UpdateNode { id, version, spec } => nodes::update(manager, &id, version, spec).await,
         Request::RemoveNode { id, force } => nodes::remove(manager, &id, force).await,

@@ -65,7 +65,7 @@ impl Cluster {
             ));
         }
         let Source { mut state, name: source, .. } = read(&request, backup, &key).await?;
-        drop_volume_moves(&mut state)?;
+        drop_operations(&mut state)?;
         drop(manager.catch_up().await);
         let present = manager.store.newest();
         let mut notes = vec![format!("{source} has {}.", summary(&state))];
@@ -110,7 +110,7 @@ impl Cluster {
         let addresses =
             Addresses::new(&request.listen_addr, &request.advertise_addr, &request.data_path_addr)?;
         let Source { mut state, name: source, is_outdated } = read(&request, backup, &key).await?;
-        drop_volume_moves(&mut state)?;
+        drop_operations(&mut state)?;
         let from = request
             .from
             .as_ref()
@@ -229,9 +229,11 @@ fn apply(state: &mut State, changes: &[Change]) -> Result<()> {
         .map_err(|e| Error::from_cause("prepare the restored state", &e))
 }
 
-/// Removes volume moves from a restored state. Resuming an old move could delete a copy of the volume that is
-/// now in use again.
-fn drop_volume_moves(old: &mut State) -> Result<()> {
+/// Ends the volume moves and plans in a restored state. Resuming an old move could delete a copy of the
+/// volume that is now in use again.
+fn drop_operations(old: &mut State) -> Result<()> {
+    let changes = gantry_planner::plans::reset(old);
+    apply(old, &changes)?;
     let moves = old.resources().of_kind(VolumeMove::KIND).iter();
     let changes: Vec<Change> =
         moves.map(|stored| Change::delete(ObjectRef::Resource(stored.raw.key()))).collect();

@@ -82,6 +82,7 @@ pub async fn promote(manager: &Manager, id: &ServiceId) -> Result<Reply> {
 pub async fn remove(manager: &Manager, id: &ServiceId) -> Result<Reply> {
     commit(manager, |state| {
         let service = find::service(state, id.as_str())?;
+        gantry_planner::plans::check_removable(&service)?;
         Ok((vec![Change::delete(ObjectRef::Service(service.id.clone()))], Reply::Done))
     })
     .await
