@@ -2,6 +2,7 @@
 //!
 //! [`application`] is pure and reports all unsupported settings at once, before anything is deployed.
 
+mod addons;
 mod container;
 mod data;
 mod diff;
@@ -15,6 +16,7 @@ mod single_node;
 #[cfg(test)]
 mod tests;
 
+pub use addons::url_secret;
 pub use data::LABEL_PATH;
 pub use diff::diff;
 pub use gantry_resources::application::{LABEL_HASH, LABEL_NEEDS, LABEL_SCALE, LABEL_SERVICE, LABEL_STACK};
@@ -340,6 +342,8 @@ fn specification(
     spec.task_template.networks = network::attachments(subject, notes);
     spec.endpoint_spec = Some(network::endpoint(subject, notes));
     rollout::apply(subject, &mut spec, notes);
+    mounts::give_members_volumes(subject, &mut spec, notes);
+    addons::bind(subject, &mut spec, notes);
     single_node::apply(subject, &mut spec, notes);
     spec
 }

@@ -37,6 +37,15 @@ pub fn extension_keys() -> impl Iterator<Item = (&'static str, &'static Label)> 
         .flat_map(|label| label.keys.iter().map(move |key| (*key, label)))
 }
 
+/// Returns whether `key` is a documented label of services.
+pub fn is_service_label(key: &str) -> bool {
+    let groups = GROUPS.iter().filter(|group| group.applies_to.contains("services"));
+    groups.flat_map(|group| group.labels).any(|label| match label.name.strip_suffix("NAME") {
+        Some(prefix) => key.starts_with(prefix),
+        None => key == label.name,
+    })
+}
+
 const fn label(
     name: &'static str,
     keys: &'static [&'static str],
@@ -180,6 +189,60 @@ pub const GROUPS: &[Group] = &[
             "URL that receives a POST request for each failed or missed run"),
         label("gantry.singleton", &["singleton", "job.singleton"], "true",
             "Use a lease so that a task and its replacement never run at the same time. Default: `false`"),
+    ] },
+    Group { title: "Stateful services", applies_to: "services", guide: "guides/stateful-services.md", labels: &[
+        label("gantry.stateful", &["stateful"], "true",
+            "Give each replica a stable name, address, node and volumes. Any `gantry.stateful.*` label \
+             implies this. It cannot be changed on an existing service"),
+        label("gantry.stateful.bootstrap", &["stateful.bootstrap"], "ordered",
+            "How the members of a new service start: `parallel` (default), or `ordered` for one at a time"),
+        label("gantry.stateful.max-unavailable", &["stateful.max-unavailable"], "2",
+            "Disruption budget: Gantry stops no further member while this many are not ready. Default: 1"),
+        label("gantry.stateful.seeds", &["stateful.seeds"], "192.0.2.10,192.0.2.11",
+            "Seeds in another cluster. A new service with these joins them instead of bootstrapping"),
+        label("gantry.stateful.after-bootstrap", &["stateful.after-bootstrap"], "create-cluster",
+            "Shell command that runs in the first member once all members of a new service are ready"),
+        label("gantry.stateful.before-join", &["stateful.before-join"], "add-member",
+            "Shell command that runs in a ready member before a new or replaced member starts"),
+        label("gantry.stateful.before-leave", &["stateful.before-leave"], "nodetool decommission",
+            "Shell command that runs in a member before it is scaled down"),
+        label("gantry.stateful.after-leave", &["stateful.after-leave"], "remove-member",
+            "Shell command that runs in a ready member after another has stopped to be removed or replaced"),
+        label("gantry.stateful.hook-timeout", &["stateful.hook-timeout"], "6h",
+            "Maximum duration of each of these commands. Default: `1h`"),
+    ] },
+    Group { title: "Affinity", applies_to: "services", guide: "guides/stateful-services.md", labels: &[
+        label("gantry.affinity", &["affinity"], "cache",
+            "Run on a node that runs these services. With `SERVICE:NODE_LABEL`, any node with the same \
+             value of that label will do"),
+        label("gantry.anti-affinity", &["anti-affinity"], "db:zone",
+            "Stay away from the nodes of these services, which may include the service itself. With \
+             `SERVICE:NODE_LABEL`, also stay away from nodes with the same value of that label"),
+    ] },
+    Group { title: "Plans", applies_to: "services", guide: "guides/plans.md", labels: &[
+        label("gantry.plan.NAME", &[], "nodetool repair",
+            "Defines the plan NAME, as a shell command to run in each replica or as a JSON object with \
+             `phases`, `schedule` and `timeout`"),
+    ] },
+    Group { title: "Backups", applies_to: "services", guide: "guides/backup-restore.md", labels: &[
+        label("gantry.backup", &["backup", "backup.enabled"], "true",
+            "Back up the service on a schedule. Any `gantry.backup.*` label implies this, unless it is `false`"),
+        label("gantry.backup.schedule", &["backup.schedule"], "0 */6 * * *",
+            "When to take a backup, in the syntax of jobs. If empty, only on demand. Default: `0 3 * * *` (UTC)"),
+        label("gantry.backup.command", &["backup.command"], "pg_dump -Fc app",
+            "Shell command that prints a dump. Default: stop each replica briefly and copy its volumes"),
+        label("gantry.backup.restore-command", &["backup.restore-command"], "pg_restore -c -1 -d app",
+            "Shell command that reads a dump from its standard input. Required with `command`"),
+        label("gantry.backup.timeout", &["backup.timeout"], "6h",
+            "Maximum duration of each step of a backup or restore. Default: `1h`"),
+        label("gantry.backup.keep-last", &["backup.keep-last"], "10",
+            "Number of latest backups to keep. Without any `keep` setting, Gantry keeps the last 3, and 7 \
+             daily, 4 weekly and 6 monthly backups"),
+        label("gantry.backup.keep-hourly", &["backup.keep-hourly"], "24", "Number of hourly backups to keep"),
+        label("gantry.backup.keep-daily", &["backup.keep-daily"], "14", "Number of daily backups to keep"),
+        label("gantry.backup.keep-weekly", &["backup.keep-weekly"], "8", "Number of weekly backups to keep"),
+        label("gantry.backup.keep-monthly", &["backup.keep-monthly"], "12", "Number of monthly backups to keep"),
+        label("gantry.backup.keep-yearly", &["backup.keep-yearly"], "3", "Number of yearly backups to keep"),
     ] },
     Group { title: "Update strategies", applies_to: "services", guide: "guides/blue-green-canary.md", labels: &[
         label("gantry.update.strategy", &["update", "update.strategy"], "canary",

@@ -52,6 +52,18 @@ an invalid value for one of them produces a warning and disables the route. Sett
 turns the service into a job.
 ";
 
+/// The keys whose values are maps with arbitrary keys.
+const MAPS: [(&str, &str); 2] = [
+    (
+        "plans",
+        "Maps the names of [plans](../guides/plans.md#write-a-plan) to a command, a list of phases, or a map with `phases`, `schedule` and `timeout`",
+    ),
+    (
+        "addons",
+        "Maps environment variables to the [add-ons](../guides/addons.md#connect-an-application) whose URLs they receive",
+    ),
+];
+
 pub fn extension_page() -> String {
     let mut page = EXTENSION_INTRO.to_owned();
     for group in GROUPS {
@@ -64,6 +76,10 @@ pub fn extension_page() -> String {
             page += &format!("\n## {}\n\nSee [the guide](../{}).\n{table}", group.title, group.guide);
         }
     }
+    page += &format!(
+        "\n## Plans and add-ons\n{}",
+        table(["Key", "Description"], MAPS.iter().map(|(key, help)| [code(key), (*help).to_owned()]))
+    );
     page += "\n## Fault injection
 
 `faults` maps fault names to these settings. Each fault needs one effect and `for`. The default target is the service itself. See
@@ -94,6 +110,9 @@ pub fn schema() -> Value {
         };
     }
     properties["job"]["type"] = json!(["object", "null"]);
+    for (key, _) in MAPS {
+        properties[key] = json!({"type": "object"});
+    }
     let mut fault = mapping();
     fault["properties"] = fault::KEYS.iter().map(|key| (key.name, setting(key.help))).collect();
     properties["faults"] = json!({"type": ["object", "null"], "additionalProperties": fault});

@@ -6,7 +6,7 @@ use crate::suggest::{Hint, nearest};
 use crate::tree::{Node, Value};
 use gantry_model::http_ingress::all_labels;
 use gantry_model::service::ServiceSpec;
-use gantry_model::{handover, job};
+use gantry_model::{handover, job, plan};
 use std::collections::BTreeMap;
 
 pub(super) const KEY: &str = "x-gantry";
@@ -22,12 +22,20 @@ pub fn labels(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTreeMap
     for (key, node) in entries.iter() {
         let is_section = extension_keys().any(|(known, _)| known.starts_with(&format!("{key}.")));
         match (key.as_ref(), &node.value) {
+            ("stateful" | "backup", Value::Map(below)) if below.is_empty() => {
+                labels.insert(format!("gantry.{key}"), "true".to_owned());
+            }
             (_, Value::Map(below)) if is_section => {
                 for (name, node) in below.iter() {
                     add(&mut labels, node, subject, &format!("{key}.{name}"), notes);
                 }
             }
-            ("job" | "faults", _) => {}
+            ("job" | "faults" | "addons", _) => {}
+            ("plans", Value::Map(plans)) => {
+                labels.extend(plans.iter().map(|(name, node)| plan_label(name, node)))
+            }
+            ("plans", _) => notes
+                .refuse(subject.path(&format!("{KEY}.{key}")), "expected a map, such as {repair: COMMAND}"),
             ("autoscale", _) => notes
                 .refuse(subject.path(&format!("{KEY}.{key}")), "expected a map, such as {max: 10, cpu: 0.5}"),
             _ if key.contains('.') => notes.refuse(
@@ -44,6 +52,24 @@ pub fn labels(subject: &ServiceContext<'_>, notes: &mut Diagnostics) -> BTreeMap
         None => {}
     }
     labels
+}
+
+/// Returns the label that defines a plan: a command as it is, and anything else as JSON.
+fn plan_label(name: &str, node: &Node) -> (String, String) {
+    fn json(node: &Node) -> serde_json::Value {
+        match &node.value {
+            Value::Null => serde_json::Value::Null,
+            Value::List(all) => all.iter().map(json).collect(),
+            Value::Map(all) => all.iter().map(|(key, node)| (key.to_string(), json(node))).collect(),
+            value => value.to_string().into(),
+        }
+    }
+    let value = match &node.value {
+        Value::List(_) => serde_json::json!({"phases": json(node)}).to_string(),
+        Value::Map(_) => json(node).to_string(),
+        _ => text(node, "").unwrap_or_default(),
+    };
+    (format!("{}{name}", plan::LABEL_PREFIX), value)
 }
 
 /// Rejects invalid job settings and invalid handover settings. Also rejects HTTP ingress settings if `host`
@@ -73,7 +99,10 @@ fn suggest(key: &str) -> Hint {
         .filter(|known| known.ends_with(&format!(".{key}")) || !key.contains('.') && key.starts_with(known))
         .collect();
     if nested.is_empty() {
-        nearest(key, known().chain(known().filter_map(|known| known.split('.').next())))
+        nearest(
+            key,
+            known().chain(["plans", "addons"]).chain(known().filter_map(|known| known.split('.').next())),
+        )
     } else {
         Hint(Some(nested.join(" or ")))
     }
@@ -83,9 +112,8 @@ fn job_label(key: &str) -> String {
     format!("{}{key}", job::PREFIX)
 }
 
-/// Rewrites the Compose service names in a job's `after` list to cluster service names.
-pub fn name_leaders(subject: &ServiceContext<'_>, labels: &mut BTreeMap<String, String>) {
-    let Some(after) = labels.get_mut(&job_label("after")) else { return };
+/// Rewrites the Compose service names in a job's `after` list and in affinity rules to cluster service names.
+pub fn name_services(subject: &ServiceContext<'_>, labels: &mut BTreeMap<String, String>) {
     let named = |leader: &str| {
         let (key, condition) = leader.split_at(leader.find(':').unwrap_or(leader.len()));
         match subject.project.services.contains_key(key) || subject.project.disabled.contains_key(key) {
@@ -93,7 +121,11 @@ pub fn name_leaders(subject: &ServiceContext<'_>, labels: &mut BTreeMap<String, 
             false => leader.to_owned(),
         }
     };
-    *after = after.split(',').map(str::trim).map(named).collect::<Vec<_>>().join(",");
+    for key in [&job_label("after"), "gantry.affinity", "gantry.anti-affinity"] {
+        if let Some(list) = labels.get_mut(key) {
+            *list = list.split(',').map(str::trim).map(named).collect::<Vec<_>>().join(",");
+        }
+    }
 }
 
 fn add(

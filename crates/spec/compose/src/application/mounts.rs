@@ -6,6 +6,7 @@ use gantry_model::container::{
     BindOptions, DriverConfig, ImageOptions, Mount as Wanted, TmpfsOptions, VolumeOptions,
 };
 use gantry_model::digest::Digest;
+use gantry_model::service::ServiceSpec;
 use gantry_model::task_volume::{ANONYMOUS_LABEL, is_application_path, is_below};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +30,32 @@ pub fn mounts(subject: &ServiceContext<'_>, wished: &[String], notes: &mut Diagn
     let missing = wished.iter().filter(|path| !covered.contains(path.trim_end_matches('/')));
     mounts.extend(missing.map(|path| nameless(subject, path)));
     mounts
+}
+
+/// Gives each member of a stateful service its own instance of each local volume: `shop_data-1`,
+/// `shop_data-2`.
+pub fn give_members_volumes(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut Diagnostics) {
+    let is_stateful = spec.is_stateful();
+    let Some(container) = spec.task_template.container_spec.as_mut().filter(|_| is_stateful) else { return };
+    for mount in
+        container.mounts.iter_mut().filter(|it| it.is_node_bound() && !it.source.contains(SLOT_TEMPLATE))
+    {
+        // The managers reject external volumes, which have no key here, and say how to name them.
+        let Some(key) = mount.volume_options.as_ref().and_then(|it| it.labels.get(LABEL_VOLUME)) else {
+            continue;
+        };
+        let mounts_it = |service: &Service| {
+            service.volumes.iter().any(|it| it.kind == MountKind::Volume && it.source == *key)
+        };
+        let mut services = subject.project.services.iter().chain(&subject.project.disabled);
+        if let Some((other, _)) = services.find(|(name, service)| *name != subject.key && mounts_it(service))
+        {
+            let reason =
+                format!("each member has its own volume {key}, so service {other} cannot mount it too");
+            notes.refuse(subject.path("volumes"), reason);
+        }
+        mount.source = format!("{}-{SLOT_TEMPLATE}", mount.source);
+    }
 }
 
 /// Returns the mount points that a service inherits through `volumes_from`. As in Docker, these take

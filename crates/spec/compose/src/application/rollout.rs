@@ -32,12 +32,13 @@ pub fn apply(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut D
     let deploy = subject.service.deploy.clone().unwrap_or_default();
     spec.labels.extend(extension::labels(subject, notes));
     spec.labels.extend(deploy.labels.clone());
-    extension::name_leaders(subject, &mut spec.labels);
+    extension::name_services(subject, &mut spec.labels);
     spec.mode = mode(subject, &deploy, notes);
     extension::check(subject, spec, notes);
     if !spec.mode.is_job() {
         let is_alone = !may_overlap(subject)
             || has_link_address(&spec.task_template.networks)
+            || spec.is_stateful()
             || is_singleton(spec) == Ok(true);
         let usual = if is_alone { UpdateOrder::StopFirst } else { UpdateOrder::StartFirst };
         spec.update_config = Some(update(subject, deploy.update_config.as_ref(), usual));
@@ -51,7 +52,12 @@ pub fn apply(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut D
     let heals = !lifecycle(subject, &deploy, spec, notes).is_compose()
         || is_scaled(spec)
         || is_singleton(spec) == Ok(true);
-    let usual = if heals { RestartCondition::OnFailure } else { RestartCondition::Never };
+    let usual = match heals {
+        // A database exits with 0 when it is told to shut down, or when its node does.
+        _ if spec.is_stateful() => RestartCondition::Any,
+        true => RestartCondition::OnFailure,
+        false => RestartCondition::Never,
+    };
     let template = &mut spec.task_template;
     template.resources = resources(subject, &deploy, notes);
     template.restart_policy = Some(restart(subject, deploy.restart_policy.as_ref(), usual));
