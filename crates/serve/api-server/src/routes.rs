@@ -37,6 +37,7 @@ mod maintenance;
 mod migration;
 mod networks;
 mod nodes;
+mod plans;
 mod plugins;
 mod qos_classes;
 mod quotas;
@@ -115,6 +116,7 @@ fn table() -> Routes {
         .merge(tasks::routes())
         .merge(live_migration::routes())
         .merge(jobs::routes())
+        .merge(plans::routes())
         .merge(ingress_config::routes())
         .merge(qos_classes::routes())
         .merge(resources::routes())

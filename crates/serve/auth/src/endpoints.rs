@@ -90,6 +90,13 @@ const TABLE: &[(&str, Requirement)] = &[
     ("POST /volumes/prune", Any(Delete, Kind::Volume)),
     ("GET /volumes/{*name}", On(Read, ResourceParam::Volume)),
     ("DELETE /volumes/{*name}", On(Delete, ResourceParam::Volume)),
+    ("GET /gantry/volumes/{name}/snapshots", On(Read, ResourceParam::Volume)),
+    (
+        "POST /gantry/volumes/{name}/snapshots /gantry/volumes/{name}/clone /gantry/volumes/{name}/resize",
+        On(Use, ResourceParam::Volume),
+    ),
+    ("DELETE /gantry/volumes/{name}/snapshots/{snapshot}", On(Delete, ResourceParam::Volume)),
+    ("POST /gantry/volumes/{name}/snapshots/{snapshot}/restore", On(Delete, ResourceParam::Volume)),
     ("GET /gantry/volumes/backup", Any(Use, Kind::Volume)),
     // A backup can contain arbitrary labels and options.
     ("POST /gantry/volumes/restore", Everything),
@@ -106,6 +113,16 @@ const TABLE: &[(&str, Requirement)] = &[
     ("GET /services/{id}/logs", On(Logs, ResourceParam::Service)),
     ("DELETE /services/{id}", On(Delete, ResourceParam::Service)),
     ("POST /gantry/services/{id}/promote /gantry/services/{id}/abort", On(Update, ResourceParam::Service)),
+    ("GET /gantry/plans", Any(Read, Kind::Service)),
+    (
+        "GET /gantry/services/{id}/members /gantry/services/{id}/plans /gantry/services/{id}/backups",
+        On(Read, ResourceParam::Service),
+    ),
+    ("POST /gantry/services/{id}/plans/{name}/{command}", On(Operate, ResourceParam::Service)),
+    ("POST /gantry/services/{id}/members/{member}/replace", On(Update, ResourceParam::Service)),
+    // The backups may be those of a removed service that had the same name.
+    ("POST /gantry/services/{id}/restore", Everything),
+    ("POST /gantry/backups/init", Everything),
     ("GET /tasks/{id}", On(Read, ResourceParam::Task)),
     ("GET /tasks/{id}/logs", On(Logs, ResourceParam::Task)),
     ("POST /gantry/tasks/{id}/move", On(Operate, ResourceParam::Task)),

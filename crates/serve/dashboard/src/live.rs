@@ -138,9 +138,9 @@ impl SentState {
             let finished = state.persistent_services().flat_map(|service| finished_tasks(&state, service));
             let finished: HashSet<&str> = finished.map(|task| task.id.as_str()).collect();
             let is_shown = |task: &&Arc<Task>| {
-                task.desired_state <= TaskState::Complete
-                    || !task.status.state.is_terminal()
-                    || finished.contains(task.id.as_str())
+                let is_current =
+                    task.desired_state <= TaskState::Complete || !task.status.state.is_terminal();
+                task.operation.is_none() && (is_current || finished.contains(task.id.as_str()))
             };
             for task in
                 state.tasks().iter().filter(is_shown).filter(|task| sees_task(principal, &state, task))
@@ -265,6 +265,12 @@ struct ServiceRow<'a> {
     /// Whether the service is a Gantry job, whose executions are recorded as runs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_runs: bool,
+    /// Whether the service's replicas are members.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_stateful: bool,
+    /// Whether the service has plans.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_plans: bool,
     /// The desired number of replicas or completions, or `None` in global mode.
     #[serde(skip_serializing_if = "Option::is_none")]
     wanted: Option<u64>,
@@ -293,6 +299,8 @@ fn service_row(service: &Service) -> ServiceRow<'_> {
         image: spec.task_template.container_spec.as_ref().map_or("", |container| &container.image),
         mode: spec.mode.as_str(),
         has_runs: job::is_job(spec),
+        is_stateful: spec.is_stateful(),
+        has_plans: !service.plans.is_empty(),
         wanted,
         ports: &service.endpoint.ports,
         update: service.update_status.as_ref(),

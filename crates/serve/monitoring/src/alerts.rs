@@ -10,6 +10,7 @@ mod crash_loops;
 mod custom;
 mod http_errors;
 mod node;
+mod plans;
 mod reboot;
 mod routes;
 pub mod rules;

@@ -169,6 +169,7 @@ fn routing_warnings(daemon: &Daemon, spec: &ServiceSpec) -> Vec<String> {
 fn unknown_labels(spec: &ServiceSpec) -> Vec<String> {
     let is_unknown = |key: &&String| {
         key.starts_with("gantry.")
+            && !gantry_compose::labels::is_service_label(key)
             && !key.starts_with("gantry.http.")
             && !key.starts_with(http_ingress::SCALE_PREFIX)
             && *key != gantry_compose::application::LABEL_SCALE

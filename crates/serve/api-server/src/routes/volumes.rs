@@ -1,4 +1,4 @@
-//! The `/volumes` endpoints, and volume backup and restore.
+//! The `/volumes` endpoints, and volume snapshots, backup and restore.
 //!
 //! `GET /gantry/volumes/backup?name=` streams a backup, and `POST /gantry/volumes/restore?name=&force=`
 //! restores one. With `check=1`, the restore is only validated.
@@ -10,8 +10,11 @@ use axum::extract::Path;
 use gantry_api::volume::{VolumeCreateBody, VolumeInfo, VolumeList, VolumesPruned};
 use gantry_auth::resource::ResourceParam;
 use gantry_auth::{Principal, admission};
-use gantry_endpoints::node::{BackUpVolume, RestoreVolume};
-use gantry_engine::{OverwritePolicy, VolumeRequest, VolumeView};
+use gantry_endpoints::node::{
+    BackUpVolume, CloneVolume, CreateSnapshot, ListSnapshots, RemoveSnapshot, ResizeVolume, RestoreSnapshot,
+    RestoreVolume, VolumeSnapshot,
+};
+use gantry_engine::{OverwritePolicy, Snapshot, VolumeRequest, VolumeView};
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, body, stream};
 use gantry_planner::usage::Scope;
 use gantry_rbac::{Kind, Operation, Verb};
@@ -24,6 +27,12 @@ pub(super) fn routes() -> Routes {
         .route("/volumes/prune", post(prune))
         // Plugin volume names may contain slashes.
         .route("/volumes/{*name}", get(inspect).delete(remove).put(update))
+        .endpoint(snapshots)
+        .endpoint(create_snapshot)
+        .endpoint(remove_snapshot)
+        .endpoint(restore_snapshot)
+        .endpoint(clone)
+        .endpoint(resize)
         .raw_endpoint::<BackUpVolume, _>(backup)
         .raw_endpoint::<RestoreVolume, _>(restore)
 }
@@ -122,6 +131,38 @@ async fn prune(daemon: Shared, principal: Principal, call: RequestContext) -> Re
         volumes_deleted: Some(pruned.removed),
         space_reclaimed: pruned.space_reclaimed,
     })
+}
+
+fn describe(Snapshot { name, created, path }: Snapshot) -> VolumeSnapshot {
+    VolumeSnapshot { name, created_at: created.into(), path: path.to_string_lossy().into_owned() }
+}
+
+async fn snapshots(daemon: Shared, request: ListSnapshots) -> Result<Vec<VolumeSnapshot>, ApiError> {
+    Ok(daemon.engine.volumes.snapshots(&request.name).await?.into_iter().map(describe).collect())
+}
+
+async fn create_snapshot(daemon: Shared, request: CreateSnapshot) -> Result<VolumeSnapshot, ApiError> {
+    Ok(describe(daemon.engine.volumes.create_snapshot(&request.name, request.snapshot).await?))
+}
+
+async fn remove_snapshot(daemon: Shared, request: RemoveSnapshot) -> Result<(), ApiError> {
+    Ok(daemon.engine.volumes.remove_snapshot(&request.name, request.snapshot).await?)
+}
+
+async fn restore_snapshot(daemon: Shared, request: RestoreSnapshot) -> Result<VolumeSnapshot, ApiError> {
+    Ok(describe(daemon.engine.volumes.restore_snapshot(&request.name, request.snapshot).await?))
+}
+
+async fn clone(daemon: Shared, principal: Principal, request: CloneVolume) -> Result<VolumeInfo, ApiError> {
+    let mut new = VolumeRequest { name: Some(request.to), ..VolumeRequest::default() };
+    admission::volume::create(&daemon.authorizer, &principal, &mut new)?;
+    let made = daemon.engine.volumes.create_clone(&request.name, request.snapshot, new).await?;
+    daemon.cluster.report_volumes().await;
+    Ok(info(&made))
+}
+
+async fn resize(daemon: Shared, request: ResizeVolume) -> Result<(), ApiError> {
+    Ok(daemon.engine.volumes.resize(&request.name, &request.size).await?)
 }
 
 async fn backup(

@@ -136,7 +136,28 @@ fn contents(
     let host = HostAdmission { authorizer, principal, labels: &spec.labels };
     http_ingress::admit(host, state, spec, old)?;
     admit_directives(host, state, spec, old)?;
+    admit_backups(principal, spec, old)?;
     template(authorizer, principal, state, spec)
+}
+
+/// Checks that the principal may use the service's backup repository. The repository is found by name and
+/// outlives its service, so a grant that selects by label does not show that the backups are the principal's.
+fn admit_backups(
+    principal: &Principal,
+    spec: &ServiceSpec,
+    old: Option<&ServiceSpec>,
+) -> Result<(), ApiError> {
+    let repository = |spec: &ServiceSpec| {
+        spec.enables(gantry_model::backup::LABEL)
+            .then(|| (spec.name.clone(), spec.labels.get(LABEL_STACK).cloned()))
+    };
+    if repository(spec).is_none() || repository(spec) == old.and_then(repository) {
+        return Ok(());
+    }
+    principal.require(&Operation::named(Verb::Update, Kind::Service, &spec.name)).map_err(|mut refusal| {
+        refusal.message += ". To enable backups, you need a grant that selects the service by name";
+        refusal
+    })
 }
 
 /// Checks permissions for the service and container labels that the managers act on, such as the scheduler,

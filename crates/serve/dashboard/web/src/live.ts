@@ -48,6 +48,8 @@ export interface Service {
   Image: string;
   Mode: string;
   HasRuns?: boolean;
+  IsStateful?: boolean;
+  HasPlans?: boolean;
   Wanted?: number;
   Ports?: Port[];
   Update?: { State: string; Message: string; StartedAt?: string; CompletedAt?: string };

@@ -31,6 +31,7 @@ export const PATHS = {
   InspectWindow: "/gantry/maintenance/{name}",
   InspectMigration: "/gantry/migration",
   GetOpenApi: "/gantry/openapi.json",
+  ListPlans: "/gantry/plans",
   ListProviders: "/gantry/providers",
   InspectProvider: "/gantry/providers/{name}",
   ListQuotas: "/gantry/quotas",
@@ -39,6 +40,8 @@ export const PATHS = {
   ListKinds: "/gantry/resources",
   ListApplicationResources: "/gantry/resources/application",
   InspectApplicationResource: "/gantry/resources/application/{name}",
+  ListBackupConfigResources: "/gantry/resources/backup-config",
+  InspectBackupConfigResource: "/gantry/resources/backup-config/{name}",
   ListCertificateResources: "/gantry/resources/certificate",
   InspectCertificateResource: "/gantry/resources/certificate/{name}",
   ListFaultResources: "/gantry/resources/fault",
@@ -64,6 +67,9 @@ export const PATHS = {
   PreviewSchedule: "/gantry/schedule",
   ListSchedulerTasks: "/gantry/schedulers/{name}/tasks",
   InspectSchedulerTask: "/gantry/schedulers/{name}/tasks/{task}",
+  ListBackups: "/gantry/services/{id}/backups",
+  ListMembers: "/gantry/services/{id}/members",
+  ListServicePlans: "/gantry/services/{id}/plans",
   VerifyImage: "/gantry/signatures",
   ListSockets: "/gantry/sockets",
   InspectSocket: "/gantry/sockets/{name}",
@@ -73,6 +79,7 @@ export const PATHS = {
   ListUsers: "/gantry/users",
   InspectUser: "/gantry/users/{name}",
   ListBoundVolumes: "/gantry/volumes",
+  ListSnapshots: "/gantry/volumes/{name}/snapshots",
   GetIdentity: "/gantry/whoami",
 };
 
@@ -106,6 +113,7 @@ export interface Operations {
   InspectWindow: { parameters: { name: string; }; response: WindowView };
   InspectMigration: { parameters: {  }; response: MigrationStatus | null };
   GetOpenApi: { parameters: {  }; response: unknown };
+  ListPlans: { parameters: {  }; response: Array<PlanView> };
   ListProviders: { parameters: {  }; response: Array<ProviderView> };
   InspectProvider: { parameters: { name: string; }; response: ProviderView };
   ListQuotas: { parameters: {  }; response: Array<QuotaStatus> };
@@ -114,6 +122,8 @@ export interface Operations {
   ListKinds: { parameters: {  }; response: Array<KindInfo> };
   ListApplicationResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ApplicationResource> };
   InspectApplicationResource: { parameters: { name: string; }; response: ApplicationResource };
+  ListBackupConfigResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<BackupConfigResource> };
+  InspectBackupConfigResource: { parameters: { name: string; }; response: BackupConfigResource };
   ListCertificateResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<CertificateResource> };
   InspectCertificateResource: { parameters: { name: string; }; response: CertificateResource };
   ListFaultResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<FaultResource> };
@@ -139,6 +149,9 @@ export interface Operations {
   PreviewSchedule: { parameters: { schedule: string; zone?: string; count?: number; from?: string; }; response: Array<UpcomingTime> };
   ListSchedulerTasks: { parameters: { name: string; }; response: Array<SchedulerTask> };
   InspectSchedulerTask: { parameters: { name: string; task: string; }; response: SchedulerTask };
+  ListBackups: { parameters: { id: string; }; response: Array<BackupView> };
+  ListMembers: { parameters: { id: string; }; response: Array<MemberView> };
+  ListServicePlans: { parameters: { id: string; }; response: Array<PlanView> };
   VerifyImage: { parameters: { name: string; platform?: string; }; response: VerifiedImage };
   ListSockets: { parameters: {  }; response: Array<SocketView> };
   InspectSocket: { parameters: { name: string; }; response: SocketView };
@@ -148,10 +161,12 @@ export interface Operations {
   ListUsers: { parameters: {  }; response: Array<UserView> };
   InspectUser: { parameters: { name: string; }; response: UserView };
   ListBoundVolumes: { parameters: {  }; response: Array<BoundVolume> };
+  ListSnapshots: { parameters: { name: string; }; response: Array<VolumeSnapshot> };
   GetIdentity: { parameters: {  }; response: Whoami };
 }
 
 export type AccessReview = { Allowed: boolean; Reason: string; };
+export type Action = { Add: StartReason; } | "Remove" | "Update" | "Stop" | "ForceStop" | { Start: StartReason | null; } | "Wait" | { Reassign: string | null; } | { Hook: Hook2; } | { Execute: OperationKind; } | { RunOnPeer: string; };
 export type ActiveInjections = { Injections: Array<Injection>; Warnings: Array<string>; };
 export type Alert = { About: string; Advice: string; IsOfCluster?: boolean; Node?: string; Rule: string; Severity: Severity; SilencedBy?: Array<string>; Since: string; Summary: string; };
 export type AppArmor = { Mode?: string; };
@@ -166,6 +181,11 @@ export type AuditEntry = { By: string; Detail?: string; From: string; Kind: stri
 export type AuditOutcome = "begun" | "done" | "failed" | "refused";
 export type AuditPage = { Lines: Array<AuditEntry>; Warnings: Array<string>; };
 export type Availability = "active" | "pause" | "drain";
+export type BackupConfigInput = { Environment?: Record<string, string>; Password?: string; Root: string; Schedule?: string; };
+export type BackupConfigResource = { Kind: "backup-config"; Metadata: Metadata; Spec: BackupConfigInput; Status: BackupStatus | null; };
+export type BackupSource = { Command?: string | null; ID?: string; };
+export type BackupStatus = { AttemptedAt: string | null; Error: string; Root: string; SucceededAt: string | null; };
+export type BackupView = { ID: string; Repository: string; Snapshot: string; Source: string; Time: string; };
 export type Bandwidth = { Limit: number; Promised: number; };
 export type BandwidthInput = { Limit?: number; Promised?: number; };
 export type BindOptions = { CreateMountpoint?: boolean; NonRecursive?: boolean; Propagation?: string; ReadOnlyForceRecursive?: boolean; ReadOnlyNonRecursive?: boolean; };
@@ -241,6 +261,7 @@ export type HealthConfig = { Interval?: number; Retries?: number; StartInterval?
 export type HealthConfigInput = { Interval?: number; Retries?: number; StartInterval?: number; StartPeriod?: number; Test?: Array<string>; Timeout?: number; };
 export type HealthRow = { Desired: number; Last: number; Lowest: number; SecondsShort: number; Subject: string; };
 export type Hook = { Command: Array<string>; Env?: Array<string>; Privileged?: boolean; User?: string; WorkingDir?: string; };
+export type Hook2 = "after-bootstrap" | "before-join" | "before-leave" | "after-leave";
 export type HookInput = { Command?: Array<string>; Env?: Array<string>; Privileged?: boolean; User?: string; WorkingDir?: string; };
 export type Hooks = { PostStart?: Array<Hook>; PreStart?: Array<InitContainer>; PreStop?: Array<Hook>; };
 export type HooksInput = { PostStart?: Array<HookInput>; PreStart?: Array<InitContainerInput>; PreStop?: Array<HookInput>; };
@@ -271,6 +292,7 @@ export type LogDriverInput = { Name?: string; Options?: Record<string, string>; 
 export type Maintenance = { Availability: Availability; End: string; Start: string; Window: string; };
 export type MaintenanceWindowResource = { Kind: "maintenance-window"; Metadata: Metadata; Spec: Record<string, string>; Status: null; };
 export type ManagerInfo = { Addr: string; Error: string; Hostname: string; Index: number; Leader: boolean; NodeID: string; };
+export type MemberView = { Address: string | null; Message: string; Name: string; Node: string; NodeAddress: string | null; Ready: boolean; Role: string; Slot: number; TaskID: string | null; };
 export type Metadata = { CreatedAt?: string | null; DeletedAt?: string | null; Finalizers?: Array<string>; ID: string; Labels?: Record<string, string>; Name: string; Owner?: ResourceKey | null; UpdatedAt?: string | null; Version: Version; };
 export type MigrationPhase = "switching" | "switched" | "returning" | "finishing" | "finished";
 export type MigrationStatus = { Containers: number; DataRoot: string; Phase: MigrationPhase; Services: number; Since: string; Volumes: number; };
@@ -289,6 +311,7 @@ export type NetworkQos = { Inward: Bandwidth; Outward: Bandwidth; Priority: Prio
 export type NetworkQosInput = { Inward?: BandwidthInput; Outward?: BandwidthInput; Priority?: PriorityInput; };
 export type NodePlatform = { Architecture: string; OS: string; };
 export type NodePlatformInput = { Architecture?: string; OS?: string; };
+export type OperationKind = { Run: string; } | "ClearVolumes" | "Preload" | { Backup: BackupSource; } | { BackupSnapshot: string; } | { Prune: Retention; } | { CheckBackup: BackupSource; } | { Restore: BackupSource; };
 export type Origin = { Claims: Array<string>; Provider: string; Subject: string; };
 export type OverallStatus = "ok" | "warning" | "critical" | "unknown";
 export type Overlap = "allow" | "skip" | "queue" | "replace";
@@ -296,6 +319,9 @@ export type Placement = { Constraints?: Array<string>; MaxReplicas?: number; Pla
 export type PlacementInput = { Constraints?: Array<string>; MaxReplicas?: number; Platforms?: Array<NodePlatformInput>; Preferences?: Array<PlacementPreferenceInput>; };
 export type PlacementPreference = { Spread?: SpreadOver | null; };
 export type PlacementPreferenceInput = { Spread?: SpreadOverInput | null; };
+export type Plan = { DueSince?: string | null; Failures?: number; Held?: Array<number>; Message?: string; Name: string; NextAt?: string | null; StartedAt?: string | null; State: PlanState; StepStartedAt?: string | null; Steps: Array<Step2>; SucceededAt?: string | null; Target?: Target | null; TaskID?: string | null; };
+export type PlanState = "idle" | "running" | "paused" | "failed" | "complete" | "canceled";
+export type PlanView = { Plan: Plan; Service: string; ServiceID: string; Step: string; };
 export type Port = string;
 export type PortConfig = { GantryHostIP?: string | ""; GantryLastPort?: number | null; Name?: string; Protocol: Transport; PublishMode: PublishMode; PublishedPort: number; TargetPort: number; };
 export type PortConfigInput = { GantryHostIP?: string | ""; GantryLastPort?: number | null; Name?: string; Protocol?: TransportInput; PublishMode?: PublishModeInput; PublishedPort?: number; TargetPort?: number; };
@@ -339,6 +365,7 @@ export type ResourceRequirements = { Limits?: TaskResources | null; MemorySwappi
 export type ResourceRequirementsInput = { Limits?: TaskResourcesInput | null; MemorySwappiness?: number | null; Reservations?: TaskResourcesInput | null; SwapBytes?: number | null; };
 export type RestartCondition = "none" | "on-failure" | "any";
 export type RestartConditionInput = "none" | "on-failure" | "any";
+export type Retention = Record<string, number>;
 export type RoleView = { CreatedAt?: string | null; Description: string; Grants: Array<Grant>; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
 export type Run = { Cause: Cause; Due: string; EndedAt: string | null; ID: RunId; Job: string; JobID: string; Needs?: Array<UpstreamRun>; Number: number; Origin: RunId | null; ReadyAt: string; Reason: string; Shards: Array<Shard>; StartedAt: string | null; State: RunState; Tasks: number; Untold?: boolean; Version: Version; };
 export type RunId = string;
@@ -365,10 +392,14 @@ export type SocketView = { CreatedAt?: string | null; HasPassword?: boolean | nu
 export type SpreadOver = { SpreadDescriptor: string; };
 export type SpreadOverInput = { SpreadDescriptor?: string; };
 export type Stage = "release_ports" | "acquire_ports" | "services";
+export type StartReason = "bootstrap" | "join" | "restart" | "replace" | "restore";
 export type StatusReport = { Alerts: Array<Alert>; Cluster: ClusterSummary | null; IsWorker: boolean; Status: OverallStatus; Unknown: Array<string>; };
+export type Step2 = { Action: Action; Phase: string; Slot: number; State: StepState; };
+export type StepState = "pending" | "complete" | "skipped" | "failed";
 export type StoreInfo = { Generation: number; Managers: Array<ManagerInfo>; Prefix: string; URL: string; };
 export type Subnet = string;
 export type SubnetInput = string;
+export type Target = { Replicas: number; SpecVersion: number; };
 export type TaskResources = { GenericResources?: Array<GenericResource>; MemoryBytes?: number; NanoCPUs?: number; Pids?: number; };
 export type TaskResourcesInput = { GenericResources?: Array<GenericResourceInput>; MemoryBytes?: number; NanoCPUs?: number; Pids?: number; };
 export type TaskRestartPolicy = { Condition: RestartCondition | ""; Delay?: number | null; MaxAttempts?: number | null; Window?: number | null; };
@@ -405,6 +436,7 @@ export type VolumeMoveStatus = { CopiedBytes: number; ID: string; Message: strin
 export type VolumeOptions = { DriverConfig?: DriverConfig | null; Labels?: Record<string, string>; NoCopy?: boolean; Subpath?: string; };
 export type VolumeOptionsInput = { DriverConfig?: DriverConfigInput | null; Labels?: Record<string, string>; NoCopy?: boolean; Subpath?: string; };
 export type VolumeResource = { Kind: "volume"; Metadata: Metadata; Spec: VolumeInput; Status: null; };
+export type VolumeSnapshot = { CreatedAt: string; Name: string; Path: string; };
 export type WeightDevice = { Path: string; Weight: number; };
 export type WeightDeviceInput = { Path?: string; Weight?: number; };
 export type Whoami = { By: string; ExpiresAt?: string | null; Grants: Array<Grant>; Groups: Array<string>; HasUsers: boolean; Name: string; Only: Array<Grant>; TokenID?: string; };

@@ -318,6 +318,30 @@ const CASES = {
     }
   },
 
+  async members(page) {
+    const confirm = async (button, name) => {
+      await press(page, button);
+      await page.getByRole("dialog").getByRole("button", { name }).click();
+    };
+    await open(page, "Services");
+    await follow(page, "ring");
+    await tab(page, "Members");
+    await cell(page, "members", "primary");
+    await inspect(page, "Members");
+    await confirm("Replace", "Replace");
+    await tab(page, "Plans");
+    await cell(page, "plans", "replace");
+    await confirm("Start", "Start plan");
+    await see(page, "exited with code 3");
+    await inspect(page, "Plans");
+    await confirm("Skip", "Skip step");
+    await page.getByRole("row").filter({ hasText: "repair" }).getByText("complete").waitFor({ timeout: LONG });
+    await open(page, "Volumes");
+    await follow(page, "sized");
+    await confirm("Take snapshot", "Take snapshot");
+    await cell(page, "snapshots", /\d{8}T\d{6}Z/);
+  },
+
   async work(page) {
     await open(page, "Services");
     await page.getByRole("link", { name: "shop_web" }).click();

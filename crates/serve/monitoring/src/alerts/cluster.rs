@@ -47,6 +47,7 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         ));
         alerts.extend(invalid_resources(&state));
         alerts.extend(super::volumes::evaluate(&state));
+        alerts.extend(super::plans::evaluate(&state, monitor.cluster.now()));
         alerts.extend(invalid_services(&state));
         alerts.extend(jobs(&state, monitor.cluster.now()));
         let mut loops = monitor.alerts.crash_loops.lock();

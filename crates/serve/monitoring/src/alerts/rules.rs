@@ -52,6 +52,11 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("VolumeUnavailable", "A service cannot start because its volume is unavailable"),
     ("VolumeDuplicated", "A service uses a volume on one node, and a different node has an unused volume with the same name"),
     ("VolumeMoveFailed", "A volume move has failed in the last hour"),
+    ("DrainBlocked", "A member of a stateful service has kept running on a drained node for one minute, because stopping it would exceed the disruption budget"),
+    ("PlanFailed", "A step of a plan has failed"),
+    ("PlanStalled", "A step of a plan has been waiting for 10 minutes"),
+    ("BackupFailed", "The last backup of a service or of the cluster state has failed"),
+    ("BackupOverdue", "A scheduled backup is not running, and has not completed one hour after it was due"),
     (INVALID_RULES_ALERT, "The `alert-rules` file is invalid, so the daemon keeps using the rules that it last loaded successfully"),
 ];
 

@@ -10,6 +10,7 @@ import { Specification } from "../specification";
 import { ask, Card, Facts, List, Page, State, Tabs, chosenTab, usePolled, type Row } from "../ui";
 import { ago, image, many } from "../words";
 import { Happened, isAbout } from "./events";
+import { Members, Plans } from "./plans";
 import { JobList, Runs } from "./runs";
 
 /** Returns the host for published port links: the page's hostname or, on localhost, the connected node's address. */
@@ -153,7 +154,8 @@ export function ServicePage({ id }: { id: string }) {
   const service = services.value.get(id);
   const page = ["services", id];
   if (!service) return <Page title="Service"><p>This service no longer exists.</p></Page>;
-  const tabs = !service.HasRuns ? TABS : ["Runs", ...TABS.slice(isTransient(service) ? 2 : 0)];
+  const extra = [...(service.IsStateful ? ["Members"] : []), ...(service.HasPlans ? ["Plans"] : [])];
+  const tabs = !service.HasRuns ? ["Tasks", ...extra, ...TABS.slice(1)] : ["Runs", ...TABS.slice(isTransient(service) ? 2 : 0)];
   const tab = chosenTab(tabs, page);
   const running = current(service).filter((task) => ["running", "unhealthy"].includes(task.State) && task.ContainerID);
   return (
@@ -168,6 +170,8 @@ export function ServicePage({ id }: { id: string }) {
       <Tabs names={tabs} page={page} />
       {tab === "Runs" && <Runs service={service} />}
       {tab === "Tasks" && <Tasks service={service} />}
+      {tab === "Members" && <Members service={service} />}
+      {tab === "Plans" && <Plans service={service} />}
       {tab === "Log" && <Logs of={[{ way: "here", path: `/services/${id}/logs`, isService: true }]} />}
       {tab === "Usage" && <Curves of={[ofService(id, "all containers")]} each={running.map((task) => ofContainer(wayTo(task.NodeID), task.ContainerID ?? "", taskName(task)))} />}
       {tab === "Events" && <Happened is={(event) => isAbout(id, event)} />}

@@ -1,12 +1,12 @@
 // Volume list and detail pages.
 
-import { filters, get, noSystem, read, type Json } from "../api";
+import { act, filters, get, noSystem, read, type Json } from "../api";
 import { Curves, ofVolume } from "../chart";
 import { ContainerLink, NodeLink, Remove, useEverywhere } from "../everywhere";
 import { lost, nodes } from "../live";
 import { to } from "../route";
 import { Fixed, settings } from "../specification";
-import { Card, Facts, List, Page, State, Trouble, usePolled } from "../ui";
+import { ask, Card, Facts, List, Page, State, Trouble, usePolled } from "../ui";
 import { ago, bytes, many } from "../words";
 import { Happened, isAbout } from "./events";
 import { NodeState } from "./overview";
@@ -51,6 +51,28 @@ function BoundVolumes() {
   );
 }
 
+function Snapshots({ way, name }: { way: string; name: string }) {
+  const [all, error, again] = usePolled((signal) => read(way, "ListSnapshots", { name }, signal), 10_000, way, name);
+  const path = `/gantry/volumes/${name}/snapshots`;
+  const create = (
+    <button type="button" onClick={() => ask({
+      title: `Take a snapshot of ${name}`, verb: "Take snapshot",
+      command: () => `gantry volume snapshot create ${name}`,
+      run: () => act(way, path).then(again),
+    })}>Take snapshot</button>
+  );
+  return (
+    <Card title="Snapshots" aside={create}>
+      <Trouble text={error} />
+      <List label="snapshots" none="No snapshots." head={["Name", "Created", "Actions"]}
+        rows={all?.map((one) => ({
+          key: one.Name,
+          cells: [one.Name, ago(one.CreatedAt), <Remove isSmall way={way} path={`${path}/${one.Name}`} name={one.Name} command={`volume snapshot rm ${name} ${one.Name}`} then={again} />],
+        }))} />
+    </Card>
+  );
+}
+
 export function VolumePage({ way, name }: { way: string; name: string }) {
   const path = `/volumes/${encodeURIComponent(name)}`;
   const [answer, error] = usePolled(async (signal) => Promise.all([
@@ -70,6 +92,7 @@ export function VolumePage({ way, name }: { way: string; name: string }) {
       <Facts facts={[
         ["Node", <NodeLink id={way} />],
         ["Size", size === undefined ? "" : bytes(size)],
+        ["Available", volume.Status?.SizeBytes && `${bytes(volume.Status.AvailableBytes)} of ${bytes(volume.Status.SizeBytes)}`],
         ["Driver", volume.Driver],
         ["Created", ago(volume.CreatedAt)],
         ["Mount point", volume.Mountpoint],
@@ -83,6 +106,7 @@ export function VolumePage({ way, name }: { way: string; name: string }) {
               mount(container)?.Destination, mount(container)?.RW === false ? "read-only" : "read-write"],
           }))} />
       </Card>
+      {volume.Options?.filesystem && <Snapshots way={way} name={name} />}
       <Curves of={[ofVolume(way, name)]} none="No data yet. Directory-backed volumes are measured while mounted by a running container." />
       <Fixed spec={volume} />
       <Happened on={way} is={(event) => event.Type === "volume" && isAbout(name, event)} />

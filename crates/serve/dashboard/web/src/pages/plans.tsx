@@ -1,0 +1,85 @@
+// The members, plans and backups of a service.
+
+import { act, read } from "../api";
+import type { Service } from "../live";
+import { ask, Card, List, State, Trouble, usePolled } from "../ui";
+import { ago } from "../words";
+
+const MOODS = { idle: "off", running: "busy", paused: "off", failed: "bad", complete: "good", canceled: "off" } as const;
+
+export function Members({ service: { ID: id, Name: name } }: { service: Service }) {
+  const [all, error, again] = usePolled((signal) => read("here", "ListMembers", { id }, signal), 2_000, id);
+  const replace = (member: string) => ask({
+    title: `Replace ${member}`, verb: "Replace", isDangerous: true,
+    text: "The member will start with empty volumes, and must get its data from the other members. The old data stays on its node.",
+    command: () => `gantry member replace ${name} ${member}`,
+    run: () => act("here", `/gantry/services/${id}/members/${member}/replace`).then(again),
+  });
+  return (
+    <Card title="Members">
+      <Trouble text={error} />
+      <List label="members" none="No members yet." head={["Name", "State", "Role", "Node", "Address", "Reason", "Actions"]}
+        rows={all?.map((member) => ({
+          key: member.Name,
+          text: `${member.Name} ${member.Role} ${member.Node}`,
+          cells: [member.Name, <State state={member.Ready ? "ready" : "not ready"} as={member.Ready ? "good" : "bad"} />, member.Role, member.Node, member.Address, member.Message,
+            <button type="button" class="small danger" onClick={() => replace(member.Name)}>Replace</button>],
+        }))} />
+    </Card>
+  );
+}
+
+/** Returns the commands that make sense for a plan. Gantry itself starts those that have a target, and the two built-in ones. */
+function commands(name: string, state: string, hasStepsLeft: boolean, isRollout: boolean): string[] {
+  const cancel = isRollout ? [] : ["Cancel"];
+  if (state === "running") return ["Pause", ...cancel];
+  if (state === "paused") return ["Resume", ...cancel];
+  if (state === "failed" && hasStepsLeft) return ["Retry", "Skip", ...cancel];
+  return isRollout || ["replace", "restore"].includes(name) ? [] : ["Start"];
+}
+
+export function Plans({ service: { ID: id, Name: name } }: { service: Service }) {
+  const [all, error, again] = usePolled((signal) => read("here", "ListServicePlans", { id }, signal), 2_000, id);
+  const control = (plan: string, verb: string) => ask({
+    title: `${verb} plan ${plan}`, verb: `${verb} ${verb === "Skip" ? "step" : "plan"}`, isDangerous: verb === "Skip",
+    command: () => `gantry plan ${verb.toLowerCase()} ${name} ${plan}`,
+    run: () => act("here", `/gantry/services/${id}/plans/${plan}/${verb.toLowerCase()}`).then(again),
+  });
+  const rows = all?.map(({ Step: step, Plan: { Name: plan = "", State: state = "idle", Steps: steps = [], Message: message, SucceededAt: succeeded, Target: target } }) => ({
+    key: plan,
+    text: `${plan} ${state}`,
+    cells: [plan, <State state={state} as={MOODS[state as keyof typeof MOODS]} />, `${steps.filter((one) => one.State !== "pending").length} of ${steps.length}`,
+      succeeded && ago(succeeded), state === "failed" ? message : [step, message].filter(Boolean).join(": "),
+      <>{commands(plan, state, Boolean(step), Boolean(target)).map((verb) => <button type="button" class="small" onClick={() => control(plan, verb)}>{verb}</button>)}</>],
+  }));
+  return (
+    <>
+      <Card title="Plans">
+        <Trouble text={error} />
+        <List label="plans" none="No plans." head={["Name", "State", "Steps", "Last success", "Message", "Actions"]} rows={rows} />
+      </Card>
+      {all?.some((view) => view.Plan.Name === "backup") && <Backups id={id} name={name} />}
+    </>
+  );
+}
+
+function Backups({ id, name }: { id: string; name: string }) {
+  // Poll infrequently: each request opens the restic repository.
+  const [all, error] = usePolled((signal) => read("here", "ListBackups", { id }, signal), 30_000, id);
+  const restore = (backup: string) => ask({
+    title: `Restore ${name}`, verb: "Restore", isDangerous: true, text: `The data of all replicas will be replaced with backup ${backup}.`,
+    command: () => `gantry backup restore ${name} ${backup}`,
+    run: () => act("here", `/gantry/services/${id}/restore?backup=${encodeURIComponent(backup)}`),
+  });
+  return (
+    <Card title="Backups">
+      <Trouble text={error} />
+      <List label="backups" none="No backups yet." head={["ID", "Source", "Taken", "Actions"]}
+        rows={all && [...all].reverse().map((backup) => ({
+          key: backup.Snapshot,
+          text: `${backup.ID} ${backup.Source}`,
+          cells: [backup.ID, backup.Source, ago(backup.Time), <button type="button" class="small danger" onClick={() => restore(backup.ID)}>Restore</button>],
+        }))} />
+    </Card>
+  );
+}

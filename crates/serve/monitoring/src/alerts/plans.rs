@@ -1,0 +1,89 @@
+//! Alerts for plans, backups and drains that the disruption budget blocks.
+
+use super::{Alert, Severity};
+use gantry_model::duration;
+use gantry_model::plan::{PlanState, PlanView};
+use gantry_model::service::Service;
+use gantry_model::time::Time;
+use gantry_planner::plan_spec::{BACKUP, next_state_backup};
+use gantry_planner::{State, member, plans};
+use gantry_resources::backup_config::{self, BackupConfig};
+use jiff::Timestamp;
+use std::time::Duration;
+
+/// How long a step may wait before the plan counts as stalled.
+const STALLED_AFTER: Duration = Duration::from_mins(10);
+/// How long after its scheduled time a backup counts as overdue.
+const OVERDUE_AFTER: Duration = Duration::from_hours(1);
+/// How long the disruption budget may delay a drain, in seconds. Draining several nodes at once takes turns.
+const DRAIN_PENDING_SECS: u64 = 60;
+
+pub fn evaluate(state: &State, now: Timestamp) -> Vec<Alert> {
+    let mut alerts = Vec::from_iter(state_backup(state, now.into()));
+    for service in state.persistent_services().filter(|service| !service.plans.is_empty()) {
+        alerts.extend(plans::views(service).filter_map(|view| of_plan(service, view, now.into())));
+        alerts.extend(member::blocked_drains(state, service).next().map(|(_, reason)| {
+            let name = &service.spec.name;
+            Alert::new("DrainBlocked", Severity::Warning, name)
+                .summary(format!("Service {name} still runs on a drained node: {reason}."))
+                .advice(format!(
+                    "Do not shut the node down yet. Check the other members with `gantry member ls {name}`"
+                ))
+                .after(DRAIN_PENDING_SECS)
+        }));
+    }
+    alerts
+}
+
+fn of_plan(service: &Service, PlanView { plan, step, .. }: PlanView, now: Time) -> Option<Alert> {
+    let (owner, name, message) = (&service.spec.name, &plan.name, plan.message.trim_end_matches('.'));
+    let is_older = |since: Option<Time>, age| since.is_some_and(|since| since.after(age) <= now);
+    let inspect = format!("Run `gantry plan inspect {owner} {name}`");
+    let alert = match plan.state {
+        PlanState::Failed if name == BACKUP => Alert::new("BackupFailed", Severity::Critical, owner)
+            .summary(format!("The backup of service {owner} has failed: {message}."))
+            .advice(format!("Fix the cause, then run `gantry backup create {owner}`")),
+        _ if service.spec.is_stopped() => return None,
+        _ if name == BACKUP && plan.task_id.is_none() && is_older(plan.due_since, OVERDUE_AFTER) => {
+            Alert::new("BackupOverdue", Severity::Critical, owner)
+                .since(plan.due_since)
+                .summary(format!("The backup of service {owner} is overdue. Its plan is {}.", plan.state))
+                .advice(inspect)
+        }
+        PlanState::Failed => Alert::new("PlanFailed", Severity::Warning, format!("{owner}/{name}"))
+            .summary(format!("Plan {name} of service {owner} has failed at {message}."))
+            .advice(format!(
+                "Fix the cause, then run `gantry plan retry {owner} {name}`. You can also skip the step"
+            )),
+        PlanState::Running if plan.task_id.is_none() && is_older(plan.step_started_at, STALLED_AFTER) => {
+            let age = duration::format(STALLED_AFTER);
+            Alert::new("PlanStalled", Severity::Warning, format!("{owner}/{name}"))
+                .since(plan.step_started_at)
+                .summary(format!(
+                    "Plan {name} of service {owner} has been waiting for {age} at {step}: {message}."
+                ))
+                .advice(inspect)
+        }
+        _ => return None,
+    };
+    Some(alert)
+}
+
+fn state_backup(state: &State, now: Time) -> Option<Alert> {
+    const SUBJECT: &str = "cluster state";
+    let config = state.resources().get::<BackupConfig>(backup_config::NAME)?;
+    if !config.status.error.is_empty() {
+        let summary = format!("The backup of the cluster state has failed: {}.", config.status.error);
+        let advice = "Fix the cause. The backup is retried every five minutes";
+        return Some(Alert::new("BackupFailed", Severity::Critical, SUBJECT).summary(summary).advice(advice));
+    }
+    let due = Some(next_state_backup(config.spec, config.status)?.into()).max(config.metadata.updated_at)?;
+    (due.after(OVERDUE_AFTER) <= now).then(|| {
+        Alert::new("BackupOverdue", Severity::Critical, SUBJECT)
+            .since(Some(due))
+            .summary("The backup of the cluster state is overdue.")
+            .advice(
+                "Check that the cluster has a leader, and that the leader can reach the backup destination",
+            )
+    })
+}
