@@ -1,6 +1,8 @@
 //! Subcommands and their shared helpers.
 
+pub mod addon;
 pub mod alert;
+pub mod backup;
 pub mod build;
 pub mod builder;
 pub mod buildx;
@@ -21,9 +23,11 @@ pub mod job;
 pub mod live_migrate;
 pub mod maintenance;
 pub mod manual;
+pub mod member;
 pub mod migrate;
 pub mod network;
 pub mod node;
+pub mod plan;
 pub mod playground;
 pub mod plugin;
 pub mod prompt;
@@ -178,6 +182,18 @@ pub enum Command {
     /// Manage jobs that run on a schedule, after other jobs or on demand
     #[command(subcommand)]
     Job(job::Job),
+    /// Create databases and message brokers from templates
+    #[command(subcommand)]
+    Addon(addon::Addon),
+    /// Manage the members of stateful services
+    #[command(subcommand)]
+    Member(member::Member),
+    /// Manage plans (ordered operations on the replicas of a service)
+    #[command(subcommand)]
+    Plan(plan::Plan),
+    /// Back up and restore the data of services
+    #[command(subcommand)]
+    Backup(backup::Backup),
     /// Manage cluster secrets
     #[command(subcommand)]
     Secret(cluster_data::Secret),
@@ -313,6 +329,10 @@ impl Command {
             Command::Maintenance(command) => command.run(context).await,
             Command::Fault(command) => command.run(context).await,
             Command::Job(command) => command.run(context).await,
+            Command::Addon(command) => command.run(context).await,
+            Command::Member(command) => command.run(context).await,
+            Command::Plan(command) => command.run(context).await,
+            Command::Backup(command) => command.run(context).await,
             Command::Service(command) => command.run(context).await,
             Command::Secret(command) => command.run(context).await,
             Command::Config(command) => command.run(context).await,

@@ -7,6 +7,7 @@ pub mod list;
 pub mod mv;
 pub mod restore;
 pub mod rm;
+pub mod snapshot;
 
 use crate::command::{inspect, prune};
 use crate::context::Context;
@@ -23,6 +24,8 @@ pub enum Volume {
     Backup(backup::Arguments),
     /// Reassign a volume and its services to another node without copying data
     Bind(bind::Arguments),
+    /// Create a copy-on-write clone of a btrfs volume
+    Clone(snapshot::CloneArguments),
     /// Create a volume
     Create(create::Arguments),
     /// Display detailed information on one or more volumes
@@ -34,11 +37,16 @@ pub enum Volume {
     Move(mv::Arguments),
     /// Remove unused local volumes
     Prune(prune::WithAll),
+    /// Grow a btrfs volume
+    Resize(snapshot::ResizeArguments),
     /// Restore a volume from a backup
     Restore(restore::Arguments),
     /// Remove one or more volumes
     #[command(visible_alias = "remove")]
     Rm(rm::Arguments),
+    /// Manage the snapshots of a btrfs volume
+    #[command(subcommand)]
+    Snapshot(snapshot::Snapshot),
 }
 
 impl Volume {
@@ -47,6 +55,9 @@ impl Volume {
         match self {
             Volume::Backup(arguments) => backup::run(arguments, context).await,
             Volume::Bind(arguments) => bind::run(arguments, context).await,
+            Volume::Clone(arguments) => snapshot::clone(arguments, context).await,
+            Volume::Resize(arguments) => snapshot::resize(arguments, context).await,
+            Volume::Snapshot(command) => command.run(context).await,
             Volume::Create(arguments) => create::run(arguments, context).await,
             Volume::Inspect(arguments) => inspect::typed(arguments, inspect::Kind::Volume, context).await,
             Volume::Ls(arguments) => list::run(arguments, context).await,

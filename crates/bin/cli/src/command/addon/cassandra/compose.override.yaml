@@ -1,0 +1,3 @@
+services:
+  cassandra:
+    deploy: {replicas: 3}

@@ -1,0 +1,3 @@
+services:
+  etcd:
+    deploy: {replicas: 3}

@@ -1,0 +1,3 @@
+services:
+  rabbitmq:
+    deploy: {replicas: 3}

@@ -1,0 +1,21 @@
+services:
+  valkey:
+    build: .
+    networks:
+      default: {aliases: ["${COMPOSE_PROJECT_NAME}"]}
+    volumes: [data:/data]
+    secrets:
+      - {source: password, target: /run/gantry/env/PASSWORD}
+      - {source: internal, target: /run/gantry/env/INTERNAL_PASSWORD}
+    stop_grace_period: 1m
+    healthcheck: {test: [CMD, member, health], interval: 1s, timeout: 5s, start_period: 30m, start_interval: 500ms}
+    x-gantry:
+      stateful: true
+      backup: ${BACKUP}
+
+volumes:
+  data:
+
+secrets:
+  password: {external: true, name: "${COMPOSE_PROJECT_NAME}_password"}
+  internal: {external: true, name: "${COMPOSE_PROJECT_NAME}_internal"}
