@@ -31,6 +31,7 @@ pub mod starts;
 pub mod status;
 pub mod syslog;
 pub mod volume_move;
+pub mod volumes;
 
 use std::time::{Duration, Instant};
 

@@ -22,6 +22,18 @@ pub fn docker() -> PathBuf {
     unpacked("docker", &["docker.io", "containerd", "docker-cli", "docker-buildx", "docker-compose"])
 }
 
+/// Returns a tar archive of a minimal system of forky, or of another release after Debian 12.
+pub fn minimal(release: &str) -> PathBuf {
+    fixtures::built_by(&format!("{release}.tar"), |archive| {
+        let mut command = fixtures::with_private_mounts("mmdebstrap");
+        // Forky's index is valid for only a week, and a mirror may be older.
+        command.arg("--aptopt=Acquire::Check-Valid-Until \"false\"");
+        command.args(["--quiet", "--variant=minbase", "--dpkgopt=force-unsafe-io", release]);
+        command.arg(archive).arg(format!("deb {}", SOURCE.trim_end().replace("forky", release)));
+        command
+    })
+}
+
 /// Returns a root directory with the files of these packages, without their dependencies.
 pub fn unpacked(name: &str, packages: &[&str]) -> PathBuf {
     fixtures::cached(name, &format!("{SOURCE}{packages:?}"), |root| {

@@ -24,6 +24,7 @@ const CASES: &[Case<Fixture>] = &[
     full("an application is stopped, started and removed", ends),
     full("a node is seen to empty, by the keyboard alone", |bench| bench.shows("drain")),
     full("a blue-green update is aborted or promoted with a button", promotion),
+    full("a member is replaced, a plan is run and a snapshot is taken", members),
     full("scripts of containers are text", hostile),
     full("the page goes on with another manager", manager_failure::loss),
     full("Firefox shows every page, too", firefox).requires(fixtures::micromamba),
@@ -121,6 +122,24 @@ fn promotion(bench: &Fixture) {
         cli.ok(&format!("service update -d --update-strategy blue-green --env-add VERSION=2 {name}"));
     }
     bench.shows("promotion");
+}
+
+fn members(bench: &Fixture) {
+    let (cli, node) = (bench.nodes.cli(1), bench.nodes.hostname(1));
+    let create =
+        format!("service create --name ring --constraint node.hostname=={node} --label gantry.stateful=true");
+    let rest = [
+        "--label",
+        "gantry.plan.repair=exit 3",
+        "--health-cmd",
+        "echo role=primary",
+        "--health-interval",
+        "1s",
+        "sample:1",
+    ];
+    cli.ok_args(&create.split(' ').chain(rest).collect::<Vec<_>>());
+    cli.ok("volume create -o filesystem=btrfs -o size=256m sized");
+    bench.shows("members");
 }
 
 /// Drives Firefox through WebDriver, using conda-forge's geckodriver because Debian has none.

@@ -29,6 +29,7 @@ mod package;
 mod plugins;
 mod qos_classes;
 mod rbac;
+mod stateful;
 mod status;
 mod stores;
 mod teams;
@@ -67,6 +68,7 @@ fn main() -> std::process::ExitCode {
     dashboard::register(&mut suite);
     plugins::register(&mut suite);
     rbac::register(&mut suite);
+    stateful::register(&mut suite);
     status::register(&mut suite);
     stores::register(&mut suite);
     docker_migration::register(&mut suite);

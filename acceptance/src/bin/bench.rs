@@ -3,7 +3,7 @@
 use acceptance::bench::{
     applications, autoscaling, build, burst, docker_comparison, engine, functions, handover, hundred_nodes,
     images, jobs, memory, network, overlay, plugins, previous_build, qos_classes, rbac, rootless, router,
-    runtime, s3, services, starts, status, syslog, volume_move,
+    runtime, s3, services, starts, status, syslog, volume_move, volumes,
 };
 use std::process::ExitCode;
 
@@ -37,6 +37,7 @@ const ALL: &[Bench] = &[
     ("s3", s3::run),
     ("rbac", rbac::run),
     ("status", status::run),
+    ("volumes", volumes::run),
     ("volume-move", || volume_move::run(count(volume_move::DEFAULT_MEBIBYTES)?)),
 ];
 

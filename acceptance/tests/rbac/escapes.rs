@@ -18,6 +18,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("labels and releases order nothing that their maker may not do", orders),
     full("a team neither runs nor replaces the image of another", images),
     full("a team cannot raise the limits of an init container", init_container_limits),
+    full("a team cannot take over the backups of a removed service", backups),
 ];
 
 const SERVICE: &str = "service create -d --no-resolve-image";
@@ -25,6 +26,21 @@ const SERVICE: &str = "service create -d --no-resolve-image";
 /// Returns scoped Docker clients for teams a and b.
 fn teams(site: &Fixture) -> [Docker; 2] {
     ["a", "b"].map(|team| site.socket(team, &format!("deployer,label=team={team}")))
+}
+
+fn backups(site: &Fixture) {
+    let dir = site.path("backups");
+    std::fs::create_dir(&dir).expect("create a directory");
+    site.cli(1).ok(&format!("backup init --password-file {0}.password {0}", dir.display()));
+    let ([team, _], named) = (teams(site), site.socket("c", "deployer,name=c_*"));
+    let create = |name: &str, labels: &str| format!("{SERVICE} --name {name} {labels} {IMAGE}");
+    assert!(team.fails(&create("db", "-l gantry.backup=true")).err.contains("selects the service by name"));
+    team.ok(&create("db", ""));
+    assert!(team.get("gantry/services/db/backups").is_err());
+    team.fails("service update -d --label-add gantry.backup.keep-last=1 db");
+    site.docker(1).ok("service update -d --label-add gantry.backup=true db");
+    team.ok("service update -d --label-add gantry.backup.keep-last=1 db");
+    named.ok(&create("c_db", "-l gantry.backup=true"));
 }
 
 fn host(site: &Fixture) {

@@ -1,0 +1,309 @@
+//! The add-on templates with the real databases, under a writing client and through faults.
+
+use super::Members;
+use super::backups::Destination;
+use crate::applications::Fixture;
+use crate::builds::proxy::Proxy;
+use acceptance::cluster::WAIT_TIMEOUT;
+use acceptance::suite::{Case, full};
+use acceptance::{fixtures, forky, wait};
+use gantry_model::member::MemberView;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::process::Command;
+use std::time::Duration;
+
+pub const CASES: &[Case<Fixture>] = &[
+    full("PostgreSQL loses no acknowledged write", |fixture| faults(fixture, &POSTGRES)).serial(),
+    full("etcd loses no acknowledged write", |fixture| faults(fixture, &ETCD)).serial(),
+    full("Valkey re-forms without help", |fixture| faults(fixture, &VALKEY)).serial(),
+    full("RabbitMQ re-forms without help", |fixture| faults(fixture, &RABBITMQ)).serial(),
+    full("a single PostgreSQL is restored from a backup", |fixture| restore(fixture, &POSTGRES)),
+    full("a single etcd is restored from a backup", |fixture| restore(fixture, &ETCD)),
+    full("a single Valkey is restored from a backup", |fixture| restore(fixture, &VALKEY)),
+    full("a single RabbitMQ is restored from a backup", |fixture| restore(fixture, &RABBITMQ)),
+    full("a Valkey cluster, which stores addresses, survives a restart of all members", valkey_cluster),
+];
+
+const BUILD_TIMEOUT: Duration = Duration::from_mins(20);
+const RECOVERY_TIMEOUT: Duration = Duration::from_mins(4);
+/// The node of the client. It gets a member only when one is replaced.
+const SPARE: usize = 4;
+
+/// How an ordinary client uses an add-on through `$URL`.
+struct Addon {
+    kind: &'static str,
+    replicas: usize,
+    /// Shell command that stores `$1`.
+    write: &'static str,
+    /// Shell command that prints the stored values.
+    read: &'static str,
+    /// Whether a failover keeps every acknowledged write.
+    is_synchronous: bool,
+}
+
+const POSTGRES: Addon = Addon {
+    kind: "postgres",
+    replicas: 3,
+    write: r#"psql -qc "CREATE TABLE IF NOT EXISTS log (id text); INSERT INTO log VALUES ('$1')" $URL"#,
+    read: "psql -Atc 'SELECT id FROM log' $URL",
+    is_synchronous: true,
+};
+const ETCD: Addon = Addon {
+    kind: "etcd",
+    replicas: 3,
+    write: "user=${URL#*//}; etcdctl --user ${user%@*} --endpoints ${URL#*@} put $1 x",
+    read: "user=${URL#*//}; etcdctl --user ${user%@*} --endpoints ${URL#*@} get --prefix --keys-only ''",
+    is_synchronous: true,
+};
+const VALKEY: Addon = Addon {
+    kind: "valkey",
+    replicas: 2,
+    write: "test $(redis-cli --no-auth-warning -u $URL sadd log $1) = 1",
+    read: "redis-cli --no-auth-warning -u $URL smembers log",
+    is_synchronous: false,
+};
+const RABBITMQ: Addon = Addon {
+    kind: "rabbitmq",
+    replicas: 3,
+    write: r#"python3 -c "import pika
+channel = pika.BlockingConnection(pika.URLParameters('$URL')).channel()
+channel.queue_declare('log', durable=True, arguments={'x-queue-type': 'quorum'})
+channel.confirm_delivery()
+channel.basic_publish('', 'log', '$1')""#,
+    read: r#"python3 -c "import pika
+channel = pika.BlockingConnection(pika.URLParameters('$URL')).channel()
+channel.basic_qos(prefetch_count=2000)
+for _, _, body in channel.consume('log', inactivity_timeout=3):
+    if not body: break
+    print(body.decode())
+    if body.isdigit() and int(body) > $(date +%s%N): break""#,
+    is_synchronous: true,
+};
+
+/// Runs a command that builds images with Debian's packages.
+fn build(fixture: &Fixture, words: &str) {
+    let proxy = Proxy::start(fixture.nodes.outside_address());
+    fixture.write(
+        "../config.json",
+        &json!({"proxies": {"default": {"httpProxy": proxy.to_string()}}}).to_string(),
+    );
+    let mut command = fixture.gantry().command(words.split_whitespace());
+    wait::stdout_within(command.current_dir(fixture.nodes.path("")), BUILD_TIMEOUT);
+    fixture.write("../config.json", "{}");
+}
+
+fn import_bases(fixture: &Fixture) {
+    for release in ["bookworm", "trixie", "forky"] {
+        let archive = if release == "bookworm" { fixtures::debian("apt") } else { forky::minimal(release) };
+        fixture.nodes.docker(1).ok(&format!("import {} debian:{release}-slim", archive.display()));
+    }
+}
+
+/// Creates the add-on `main`, and a client on the spare node.
+fn create(fixture: &Fixture, addon: &Addon, flags: &str) {
+    let (nodes, spare) = (&fixture.nodes, fixture.nodes.hostname(SPARE));
+    import_bases(fixture);
+    nodes.docker(1).ok(&format!("node update --availability pause {spare}"));
+    build(fixture, &format!("addon create {flags} {} main", addon.kind));
+    nodes.docker(1).ok(&format!("node update --availability active {spare}"));
+    let image = fixtures::debian("postgresql-client,etcd-client,redis-tools,python3-pika");
+    nodes.docker(1).ok(&format!("import {} client", image.display()));
+    fixture.up(&format!(
+        "
+services:
+  client:
+    image: client
+    command: [sleep, infinity]
+    restart: always
+    stop_signal: SIGKILL
+    deploy: {{placement: {{constraints: [node.hostname == {spare}]}}}}
+    x-gantry: {{addons: {{URL: main}}}}
+"
+    ));
+}
+
+/// Runs a script in the client. It is killed if the database does not answer.
+fn client(fixture: &Fixture, script: &str, argument: &str) -> Result<String, String> {
+    let docker = fixture.nodes.docker(SPARE);
+    let id = docker.try_run(["ps", "-q", "--filter", "label=com.docker.swarm.service.name=app_client"]).out;
+    let output = docker.try_run(["exec", id.trim(), "timeout", "15", "sh", "-ec", script, "sh", argument]);
+    wait::that(output.code == 0, output.err).map(|()| output.out)
+}
+
+fn stored(fixture: &Fixture, addon: &Addon) -> BTreeSet<String> {
+    let text = wait::until("the client reads", RECOVERY_TIMEOUT, || client(fixture, addon.read, ""));
+    text.split_whitespace().map(str::to_owned).collect()
+}
+
+/// A client that writes continuously, and logs each acknowledged write to a file on the host.
+struct Writer<'f> {
+    fixture: &'f Fixture,
+    addon: &'f Addon,
+    /// The number of acknowledged writes that may have been lost.
+    forgiven: usize,
+}
+
+impl Writer<'_> {
+    fn acknowledged(&self) -> Vec<String> {
+        let text = std::fs::read_to_string(self.fixture.nodes.path("writer/log")).unwrap_or_default();
+        text.lines().map(str::to_owned).collect()
+    }
+
+    fn start(&self) {
+        let script = self.fixture.write("../writer/write", self.addon.write);
+        let (dir, spare) = (script.with_file_name(""), self.fixture.nodes.hostname(SPARE));
+        let create = format!(
+            "service create -d --no-resolve-image --name writer --network main_default --stop-signal KILL \
+             --restart-delay 1s --secret src=main_url,target=/run/gantry/env/URL --constraint node.hostname=={spare} \
+             --mount type=bind,src={},dst=/w client sh -c",
+            dir.display()
+        );
+        let body =
+            "while sleep 0.5; do id=$(date +%s%N); timeout 5 sh -e /w/write $id && echo $id >> /w/log; done";
+        self.fixture.nodes.docker(1).ok_args(&create.split_whitespace().chain([body]).collect::<Vec<_>>());
+    }
+
+    fn await_writes(&self, when: &str) {
+        let (before, start) = (self.acknowledged().len(), std::time::Instant::now());
+        wait::until(&format!("the client writes {when}"), RECOVERY_TIMEOUT, || {
+            wait::that(self.acknowledged().len() >= before + 5, "it does not")
+        });
+        println!("the client writes {when}, after {:?}", start.elapsed());
+    }
+
+    /// Asserts that the database accepts writes, and has all acknowledged ones.
+    fn check(&mut self, when: &str, was_planned: bool) {
+        if !self.addon.is_synchronous && !was_planned {
+            self.forgiven = self.acknowledged().len();
+        }
+        self.await_writes(when);
+        let (acknowledged, stored) = (self.acknowledged(), stored(self.fixture, self.addon));
+        let lost: Vec<&String> =
+            acknowledged[self.forgiven..].iter().filter(|id| !stored.contains(*id)).collect();
+        assert!(lost.is_empty() && stored.contains(&acknowledged[0]), "{when}, these are lost: {lost:?}");
+    }
+}
+
+impl Drop for Writer<'_> {
+    fn drop(&mut self) {
+        for docker in self.fixture.nodes.all().iter().filter(|_| std::thread::panicking()) {
+            for name in docker.try_run(["ps", "--format", "{{.Names}}"]).out.lines() {
+                let log = docker.try_run(["logs", "--tail", "40", name]);
+                println!("--- {name} ---\n{}{}", log.out, log.err);
+            }
+        }
+    }
+}
+
+fn signal_all(fixture: &Fixture, (node, id): &(usize, String), signal: &str) {
+    let pids = fixture.nodes.docker(*node).ok(&format!("top {id} -o pid"));
+    // A health check may exit in the meantime.
+    drop(Command::new("kill").arg(signal).args(pids.lines().skip(1).map(str::trim)).output());
+}
+
+fn faults(fixture: &Fixture, addon: &Addon) {
+    let (nodes, service) = (&fixture.nodes, format!("main_{}", addon.kind));
+    let (db, mut writer) = (Members::new(nodes, &service), Writer { fixture, addon, forgiven: 0 });
+    create(fixture, addon, "--ha");
+    writer.start();
+    writer.check("at first", true);
+    // Waits until the database has re-formed, and returns the primary, or else the first member.
+    let target = || -> MemberView {
+        let all = wait::until("the database has re-formed", RECOVERY_TIMEOUT, || {
+            let all = db.await_ready(addon.replicas, RECOVERY_TIMEOUT);
+            // A former primary is ready, but has no role, until it notices the failover.
+            let has_roles = all.iter().any(|member| !member.role.is_empty());
+            wait::that(all.iter().all(|it| it.role.is_empty() != has_roles), format!("{all:#?}"))
+                .map(|()| all)
+        });
+        all.into_iter().min_by_key(|member| member.role != "primary").expect("a member")
+    };
+
+    signal_all(fixture, &db.container(target().slot), "-KILL");
+    writer.await_writes("after a kill");
+    let frozen = db.container(target().slot);
+    writer.check("after a kill", false);
+
+    signal_all(fixture, &frozen, "-STOP");
+    writer.await_writes("while a member is frozen");
+    signal_all(fixture, &frozen, "-CONT");
+    let isolated = db.node_of(&target());
+    writer.check("after SIGSTOP", false);
+
+    nodes.playground().set_link(isolated, false).expect("cut the link");
+    writer.await_writes("during a partition");
+    nodes.playground().set_link(isolated, true).expect("restore the link");
+    target();
+    writer.check("after a partition", false);
+
+    wait::stdout_within(
+        &mut nodes.docker(1).command(["service", "update", "-q", "--force", &service]),
+        BUILD_TIMEOUT,
+    );
+    let replaced = target();
+    writer.check("after a rolling update", true);
+
+    let replace =
+        format!("member replace --force --to {} {service} {}", nodes.hostname(SPARE), replaced.name);
+    wait::stdout_within(&mut nodes.cli(1).command(replace.split(' ')), BUILD_TIMEOUT);
+    target();
+    writer.check("after a replacement", true);
+
+    (1..=4).for_each(|number| nodes.playground().kill_node(number).expect("kill the node"));
+    for number in 1..=4 {
+        nodes.playground().set_link(number, true).expect("restore the link");
+        nodes.start_daemon(number);
+    }
+    writer.await_writes("after a power loss");
+    target();
+    writer.check("after a power loss", false);
+}
+
+fn restore(fixture: &Fixture, addon: &Addon) {
+    let service = format!("main_{}", addon.kind);
+    let write =
+        |value| wait::until("the client writes", RECOVERY_TIMEOUT, || client(fixture, addon.write, value));
+    Destination::new(fixture);
+    create(fixture, addon, "--backup");
+    write("before");
+    fixture.gantry().ok(&format!("backup create {service}"));
+    write("after");
+    fixture.gantry().ok(&format!("backup restore --force {service}"));
+    write("restored");
+    assert_eq!(Vec::from_iter(stored(fixture, addon)), ["before", "restored"]);
+    let url = client(fixture, "echo $URL", "").expect("the URL");
+    assert!(!fixture.gantry().ok("service inspect app_client").contains(url.trim()));
+}
+
+fn valkey_cluster(fixture: &Fixture) {
+    const FILE: &str = r#"
+services:
+  ring:
+    build: ../main
+    command: valkey-server --cluster-enabled yes --appendonly yes --protected-mode no
+    volumes: [data:/data]
+    deploy: {replicas: 3}
+    healthcheck: {test: valkey-cli ping, interval: 500ms}
+    x-gantry:
+      stateful:
+        after-bootstrap: valkey-cli --cluster create ring-1:6379 ring-2:6379 ring-3:6379 --cluster-yes
+volumes: {data: {}}
+"#;
+    let ring = Members::new(&fixture.nodes, "app_ring");
+    let await_cluster = || {
+        wait::until("the cluster works", WAIT_TIMEOUT * 2, || {
+            let info = [1, 2, 3].map(|slot| ring.try_sh(slot, "valkey-cli cluster info").out);
+            wait::that(info.iter().all(|it| it.contains("cluster_state:ok")), info.concat())
+        });
+    };
+    import_bases(fixture);
+    build(fixture, "addon create --no-deploy valkey main");
+    build(fixture, &format!("compose -f {} up", fixture.write("compose.yaml", FILE).display()));
+    await_cluster();
+    ring.sh(1, "for key in a b c; do valkey-cli -c set $key $key; done");
+    fixture.done(&["stop"]);
+    fixture.done(&["start"]);
+    await_cluster();
+    assert_eq!(ring.sh(2, "for key in a b c; do valkey-cli -c get $key; done"), "a\nb\nc");
+}

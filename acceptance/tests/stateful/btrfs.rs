@@ -1,0 +1,126 @@
+//! btrfs volumes: sizes, snapshots, clones, moves and backups.
+
+use super::Members;
+use super::backups::Destination;
+use crate::applications::Fixture;
+use acceptance::suite::{Case, case, full};
+use std::path::PathBuf;
+
+pub const CASES: &[Case<Fixture>] = &[
+    case("a volume has a size, grows in use, and has snapshots and clones", snapshots),
+    full("a volume is mounted again after a reboot, and is missing if that fails", reboot),
+    full("a backup reads a snapshot without stopping the service", backup),
+];
+pub const CLUSTER_CASES: &[Case<Fixture>] = &[full("a member moves with its volume and address", moved)];
+
+const FILE: &str = "
+services:
+  db:
+    image: sample:1
+    volumes: [data:/data]
+    x-gantry: {stateful: true}
+volumes:
+  data:
+    driver_opts: {filesystem: btrfs, size: 300m, compression: zstd}
+";
+
+fn size_in_mib(db: Members<'_>) -> String {
+    db.sh(1, "df -m /data | awk 'END {print $2}'")
+}
+
+fn snapshots(fixture: &Fixture) {
+    let (db, gantry) = (Members::new(&fixture.nodes, "app_db"), fixture.gantry());
+    let read = |volume: &str| gantry.ok(&format!("run --rm -v {volume}:/v sample:1 cat /v/row"));
+    fixture.up(FILE);
+    // The zeros fit only because they are compressed.
+    db.sh(1, "echo one > /data/row; dd if=/dev/zero of=/data/zeros bs=1M count=320; rm /data/zeros");
+    assert_eq!(size_in_mib(db), "300");
+    gantry.ok("volume resize app_data-1 400m");
+    assert_eq!(size_in_mib(db), "400");
+    assert!(gantry.fails("volume resize app_data-1 350m").err.contains("cannot shrink"));
+    assert!(
+        gantry
+            .fails("volume create -o filesystem=btrfs -o size=900t big")
+            .err
+            .contains("are free on this node")
+    );
+
+    gantry.ok("volume snapshot create app_data-1 first");
+    db.sh(1, "echo two > /data/row");
+    gantry.ok("volume clone --snapshot first app_data-1 old");
+    gantry.ok("volume clone app_data-1 new");
+    assert!(gantry.fails("volume clone app_data-1 new").err.contains("exists"));
+    assert!(gantry.fails("volume snapshot restore app_data-1 first").err.contains("it is mounted"));
+    fixture.done(&["stop"]);
+    gantry.ok("volume snapshot restore app_data-1 first");
+    fixture.up(&FILE.replace("300m", "500m"));
+    assert_eq!([db.sh(1, "cat /data/row"), size_in_mib(db)], ["one", "500"]);
+    let kept = gantry.ok("volume snapshot ls --format {{.Path}} app_data-1");
+    assert_eq!(fixture.nodes.sh(1, &format!("cat {}/row", kept.lines().last().expect("a snapshot"))), "two");
+
+    let data = gantry.ok("volume inspect --format {{.Mountpoint}} app_data-1");
+    fixture.nodes.sh(1, &format!("btrfs subvolume create {data}/nested"));
+    assert!(gantry.fails("volume snapshot create app_data-1").err.contains("\"/nested\" in the volume"));
+    fixture.done(&["down", "--volumes"]);
+    assert_eq!([read("old"), read("new")], ["one", "two"]);
+    gantry.ok("volume rm old new");
+    assert_eq!(fixture.nodes.sh(1, "grep -c '/\\(volumes\\|leaving\\)/.* btrfs ' /proc/mounts || true"), "0");
+}
+
+fn reboot(fixture: &Fixture) {
+    let (nodes, db) = (&fixture.nodes, Members::new(&fixture.nodes, "app_db"));
+    fixture.up(FILE);
+    db.sh(1, "echo one > /data/row");
+    let data = PathBuf::from(fixture.gantry().ok("volume inspect --format {{.Mountpoint}} app_data-1"));
+    let reboot = |script: &str| {
+        nodes.kill_daemon(1);
+        nodes.sh(1, &format!("cd {}; {script}", data.with_file_name("").display()));
+        nodes.start_daemon(1);
+    };
+    fixture.done(&["stop"]);
+    reboot("cat _data/row; umount fs; mv image away");
+    fixture.gantry().ok("service scale -d app_db=1");
+    acceptance::wait::until("the member waits", acceptance::cluster::WAIT_TIMEOUT, || {
+        let message = db.list()?.remove(0).message;
+        acceptance::wait::that(message.contains("is missing on node"), message)
+    });
+    reboot("mv away image");
+    assert_eq!(db.sh(1, "cat /data/row"), "one");
+}
+
+fn backup(fixture: &Fixture) {
+    let (db, gantry) = (Members::new(&fixture.nodes, "app_db"), fixture.gantry());
+    let destination = Destination::new(fixture);
+    fixture.up(&FILE.replace("stateful: true", "stateful: true, backup: true"));
+    db.sh(1, "echo one > /data/row; chown 999:998 /data");
+    let container = db.container(1);
+    gantry.ok("backup create app_db");
+    assert_eq!(db.container(1), container);
+    assert_eq!(destination.restic("applications/app/app_db", "dump latest /app_data-1/_data/row"), "one");
+
+    db.sh(1, "echo two > /data/row");
+    gantry.ok("backup restore --force app_db");
+    assert_eq!([db.sh(1, "cat /data/row; stat -c %u /data"), size_in_mib(db)], ["one\n999", "300"]);
+    let kept = gantry.ok("volume ls -q --filter name=replaced");
+    assert_eq!(gantry.ok(&format!("run --rm -v {kept}:/v sample:1 cat /v/row")), "two");
+}
+
+fn moved(fixture: &Fixture) {
+    let (nodes, db) = (&fixture.nodes, Members::new(&fixture.nodes, "app_db"));
+    fixture.up(FILE);
+    db.sh(1, "echo one > /data/row");
+    let (home, address) = (db.container(1).0, db.sh(1, "hostname -i"));
+    let target = home % 3 + 1;
+    let command = format!("volume move app_data-1 {}", nodes.hostname(target));
+    assert!(nodes.cli(target).fails("volume snapshot create app_data-1").err.contains("gantry --node"));
+    nodes.cli(home).ok("volume snapshot create app_data-1 first");
+    assert!(fixture.gantry().fails(&command).err.contains("has snapshots"));
+    nodes.cli(home).ok("volume snapshot rm app_data-1 first");
+    fixture.gantry().ok(&command);
+    assert_eq!(
+        [db.sh(1, "cat /data/row; hostname -i"), size_in_mib(db)],
+        [format!("one\n{address}"), "300".into()]
+    );
+    assert_eq!(db.container(1).0, target);
+    nodes.cli(target).ok("volume snapshot create app_data-1");
+}
