@@ -63,6 +63,9 @@ fn snapshots(fixture: &Fixture) {
     assert!(gantry.fails("volume snapshot create app_data-1").err.contains("\"/nested\" in the volume"));
     fixture.done(&["down", "--volumes"]);
     assert_eq!([read("old"), read("new")], ["one", "two"]);
+    let device =
+        fixture.nodes.sh(1, &format!("findmnt -no SOURCE {}", data.replace("app_data-1/_data", "old/fs")));
+    assert_eq!(fixture.nodes.sh(1, &format!("losetup -nO AUTOCLEAR {device}")).trim(), "1");
     gantry.ok("volume rm old new");
     assert_eq!(fixture.nodes.sh(1, "grep -c '/\\(volumes\\|leaving\\)/.* btrfs ' /proc/mounts || true"), "0");
 }

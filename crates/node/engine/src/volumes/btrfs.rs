@@ -12,7 +12,7 @@
 //! `_data` dangles while the image is not mounted, so the volume is then missing rather than empty. A clone
 //! has a hard link to its origin's image and its own `KEY`, so either can be removed first.
 //!
-//! All functions block. They call btrfs-progs and util-linux.
+//! All functions block. They call btrfs-progs and losetup.
 
 use super::driver::Options;
 use super::local::sync_dir;
@@ -23,6 +23,8 @@ use gantry_model::task_volume::{COMPRESSION_OPTION, FILESYSTEM_OPTION, SIZE_OPTI
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, RenameFlags};
+use rustix::mount::MountFlags;
+use std::ffi::CString;
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -37,7 +39,7 @@ const MIXED_BELOW: u64 = 5 << 30;
 /// A snapshot first writes out all dirty pages of the volume.
 const COMMAND_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// mount(8) reuses the loop device of an image that is already mounted, but two calls at once could each
+/// losetup(8) reuses the loop device of an image that is already mounted, but two calls at once could each
 /// create one and corrupt the file system.
 static MOUNT_LOCK: Mutex<()> = Mutex::new(());
 
@@ -194,17 +196,25 @@ impl Image<'_> {
         }
         fs::create_dir_all(&point).map_err(io("create directory", &point))?;
         let compression = options.get(COMPRESSION_OPTION).map(|name| format!(",compress={name}"));
-        let flags = format!("loop,nodiscard,noatime{}", compression.unwrap_or_default());
-        run(Command::new("mount").args(["-t", "btrfs", "-o", &flags]).arg(self.file()).arg(&point))?;
-        // Avoids caching all data twice. Not every host file system supports this.
-        drop(self.losetup("--direct-io=on"));
-        Ok(())
+        let data = CString::new(format!("nodiscard{}", compression.unwrap_or_default()));
+        let data = data.map_err(|error| invalid("invalid volume option compression", error))?;
+        self.with_loop_device(|device| {
+            rustix::mount::mount(device, &point, "btrfs", MountFlags::NOATIME, Some(data.as_c_str()))
+                .map_err(|errno| io("mount", self.file())(errno.into()))?;
+            // Avoids caching all data twice. Not every host file system supports this.
+            drop(run(Command::new("losetup").args(["--direct-io=on", device])));
+            Ok(())
+        })
     }
 
-    fn losetup(&self, flag: &str) -> Result<()> {
-        let mut list = Command::new("losetup");
-        let device = run(list.args(["--noheadings", "--output", "NAME", "--associated"]).arg(self.file()))?;
-        run(Command::new("losetup").args([flag, device.trim()])).map(drop)
+    /// Runs `work` with the image's loop device, which is created if necessary. The caller must hold
+    /// [`MOUNT_LOCK`].
+    fn with_loop_device(&self, work: impl FnOnce(&str) -> Result<()>) -> Result<()> {
+        let device = run(Command::new("losetup").args(["--find", "--show", "--nooverlap"]).arg(self.file()))?;
+        let result = work(device.trim());
+        // A device that is in use is only marked to be detached with its last mount. Reusing it clears the
+        // mark.
+        result.and(run(Command::new("losetup").args(["--detach", device.trim()])).map(drop))
     }
 
     fn sync(&self) -> Result<()> {
@@ -215,7 +225,11 @@ impl Image<'_> {
     /// Grows the mounted file system to at least `bytes`. Repeating the call completes an interrupted one.
     pub fn grow(&self, bytes: u64) -> Result<()> {
         self.allocate(bytes.max(self.size()?))?;
-        self.losetup("--set-capacity")?;
+        let alone = MOUNT_LOCK.lock();
+        self.with_loop_device(|device| {
+            run(Command::new("losetup").args(["--set-capacity", device])).map(drop)
+        })?;
+        drop(alone);
         run(btrfs("filesystem resize max").arg(self.mount_point())).map(drop)
     }
 
