@@ -80,6 +80,7 @@ pub mod offer;
 mod orchestrator;
 pub mod plan;
 pub mod plan_spec;
+mod plan_status;
 pub mod qos_class;
 mod quota;
 pub mod radix;

@@ -1,6 +1,6 @@
 //! Summarizes a service's running, completed and failed tasks for a deployment.
 
-use crate::orchestrator::plans::{Rollout, rollout};
+use crate::plan_status::{Rollout, rollout};
 use crate::staging::current_replicas;
 use crate::state::State;
 use crate::status::is_up_to_date;

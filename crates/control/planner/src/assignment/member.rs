@@ -8,8 +8,8 @@ use gantry_model::service::Service;
 use gantry_model::task::{Task, TaskContainerStatus, TaskState};
 use std::collections::BTreeMap;
 
-/// A member's place on one network.
-pub struct Place<'s> {
+/// A member's endpoint on one network.
+pub struct MemberEndpoint<'s> {
     pub node: &'s NodeId,
     /// Addresses with their prefix length.
     pub addresses: &'s [String],
@@ -17,13 +17,13 @@ pub struct Place<'s> {
     pub names: Vec<String>,
 }
 
-/// Returns the places of a service's members on a network. `aliases` are the service's other names there.
-pub fn places<'s>(
+/// Returns the endpoints of a service's members on a network. `aliases` are the service's other names there.
+pub fn endpoints<'s>(
     state: &'s State,
     service: &'s Service,
     network: &NetworkId,
     aliases: &[String],
-) -> Vec<Place<'s>> {
+) -> Vec<MemberEndpoint<'s>> {
     let mut prefixes = vec![member::prefix(service)];
     for name in aliases.iter().chain([&service.spec.name]) {
         if !prefixes.contains(&name.as_str()) {
@@ -35,7 +35,7 @@ pub fn places<'s>(
         .tasks_of_service(&service.id)
         .filter(|it| is_live(it) && it.status.state >= TaskState::Starting);
     let tasks: BTreeMap<u64, &Task> = started.map(|task| (task.slot, &**task)).collect();
-    let places = service.members.iter().filter_map(|member| {
+    let endpoints = service.members.iter().filter_map(|member| {
         let addresses = member.addresses_on(network)?;
         let (slot, role) = (member.slot, roles.get(&member.slot));
         let own = prefixes.iter().flat_map(|prefix| {
@@ -51,9 +51,9 @@ pub fn places<'s>(
                 }
             }
         }
-        Some(Place { node: &member.node_id, addresses, names })
+        Some(MemberEndpoint { node: &member.node_id, addresses, names })
     });
-    places.collect()
+    endpoints.collect()
 }
 
 /// Returns whether a task needs no endpoint of its own on a network.

@@ -127,14 +127,14 @@ fn member_endpoints(state: &State, service: &Service, network: &NetworkId) -> Ve
         return Vec::new();
     };
     let aliases = aliases_in(state, service, stored).unwrap_or_default();
-    let endpoint = |place: member::Place<'_>| {
+    let endpoint = |own: member::MemberEndpoint<'_>| {
         Some(OverlayEndpoint {
-            addresses: place.addresses.iter().filter_map(|address| address_of(address)).collect(),
-            node_address: tunnel_address(state, place.node, network)?,
-            names: place.names,
+            addresses: own.addresses.iter().filter_map(|address| address_of(address)).collect(),
+            node_address: tunnel_address(state, own.node, network)?,
+            names: own.names,
         })
     };
-    member::places(state, service, network, &aliases).into_iter().filter_map(endpoint).collect()
+    member::endpoints(state, service, network, &aliases).into_iter().filter_map(endpoint).collect()
 }
 
 /// Builds an overlay network from scratch.

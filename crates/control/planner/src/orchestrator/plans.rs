@@ -14,10 +14,10 @@ mod step;
 pub use request::{apply, check_removable, latest_complete_backup, reset};
 
 use crate::draft::Draft;
-use crate::member;
 use crate::plan_spec::{BACKUP, PlanSpecs, REPLACE, RESTORE, timetable};
+use crate::plan_status::{describe, is_interruptible, target};
 use gantry_model::id::ServiceId;
-use gantry_model::plan::{Action, Plan, PlanState, PlanView, StepState, Target};
+use gantry_model::plan::{Plan, PlanState, PlanView, StepState};
 use gantry_model::service::Service;
 use gantry_model::task::TaskState;
 use gantry_model::time::Time;
@@ -82,10 +82,6 @@ fn position(service: &mut Service, name: &str) -> usize {
     })
 }
 
-fn target(service: &Service) -> Target {
-    Target { spec_version: service.spec_version, replicas: service.replicas().unwrap_or_default() }
-}
-
 /// Starts the plan that makes a stateful service's members match its spec. A service has one such plan, which
 /// is replaced when the spec changes.
 fn follow_spec(draft: &mut Draft<'_>, service: &mut Service) {
@@ -115,18 +111,6 @@ fn follow_spec(draft: &mut Draft<'_>, service: &mut Service) {
     }
     service.plans.retain(|plan| plan.target.is_none());
     service.plans.insert(0, plan);
-}
-
-/// Returns whether a plan can end now without leaving a member half added or half removed.
-fn is_interruptible(plan: &Plan) -> bool {
-    let Some(index) = plan.current() else { return true };
-    let step = &plan.steps[index];
-    let begins_phase = index == 0 || plan.steps[index - 1].phase != step.phase;
-    match step.action {
-        Action::Add(_) => true,
-        Action::Update | Action::Wait => !plan.is_busy(),
-        _ => begins_phase && !plan.is_busy(),
-    }
 }
 
 fn cancel(plan: &mut Plan, reason: &str) {
@@ -223,12 +207,6 @@ fn finish(plan: &mut Plan, now: Time) {
     }
 }
 
-/// Describes a plan's current step, such as `stop db-2`. Returns an empty string if the plan has ended.
-fn describe(service: &Service, plan: &Plan) -> String {
-    let step = plan.current().filter(|_| plan.is_unfinished()).map(|index| &plan.steps[index]);
-    step.map(|step| format!("{} {}", step.action, member::name(service, step.slot))).unwrap_or_default()
-}
-
 /// Returns the API representation of a service's plans.
 pub fn views(service: &Service) -> impl Iterator<Item = PlanView> {
     service.plans.iter().map(|plan| PlanView {
@@ -237,44 +215,4 @@ pub fn views(service: &Service) -> impl Iterator<Item = PlanView> {
         step: describe(service, plan),
         plan: plan.clone(),
     })
-}
-
-/// The progress of a stateful service toward its spec.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) enum Rollout {
-    /// The members match the spec.
-    #[default]
-    Done,
-    /// The rollout is at the described step.
-    Running(String),
-    /// The rollout has stopped for this reason.
-    Failed(String),
-}
-
-/// Returns the progress of the plan that deploys, updates or scales a service.
-pub(crate) fn rollout(service: &Service) -> Rollout {
-    if !service.spec.is_stateful() || service.spec.is_stopped() {
-        return Rollout::Done;
-    }
-    match service.plans.iter().find(|plan| plan.target.is_some() && plan.is_unfinished()) {
-        Some(plan)
-            if plan.state == PlanState::Failed
-                && (plan.target == Some(target(service)) || !is_interruptible(plan)) =>
-        {
-            let (name, service) = (&plan.name, &service.spec.name);
-            Rollout::Failed(format!(
-                "{}. To continue, run `gantry plan retry {service} {name}`",
-                plan.message
-            ))
-        }
-        Some(plan) if plan.state == PlanState::Paused => {
-            Rollout::Running(format!("plan {} is paused", plan.name))
-        }
-        Some(plan) if plan.message.is_empty() => Rollout::Running(describe(service, plan)),
-        Some(plan) => Rollout::Running(format!("{}: {}", describe(service, plan), plan.message)),
-        None if service.members.len() as u64 != target(service).replicas => {
-            Rollout::Running(if service.members.is_empty() { "starting" } else { "scaling" }.to_owned())
-        }
-        None => Rollout::Done,
-    }
 }

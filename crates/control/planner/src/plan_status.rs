@@ -1,0 +1,68 @@
+//! Describes how far the plans of a service have come.
+
+use crate::member;
+use gantry_model::plan::{Action, Plan, PlanState, Target};
+use gantry_model::service::Service;
+
+/// Returns the version of a service that its members must reach.
+pub fn target(service: &Service) -> Target {
+    Target { spec_version: service.spec_version, replicas: service.replicas().unwrap_or_default() }
+}
+
+/// Returns whether a plan can end now without leaving a member half added or half removed.
+pub fn is_interruptible(plan: &Plan) -> bool {
+    let Some(index) = plan.current() else { return true };
+    let step = &plan.steps[index];
+    let begins_phase = index == 0 || plan.steps[index - 1].phase != step.phase;
+    match step.action {
+        Action::Add(_) => true,
+        Action::Update | Action::Wait => !plan.is_busy(),
+        _ => begins_phase && !plan.is_busy(),
+    }
+}
+
+/// Describes a plan's current step, such as `stop db-2`. Returns an empty string if the plan has ended.
+pub fn describe(service: &Service, plan: &Plan) -> String {
+    let step = plan.current().filter(|_| plan.is_unfinished()).map(|index| &plan.steps[index]);
+    step.map(|step| format!("{} {}", step.action, member::name(service, step.slot))).unwrap_or_default()
+}
+
+/// The progress of a stateful service toward its spec.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Rollout {
+    /// The members match the spec.
+    #[default]
+    Done,
+    /// The rollout is at the described step.
+    Running(String),
+    /// The rollout has stopped for this reason.
+    Failed(String),
+}
+
+/// Returns the progress of the plan that deploys, updates or scales a service.
+pub fn rollout(service: &Service) -> Rollout {
+    if !service.spec.is_stateful() || service.spec.is_stopped() {
+        return Rollout::Done;
+    }
+    match service.plans.iter().find(|plan| plan.target.is_some() && plan.is_unfinished()) {
+        Some(plan)
+            if plan.state == PlanState::Failed
+                && (plan.target == Some(target(service)) || !is_interruptible(plan)) =>
+        {
+            let (name, service) = (&plan.name, &service.spec.name);
+            Rollout::Failed(format!(
+                "{}. To continue, run `gantry plan retry {service} {name}`",
+                plan.message
+            ))
+        }
+        Some(plan) if plan.state == PlanState::Paused => {
+            Rollout::Running(format!("plan {} is paused", plan.name))
+        }
+        Some(plan) if plan.message.is_empty() => Rollout::Running(describe(service, plan)),
+        Some(plan) => Rollout::Running(format!("{}: {}", describe(service, plan), plan.message)),
+        None if service.members.len() as u64 != target(service).replicas => {
+            Rollout::Running(if service.members.is_empty() { "starting" } else { "scaling" }.to_owned())
+        }
+        None => Rollout::Done,
+    }
+}
