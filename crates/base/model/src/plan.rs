@@ -131,6 +131,7 @@ string_enum! {
 /// One step of a plan. A step may run more than once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
+#[schemars(rename = "PlanStep")]
 pub struct Step {
     /// The name of the step's phase.
     pub phase: String,
@@ -162,7 +163,7 @@ pub enum Action {
     /// Gives the member new addresses, and a new node if one is given or its own is unavailable.
     Reassign(Option<NodeId>),
     /// Runs the command that the service's current spec has for a hook.
-    Hook(Hook),
+    Hook(MemberHook),
     /// Runs an operation on the replica's node.
     Execute(OperationKind),
     /// Runs a shell command in another replica that is ready.
@@ -171,7 +172,7 @@ pub enum Action {
 
 string_enum! {
     /// A point in a member's life at which Gantry runs a command.
-    Hook, "hook":
+    MemberHook, "hook":
     /// Runs in the first member, once all members of a new service are ready.
     AfterBootstrap = "after-bootstrap",
     /// Runs in another member before a new or replaced member starts.

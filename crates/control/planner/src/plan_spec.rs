@@ -3,7 +3,7 @@
 use crate::schedule::{ScheduleError, Timetable};
 use gantry_model::backup::{self, Retention};
 use gantry_model::http_ingress::all_labels;
-use gantry_model::plan::{Hook, LABEL_PREFIX};
+use gantry_model::plan::{LABEL_PREFIX, MemberHook};
 use gantry_model::service::ServiceSpec;
 use gantry_model::{duration, member};
 use gantry_resources::backup_config::{BackupConfig, BackupStatus, DEFAULT_SCHEDULE};
@@ -101,7 +101,7 @@ pub struct StatefulSpec {
     /// Seeds outside the service.
     pub seeds: Vec<String>,
     /// Shell commands.
-    pub hooks: BTreeMap<Hook, String>,
+    pub hooks: BTreeMap<MemberHook, String>,
     /// How long a hook may run.
     pub timeout: Duration,
 }

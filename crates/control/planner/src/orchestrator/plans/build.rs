@@ -12,7 +12,7 @@ use crate::status::answers;
 use crate::{member, volume};
 use gantry_model::id::NodeId;
 use gantry_model::member::{Member, PRIMARY, StartReason};
-use gantry_model::plan::{Action, BackupSource, Hook, OperationKind, Plan, PlanState, Step, StepState};
+use gantry_model::plan::{Action, BackupSource, MemberHook, OperationKind, Plan, PlanState, Step, StepState};
 use gantry_model::service::Service;
 use gantry_model::time::Time;
 use std::cmp::Reverse;
@@ -51,7 +51,7 @@ pub fn start(plan: &mut Plan, steps: Vec<Step>, now: Time) {
     plan.message.clear();
 }
 
-fn hook(spec: &StatefulSpec, hook: Hook) -> Option<Action> {
+fn hook(spec: &StatefulSpec, hook: MemberHook) -> Option<Action> {
     spec.hooks.contains_key(&hook).then_some(Action::Hook(hook))
 }
 
@@ -87,8 +87,9 @@ pub fn rollout(
     });
     steps.for_each("update unavailable members", down, &Action::Update);
     for member in service.members.iter().rev().filter(|member| member.slot > replicas) {
-        let before = hook(spec, Hook::BeforeLeave).filter(|_| member.start_reason == StartReason::Restart);
-        let actions = [before, Some(Action::Stop), hook(spec, Hook::AfterLeave), Some(Action::Remove)];
+        let before =
+            hook(spec, MemberHook::BeforeLeave).filter(|_| member.start_reason == StartReason::Restart);
+        let actions = [before, Some(Action::Stop), hook(spec, MemberHook::AfterLeave), Some(Action::Remove)];
         steps.for_replica("remove", member.slot, actions.into_iter().flatten());
     }
     steps.for_each("update", up, &Action::Update);
@@ -109,12 +110,12 @@ pub fn rollout(
     for slot in missing.into_iter().filter(|slot| !first.contains(slot)) {
         steps.for_replica("add", slot, join(state, service, spec, slot));
     }
-    let bootstrap = Action::Hook(Hook::AfterBootstrap);
+    let bootstrap = Action::Hook(MemberHook::AfterBootstrap);
     let is_owed = |step: &Step| step.action == bootstrap && step.state == StepState::Pending;
     if !first.is_empty() && reason == StartReason::Bootstrap
         || interrupted.is_some_and(|it| it.steps.iter().any(is_owed))
     {
-        steps.for_each("initialize", hook(spec, Hook::AfterBootstrap).map(|_| 1), &bootstrap);
+        steps.for_each("initialize", hook(spec, MemberHook::AfterBootstrap).map(|_| 1), &bootstrap);
     }
     let name = match () {
         () if is_deploying => DEPLOY,
@@ -163,12 +164,13 @@ fn first_members(
 
 fn join(state: &State, service: &Service, spec: &StatefulSpec, slot: u64) -> impl Iterator<Item = Action> {
     // The data of a member that has left the database's cluster would keep it from joining again.
-    let has_left = spec.hooks.contains_key(&Hook::BeforeLeave) || spec.hooks.contains_key(&Hook::AfterLeave);
+    let has_left =
+        spec.hooks.contains_key(&MemberHook::BeforeLeave) || spec.hooks.contains_key(&MemberHook::AfterLeave);
     let is_stale = has_left && volume::has_data(state, service, slot);
     let actions = [
         Some(Action::Add(StartReason::Join)),
         is_stale.then_some(Action::Execute(OperationKind::ClearVolumes)),
-        hook(spec, Hook::BeforeJoin),
+        hook(spec, MemberHook::BeforeJoin),
         Some(Action::Start(is_stale.then_some(StartReason::Join))),
         Some(Action::Wait),
     ];
@@ -180,10 +182,10 @@ fn join(state: &State, service: &Service, spec: &StatefulSpec, slot: u64) -> imp
 pub fn replace(service: &Service, spec: &StatefulSpec, slot: u64, node: Option<NodeId>) -> Vec<Step> {
     let actions = [
         Some(Action::Stop),
-        hook(spec, Hook::AfterLeave),
+        hook(spec, MemberHook::AfterLeave),
         Some(Action::Reassign(node)),
         Some(Action::Execute(OperationKind::ClearVolumes)),
-        hook(spec, Hook::BeforeJoin),
+        hook(spec, MemberHook::BeforeJoin),
         Some(Action::Start(Some(StartReason::Replace))),
         Some(Action::Wait),
     ];

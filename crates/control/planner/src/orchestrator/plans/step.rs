@@ -14,7 +14,7 @@ use crate::status::answers;
 use gantry_model::duration;
 use gantry_model::id::NodeId;
 use gantry_model::member::{Member, Reservation, StartReason};
-use gantry_model::plan::{Action, Hook, Operation, OperationKind, Plan, Step};
+use gantry_model::plan::{Action, MemberHook, Operation, OperationKind, Plan, Step};
 use gantry_model::service::Service;
 use gantry_model::task::{Task, TaskState, TaskStatus};
 use std::sync::Arc;
@@ -201,10 +201,14 @@ impl Runner<'_, '_> {
         Progress::Done
     }
 
-    fn hook(&mut self, slot: u64, hook: Hook) -> Progress {
+    fn hook(&mut self, slot: u64, hook: MemberHook) -> Progress {
         let spec = self.draft.state.labels(&self.service.id).valid_stateful();
         let command = spec.and_then(|spec| spec.hooks.get(&hook)).cloned();
-        let host = if matches!(hook, Hook::BeforeJoin | Hook::AfterLeave) { Host::Peer } else { Host::Own };
+        let host = if matches!(hook, MemberHook::BeforeJoin | MemberHook::AfterLeave) {
+            Host::Peer
+        } else {
+            Host::Own
+        };
         let Some(command) = command.filter(|_| host == Host::Own || self.service.members.len() > 1) else {
             return Progress::Done;
         };
