@@ -11,6 +11,7 @@ use gantry_model::job::RunState;
 use jiff::{SignedDuration, Timestamp};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
+use std::process::Command;
 
 pub const CASES: &[Case<Nodes>] = &[
     full("shards of a dead node are taken over, and finished ones stay finished", failover),
@@ -22,6 +23,14 @@ pub const CASES: &[Case<Nodes>] = &[
     }),
     full("singletons of a dead daemon end before they start elsewhere", |nodes| {
         fenced(nodes, || nodes.kill_daemon(3))
+    }),
+    full("singletons end before they start elsewhere while all of Gantry's processes are stopped", |nodes| {
+        let mut stopped = Vec::new();
+        fenced(nodes, || stopped = stop_supervisors(nodes, 3));
+        for pid in stopped {
+            // The watchdogs have died.
+            let _ = kill_process(pid, Signal::CONT);
+        }
     }),
 ];
 
@@ -105,6 +114,29 @@ fn missed(nodes: &Nodes) {
     runs(nodes, "drop", "one record stands for all", |runs| {
         runs.len() == 1 && runs[0].state == RunState::Missed
     });
+}
+
+/// Kills a node's daemon, and sends SIGSTOP to the monitors of its containers and to their other descendants.
+fn stop_supervisors(nodes: &Nodes, number: usize) -> Vec<Pid> {
+    let docker = nodes.docker(number);
+    let mut found = Vec::new();
+    for id in docker.ok("ps -q").lines() {
+        let init = docker.inspect(id)["State"]["Pid"].to_string();
+        let status = std::fs::read_to_string(format!("/proc/{init}/status")).expect("read the status");
+        let monitor = status.lines().find_map(|line| line.strip_prefix("PPid:")).expect("a parent");
+        let mut pending = vec![monitor.trim().to_owned()];
+        while let Some(pid) = pending.pop() {
+            let children = Command::new("pgrep").args(["-P", &pid]).output().expect("run pgrep").stdout;
+            let children = String::from_utf8_lossy(&children);
+            pending.extend(children.split_whitespace().filter(|child| *child != init).map(str::to_owned));
+            found.extend(pid.parse().ok().and_then(Pid::from_raw));
+        }
+    }
+    // Three monitors, and a watchdog with its child for each of the two singletons.
+    assert_eq!(found.len(), 7);
+    nodes.kill_daemon(number);
+    found.iter().for_each(|pid| kill_process(*pid, Signal::STOP).expect("stop a process"));
+    found
 }
 
 fn fenced(nodes: &Nodes, fault: impl FnOnce()) {

@@ -1,5 +1,6 @@
 //! Process management: clone3, exec, pidfds, signal handling and process attributes.
 
+mod kill_timer;
 mod timeout;
 
 use std::{
@@ -10,6 +11,7 @@ use std::{
 };
 
 use crate::{namespace::Namespaces, pseudo_file};
+pub use kill_timer::KillTimer;
 pub use timeout::{finish_within, output_within, wait_within};
 
 /// A child process created by [`clone`].
@@ -392,6 +394,17 @@ pub fn signal_group(group: i32, signal: i32) -> io::Result<()> {
 pub fn pidfd(pid: i32) -> io::Result<OwnedFd> {
     let pid = rustix::process::Pid::from_raw(pid).ok_or(io::ErrorKind::InvalidInput)?;
     Ok(rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty())?)
+}
+
+/// Returns the PID of the process that `pidfd` refers to, in the PID namespace of /proc.
+///
+/// # Errors
+///
+/// Fails if /proc cannot be read or the process has been reaped.
+pub fn pid_of(pidfd: BorrowedFd<'_>) -> io::Result<i32> {
+    let info = std::fs::read_to_string(format!("/proc/self/fdinfo/{}", pidfd.as_raw_fd()))?;
+    let pid = info.lines().find_map(|line| line.strip_prefix("Pid:")?.trim().parse().ok());
+    pid.filter(|pid| *pid > 0).ok_or_else(|| io::Error::from_raw_os_error(libc::ESRCH))
 }
 
 /// The exit status of a process.

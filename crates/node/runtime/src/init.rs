@@ -280,11 +280,6 @@ fn start_program(plan: &Plan, ready: &PendingStart, starter: &Channel) -> Result
     if !listens {
         identity::become_user(process, &plan.capabilities, plan.filter.as_ref(), starter)?;
     }
-    if plan.dies_with_parent {
-        // Must follow the user change, which clears this setting (PR_SET_PDEATHSIG(2const)).
-        rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
-            .context(|| "set the parent death signal".to_owned())?;
-    }
     // These hooks come from the image, so they run with the container's reduced privileges, as in runc.
     if let Some(hooks) = &plan.spec.hooks {
         let state = state(plan, Status::Created);

@@ -17,6 +17,7 @@ pub mod rotation;
 mod serve;
 mod stdio;
 mod target;
+mod watchdog;
 
 pub use crate::{error::Failure, plan::Overlay};
 pub use config::{LogConfig, MonitorConfig, MonitorKind, QueueConfig, Restore, RuntimeChoice, WhenFull};
@@ -31,6 +32,10 @@ pub const CONFIG_FILE: &str = "monitor.json";
 pub const ATTACH_SOCKET: &str = "attach.sock";
 /// Name of the exit status file in the monitor directory.
 pub const EXIT_FILE: &str = "exit.json";
+
+/// The `oom_score_adj` of the monitor and its watchdog. With this value, the OOM killer targets the container
+/// first, then the monitor, and critical host processes last.
+const OOM_SCORE: i32 = -500;
 
 /// Runs the monitor configured in `dir` and returns its exit code. See [`report`] for the messages it sends
 /// to the engine.

@@ -151,8 +151,6 @@ pub struct Plan {
     pub priority: Priority,
     /// Do not use pivot_root.
     pub no_pivot: bool,
-    /// Whether the container receives SIGKILL when its parent process dies.
-    pub dies_with_parent: bool,
     /// Handle to the host's /proc, verified to be a real procfs.
     pub proc: OwnedFd,
 }
@@ -174,8 +172,8 @@ pub struct LaunchOptions {
     pub keyring: Keyring,
     /// Do not use pivot_root.
     pub no_pivot: bool,
-    /// Whether the container receives SIGKILL when its parent process dies.
-    pub dies_with_parent: bool,
+    /// The PID namespace in which to nest the container's new one, if not the runtime's.
+    pub outer_pid_namespace: Option<OwnedFd>,
     /// The cgroup driver to use.
     pub manager: CgroupManager,
 }
@@ -210,7 +208,8 @@ impl Plan {
         if let Some(hooks) = &spec.hooks {
             hooks::check(hooks)?;
         }
-        let namespaces = NamespacePlan::from_spec(&spec, &linux)?;
+        let mut namespaces = NamespacePlan::from_spec(&spec, &linux)?;
+        namespaces.outer_pid = choices.outer_pid_namespace;
         if choices.overlay.is_some() && !namespaces.separate.contains(Namespaces::MOUNT) {
             return Err(config("linux.namespaces", "an overlay root file system needs a mount namespace"));
         }
@@ -244,7 +243,6 @@ impl Plan {
             keyring: choices.keyring,
             priority,
             no_pivot: choices.no_pivot,
-            dies_with_parent: choices.dies_with_parent,
             proc: open_proc()?,
         })
     }

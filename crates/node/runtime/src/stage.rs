@@ -40,17 +40,22 @@ use crate::{
 ///
 /// Fails if a process cannot be cloned, a namespace cannot be joined or created, or the ID mappings or time
 /// offsets are rejected.
-pub fn launch(plan: Plan, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child, Channel)> {
+pub fn launch(mut plan: Plan, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child, Channel)> {
     let words = || format!("create the namespaces of {}", plan.id);
     let (ours, theirs) = Channel::pair().context(words)?;
     let (stage_ours, stage_theirs) = Channel::pair().context(words)?;
-    let cloned = process::clone(Namespaces::EMPTY, cgroup).context(words)?;
-    let stage = match cloned {
-        Cloned::Child => {
-            drop((ours, stage_ours));
-            run(plan, theirs, &stage_theirs);
-        }
-        Cloned::Parent(stage) => stage,
+    // A new PID namespace is always a child of its creator's own, so the stage has to run in the outer one.
+    let outer = plan.namespaces.outer_pid.take();
+    let stage = match &outer {
+        Some(outer) => enter(cgroup, || namespace::join(outer, Namespaces::PID).context(words))?,
+        None => match process::clone(Namespaces::EMPTY, cgroup).context(words)? {
+            Cloned::Parent(stage) => Some(stage),
+            Cloned::Child => None,
+        },
+    };
+    let Some(stage) = stage else {
+        drop((ours, stage_ours, outer));
+        run(plan, theirs, &stage_theirs);
     };
     drop((theirs, stage_theirs));
     let (maps, offsets) = (plan.namespaces.maps.clone(), plan.namespaces.time_offsets.clone());
@@ -59,7 +64,12 @@ pub fn launch(plan: Plan, cgroup: Option<BorrowedFd<'_>>) -> Result<(Child, Chan
     // The process may have already exited. The wait reaps it either way.
     let _ = process::signal(stage.pidfd.as_fd(), libc::SIGKILL);
     let _ = process::wait(stage.pid, WaitMode::Block);
-    result.map(|child| (child, ours))
+    let mut child = result?;
+    if outer.is_some() {
+        // The stage has reported the PID in the outer namespace.
+        child.pid = process::pid_of(child.pidfd.as_fd()).context(|| "find the init process".to_owned())?;
+    }
+    Ok((child, ours))
 }
 
 /// Forks a process into the namespaces that `prepare` joins. Like fork(2), returns twice: `Some(child)` in

@@ -124,7 +124,7 @@ impl Options {
             inherited: InheritedFds::take(self.preserve_fds)?,
             keyring: self.keyring,
             no_pivot: self.no_pivot,
-            dies_with_parent: false,
+            outer_pid_namespace: None,
             manager: global.manager,
         })
     }

@@ -1,7 +1,7 @@
 //! The node lease, a file that contains a deadline. Containers may run only until that deadline, and the
 //! engine keeps extending it.
 //!
-//! If the deadline passes, each monitor kills its own container. Containers are therefore stopped even if the
+//! If the deadline passes, each container's watchdog kills it. Containers are therefore stopped even if the
 //! daemon has crashed or hung.
 //!
 //! The deadline is a `CLOCK_BOOTTIME` value in milliseconds. That clock cannot be set, and it keeps counting
@@ -9,17 +9,14 @@
 
 use std::{
     io,
-    path::{Path, PathBuf},
+    path::Path,
     time::{Duration, Instant},
 };
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Maximum time between lease checks. A poll(2) timeout does not advance while the host is suspended, so a
-/// single long wait could end well after the lease has expired.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-fn now() -> Duration {
+/// Returns the current time on the lease's clock.
+pub(super) fn now() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or(Duration::MAX)
 }
 
@@ -36,22 +33,7 @@ pub fn extend(path: &Path, until: Instant) -> io::Result<()> {
     std::fs::rename(new, path)
 }
 
-/// A reader for the node's lease file, which the monitor polls to detect expiry.
-pub(super) struct Lease {
-    path: PathBuf,
-    end: Duration,
-}
-
-impl Lease {
-    pub fn new(path: PathBuf) -> Self {
-        Self { path, end: Duration::ZERO }
-    }
-
-    /// Returns the time until the next check, or `None` if the lease has expired or cannot be read.
-    pub fn left(&mut self) -> Option<Duration> {
-        if self.end <= now() {
-            self.end = Duration::from_millis(std::fs::read_to_string(&self.path).ok()?.parse().ok()?);
-        }
-        self.end.checked_sub(now()).map(|left| left.min(POLL_INTERVAL))
-    }
+/// Returns the deadline in the lease file, or `None` if it cannot be read.
+pub(super) fn read(path: &Path) -> Option<Duration> {
+    Some(Duration::from_millis(std::fs::read_to_string(path).ok()?.parse().ok()?))
 }

@@ -22,24 +22,20 @@ use rustix::{
 };
 
 use super::{
-    ATTACH_SOCKET, CONFIG_FILE, EXIT_FILE, ExitStatus, Failure, MonitorConfig, Report,
+    ATTACH_SOCKET, CONFIG_FILE, EXIT_FILE, ExitStatus, Failure, MonitorConfig, OOM_SCORE, Report,
     clients::{ClientId, Clients},
     frame::{self, FrameKind, Subscription},
-    lease::Lease,
     log::Log,
     report::{CONFIGURED, START_COMMAND},
     stdio::{Read, Streams},
     target::{self, Target},
+    watchdog::Watchdog,
 };
 use crate::{
     atomic_file, clock,
     error::{Context, Error, LEASE_EXPIRED, Result},
     init, start_socket,
 };
-
-/// The monitor's `oom_score_adj`. With this value, the OOM killer targets the container first, then the
-/// monitor, and critical host processes last.
-const OOM_SCORE: i32 = -500;
 
 /// Size of the read buffer in bytes.
 const CHUNK: usize = 16 * 1024;
@@ -78,7 +74,7 @@ pub fn run(dir: &Path, start: Start) -> Result<i32> {
     }
     let config = read_config(dir)?;
     let made = target::make(&config, dir);
-    let (target, streams) = match made {
+    let (target, streams, watchdog) = match made {
         Ok(made) => made,
         Err(error) => {
             report(&Report::Failed(Failure::from(&error)));
@@ -92,7 +88,7 @@ pub fn run(dir: &Path, start: Start) -> Result<i32> {
     let started_at = String::new();
     let mut monitor = Monitor {
         dir: dir.to_owned(),
-        lease: config.lease.clone().map(Lease::new),
+        watchdog,
         config,
         signals,
         listener,
@@ -170,6 +166,7 @@ enum Source {
     Signals,
     Listener,
     Commands,
+    Watchdog,
     Input,
     Output(usize),
     Client(ClientId),
@@ -178,7 +175,7 @@ enum Source {
 struct Monitor {
     dir: PathBuf,
     config: MonitorConfig,
-    lease: Option<Lease>,
+    watchdog: Option<Watchdog>,
     signals: SignalFd,
     listener: OwnedFd,
     target: Target,
@@ -201,7 +198,6 @@ impl Monitor {
             let pause = [
                 self.clients.give_up_slow(Instant::now()),
                 self.drain_time_left(),
-                self.watch_lease(),
                 self.log.as_mut().and_then(Log::watch),
             ];
             let pause = pause.into_iter().flatten().min();
@@ -221,17 +217,17 @@ impl Monitor {
         }
     }
 
-    /// Kills the container if the lease has expired. Returns the time until the next check.
-    fn watch_lease(&mut self) -> Option<Duration> {
-        let left = self.lease.as_mut().filter(|_| self.phase == Phase::Running)?.left();
-        if left.is_none() {
-            self.phase = Phase::Fenced;
-            // The process has not been reaped, so its PID cannot have been reused. The exit is handled as
-            // usual.
+    /// Kills the container if the watchdog has fired. The watchdog does so too, unless it was killed itself.
+    fn check_watchdog(&mut self) {
+        if self.phase != Phase::Running || !self.watchdog.as_ref().is_some_and(Watchdog::has_fired) {
+            return;
+        }
+        self.phase = Phase::Fenced;
+        if self.ended.is_none() {
+            // The process has not been reaped, so its PID cannot have been reused.
             let _ =
                 Pid::from_raw(self.target.pid()).map(|pid| rustix::process::kill_process(pid, Signal::KILL));
         }
-        left
     }
 
     /// Returns whether to keep reading output after an exec's main process has exited. Child processes
@@ -256,6 +252,9 @@ impl Monitor {
         watch.add(Source::Listener, self.listener.as_fd(), PollFlags::IN);
         if self.phase == Phase::Created {
             watch.add(Source::Commands, rustix::stdio::stdin(), PollFlags::IN);
+        }
+        if let (Phase::Running, Some(watchdog)) = (self.phase, &self.watchdog) {
+            watch.add(Source::Watchdog, watchdog.as_fd(), PollFlags::IN);
         }
         if !self.clients.hold_output() && !self.log.as_ref().is_some_and(Log::holds_output) {
             for (index, output) in self.streams.outputs.iter().enumerate() {
@@ -284,6 +283,7 @@ impl Monitor {
             Source::Signals => self.reap()?,
             Source::Listener => self.clients.accept(self.listener.as_fd()),
             Source::Commands => return self.read_start_command(),
+            Source::Watchdog => self.check_watchdog(),
             Source::Input => self.streams.input.flush(),
             Source::Output(index) => {
                 if self.pass_output(index) == Read::End {
@@ -332,10 +332,8 @@ impl Monitor {
         }
         self.read_all_clients();
         self.started_at = clock::now();
-        let started = match self.lease.as_mut().is_some_and(|lease| lease.left().is_none()) {
-            true => Err(Error::LeaseExpired),
-            false => self.target.start(&mut self.streams, &self.config),
-        };
+        let armed = self.watchdog.as_mut().map_or(Ok(()), Watchdog::arm);
+        let started = armed.and_then(|()| self.target.start(&mut self.streams, &self.config));
         match started {
             Ok(()) => {
                 let pid = self.target.is_exec().then(|| self.target.pid());
@@ -464,6 +462,7 @@ impl Monitor {
 
     /// Drains the output, saves the exit status, cleans up and notifies clients.
     fn finish(&mut self, ended: Termination) {
+        self.check_watchdog();
         // A container's processes die with init, so their output is already in the pipes. Bound the drain,
         // because a survivor (in a shared PID namespace, or started by an exec) could write forever.
         for index in 0..self.streams.outputs.len() {

@@ -12,14 +12,17 @@ use gantry_linux::{
 };
 use rustix::fs::{FileType, Mode};
 
-use super::{MonitorConfig, MonitorKind, Overlay, RuntimeChoice, external::External, stdio::Streams};
+use super::{
+    MonitorConfig, MonitorKind, Overlay, RuntimeChoice, external::External, stdio::Streams,
+    watchdog::Watchdog,
+};
 use crate::{
     error::{Context, Error, Result},
     exec::{self, ExecProcess, SubGroups, WhenPaused},
     inherited_fds::InheritedFds,
     launch::{self, CreatedContainer},
-    oci::{Hooks, Process, Spec, Status},
-    plan::{CgroupManager, Keyring, LaunchOptions, StartTrigger, Stdio},
+    oci::{Hooks, NamespaceKind, Process, Spec, Status},
+    plan::{CgroupManager, Keyring, LaunchOptions, StartTrigger, Stdio, path_of},
     state::{Owner, Store},
 };
 
@@ -64,8 +67,10 @@ pub enum Target {
     },
 }
 
-/// Creates the container or exec process and its stdio streams, without starting it.
-pub fn make(config: &MonitorConfig, dir: &Path) -> Result<(Target, Streams)> {
+/// Creates the container or exec process and its stdio streams, without starting it. A container with a lease
+/// also gets a watchdog.
+pub fn make(config: &MonitorConfig, dir: &Path) -> Result<(Target, Streams, Option<Watchdog>)> {
+    let mut watchdog = None;
     let (mut streams, stdio) = if config.terminal {
         (Streams::without_pipes(), Stdio::Terminal)
     } else {
@@ -73,7 +78,7 @@ pub fn make(config: &MonitorConfig, dir: &Path) -> Result<(Target, Streams)> {
     };
     let (subject, terminal) = match (&config.kind, &config.runtime) {
         (MonitorKind::Container { bundle, rootfs }, RuntimeChoice::Own { root }) => {
-            own_container(config, &Store::new(root), bundle, rootfs.clone(), stdio)?
+            own_container(config, &Store::new(root), bundle, rootfs.clone(), stdio, &mut watchdog)?
         }
         (MonitorKind::Exec { container, process }, RuntimeChoice::Own { root }) => {
             own_exec(config, &Store::new(root), container, process, stdio)?
@@ -97,13 +102,20 @@ pub fn make(config: &MonitorConfig, dir: &Path) -> Result<(Target, Streams)> {
             }
         }
     };
+    if let (Some(lease), None) = (&config.lease, &watchdog) {
+        watchdog = Some(Watchdog::for_process(lease, subject.pid()).inspect_err(|_| {
+            subject.kill();
+            // Ignore cleanup errors so that the original error is reported.
+            let _ = subject.clean_up();
+        })?);
+    }
     if let Some(master) = terminal {
         join_terminal(&mut streams, master, config)?;
         if !subject.is_exec() {
             streams.keep_terminal_open();
         }
     }
-    Ok((subject, streams))
+    Ok((subject, streams, watchdog))
 }
 
 fn join_terminal(streams: &mut Streams, master: OwnedFd, config: &MonitorConfig) -> Result<()> {
@@ -122,6 +134,7 @@ fn own_container(
     bundle: &Path,
     overlay: Option<Overlay>,
     stdio: Stdio,
+    watchdog: &mut Option<Watchdog>,
 ) -> CreateResult {
     let mut spec = Spec::load(bundle)?;
     // Do not let the container inherit the monitor's lower OOM score.
@@ -130,6 +143,11 @@ fn own_container(
     }
     open_to_shifted_users(&spec, &stdio)?;
     let hooks = spec.hooks.clone();
+    let mut namespaces = spec.linux.iter().flat_map(|linux| &linux.namespaces);
+    let has_own_pids = namespaces.any(|it| it.kind == NamespaceKind::Pid && path_of(it).is_none());
+    let outer_pid_namespace;
+    let nested = config.lease.as_deref().filter(|_| has_own_pids).map(Watchdog::with_namespace);
+    (*watchdog, outer_pid_namespace) = nested.transpose()?.unzip();
     store.reserve(&config.id)?;
     let choices = LaunchOptions {
         overlay,
@@ -139,8 +157,7 @@ fn own_container(
         inherited: InheritedFds::sockets(config.sockets),
         keyring: Keyring::New,
         no_pivot: false,
-        // Without the monitor, nothing would enforce the lease.
-        dies_with_parent: config.lease.is_some(),
+        outer_pid_namespace,
         manager: CgroupManager::Files,
     };
     let request = launch::Request { store, id: &config.id, bundle, spec, owner: Owner::Monitor, choices };

@@ -43,6 +43,8 @@ pub struct NamespacePlan {
     pub maps: Option<IdMaps>,
     /// The content of `timens_offsets` for a new time namespace.
     pub time_offsets: String,
+    /// The PID namespace in which to nest the new one, if not the runtime's.
+    pub outer_pid: Option<OwnedFd>,
 }
 
 impl NamespacePlan {
@@ -170,10 +172,14 @@ impl NamespacePlan {
     /// - A joined namespace may be owned by a different user namespace than the new ones.
     /// - The runtime lacks the privileges to return from a joined PID namespace.
     /// - Time offsets must be written before any process enters the namespace (time_namespaces(7)).
+    /// - The new PID namespace is nested in another one than the runtime's.
     pub fn needs_stage(&self) -> bool {
         let cannot_return =
             || self.joined(Namespaces::PID).is_some() && Privilege::current() != Privilege::Root;
-        !self.time_offsets.is_empty() || self.has_user() && !self.join.is_empty() || cannot_return()
+        self.outer_pid.is_some()
+            || !self.time_offsets.is_empty()
+            || self.has_user() && !self.join.is_empty()
+            || cannot_return()
     }
 }
 

@@ -8,6 +8,7 @@ mod exec;
 mod harness;
 mod hooks;
 mod interrupted;
+mod lease;
 mod lifecycle;
 mod monitor;
 mod mounts;

@@ -56,14 +56,14 @@ fn use_namespace(sandbox: &mut Sandbox, kind: NamespaceKind, path: Option<PathBu
     namespaces.push(Namespace { kind, path });
 }
 
-fn map_ids(sandbox: &mut Sandbox) {
+pub fn map_ids(sandbox: &mut Sandbox) {
     let map = IdMapping { container_id: 0, host_id: 100_000, size: 65_536 };
     sandbox.linux().uid_mappings = vec![map];
     sandbox.linux().gid_mappings = vec![map];
 }
 
 /// Makes the rootfs accessible to, and owned by, the mapped root user.
-fn give_rootfs(sandbox: &Sandbox) {
+pub fn give_rootfs(sandbox: &Sandbox) {
     let rootfs = sandbox.rootfs();
     for dir in rootfs.ancestors().take(3) {
         fs::set_permissions(dir, fs::Permissions::from_mode(0o755)).unwrap();
