@@ -1,11 +1,12 @@
 //! Privilege escalation attempts by a team that has full permissions on its own objects.
 
 use crate::rbac::{Fixture, has, refused, shows, succeeds};
-use acceptance::cluster::running;
+use acceptance::cluster::{WAIT_TIMEOUT, running};
 use acceptance::docker::Docker;
 use acceptance::image::{self, Image};
 use acceptance::nodes::IMAGE;
 use acceptance::suite::{Case, case, full};
+use acceptance::wait;
 use serde_json::{Value, json};
 
 pub const CASES: &[Case<Fixture>] = &[
@@ -19,6 +20,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a team neither runs nor replaces the image of another", images),
     full("a team cannot raise the limits of an init container", init_container_limits),
     full("a team cannot take over the backups of a removed service", backups),
+    full("a team cannot obtain data by creating another service's volume first", volume_names),
 ];
 
 const SERVICE: &str = "service create -d --no-resolve-image";
@@ -33,6 +35,7 @@ fn backups(site: &Fixture) {
     std::fs::create_dir(&dir).expect("create a directory");
     site.cli(1).ok(&format!("backup init --password-file {0}.password {0}", dir.display()));
     let ([team, _], named) = (teams(site), site.socket("c", "deployer,name=c_*"));
+    site.cli(1).ok("socket update c --only-add read,use,kind=image");
     let create = |name: &str, labels: &str| format!("{SERVICE} --name {name} {labels} {IMAGE}");
     assert!(team.fails(&create("db", "-l gantry.backup=true")).err.contains("selects the service by name"));
     team.ok(&create("db", ""));
@@ -41,6 +44,29 @@ fn backups(site: &Fixture) {
     site.docker(1).ok("service update -d --label-add gantry.backup=true db");
     team.ok("service update -d --label-add gantry.backup.keep-last=1 db");
     named.ok(&create("c_db", "-l gantry.backup=true"));
+}
+
+fn volume_names(site: &Fixture) {
+    let ([team, _], root) = (teams(site), site.docker(1));
+    team.ok("volume create data-1");
+    let create = |name: &str, options: &str| {
+        let mount = format!("--mount src=data-{{{{.Task.Slot}}}},dst=/data{options}");
+        format!("{SERVICE} --name {name} --constraint node.hostname==node1 {mount} {IMAGE}")
+    };
+    let task_shows = |name: &str, text: &str| {
+        wait::until(text, WAIT_TIMEOUT, || {
+            let tasks = root.ok(&format!("service ps --no-trunc {name}"));
+            wait::that(tasks.contains(text), tasks)
+        });
+    };
+    root.ok(&create("db", ""));
+    task_shows("db", "restricted to the label team=a");
+    assert_eq!(root.ok("ps -aq"), "");
+    root.ok(&create("shared", ",volume-label=team=a"));
+    team.ok(&create("own", ""));
+    wait::until("both run", WAIT_TIMEOUT, || {
+        wait::that(root.ok("ps -q").lines().count() == 2, root.ok("ps"))
+    });
 }
 
 fn host(site: &Fixture) {

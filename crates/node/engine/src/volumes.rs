@@ -208,7 +208,6 @@ impl Volumes {
         found.iter().try_for_each(check_owner)?;
         let driver = if request.driver.is_empty() { LOCAL.to_owned() } else { request.driver };
         let mut labels = request.labels;
-        labels.remove(label_guard::LABEL_SAME);
         if anonymous {
             labels.entry(ANONYMOUS_LABEL.to_owned()).or_default();
         }

@@ -140,6 +140,7 @@ impl Containers {
         let (id, lower) = (record.id.clone(), record.rootfs.lower.clone());
         self.hold_images(&id, &mut record.mounts).await?;
         self.volumes.prepare(&id, &mut record.mounts, &lower).await?;
+        self.check_volume_creators(&record)?;
         let container = Arc::new(Container::new(record));
         self.index.save(&container).await?;
         self.index.insert(Arc::clone(&container));

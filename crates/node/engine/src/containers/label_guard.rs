@@ -1,11 +1,25 @@
 //! Checks that objects referenced by a new container belong to its creator (see [`crate::label_guard`]).
 
 use super::Containers;
+use super::endpoints::TASK_LABEL;
 use crate::error::{Conflict, Result, rejected};
-use crate::label_guard::{LABEL_SAME, check, check_image};
+use crate::label_guard::{LABEL_SAME, check, check_creator, check_image};
+use crate::record::Record;
 use gantry_model::container::{IpcMode, MountSource, NetworkMode, PidMode, Spec};
 
 impl Containers {
+    /// Checks that a task does not write its data into a volume that another team has created. Call it once
+    /// the volumes are marked as in use, so that they cannot be replaced.
+    pub(super) fn check_volume_creators(&self, record: &Record) -> Result<()> {
+        let own = &record.spec.program.labels;
+        for mount in record.mounts.iter().filter(|_| own.contains_key(TASK_LABEL)) {
+            if let MountSource::Volume { name, labels, .. } = &mount.source {
+                check_creator(name, &self.volumes.get(name)?.labels, [own, labels])?;
+            }
+        }
+        Ok(())
+    }
+
     /// Checks the ownership of the containers that `spec` refers to and of the images that `spec` mounts.
     /// Replaces their names in `spec` with IDs.
     pub(super) fn check_label_guard(&self, spec: &mut Spec) -> Result<()> {

@@ -46,6 +46,17 @@ pub enum Conflict {
     /// A regular user's container tried to share resources with a container that belongs to an administrator.
     #[error("cannot share resources with container {0} because that container belongs to an administrator")]
     Administrators(String),
+    /// A task would mount a volume that a user of another team has created.
+    #[error(
+        "volume {name} was created by a user who is restricted to the label {label}, which this service lacks. \
+         Remove the volume, or share it by adding the label to the mount's volume labels"
+    )]
+    VolumeOfOtherOwner {
+        /// Volume name.
+        name: String,
+        /// The volume's ownership label, as `KEY=VALUE`.
+        label: String,
+    },
     /// The request references an object that belongs to another owner.
     #[error("{kind} {name} belongs to another owner (the {kind} lacks the label {label})")]
     SomebodyElses {

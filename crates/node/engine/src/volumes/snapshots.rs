@@ -145,8 +145,7 @@ impl Volumes {
                 };
                 Image(&dir).create_clone(image, &source, &record.options).map(|()| record.options.clone())
             });
-            let (options, mut labels) = (cloned.await?, request.labels);
-            labels.remove(crate::label_guard::LABEL_SAME);
+            let (options, labels) = (cloned.await?, request.labels);
             let record = VolumeRecord {
                 labels,
                 options,
