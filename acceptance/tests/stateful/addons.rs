@@ -23,6 +23,8 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a single Valkey is restored from a backup", |fixture| restore(fixture, &VALKEY)),
     full("a single RabbitMQ is restored from a backup", |fixture| restore(fixture, &RABBITMQ)),
     full("a Valkey cluster, which stores addresses, survives a restart of all members", valkey_cluster),
+    full("a Valkey cluster takes its seeds from another Gantry cluster", two_clusters),
+    full("the name of PostgreSQL's primary follows a switchover and a failover", role_changes).serial(),
 ];
 
 const BUILD_TIMEOUT: Duration = Duration::from_mins(20);
@@ -159,8 +161,8 @@ impl Writer<'_> {
              --mount type=bind,src={},dst=/w client sh -c",
             dir.display()
         );
-        let body =
-            "while sleep 0.5; do id=$(date +%s%N); timeout 5 sh -e /w/write $id && echo $id >> /w/log; done";
+        let body = "while sleep 0.5; do id=$(date +%s%N); \
+             if timeout 5 sh -e /w/write $id; then echo $id >> /w/log; else echo $id >> /w/failed; fi; done";
         self.fixture.nodes.docker(1).ok_args(&create.split_whitespace().chain([body]).collect::<Vec<_>>());
     }
 
@@ -170,6 +172,15 @@ impl Writer<'_> {
             wait::that(self.acknowledged().len() >= before + 5, "it does not")
         });
         println!("the client writes {when}, after {:?}", start.elapsed());
+    }
+
+    /// Waits until a fault has made a write fail, or 30 writes have succeeded despite it.
+    fn await_effect(&self) {
+        let failed = || std::fs::read(self.fixture.nodes.path("writer/failed")).unwrap_or_default().len();
+        let before = (failed(), self.acknowledged().len());
+        wait::until("the client has tried to write", RECOVERY_TIMEOUT, || {
+            wait::that(failed() > before.0 || self.acknowledged().len() >= before.1 + 30, "it has not")
+        });
     }
 
     /// Asserts that the database accepts writes, and has all acknowledged ones.
@@ -205,7 +216,7 @@ fn signal_all(fixture: &Fixture, (node, id): &(usize, String), signal: &str) {
 fn faults(fixture: &Fixture, addon: &Addon) {
     let (nodes, service) = (&fixture.nodes, format!("main_{}", addon.kind));
     let (db, mut writer) = (Members::new(nodes, &service), Writer { fixture, addon, forgiven: 0 });
-    create(fixture, addon, "--ha");
+    create(fixture, addon, "--ha --size 512m");
     writer.start();
     writer.check("at first", true);
     // Waits until the database has re-formed, and returns the primary, or else the first member.
@@ -237,6 +248,22 @@ fn faults(fixture: &Fixture, addon: &Addon) {
     target();
     writer.check("after a partition", false);
 
+    let volume = |member: &MemberView| {
+        let (node, name) = (db.node_of(member), format!("main_data-{}", member.slot));
+        (node, nodes.cli(node).ok(&format!("volume inspect --format {{{{.Mountpoint}}}} {name}")), name)
+    };
+    let (node, path, name) = volume(&target());
+    // btrfs finds more room after each commit.
+    nodes.sh(
+        node,
+        &format!("for n in 1 2 3; do cat /dev/zero >> {path}/filler || sync -f {path}/filler; done"),
+    );
+    writer.await_effect();
+    nodes.cli(node).ok(&format!("volume resize {name} 1g"));
+    writer.await_writes("after a full disk");
+    target();
+    writer.check("after a full disk", false);
+
     wait::stdout_within(
         &mut nodes.docker(1).command(["service", "update", "-q", "--force", &service]),
         BUILD_TIMEOUT,
@@ -250,7 +277,14 @@ fn faults(fixture: &Fixture, addon: &Addon) {
     target();
     writer.check("after a replacement", true);
 
+    // Shutting a file system down without flushing its log discards all writes that were not synced.
+    let volumes: Vec<_> = db.list().expect("the members").iter().map(volume).collect();
+    for (node, path, _) in &volumes {
+        let call = format!("fcntl.ioctl(os.open('{path}', 0), 0x8004587d, struct.pack('I', 2))");
+        nodes.sh(*node, &format!("python3 -c \"import fcntl, os, struct; {call}\""));
+    }
     (1..=4).for_each(|number| nodes.playground().kill_node(number).expect("kill the node"));
+    volumes.iter().for_each(|(node, path, _)| drop(nodes.sh(*node, &format!("umount $(dirname {path})/fs"))));
     for number in 1..=4 {
         nodes.playground().set_link(number, true).expect("restore the link");
         nodes.start_daemon(number);
@@ -306,4 +340,102 @@ volumes: {data: {}}
     fixture.done(&["start"]);
     await_cluster();
     assert_eq!(ring.sh(2, "for key in a b c; do valkey-cli -c get $key; done"), "a\nb\nc");
+}
+
+fn two_clusters(fixture: &Fixture) {
+    const FILE: &str = r#"
+services:
+  ring:
+    image: main-valkey
+    command: sh -c 'exec valkey-server --cluster-enabled yes --protected-mode no --cluster-announce-ip $$GANTRY_NODE_ADDRESS'
+    ports: [{target: 6379, published: 6379, mode: host}, {target: 16379, published: 16379, mode: host}]
+    volumes: [data:/data]
+    healthcheck: {test: valkey-cli ping, interval: 500ms}
+    x-gantry:
+      stateful: STATEFUL
+volumes: {data: {}}
+"#;
+    let nodes = &fixture.nodes;
+    import_bases(fixture);
+    build(fixture, "addon create --no-deploy valkey main");
+    build(fixture, "build --tag main-valkey main");
+    let archive = nodes.path("image.tar");
+    nodes.docker(1).ok(&format!("save --output {} main-valkey", archive.display()));
+    nodes.docker(SPARE).ok(&format!("load --input {}", archive.display()));
+    nodes.docker(SPARE).ok("swarm leave --force");
+    nodes.docker(1).ok(&format!("node rm --force {}", nodes.hostname(SPARE)));
+    nodes.docker(SPARE).ok(&format!("swarm init --advertise-addr {}", nodes.address(SPARE)));
+
+    fixture.up(&FILE.replace("STATEFUL", "{after-bootstrap: valkey-cli cluster addslotsrange 0 16383}"));
+    let first = Members::new(nodes, "app_ring");
+    let seeds = nodes.cli(1).ok("member seeds app_ring");
+    let file = fixture.write("second.yaml", &FILE.replace("STATEFUL", &format!("{{seeds: '{seeds}'}}")));
+    nodes.cli(SPARE).ok(&format!("compose -p app -f {} up", file.display()));
+    let second = Members { manager: SPARE, ..first };
+    second.sh(1, "test $GANTRY_START_REASON = join; valkey-cli cluster meet $GANTRY_SEEDS 6379");
+    wait::until("the second cluster's member finds the key's owner", WAIT_TIMEOUT, || {
+        let answer = second.try_sh(1, "valkey-cli -c set key value").out;
+        wait::that(answer.trim() == "OK", answer)
+    });
+    assert_eq!(first.sh(1, "valkey-cli get key"), "value");
+}
+
+/// Measures the time to the first write on a new primary. The reference is a client that polls each member's
+/// address, so it depends only on Patroni. Both watch the same event, because Patroni's own time varies by
+/// seconds with the phase of its loop.
+fn role_changes(fixture: &Fixture) {
+    const WATCH: &str = r#"
+address() { getent hosts $1 | cut -d ' ' -f 1; }
+old=$(address $1); cd $(mktemp -d); touch first
+for host in main-primary $(address $2) $(address $3); do
+    until PGCONNECT_TIMEOUT=2 /usr/lib/postgresql/15/bin/psql -Atqc "INSERT INTO log SELECT 'x' WHERE inet_server_addr() <> '$old' RETURNING id" "${URL%@*}@$host/app" 2> /dev/null | grep -q x
+    do grep -q primary first && test $(wc -l < first) = 2 && exit; sleep 0.1; done && echo $host $(date +%s%N) >> first &
+done
+wait; cat first"#;
+    let (nodes, db) = (&fixture.nodes, Members::new(&fixture.nodes, "main_postgres"));
+    create(fixture, &POSTGRES, "--ha");
+    wait::until("the client writes", RECOVERY_TIMEOUT, || client(fixture, POSTGRES.write, "first"));
+    let id = nodes.docker(SPARE).ok("ps -q --filter label=com.docker.swarm.service.name=app_client");
+    let measure = |is_planned: bool| {
+        let (members, standby) = wait::until("a standby is synchronous", RECOVERY_TIMEOUT, || {
+            let members = db.await_ready(3, RECOVERY_TIMEOUT);
+            let state = db.try_sh(1, "curl -s localhost:8008/cluster").out;
+            let state: serde_json::Value = serde_json::from_str(&state).map_err(|error| error.to_string())?;
+            let all = || state["members"].as_array().into_iter().flatten();
+            let standby = all().find(|it| it["role"] == "sync_standby").and_then(|it| it["name"].as_str());
+            let is_settled = all().filter(|it| it["state"] == "streaming").count() == 2
+                && members.iter().filter(|it| it.role == "replica").count() == 2;
+            standby.filter(|_| is_settled).map(|name| (members, name.to_owned())).ok_or(state.to_string())
+        });
+        let (old, others): (Vec<_>, Vec<_>) = members.iter().partition(|it| it.role == "primary");
+        let watch = ["exec", &id, "sh", "-c", WATCH, "sh", &old[0].name, &others[0].name, &others[1].name];
+        let mut watch = nodes.docker(SPARE).command(watch);
+        let (container, node) = (db.container(old[0].slot), db.node_of(old[0]));
+        let (start, times) = std::thread::scope(|scope| {
+            let times = scope.spawn(|| wait::stdout_within(&mut watch, RECOVERY_TIMEOUT));
+            let start = jiff::Timestamp::now().as_nanosecond();
+            if is_planned {
+                let request = json!({"leader": old[0].name, "candidate": standby});
+                let curl =
+                    format!("curl -su patroni:$INTERNAL_PASSWORD localhost:8008/switchover -d '{request}'");
+                nodes.docker(node).ok_args(&["exec", &container.1, "sh", "-c", &curl]);
+            } else {
+                nodes.playground().set_link(node, false).expect("cut the link");
+            }
+            (start, times.join().expect("the clients"))
+        });
+        nodes.playground().set_link(node, true).expect("restore the link");
+        [true, false].map(|by_name| {
+            let mut lines = times.lines().filter_map(|line| line.split_once(' '));
+            let (_, time) = lines.find(|(host, _)| (*host == "main-primary") == by_name).expect("a write");
+            (time.parse::<i128>().expect("a time") - start) as f64 / 1e9
+        })
+    };
+    for (name, is_planned, rounds) in [("switchover", true, 5), ("failover", false, 3)] {
+        let times: Vec<[f64; 2]> = (0..rounds).map(|_| measure(is_planned)).collect();
+        let [by_name, direct] = [0, 1].map(|side| times.iter().map(|pair| pair[side]).sum::<f64>());
+        println!("{name}: ratio {:.2}; seconds by name and by address: {times:.2?}", by_name / direct);
+        // Twice libpq's connection timeout. The ratio itself depends too much on the machine's load.
+        assert!(times.iter().all(|[by_name, direct]| by_name - direct < 4.0), "{name}: {times:?}");
+    }
 }

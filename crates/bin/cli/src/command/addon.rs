@@ -50,6 +50,9 @@ pub struct Arguments {
     /// File with the password for applications [default: a random password]
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
+    /// Give each member a btrfs volume of this size, such as 20g [default: a directory without a limit]
+    #[arg(long, value_parser = crate::units::parse_bytes)]
+    size: Option<i64>,
     /// The kind of add-on
     kind: Kind,
     /// The add-on's name, which is also the name of its application
@@ -76,6 +79,9 @@ macro_rules! template {
 
 /// The file with the differences of the highly available form. Compose merges it into `compose.yaml`.
 const HA_FILE: &str = "compose.override.yaml";
+
+/// How each template declares the volume with the database's data.
+const DATA_VOLUME: &str = "\nvolumes:\n  data:\n";
 
 impl Kind {
     fn template(self) -> Template {
@@ -222,15 +228,18 @@ async fn create_secrets(
     Ok(())
 }
 
-fn write_project(Arguments { kind, name, ha, backup, .. }: &Arguments, dir: &Path) -> Result<()> {
+fn write_project(Arguments { kind, name, ha, backup, size, .. }: &Arguments, dir: &Path) -> Result<()> {
     let write = |path: PathBuf, content: &str| {
         let created = path.parent().map_or(Ok(()), std::fs::create_dir_all);
         created
             .and_then(|()| std::fs::write(&path, content))
             .map_err(Error::io(format!("write {}", path.display())))
     };
+    let options = size.map_or_else(String::new, |bytes| {
+        format!("    driver_opts: {{filesystem: btrfs, size: {}m}}\n", bytes >> 20)
+    });
     for (file, content) in kind.template().iter().filter(|(file, _)| *ha || *file != HA_FILE) {
-        write(dir.join(file), content)?;
+        write(dir.join(file), &content.replace(DATA_VOLUME, &format!("{DATA_VOLUME}{options}")))?;
     }
     if *ha && *kind == Kind::Postgres {
         // Patroni elects its primary through etcd.
