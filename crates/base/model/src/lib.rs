@@ -83,6 +83,7 @@ pub mod update_strategy;
 pub mod url;
 pub mod volume;
 pub mod volume_move;
+pub mod volume_standby;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -14,9 +14,9 @@ use std::fmt::{self, Display};
 use std::num::ParseIntError;
 use std::time::Duration;
 
-/// Label whose value is a QoS class name. On a service, the label selects the service's class. On a swarm
-/// config, the label means that the config defines the class. The class's settings are then in the config's
-/// `gantry.class.KEY` labels.
+/// Label whose value is a QoS class name. On a service, the label selects the service's class, and on a
+/// service's volume, the limits for that volume. On a swarm config, the label means that the config defines
+/// the class. The class's settings are then in the config's `gantry.class.KEY` labels.
 pub const LABEL: &str = "gantry.class";
 /// Maximum length of a class name. A class is stored as a swarm config whose name is a prefix followed by the
 /// class name. The combined name must not exceed the length limit for configs.

@@ -256,6 +256,13 @@ pub struct TaskSpec {
     /// QoS class. Set by managers from the `gantry.class` label.
     #[serde(rename = "GantryClass", skip_serializing_if = "Option::is_none")]
     pub class: Option<Box<crate::qos_class::QosClass>>,
+    /// QoS classes of volumes, by mount point. Set by managers from the `gantry.class` labels of the mounts.
+    #[serde(
+        rename = "GantryVolumeClasses",
+        deserialize_with = "nullable",
+        skip_serializing_if = "BTreeMap::is_empty"
+    )]
+    pub volume_classes: BTreeMap<String, crate::qos_class::QosClass>,
     /// Owner of the tasks; empty if they have none. Set by managers from the `gantry.owner` label.
     #[serde(rename = "GantryOwner", deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]
     pub owner: String,
@@ -291,6 +298,7 @@ impl TaskSpec {
     /// discarded.
     pub fn copy_derived_fields(&mut self, stored: &Self) {
         self.class.clone_from(&stored.class);
+        self.volume_classes.clone_from(&stored.volume_classes);
         self.owner.clone_from(&stored.owner);
         self.handover.clone_from(&stored.handover);
         (self.calls, self.singleton, self.lifecycle) = (stored.calls, stored.singleton, stored.lifecycle);

@@ -97,6 +97,14 @@ pub fn has_own_storage(options: &BTreeMap<String, String>) -> bool {
     options.keys().all(|key| [SIZE_OPTION, FILESYSTEM_OPTION, COMPRESSION_OPTION].contains(&key.as_str()))
 }
 
+/// Separates a volume's name from the time in the name of the volume that keeps its replaced data.
+pub const SET_ASIDE_INFIX: &str = ".replaced-";
+
+/// Returns whether a volume keeps data that was set aside. Such a volume is removed only by name.
+pub fn is_set_aside(name: &str) -> bool {
+    name.contains(SET_ASIDE_INFIX)
+}
+
 fn is_cache(labels: &BTreeMap<String, String>) -> bool {
     labels.get(CACHE_LABEL).is_some_and(|value| value == "true")
 }
@@ -159,6 +167,11 @@ impl Mount {
     pub fn supports_snapshots(&self) -> bool {
         let driver = self.volume_options.as_ref().and_then(|volume| volume.driver_config.as_ref());
         self.is_node_bound() && driver.is_some_and(|driver| driver.options.contains_key(FILESYSTEM_OPTION))
+    }
+
+    /// Returns the name of the QoS class that the volume's labels in this mount select.
+    pub fn class_name(&self) -> Option<&String> {
+        self.volume_options.as_ref()?.labels.get(crate::qos_class::LABEL)
     }
 
     /// Returns whether the mount gives write access to persistent data, which a replacement task would also

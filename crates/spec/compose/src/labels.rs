@@ -273,7 +273,7 @@ pub const GROUPS: &[Group] = &[
     ] },
     Group { title: "QoS classes", applies_to: "services", guide: "guides/qos-classes.md", labels: &[
         label("gantry.class", &["class"], "video",
-            "Name of the QoS class"),
+            "Name of the QoS class. On a service's btrfs volume, the label limits the I/O on that volume"),
     ] },
     Group { title: "Quotas", applies_to: "services and nodes", guide: "guides/quotas.md", labels: &[
         label("gantry.owner", &["owner"], "shop",

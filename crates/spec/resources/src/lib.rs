@@ -33,6 +33,7 @@ mod resource;
 pub mod silence;
 pub mod volume;
 pub mod volume_move;
+pub mod volume_standby;
 
 pub use raw::{KindInfo, Metadata, RawResource, ResourceKey, WatchEvent};
 pub use resource::{FieldError, KindSchema, Resource, Settings, from_value};

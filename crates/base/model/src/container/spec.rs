@@ -99,6 +99,9 @@ pub struct Spec {
     /// QoS class of the container's service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub class: Option<Box<crate::qos_class::QosClass>>,
+    /// QoS classes of the container's volumes, by mount point.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub volume_classes: BTreeMap<String, crate::qos_class::QosClass>,
     /// Maximum size of the writable layer in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_limit: Option<u64>,

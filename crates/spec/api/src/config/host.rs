@@ -27,6 +27,7 @@ pub fn spec(config: ContainerConfig, host: HostConfig, read_only: ReadOnlyDepth)
     Ok(Spec {
         leased: false,
         class: None,
+        volume_classes: std::collections::BTreeMap::new(),
         shared_sandbox: None,
         reserved_devices: Vec::new(),
         users: user_namespace(&host.userns_mode)?,
