@@ -4,6 +4,7 @@ mod http_ingress;
 mod member;
 mod mesh;
 mod network;
+mod per_node;
 mod rbac;
 mod traffic;
 mod volume_moves;
@@ -26,12 +27,13 @@ use gantry_model::service::Version;
 use gantry_model::shared::Shared;
 use gantry_model::task::{Task, TaskState};
 use gantry_model::volume_move::MoveAssignment;
+use gantry_model::volume_standby::StandbyAssignment;
 use gantry_resources::backup_config::{self, BackupConfig};
 use network::data_address;
+use per_node::PerNode;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use volume_moves::VolumeMoves;
 
 /// The part of the cluster state that is sent to one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -61,6 +63,9 @@ pub struct Assignment {
     /// Volume moves in which the node is the source or target.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volume_moves: Vec<MoveAssignment>,
+    /// The node's part in standby copies of volumes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub standbys: Vec<StandbyAssignment>,
 }
 
 impl Assignment {
@@ -94,7 +99,8 @@ pub struct Assigner {
     ingress_config: Option<Shared<IngressConfig>>,
     http_ingress_revision: u64,
     rbac: RbacRecords,
-    volume_moves: VolumeMoves,
+    volume_moves: PerNode<MoveAssignment>,
+    standbys: PerNode<StandbyAssignment>,
     /// Networks used by each node's tasks, with the log index at which those tasks last changed.
     joined: HashMap<NodeId, (u64, BTreeSet<NetworkId>)>,
     revisions: u64,
@@ -118,6 +124,7 @@ pub struct Revision {
     http_ingress: u64,
     rbac: u64,
     volume_moves: u64,
+    standbys: u64,
     networks: Vec<u64>,
 }
 
@@ -139,7 +146,8 @@ impl Assigner {
             ingress_config: ingress_config(&state),
             http_ingress_revision: 0,
             rbac: RbacRecords::from_state(&state),
-            volume_moves: VolumeMoves::from_state(&state),
+            volume_moves: PerNode::new(&state, volume_moves::by_node),
+            standbys: PerNode::new(&state, crate::volume_standby::by_node),
             state,
             networks: HashMap::new(),
             ingress,
@@ -179,6 +187,7 @@ impl Assigner {
         }
         let has_new_rights = self.rbac.follow(&self.state, state);
         nodes.append(&mut self.volume_moves.follow(state));
+        nodes.append(&mut self.standbys.follow(state));
         let networks = self.follow_networks(state);
         let old = std::mem::replace(&mut self.state, Arc::clone(state));
         state.nodes.differences(&old.nodes, &mut |_, before, now| {
@@ -245,6 +254,7 @@ impl Assigner {
             http_ingress: self.http_ingress_revision,
             rbac: self.rbac.index,
             volume_moves: self.volume_moves.revision(node),
+            standbys: self.standbys.revision(node),
             networks: joined.iter().map(|id| self.shared(id).revision).collect(),
         }
     }
@@ -284,6 +294,7 @@ impl Assigner {
             ingress_config: self.ingress_config.clone(),
             rights: self.rbac.clone(),
             volume_moves: self.volume_moves.for_node(node),
+            standbys: self.standbys.for_node(node),
             tasks,
         }
     }

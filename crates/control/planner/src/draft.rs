@@ -18,6 +18,7 @@ use gantry_model::task::{NetworkAttachment, Task, TaskState, TaskStatus};
 use gantry_model::time::Time;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
+use gantry_resources::volume_standby::VolumeStandby;
 use gantry_resources::{RawResource, Resource as _};
 use jiff::Timestamp;
 use std::borrow::Cow;
@@ -179,7 +180,7 @@ impl<'p> Draft<'p> {
         self.put(Object::Service(Box::new(service)));
     }
 
-    /// Creates or updates a volume or volume move resource.
+    /// Creates or updates a volume, volume move or standby resource.
     pub fn put_volume(&mut self, record: RawResource) {
         self.put(record.into());
     }
@@ -228,7 +229,7 @@ impl<'p> Draft<'p> {
         changed(&self.base.services, &self.state.services, &mut changes, Object::Service);
         changed(&self.base.jobs, &self.state.jobs, &mut changes, Object::Job);
         changed(&self.base.runs, &self.state.runs, &mut changes, Object::Run);
-        for kind in [Volume::KIND, VolumeMove::KIND] {
+        for kind in [Volume::KIND, VolumeMove::KIND, VolumeStandby::KIND] {
             for Changed { before, now } in self.state.resources.changes(&self.base.resources, kind) {
                 let put = if before.is_some() { Change::replace } else { Change::create };
                 changes.extend(now.map(|record| put(record.raw.clone().into())));

@@ -12,7 +12,7 @@ use crate::qos_class::{self, Class};
 use crate::quota::Quota;
 use crate::resource::{StoredResource, Typed};
 use crate::state::{State, upgrade};
-use crate::{edit, usage, validate, volume, volume_move};
+use crate::{edit, usage, validate, volume, volume_move, volume_standby};
 use gantry_model::ingress_config::IngressConfig;
 use gantry_model::volume_move::MovePhase;
 use gantry_resources::application::Application;
@@ -22,6 +22,7 @@ use gantry_resources::release::Release;
 use gantry_resources::silence::Silence;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
+use gantry_resources::volume_standby::VolumeStandby;
 use gantry_resources::{FieldError, KindSchema, Metadata, RawResource, Resource, ResourceKey};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -41,6 +42,7 @@ pub static KINDS: &[Kind] = &[
     Kind::new::<Silence>(),
     Kind::new::<Volume>(),
     Kind::new::<VolumeMove>(),
+    Kind::new::<VolumeStandby>(),
 ];
 
 type Result<T, E = ValidationError> = std::result::Result<T, E>;
@@ -142,7 +144,7 @@ impl Admission for Volume {
                  stop the service first, or use `gantry volume move` to move the data",
                 task.service_name, node.description.hostname
             ))),
-            None => Ok(Vec::new()),
+            None => volume_standby::admit_promotion(state, name, new.spec),
         }
     }
 
@@ -188,6 +190,12 @@ impl Admission for VolumeMove {
         let status =
             status.filter(|status| matches!(status.phase, MovePhase::Starting | MovePhase::Cleaning));
         status.map(|status| status.services.clone()).unwrap_or_default()
+    }
+}
+
+impl Admission for VolumeStandby {
+    fn admit(state: &State, new: Typed<'_, Self>, _: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
+        volume_standby::admit(state, new)
     }
 }
 

@@ -14,7 +14,7 @@
 //! - Derived views: [`assignment`](mod@assignment), [`status`] and [`usage`].
 //! - Workloads: [`application`], [`job`], [`schedule`], [`autoscaler`] and [`live_migration`].
 //! - Stateful services: [`member`], [`plans`], [`plan_spec`] and [`affinity`].
-//! - Volumes: [`volume`] and [`volume_move`].
+//! - Volumes: [`volume`], [`volume_move`] and [`volume_standby`].
 //! - Multi-tenancy: [`team`], [`qos_class`] and [`offer`].
 //! - Nodes and managers: [`failure_detector`], [`lease`], [`clock`], [`membership`] and [`maintenance`].
 //! - Gantry-specific resources: [`resource`], [`kinds`], [`acme`], [`fault`] and [`silence`].
@@ -99,6 +99,7 @@ pub mod usage;
 pub mod validate;
 pub mod volume;
 pub mod volume_move;
+pub mod volume_standby;
 pub mod write;
 
 pub use assignment::{AffectedNodes, Assigner, Assignment, Revision, assignment};

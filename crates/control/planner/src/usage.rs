@@ -24,6 +24,7 @@ use gantry_resources::application::LABEL_STACK;
 use gantry_resources::release::Release;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
+use gantry_resources::volume_standby::VolumeStandby;
 use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -430,7 +431,7 @@ fn has_recorded_data(node: &Node, name: &str, bound: &Volume) -> bool {
     !bound.id.is_empty() && data_id(node, name) == Some(bound.id.as_str())
 }
 
-/// Returns the changes that copy the current volume records and volume moves into a state restored from a
+/// Returns the changes that copy the current volume records, moves and standbys into a state restored from a
 /// backup.
 ///
 /// Restoring a backup does not move volume data, so a record from the backup could point a service to a stale
@@ -439,7 +440,8 @@ fn has_recorded_data(node: &Node, name: &str, bound: &Volume) -> bool {
 /// If a volume was removed after the backup was taken, the backup's record is kept only if a restored service
 /// uses the volume. The record makes that service wait instead of starting with an empty volume.
 pub fn keep_records(restored: &State, present: &State) -> Vec<Change> {
-    let kinds = [Volume::KIND, VolumeMove::KIND].map(|kind| present.resources().of_kind(kind));
+    let kinds =
+        [Volume::KIND, VolumeMove::KIND, VolumeStandby::KIND].map(|kind| present.resources().of_kind(kind));
     let records = kinds.into_iter().flat_map(|table| table.iter()).map(|stored| &stored.raw);
     let changed = records.filter(|record| restored.resources().raw(&record.key()) != Some(*record));
     let changes = changed.flat_map(|record| {
@@ -449,7 +451,10 @@ pub fn keep_records(restored: &State, present: &State) -> Vec<Change> {
         present.resources().raw(&record.raw.key()).is_none()
             && volume_record(restored, &record.metadata.name).is_empty()
     });
-    let removals = removed.map(|record| Change::delete(ObjectRef::Resource(record.raw.key())));
+    let standbys = restored.resources().all::<VolumeStandby>().map(|item| item.raw.key());
+    let standbys = standbys.filter(|key| present.resources().raw(key).is_none());
+    let removals = removed.map(|record| record.raw.key()).chain(standbys);
+    let removals = removals.map(|key| Change::delete(ObjectRef::Resource(key)));
     let tasks = restored.tasks().iter().filter_map(|task| with_present_ids(restored, present, task));
     let tasks = tasks.map(|task| Change::force(Object::Task(Box::new(task))));
     crate::upgrade::encode(restored, changes.chain(removals).chain(tasks).collect())

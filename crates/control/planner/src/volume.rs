@@ -23,6 +23,7 @@ use gantry_model::task::{Task, TaskState, TaskVolume};
 use gantry_model::task_volume::{LocalVolume, inventory_key};
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
+use gantry_resources::volume_standby::VolumeStandby;
 use gantry_resources::{RawResource, Resource};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -97,7 +98,7 @@ pub enum Unavailable {
         hostnames: Vec<String>,
     },
     /// Two of the task's volumes are on different nodes. Holds both `(volume, node)` pairs.
-    #[error("the task's volumes are on different nodes: {} on {}, and {} on {}. Move the volumes to the same node with `gantry volume move VOLUME NODE`", .0[0].0, .0[0].1, .0[1].0, .0[1].1)]
+    #[error("the task's volumes are on different nodes: {} on {}, and {} on {}. Move the volumes to the same node with `gantry volume move VOLUME NODE`, or if a node is lost, with `gantry volume promote VOLUME`", .0[0].0, .0[0].1, .0[1].0, .0[1].1)]
     Split(Box<[(String, String); 2]>),
     /// The volume has no record. The volume may be on a node that runs the previous Gantry release and has
     /// not reported its volumes.
@@ -124,6 +125,9 @@ pub enum Unavailable {
     /// The volume is being moved, and its tasks are stopped until the move completes.
     #[error("volume {0} is moving to another node; see `gantry volume ls --cluster`")]
     Moving(String),
+    /// The volume's node is turning its standby copy into the volume.
+    #[error("the standby copy of volume {0} is being promoted; see `gantry volume standby ls`")]
+    Promoting(String),
 }
 
 /// A volume or a host path that a task needs.
@@ -389,6 +393,9 @@ fn node_of<'s>(state: &'s State, task: &Task, need: &Need) -> Result<Option<&'s 
         && node.status.state == NodeState::Ready
         && !has_data(&node)
     {
+        if state.resources().get::<VolumeStandby>(&need.record).is_some_and(|it| it.status.promoting) {
+            return Err(Unavailable::Promoting(volume()));
+        }
         return Err(Unavailable::Missing { volume: volume(), hostname: node.description.hostname.clone() });
     }
     Ok(Some(node))

@@ -30,6 +30,8 @@
 
 mod group;
 
+pub(crate) use group::Group;
+
 use crate::change::Change;
 use crate::draft::Draft;
 use crate::eligibility::is_open;
@@ -50,7 +52,7 @@ use gantry_model::volume_move::{MoveEvent, MovePhase, MoveReport, MovedVolume};
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::{VolumeMove, VolumeMoveStatus};
 use gantry_resources::{RawResource, Resource as _};
-use group::{Group, follows, is_job, mounts};
+use group::{follows, is_job, mounts};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,8 +84,13 @@ fn refuse<T>(reason: impl Into<String>) -> Result<T> {
     Err(ValidationError::Precondition(reason.into()))
 }
 
-fn hostname<'s>(state: &'s State, id: &'s NodeId) -> &'s str {
+pub(crate) fn hostname<'s>(state: &'s State, id: &'s NodeId) -> &'s str {
     state.node(id).map_or(id.as_str(), |node| &node.description.hostname)
+}
+
+/// Makes a node's error message safe to store and display.
+pub(crate) fn sanitize(message: &str) -> String {
+    message.chars().filter(|c| !c.is_control()).take(MAX_REASON_LEN).collect()
 }
 
 /// Returns the move in progress for a volume record, if any.
@@ -122,8 +129,8 @@ fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
     let is_ready = |node: &&Arc<Node>| node.status.state == NodeState::Ready;
     let Some(source) = state.node(&record.spec.node_id).filter(is_ready) else {
         return refuse(format!(
-            "the volume's node, {}, is down. If possible, bring the node back online. If the node is lost: \
-             (1) restore a backup on another node, (2) run `gantry volume bind {name} NODE`",
+            "the volume's node, {}, is down. If possible, bring the node back online. If the node is lost, \
+             run `gantry volume promote {name}`, or run `gantry volume bind {name} NODE` and restore a backup",
             hostname(state, &record.spec.node_id)
         ));
     };
@@ -268,7 +275,7 @@ pub fn report(state: &State, node: &NodeId, report: &MoveReport) -> Vec<Change> 
         (MoveEvent::Copied, MovePhase::Copying) => advance(MovePhase::Stopping),
         (MoveEvent::Synced, MovePhase::Syncing) => advance(MovePhase::Publishing),
         (MoveEvent::Failed(reason), phase) if phase < MovePhase::Starting => {
-            let reason: String = reason.chars().filter(|c| !c.is_control()).take(MAX_REASON_LEN).collect();
+            let reason = sanitize(reason);
             abort(state, item.status, &format!("target node {} reported: {reason}", hostname(state, node)))
         }
         _ => None,

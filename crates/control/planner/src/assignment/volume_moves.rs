@@ -6,45 +6,9 @@ use gantry_model::id::NodeId;
 use gantry_model::service::ContainerSpec;
 use gantry_model::volume_move::{MoveAssignment, MovePhase};
 use gantry_resources::volume_move::{VolumeMove, VolumeMoveStatus};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-/// For each node, the active volume moves that involve the node and the log index at which those moves last
-/// changed.
-#[derive(Debug, Default)]
-pub(super) struct VolumeMoves(BTreeMap<NodeId, (u64, Vec<MoveAssignment>)>);
-
-impl VolumeMoves {
-    pub fn from_state(state: &State) -> Self {
-        let mut moves = Self::default();
-        moves.follow(state);
-        moves
-    }
-
-    /// Advances to a newer state and returns the nodes whose moves changed.
-    pub fn follow(&mut self, state: &State) -> BTreeSet<NodeId> {
-        let now = by_node(state);
-        let mut changed: BTreeSet<NodeId> =
-            self.0.keys().filter(|node| !now.contains_key(*node)).cloned().collect();
-        self.0.retain(|node, _| now.contains_key(node));
-        for (node, moves) in now {
-            if self.0.get(&node).is_none_or(|(_, old)| *old != moves) {
-                changed.insert(node.clone());
-                self.0.insert(node, (state.index(), moves));
-            }
-        }
-        changed
-    }
-
-    pub fn revision(&self, node: &NodeId) -> u64 {
-        self.0.get(node).map_or(0, |(index, _)| *index)
-    }
-
-    pub fn for_node(&self, node: &NodeId) -> Vec<MoveAssignment> {
-        self.0.get(node).map(|(_, moves)| moves.clone()).unwrap_or_default()
-    }
-}
-
-fn by_node(state: &State) -> BTreeMap<NodeId, Vec<MoveAssignment>> {
+pub(super) fn by_node(state: &State) -> BTreeMap<NodeId, Vec<MoveAssignment>> {
     let all = state.resources().all::<VolumeMove>().map(|item| item.status);
     let mut active: Vec<&VolumeMoveStatus> = all.filter(|status| status.phase.is_active()).collect();
     active.sort_unstable_by(|a, b| a.id.cmp(&b.id));

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 /// A set of volumes on one node that must move together. Two volumes belong to the same group if one task
 /// mounts both. This rule applies transitively.
-pub(super) struct Group {
+pub(crate) struct Group {
     /// Volume record names, sorted.
     pub records: Vec<String>,
     /// Names of the services and jobs that use the volumes, sorted.
@@ -149,13 +149,18 @@ impl Group {
         Ok(())
     }
 
-    /// Checks that all tasks would be schedulable on `target` if `records` were bound to it.
+    /// Checks that all tasks can be stopped, and then started on `target`.
     pub fn check_target(&self, state: &State, records: &[String], target: &Node) -> Result<()> {
+        self.check_interruptible(state)?;
+        self.check_placement(state, records, target)
+    }
+
+    /// Checks that all tasks would be schedulable on `target` if `records` were bound to it.
+    pub fn check_placement(&self, state: &State, records: &[String], target: &Node) -> Result<()> {
         let (host, index) = (&target.description.hostname, state.index());
         if !is_open(target) {
             return refuse(format!("node {host} is down, paused or drained; choose an active node"));
         }
-        self.check_interruptible(state)?;
         let cannot_run = |task: &Task, reason: String| -> Result<()> {
             refuse(format!("service {} would not be able to run on node {host}: {reason}", task.service_name))
         };

@@ -1,6 +1,7 @@
 //! Tests that tasks stay with their data and that each slot has only one writer at a time.
 
 mod model;
+mod standby;
 
 use crate::world::{World, global, node, replicated, set_image};
 use gantry_model::container::Mount;

@@ -2,7 +2,7 @@
 //!
 //! Every running container appends a row to each of its volumes once a second. The test checks that
 //!
-//! - a container finds all rows that its slot has written,
+//! - a container finds all rows that its slot has written, or after a promotion, those of the copy,
 //! - two containers never write to one volume,
 //! - an old version writes after a newer one only if a user has asked for it,
 //! - a container that a user has stopped gets no successor,
@@ -14,6 +14,7 @@
 mod machine;
 mod operations;
 mod plans;
+mod standby;
 
 use crate::simulation::Rng;
 use crate::world::{World, node};
@@ -124,6 +125,7 @@ impl Model {
                     self.follow_assignment(&node(number));
                     self.run_steps(&node(number));
                     self.follow_moves(&node(number));
+                    self.follow_standbys(&node(number));
                     // An inventory may arrive after the task that needed it.
                     if self.rng.roll(2) == 0 {
                         self.report_inventory(number);

@@ -21,7 +21,7 @@ pub const UNSTARTABLE: &str = "unstartable";
 /// A volume or a host path.
 #[derive(Clone, Default)]
 pub struct Directory {
-    id: String,
+    pub id: String,
     pub rows: u64,
     /// Version of the last writer.
     pub version: u64,
@@ -48,6 +48,8 @@ pub struct Machine {
     pub unmounted: Option<BTreeMap<String, Directory>>,
     /// Staged copies of incoming volume moves, by new data ID.
     staging: BTreeMap<String, Directory>,
+    /// Standby copies, by ID.
+    pub standbys: BTreeMap<String, Directory>,
     pub containers: BTreeMap<TaskId, Container>,
     pub is_cut_off: bool,
 }

@@ -19,6 +19,7 @@ use gantry_resources::application::{Application, Component, LABEL_DIR, LABEL_SER
 use gantry_resources::release::Release;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
+use gantry_resources::volume_standby::VolumeStandby;
 use gantry_resources::{RawResource, Resource, ResourceKey};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -58,6 +59,9 @@ operations![
     Maintenance,
     Move,
     CancelMove,
+    Standby,
+    RemoveStandby,
+    Promote,
     Backup,
     Restore,
     RestartPlan,
@@ -140,6 +144,9 @@ impl Model {
                 self.move_volume(number)
             }
             Operation::CancelMove => self.cancel_moves(),
+            Operation::Standby => self.create_standbys(),
+            Operation::RemoveStandby => self.remove_standby(),
+            Operation::Promote => self.promote(),
             // Managers learn of an image's volumes from the first task.
             Operation::Backup
                 if self.service(IMAGE_VOLUME).is_some_and(|it| !it.anonymous_volumes.is_empty()) =>
@@ -343,7 +350,8 @@ impl Model {
             .values()
             .filter(|it| it.volumes.contains_key(DATABASE_VOLUME) || it.unmounted.is_some())
             .count()
-            > 1;
+            > 1
+            || self.world.state.resources().all::<VolumeStandby>().any(|it| it.status.promoting);
         let is_down = self.releases.is_empty();
         let machine = self.machines.get_mut(&node(number)).expect("a machine");
         machine.containers.retain(|id, it| {
@@ -409,7 +417,7 @@ impl Model {
         self.stopped_by_user.clear();
     }
 
-    fn set_link(&mut self, number: usize, is_up: bool) {
+    pub(super) fn set_link(&mut self, number: usize, is_up: bool) {
         self.machine(number).is_cut_off = !is_up;
         self.world.change_node(number, |node| {
             node.status.state = if is_up { NodeState::Ready } else { NodeState::Down }
