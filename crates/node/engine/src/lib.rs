@@ -100,5 +100,5 @@ pub use stats::Stats;
 pub use view::*;
 pub use volumes::{
     BackupRoot, Contents, DiscoveredVolume, Export, GatherOutcome, OverwritePolicy, Replacement, Snapshot,
-    Staging, TransferError, TransferProgress, VolumeDriver, VolumeGcInfo, Volumes,
+    Staging, StandbyTransfer, TransferError, TransferProgress, VolumeDriver, VolumeGcInfo, Volumes,
 };

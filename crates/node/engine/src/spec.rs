@@ -48,6 +48,8 @@ pub(crate) struct Environment {
     pub _held: Vec<Arc<OwnedFd>>,
     /// Devices with their cgroup permissions (`rwm`).
     pub devices: Vec<(oci::Device, String)>,
+    /// The devices of the volumes that have a QoS class.
+    pub volume_devices: Vec<qos_class::ClassedDevice>,
     /// Host path of the init executable and the arguments to insert before the command.
     pub init: Option<(PathBuf, Vec<String>)>,
     /// Injected files as `(container path, host path)` pairs.
@@ -228,9 +230,14 @@ fn kernel_parameters(spec: &Spec, around: &Environment) -> BTreeMap<String, Stri
 }
 
 /// Returns the cgroup settings that change a running container's limits from those of `old` to `new`.
-pub(crate) fn updated_resources(old: &Spec, new: &Spec, cgroup_v2: bool) -> Result<oci::Resources> {
+pub(crate) fn updated_resources(
+    old: &Spec,
+    new: &Spec,
+    volumes: &[qos_class::ClassedDevice],
+    cgroup_v2: bool,
+) -> Result<oci::Resources> {
     let mut resources = limits::to_oci(&new.resources)?;
-    qos_class::apply(new, cgroup_v2, &mut resources)?;
+    qos_class::apply(new, volumes, cgroup_v2, &mut resources)?;
     if let Some(block_io) = &mut resources.block_io {
         limits::lift_removed_throttles(&old.resources, block_io);
     }
@@ -239,7 +246,7 @@ pub(crate) fn updated_resources(old: &Spec, new: &Spec, cgroup_v2: bool) -> Resu
 
 fn resources(spec: &Spec, around: &Environment) -> Result<oci::Resources> {
     let mut resources = limits::to_oci(&spec.resources)?;
-    qos_class::apply(spec, around.cgroup_v2, &mut resources)?;
+    qos_class::apply(spec, &around.volume_devices, around.cgroup_v2, &mut resources)?;
     if spec.security.privileged {
         resources.devices = defaults::privileged_device_rules();
         return Ok(resources);

@@ -16,6 +16,7 @@ mod plugin;
 mod replace;
 mod shared;
 mod snapshots;
+mod standby;
 mod transfer;
 mod uses;
 
@@ -27,6 +28,7 @@ pub use gc::{Contents, VolumeGcInfo};
 pub use moves::{Export, Staging};
 pub use replace::{BackupRoot, Replacement};
 pub use shared::GatherOutcome;
+pub use standby::StandbyTransfer;
 pub use transfer::{TransferError, TransferProgress};
 
 use crate::context::{Context, blocking, random_id};
@@ -40,7 +42,7 @@ use crate::record::{Table, VolumeRecord};
 use crate::request::{Filters, PruneResult, VolumeRequest, VolumeView};
 use gantry_model::container::check_volume_name;
 use gantry_model::id::ContainerId;
-use gantry_model::task_volume::{FILESYSTEM_OPTION, SIZE_OPTION, has_own_storage};
+use gantry_model::task_volume::{FILESYSTEM_OPTION, SIZE_OPTION, has_own_storage, is_set_aside};
 use jiff::Timestamp;
 use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -363,7 +365,7 @@ impl Volumes {
     }
 
     /// Removes unused anonymous volumes. With the filter `all=true`, also removes unused named volumes.
-    /// Plugin volumes are kept because other nodes may use them.
+    /// Plugin volumes are kept because other nodes may use them. Data that was set aside is kept too.
     ///
     /// # Errors
     ///
@@ -383,6 +385,7 @@ impl Volumes {
         let (used, mut volumes) = (self.users(), self.list(&Filters::new())?);
         volumes.retain(|volume| {
             (all || volume.anonymous)
+                && !is_set_aside(&volume.name)
                 && self.built_in(&volume.driver).is_some()
                 && !used.contains_key(&volume.name)
                 && filter::prunable(&volume.labels, volume.created, filters, None)

@@ -134,17 +134,6 @@ pub fn pack(root: &Root, out: &mut dyn Write, whiteouts: Whiteouts) -> Result<()
     out.write_all(&END_OF_ARCHIVE).map_err(PackError::Write)
 }
 
-/// Writes a tarball without whiteouts, starting with a `./` entry for the root's owner, mode and xattrs.
-///
-/// # Errors
-///
-/// Fails if the tree cannot be read or `out` cannot be written.
-pub fn pack_with_root(root: &Root, out: &mut dyn Write) -> Result<()> {
-    let own = TreeEntry { path: PathBuf::from("."), stat: root.stat("", Links::Follow)? };
-    Packer::new(root, out, Whiteouts::Literal, &Names::new()).add(&own)?;
-    pack(root, out, Whiteouts::Literal)
-}
-
 /// One of several trees to write to an archive.
 #[derive(Debug)]
 pub struct Branch<'a> {

@@ -479,7 +479,11 @@ impl Containers {
         let mut warnings = limits::fixed(&update.resources);
         if let Some(run) = container.run().filter(|_| self.context.config.has_cgroups) {
             let old = container.record().spec.clone();
-            let resources = crate::spec::updated_resources(&old, &changed.spec, devices::unified_cgroups())?;
+            let (volumes, record) = (self.volumes.clone(), changed.clone());
+            let classed =
+                blocking("finding the devices of volumes", move || volumes.classed_devices(&record)).await?;
+            let resources =
+                crate::spec::updated_resources(&old, &changed.spec, &classed, devices::unified_cgroups())?;
             let path = self.cgroup_of(&container);
             match blocking("updating limits", move || devices::apply(&path, &resources)).await {
                 // The container just exited and its cgroup is gone. The limits apply to the next run.

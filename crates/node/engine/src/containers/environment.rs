@@ -61,6 +61,7 @@ impl Containers {
             mounts,
             _held: held,
             devices: devices::for_spec(&record.spec)?,
+            volume_devices: self.volumes.classed_devices(record)?,
             init,
             files: record.files.clone(),
             cgroup_v2: devices::unified_cgroups(),

@@ -156,6 +156,7 @@ mod tests {
             mounts: mounts.iter().map(mount).collect(),
             _held: Vec::new(),
             devices: Vec::new(),
+            volume_devices: Vec::new(),
             init: None,
             files: vec![("/run/secrets/key".to_owned(), "/engine/key".into())],
             cgroup_v2: true,

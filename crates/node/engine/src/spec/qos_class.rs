@@ -2,11 +2,23 @@
 
 use crate::error::{Result, io, parameter};
 use gantry_model::container::{NetworkMode, Spec};
+use gantry_model::qos_class::QosClass;
 use gantry_runtime::oci;
 
-/// Applies the QoS class to `resources`. The container's own CPU shares and per-device limits take
-/// precedence.
-pub(super) fn apply(spec: &Spec, has_v2: bool, resources: &mut oci::Resources) -> Result<()> {
+/// The major and minor number of a volume's device, with the volume's class.
+pub(crate) type ClassedDevice = ((i64, i64), QosClass);
+
+/// Applies the QoS classes to `resources`. The container's own CPU shares and per-device limits take
+/// precedence, and then the classes of its volumes.
+pub(super) fn apply(
+    spec: &Spec,
+    volumes: &[ClassedDevice],
+    has_v2: bool,
+    resources: &mut oci::Resources,
+) -> Result<()> {
+    for (device, class) in volumes {
+        throttle(class, &[*device], resources);
+    }
     let Some(class) = &spec.class else { return Ok(()) };
     if class.network.has_numbers() && matches!(spec.network, NetworkMode::Host | NetworkMode::Container(_)) {
         return Err(parameter(format!(
@@ -27,6 +39,23 @@ pub(super) fn apply(spec: &Spec, has_v2: bool, resources: &mut oci::Resources) -
         return Ok(());
     }
     let disks = gantry_linux::cgroup::disks().map_err(io("list the disks in", "/sys/block"))?;
+    throttle(class, &disks, resources);
+    if class.disk_latency > 0 {
+        if !has_v2 {
+            return Err(parameter(format!(
+                "cannot apply QoS class {}: disk-latency needs cgroup v2, but this node uses cgroup v1",
+                class.name
+            )));
+        }
+        let lines =
+            disks.iter().map(|(major, minor)| format!("{major}:{minor} target={}", class.disk_latency));
+        resources.unified.insert("io.latency".to_owned(), lines.collect::<Vec<_>>().join("\n"));
+    }
+    Ok(())
+}
+
+/// Adds the limits of `class` for `disks`, with a lower precedence than the existing ones.
+fn throttle(class: &QosClass, disks: &[(i64, i64)], resources: &mut oci::Resources) {
     let block = resources.block_io.get_or_insert_default();
     for (limits, rate) in [
         (&mut block.throttle_read_bps_device, class.disk_rate),
@@ -44,16 +73,4 @@ pub(super) fn apply(spec: &Spec, has_v2: bool, resources: &mut oci::Resources) -
             }),
         );
     }
-    if class.disk_latency > 0 {
-        if !has_v2 {
-            return Err(parameter(format!(
-                "cannot apply QoS class {}: disk-latency needs cgroup v2, but this node uses cgroup v1",
-                class.name
-            )));
-        }
-        let lines =
-            disks.iter().map(|(major, minor)| format!("{major}:{minor} target={}", class.disk_latency));
-        resources.unified.insert("io.latency".to_owned(), lines.collect::<Vec<_>>().join("\n"));
-    }
-    Ok(())
 }

@@ -1,4 +1,4 @@
-//! Volume backup and restore. A backup is a zstd-compressed tar stream that standard tools can extract.
+//! Restores the volume archives that earlier releases wrote. Each is a zstd-compressed tar stream.
 //!
 //! ```text
 //! skippable frame (RFC 8878, 3.1.2)   digest of the JSON, then {"format": 1, "labels": {…}}
@@ -11,9 +11,8 @@
 
 use super::{LOCAL, Volumes, local, run_to_completion};
 use crate::context::blocking;
-use crate::error::{Cause, Conflict, Result, invalid, io, rejected, whole};
+use crate::error::{Cause, Conflict, Result, invalid, io, rejected};
 use crate::request::{VolumeRequest, VolumeView};
-use futures_util::{StreamExt, stream};
 use gantry_images::tarball::TarReader;
 use gantry_images::unpack::{Limits, UnpackError, Whiteouts, unpack};
 use gantry_linux::root::Root;
@@ -21,14 +20,11 @@ use gantry_model::container::check_volume_name;
 use gantry_model::digest::Digest;
 use gantry_model::format;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{BufReader, ErrorKind, Read, Write};
-use std::os::unix::net::UnixStream;
+use std::io::{BufReader, ErrorKind, Read};
 use std::path::Path;
-use tokio::io::AsyncRead;
-use tokio_util::io::{ReaderStream, StreamReader};
 
 /// One of the 16 magic numbers for zstd skippable frames.
 const MAGIC: [u8; 4] = 0x184D_2A57_u32.to_le_bytes();
@@ -39,7 +35,7 @@ const CHUNK_SIZE: usize = 128 << 10;
 
 /// Volume metadata stored in a backup. The driver and options are omitted because they refer to host-specific
 /// devices and servers.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Deserialize)]
 struct BackupHeader {
     format: u32,
     labels: BTreeMap<String, String>,
@@ -55,37 +51,6 @@ pub enum OverwritePolicy {
 }
 
 impl Volumes {
-    /// Streams a backup of a volume, regardless of its driver.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the volume does not exist or cannot be mounted. Archiving errors are reported at the end of
-    /// the stream.
-    pub async fn backup(&self, name: &str) -> Result<impl AsyncRead + Send + use<>> {
-        let mut labels = self.inspect(name).await?.labels;
-        // The restored volume will be named, so `prune` must not treat it as anonymous.
-        labels.remove(super::ANONYMOUS_LABEL);
-        let (this, volume) = (self.clone(), name.to_owned());
-        let (root, visit) = blocking("opening a volume", move || this.mount_temporarily(&volume)).await?;
-        let (near, far) = UnixStream::pair().map_err(io("create a pipe for", name))?;
-        let packing = gantry_task::spawn_blocking(move || {
-            let packed = write(&root, &BackupHeader { format: FORMAT, labels }, far);
-            drop((root, visit));
-            packed
-        });
-        near.set_nonblocking(true).map_err(io("create a pipe for", name))?;
-        let near = tokio::net::UnixStream::from_std(near).map_err(io("create a pipe for", name))?;
-        let volume = name.to_owned();
-        let end = stream::once(async move {
-            let packed = packing.await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
-            let packed = packed.inspect_err(|error| {
-                tracing::warn!(volume, error = whole(error), "failed to back up volume")
-            });
-            packed.map(|()| bytes::Bytes::new())
-        });
-        Ok(StreamReader::new(ReaderStream::with_capacity(near, CHUNK_SIZE).chain(end)))
-    }
-
     /// Atomically replaces a volume's contents with a backup. If the volume does not exist, it is created
     /// with the backup's labels.
     ///
@@ -167,23 +132,11 @@ pub(super) fn rename(from: &Path, to: &Path, flags: RenameFlags) -> Result<()> {
     to.parent().map_or(Ok(()), local::sync_dir)
 }
 
-fn write(root: &Root, head: &BackupHeader, mut out: impl Write) -> std::io::Result<()> {
-    let text = serde_json::to_vec(head)?;
-    let length = u32::try_from(32 + text.len()).map_err(std::io::Error::other)?;
-    out.write_all(
-        &[&MAGIC[..], &length.to_le_bytes(), Digest::from_content(&text).as_bytes(), &text].concat(),
-    )?;
-    let mut packed = zstd::Encoder::new(out, zstd::DEFAULT_COMPRESSION_LEVEL)?;
-    packed.include_checksum(true)?;
-    gantry_images::pack::pack_with_root(root, &mut packed).map_err(std::io::Error::other)?;
-    packed.finish()?.flush()
-}
-
 fn read_header(backup: &mut impl Read) -> std::io::Result<BackupHeader> {
     let (mut magic, mut length, mut digest) = ([0; 4], [0; 4], [0; 32]);
     backup.read_exact(&mut magic)?;
     if magic != MAGIC {
-        return Err(std::io::Error::other("not a backup created by `gantry volume backup`"));
+        return Err(std::io::Error::other("not a Gantry volume archive"));
     }
     backup.read_exact(&mut length)?;
     backup.read_exact(&mut digest)?;
@@ -229,15 +182,17 @@ fn read(mut backup: impl Read, dir: &Path, volume: &str) -> Result<BackupHeader>
 mod tests {
     use super::*;
 
+    const ARCHIVE: &[u8] = include_bytes!("../../tests/records/volume-1.tar.zst");
+
     #[test]
-    fn a_backup_of_this_release_is_read_and_a_newer_one_refused() {
+    fn an_archive_of_format_1_is_read_and_a_newer_one_refused() {
         let dir = tempfile::tempdir().unwrap();
-        let head =
-            read(include_bytes!("../../tests/records/volume-1.tar.zst").as_slice(), dir.path(), "v").unwrap();
+        let head = read(ARCHIVE, dir.path(), "v").unwrap();
         assert_eq!(head.labels["a"], "b");
         assert_eq!(std::fs::read(dir.path().join("file")).unwrap(), b"content");
-        let mut newer = Vec::new();
-        write(&Root::open(dir.path()).unwrap(), &BackupHeader { format: 99, ..head }, &mut newer).unwrap();
+        let text = br#"{"format":99,"labels":{}}"#;
+        let length = u32::try_from(32 + text.len()).unwrap().to_le_bytes();
+        let newer = [&MAGIC[..], &length, Digest::from_content(text).as_bytes(), text].concat();
         let refusal = read(newer.as_slice(), dir.path(), "v").unwrap_err().full_message();
         assert!(refusal.starts_with("cannot restore volume v: format 99 is newer"), "{refusal}");
     }
@@ -245,18 +200,13 @@ mod tests {
     #[test]
     fn no_backup_is_taken_with_a_byte_changed_or_missing() {
         let dir = tempfile::tempdir().unwrap();
-        let source = dir.path().join("source");
-        std::fs::create_dir(&source).unwrap();
-        std::fs::write(source.join("file"), "content").unwrap();
-        let (head, mut backup) =
-            (BackupHeader { format: FORMAT, labels: [("a".into(), "b".into())].into() }, Vec::new());
-        write(&Root::open(&source).unwrap(), &head, &mut backup).unwrap();
+        let backup = ARCHIVE.to_vec();
         let restored = |name: String, bytes: &[u8]| {
             let target = dir.path().join(name);
             let labels = read(bytes, &target, "v").ok()?.labels;
             Some((labels, std::fs::read(target.join("file")).ok()))
         };
-        let sound = Some((head.labels, Some(b"content".to_vec())));
+        let sound = Some(([("a".to_owned(), "b".to_owned())].into(), Some(b"content".to_vec())));
         assert_eq!(restored("whole".into(), &backup), sound);
         for at in 0..backup.len() {
             assert_eq!(restored(format!("cut-{at}"), &backup[..at]), None, "{at} bytes");

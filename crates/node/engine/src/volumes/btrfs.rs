@@ -28,7 +28,7 @@ use std::ffi::CString;
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output};
 use std::time::Duration;
 
 /// The kernel refuses to resize a file system to less than this.
@@ -37,7 +37,10 @@ const MIN_SIZE: u64 = 256 << 20;
 /// that was once full has no room left for the metadata of a snapshot.
 const MIXED_BELOW: u64 = 5 << 30;
 /// A snapshot first writes out all dirty pages of the volume.
-const COMMAND_TIMEOUT: Duration = Duration::from_mins(10);
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_mins(10);
+/// The prefix of the snapshots that are sent to a standby node. They outlive the engine's process, because
+/// the next increment is based on them.
+pub(super) const STANDBY_PREFIX: &str = ".standby-";
 
 /// losetup(8) reuses the loop device of an image that is already mounted, but two calls at once could each
 /// create one and corrupt the file system.
@@ -108,7 +111,8 @@ impl Image<'_> {
             .collect())
     }
 
-    fn snapshot_dir(&self, name: &str) -> Result<PathBuf> {
+    /// Returns the directory that contains the subvolume `live` of a snapshot.
+    pub fn snapshot_dir(&self, name: &str) -> Result<PathBuf> {
         Ok(self.live()?.with_file_name("snapshots").join(name))
     }
 
@@ -217,7 +221,21 @@ impl Image<'_> {
         result.and(run(Command::new("losetup").args(["--detach", device.trim()])).map(drop))
     }
 
-    fn sync(&self) -> Result<()> {
+    /// Returns the major and minor number of the mounted image's loop device.
+    pub fn device(&self) -> Result<(i64, i64)> {
+        let listed = run(Command::new("losetup").args(["-nO", "MAJ:MIN", "--associated"]).arg(self.file()))?;
+        let numbers = listed.trim().split_once(':');
+        let numbers = numbers.and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)));
+        numbers.ok_or_else(|| io("find the loop device of", self.file())(std::io::ErrorKind::NotFound.into()))
+    }
+
+    /// Replaces the flags of the mount, such as `nodev`.
+    pub fn set_flags(&self, flags: MountFlags) -> Result<()> {
+        rustix::mount::mount_remount(self.mount_point(), MountFlags::BIND | MountFlags::NOATIME | flags, "")
+            .map_err(|errno| io("remount", self.mount_point())(errno.into()))
+    }
+
+    pub fn sync(&self) -> Result<()> {
         let point = self.mount_point();
         File::open(&point).and_then(|dir| Ok(rustix::fs::syncfs(dir)?)).map_err(io("sync", &point))
     }
@@ -288,7 +306,20 @@ impl Image<'_> {
     /// Removes the snapshots that an interrupted operation has left behind.
     pub fn remove_own_snapshots(&self) -> Result<()> {
         let all = names(&self.snapshot_dir("")?)?;
-        all.iter().filter(|name| name.starts_with('.')).try_for_each(|name| self.remove_snapshot(name))
+        let is_temporary = |name: &&String| name.starts_with('.') && !name.starts_with(STANDBY_PREFIX);
+        all.iter().filter(is_temporary).try_for_each(|name| self.remove_snapshot(name))
+    }
+
+    /// Lists the snapshots with [`STANDBY_PREFIX`], including incomplete ones.
+    pub fn standby_snapshots(&self) -> Result<Vec<String>> {
+        let all = names(&self.snapshot_dir("")?)?;
+        Ok(all.into_iter().filter(|name| name.starts_with(STANDBY_PREFIX)).collect())
+    }
+
+    /// Removes the snapshots with [`STANDBY_PREFIX`] except `kept`.
+    pub fn retain_standby_snapshot(&self, kept: Option<&str>) -> Result<()> {
+        let all = self.standby_snapshots()?;
+        all.iter().filter(|name| Some(name.as_str()) != kept).try_for_each(|name| self.remove_snapshot(name))
     }
 
     /// Atomically replaces the volume's files with those of the subvolume `source`.
@@ -315,7 +346,7 @@ fn check_no_nested(subvolume: &Path) -> Result<()> {
     }
 }
 
-fn btrfs(words: &str) -> Command {
+pub(super) fn btrfs(words: &str) -> Command {
     let mut command = Command::new("btrfs");
     command.args(words.split(' '));
     command
@@ -324,8 +355,13 @@ fn btrfs(words: &str) -> Command {
 /// Runs a command and returns its standard output.
 fn run(command: &mut Command) -> Result<String> {
     let program = PathBuf::from(command.get_program());
-    let failed = |reason: String| Err(io("run", &program)(std::io::Error::other(reason)));
-    match gantry_linux::process::output_within(command, COMMAND_TIMEOUT) {
+    check_output(&program, gantry_linux::process::output_within(command, COMMAND_TIMEOUT))
+}
+
+/// Returns the standard output of a program that has succeeded.
+pub(super) fn check_output(program: &Path, output: std::io::Result<Output>) -> Result<String> {
+    let failed = |reason: String| Err(io("run", program)(std::io::Error::other(reason)));
+    match output {
         Ok(output) if output.status.success() => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         Ok(output) => {
             failed(String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" "))
@@ -333,7 +369,7 @@ fn run(command: &mut Command) -> Result<String> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             failed("it is not installed. btrfs volumes need the packages btrfs-progs and mount".to_owned())
         }
-        Err(error) => Err(io("run", &program)(error)),
+        Err(error) => Err(io("run", program)(error)),
     }
 }
 

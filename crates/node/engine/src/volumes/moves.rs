@@ -382,7 +382,7 @@ impl Volumes {
         .await
     }
 
-    fn discard_staging(&self, dir: &Path) -> Result<()> {
+    pub(super) fn discard_staging(&self, dir: &Path) -> Result<()> {
         Image(dir).release()?;
         // Renaming into the trash can fail on a full file system.
         self.inner.context.discard(dir).or_else(|_| remove_small(dir))

@@ -11,6 +11,7 @@ use crate::context::{blocking, random_id};
 use crate::dirs::{is_mount_point, names};
 use crate::error::{Conflict, Result, io};
 use crate::record::VolumeRecord;
+use gantry_model::task_volume::SET_ASIDE_INFIX;
 use jiff::Timestamp;
 use rustix::fs::RenameFlags;
 use std::fs;
@@ -19,6 +20,11 @@ use std::path::{Path, PathBuf};
 
 /// The holder of a volume whose data is being replaced, in the set of mounts.
 pub(super) const REPLACING: &str = "replacing";
+
+/// Returns a name for the volume that keeps the old data of `volume`.
+pub(super) fn set_aside_name(volume: &str) -> Result<String> {
+    dated(&format!("{volume}{SET_ASIDE_INFIX}"))
+}
 
 /// A temporary directory on the file system of the volumes. It is deleted when it is dropped, or when the
 /// engine next starts.
@@ -122,7 +128,7 @@ impl Replacement {
                 return rename(this.temp.path(), &own, RenameFlags::EXCHANGE).map(|()| None);
             }
             // The old data must never be in a temporary directory, so the new data becomes a volume first.
-            let aside = dated(&format!("{name}.replaced-"))?;
+            let aside = set_aside_name(&name)?;
             let record = VolumeRecord::bare(aside.clone(), LOCAL.to_owned(), Timestamp::now());
             let record = VolumeRecord { options: this.record.options.clone(), ..record };
             volumes.adopt(this.temp.path().to_owned(), record).await?;

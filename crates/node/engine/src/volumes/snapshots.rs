@@ -4,10 +4,12 @@ use super::btrfs::{self, Image, Snapshot};
 use super::{LOCAL, Volumes, local, named, run_to_completion};
 use crate::context::{blocking, random_id};
 use crate::error::{Conflict, Error, Result, io, parameter, rejected};
-use crate::record::{Table, VolumeRecord};
+use crate::record::{Record, Table, VolumeRecord};
 use crate::request::{VolumeRequest, VolumeView};
-use gantry_model::container::check_volume_name;
-use gantry_model::task_volume::SIZE_OPTION;
+use gantry_linux::host::Disk;
+use gantry_model::container::{MountSource, check_volume_name, clean_path};
+use gantry_model::qos_class::QosClass;
+use gantry_model::task_volume::{SIZE_OPTION, is_set_aside};
 use jiff::Timestamp;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -159,8 +161,13 @@ impl Volumes {
 
     /// Makes the prepared directory `from` a new volume.
     pub(super) async fn adopt(&self, from: PathBuf, record: VolumeRecord) -> Result<()> {
+        let _alone = self.inner.locks.acquire(&record.name).await;
+        self.adopt_locked(from, record).await
+    }
+
+    /// Like [`Self::adopt`], for a caller that holds the volume's lock.
+    pub(super) async fn adopt_locked(&self, from: PathBuf, record: VolumeRecord) -> Result<()> {
         let (name, to) = (&record.name, self.dir(&record.name));
-        let _alone = self.inner.locks.acquire(name).await;
         if self.known(name).is_some() {
             return Err(Conflict::VolumeExists(name.clone()).into());
         }
@@ -227,6 +234,37 @@ impl Volumes {
             ("Snapshots", snapshots.len() as u64),
         ];
         values.map(|(key, value)| (key.to_owned(), value.into())).into()
+    }
+
+    /// Returns the name, size and free space of each mounted btrfs volume. Omits data that was set aside.
+    pub fn btrfs_usage(&self) -> Vec<(String, Disk)> {
+        let all = self.btrfs_names().into_iter().filter(|name| !is_set_aside(name));
+        all.filter_map(|name| Disk::for_path(&self.path(&name)).map(|disk| (name, disk))).collect()
+    }
+
+    pub(super) fn btrfs_names(&self) -> Vec<String> {
+        self.inner.known.lock().values().filter(|it| it.is_btrfs()).map(|it| it.name.clone()).collect()
+    }
+
+    /// Returns the device number of each volume that has a QoS class in a container, with that class.
+    /// Blocking.
+    pub(crate) fn classed_devices(&self, record: &Record) -> Result<Vec<((i64, i64), QosClass)>> {
+        let mut devices = Vec::new();
+        for mount in &record.mounts {
+            let MountSource::Volume { name, .. } = &mount.source else { continue };
+            let is_own =
+                |(target, _): &(&String, &QosClass)| clean_path(target) == clean_path(&mount.destination);
+            let Some((_, class)) = record.spec.volume_classes.iter().find(is_own) else { continue };
+            if !self.record(name)?.is_btrfs() {
+                return Err(parameter(format!(
+                    "cannot apply QoS class {} to volume {name}: only a volume with the option \
+                     filesystem=btrfs has its own device to limit",
+                    class.name
+                )));
+            }
+            devices.push((Image(&self.dir(name)).device()?, class.clone()));
+        }
+        Ok(devices)
     }
 
     /// Mounts the btrfs volumes after a reboot. The cluster considers one that fails to mount as missing.
