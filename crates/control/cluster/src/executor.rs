@@ -40,6 +40,7 @@ use gantry_model::task::TaskCondition;
 use gantry_model::task::{Task, TaskContainerStatus, TaskState};
 use gantry_model::task_volume::Inventory;
 use gantry_model::volume_move::MoveAssignment;
+use gantry_model::volume_standby::StandbyAssignment;
 use gantry_planner::Assignment;
 use serde::{Deserialize, Serialize};
 use std::pin::Pin;
@@ -113,6 +114,13 @@ pub trait Executor: Send + Sync + 'static {
     ) -> Result<(), TaskError> {
         Ok(())
     }
+
+    /// Starts this node's work on standby copies in the background, and deletes the copies that are no longer
+    /// assigned. The agent skips the call for an assignment loaded from disk.
+    fn follow_standbys(&self, _standbys: &[StandbyAssignment], _client: &MoveClient) {}
+
+    /// Ends all work on standby copies, and sets the copies aside. Called when the node leaves the cluster.
+    async fn abandon_standbys(&self) {}
 
     /// Removes the containers of all tasks that are not listed in `tasks`. The agent calls this method once
     /// at startup. When the node leaves the cluster, the agent calls this method again with an empty list.

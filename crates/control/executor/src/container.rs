@@ -203,6 +203,7 @@ pub fn request(
             init: spec.init,
             leased: task.spec.singleton,
             class: task.spec.class.clone(),
+            volume_classes: task.spec.volume_classes.clone(),
             written: RawDockerConfig { mounts: written, ..host.written },
             ..host
         },

@@ -9,7 +9,8 @@
 //! - `describe` and [`generic_resources`] build the node description.
 //! - `resident_job` calls the warm containers of jobs, and `run_logs` retains the output of runs.
 //! - `functions` starts a container for each invocation of a function.
-//! - `handover` transfers process state to a successor, and `volume_moves` transfers volumes.
+//! - `handover` transfers process state to a successor, and `volume_moves` and `volume_standbys` copy
+//!   volumes between nodes.
 //! - `operation` runs the steps of plans, and [`restic`] reads and writes backups.
 //! - [`faults`] runs fault injectors.
 //!
@@ -54,6 +55,7 @@ mod run_logs;
 mod tcp_sockets;
 mod usage;
 mod volume_moves;
+mod volume_standbys;
 
 use crate::pull::Puller;
 use controller::{Controller, Images};
@@ -76,6 +78,7 @@ use gantry_model::service::{ContainerSpec, ServiceSpec};
 use gantry_model::task::Task;
 use gantry_model::task_volume::Inventory;
 use gantry_model::volume_move::MoveAssignment;
+use gantry_model::volume_standby::StandbyAssignment;
 use gantry_network::Networks;
 use gantry_router::HttpIngress;
 use parking_lot::RwLock;
@@ -86,6 +89,7 @@ use tokio::net::UnixStream;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use volume_moves::VolumeMoves;
+use volume_standbys::Standbys;
 
 pub use container::{
     COMPANION, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, LABEL_TASK_ID, outline, outline_of_mount, restart_count,
@@ -147,6 +151,7 @@ pub struct NodeExecutor {
     /// Cluster networks that this node creates locally.
     own_networks: Arc<RwLock<Vec<Network>>>,
     volume_moves: VolumeMoves,
+    standbys: Standbys,
 }
 
 impl NodeExecutor {
@@ -161,6 +166,7 @@ impl NodeExecutor {
         clients: mpsc::Sender<UnixStream>,
     ) -> Self {
         Self {
+            standbys: Standbys::new(engine.volumes.clone()),
             volume_moves: VolumeMoves::new(engine.clone(), Arc::clone(&puller)),
             engine,
             networks,
@@ -307,7 +313,17 @@ impl Executor for NodeExecutor {
     fn serve_stream(&self, stream: NodeStream) {
         if stream.service() == volume_moves::STREAM_SERVICE {
             gantry_task::spawn(self.volume_moves.clone().serve(stream));
+        } else if stream.service() == volume_standbys::STREAM_SERVICE {
+            gantry_task::spawn(self.standbys.clone().serve(stream));
         }
+    }
+
+    fn follow_standbys(&self, standbys: &[StandbyAssignment], client: &MoveClient) {
+        self.standbys.follow(standbys, client);
+    }
+
+    async fn abandon_standbys(&self) {
+        self.standbys.abandon().await;
     }
 
     async fn follow_volume_moves(

@@ -193,7 +193,7 @@ impl VolumeMoves {
         let refusal = opened.as_ref().err().map(|error| chain(error));
         write_json(&mut stream, &refusal).await?;
         let (export, cancel) = opened?;
-        let stream = BlockingStream { stream, runtime: Handle::current(), cancel };
+        let stream = BlockingStream::new(stream, cancel);
         Ok(gantry_task::spawn_blocking(move || export.send(stream)).await??)
     }
 
@@ -357,7 +357,7 @@ impl Receiver {
         if let Some(reason) = read_json::<Option<String>>(&mut stream).await.map_err(broken)? {
             return Err(MoveError::Refused(reason));
         }
-        let stream = BlockingStream { stream, runtime: Handle::current(), cancel: self.cancel.clone() };
+        let stream = BlockingStream::new(stream, self.cancel.clone());
         let (copy, progress) = (Arc::clone(copy), Arc::clone(&self.progress));
         let received =
             gantry_task::spawn_blocking(move || copy.lock().receive(stream, is_final, &progress)).await;
@@ -379,7 +379,7 @@ impl Receiver {
     }
 }
 
-async fn write_json(stream: &mut NodeStream, value: &(impl Serialize + Sync)) -> io::Result<()> {
+pub(crate) async fn write_json(stream: &mut NodeStream, value: &(impl Serialize + Sync)) -> io::Result<()> {
     let json = serde_json::to_vec(value)?;
     let length = u16::try_from(json.len()).map_err(io::Error::other)?;
     stream.write_u16(length).await?;
@@ -387,7 +387,7 @@ async fn write_json(stream: &mut NodeStream, value: &(impl Serialize + Sync)) ->
     stream.flush().await
 }
 
-async fn read_json<T: DeserializeOwned>(stream: &mut NodeStream) -> io::Result<T> {
+pub(crate) async fn read_json<T: DeserializeOwned>(stream: &mut NodeStream) -> io::Result<T> {
     let length = stream.read_u16().await?;
     let mut json = vec![0; usize::from(length)];
     stream.read_exact(&mut json).await?;
@@ -395,10 +395,16 @@ async fn read_json<T: DeserializeOwned>(stream: &mut NodeStream) -> io::Result<T
 }
 
 /// Blocking adapter for a stream. Unlike `SyncIoBridge`, it can be canceled while waiting for the peer.
-struct BlockingStream {
+pub(crate) struct BlockingStream {
     stream: NodeStream,
     runtime: Handle,
     cancel: CancellationToken,
+}
+
+impl BlockingStream {
+    pub fn new(stream: NodeStream, cancel: CancellationToken) -> Self {
+        Self { stream, runtime: Handle::current(), cancel }
+    }
 }
 
 fn block_on<T>(

@@ -83,6 +83,7 @@ pub async fn clear(config: &AgentConfig) {
     if let Err(error) = config.executor.follow_volume_moves(&[], &client).await {
         tracing::warn!(%error, "failed to cancel volume moves");
     }
+    config.executor.abandon_standbys().await;
     config.executor.learn_networks(&[]).await;
     config.executor.learn_http_ingress(HttpIngressUpdate::default()).await;
     let nothing = OverlayState {
@@ -120,6 +121,10 @@ impl Worker {
             .is_none_or(|before| HttpIngressUpdate::from_assignment(&before.assignment) != http_ingress)
         {
             self.agent.shared.config.executor.learn_http_ingress(http_ingress).await;
+        }
+        // An assignment from disk may lack a copy that has been assigned since.
+        if received.index > 0 {
+            self.agent.shared.config.executor.follow_standbys(&assignment.standbys, &self.move_client);
         }
         self.before = Some(Arc::clone(received));
         self.follow_moves().await;

@@ -10,6 +10,7 @@ use gantry_model::secret::{Config, Secret};
 use gantry_model::shared::Shared;
 use gantry_model::task::Task;
 use gantry_model::volume_move::MoveAssignment;
+use gantry_model::volume_standby::StandbyAssignment;
 use gantry_planner::Assignment;
 use gantry_rbac::record::Entry;
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,9 @@ pub struct AssignmentChange {
     /// The full list of volume moves, if any of them changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     volume_moves: Option<Vec<MoveAssignment>>,
+    /// The full list of standby copies, if any of them changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    standbys: Option<Vec<StandbyAssignment>>,
 }
 
 impl AssignmentChange {
@@ -49,6 +53,7 @@ impl AssignmentChange {
             rights: (old.rights != new.rights)
                 .then(|| (new.rights.index, ListChange::between(&old.rights.entries, &new.rights.entries))),
             volume_moves: (old.volume_moves != new.volume_moves).then(|| new.volume_moves.clone()),
+            standbys: (old.standbys != new.standbys).then(|| new.standbys.clone()),
         }
     }
 
@@ -69,6 +74,7 @@ impl AssignmentChange {
             ingress_config,
             rights,
             volume_moves,
+            standbys,
         } = assignment;
         self.tasks.apply(tasks);
         self.secrets.apply(secrets);
@@ -85,6 +91,9 @@ impl AssignmentChange {
         }
         if let Some(moves) = self.volume_moves {
             *volume_moves = moves;
+        }
+        if let Some(all) = self.standbys {
+            *standbys = all;
         }
     }
 }

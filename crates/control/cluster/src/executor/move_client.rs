@@ -1,4 +1,4 @@
-//! Cluster operations that an executor needs for volume moves.
+//! Cluster operations that an executor needs for volume moves and standby copies.
 
 use super::ImageSource;
 use crate::error::{Error, Result};
@@ -9,13 +9,14 @@ use crate::rpc::leader::LeaderClient;
 use crate::rpc::stream::{NodeStream, StreamDialer};
 use gantry_model::id::NodeId;
 use gantry_model::volume_move::MoveReport;
+use gantry_model::volume_standby::StandbyReport;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Timeout for the leader to commit a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The client through which the executor contacts the leader and other nodes during a volume move. Valid
+/// The client through which the executor contacts the leader and other nodes to copy volumes. Valid
 /// until the agent stops, and cheap to clone.
 #[derive(Clone)]
 pub struct MoveClient {
@@ -50,6 +51,21 @@ impl MoveClient {
         let sent = self.calls.call(|channel| {
             let request = Payload { data: data.clone() };
             async move { DispatcherClient::new(channel).report_volume_move(request).await }
+        });
+        tokio::time::timeout(REPORT_TIMEOUT, sent).await.map_err(|_| Error::no_leader())?.map(drop)
+    }
+
+    /// Sends a report on a standby copy to the leader. Idempotent.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the leader does not acknowledge the report.
+    pub async fn report_standby(&self, report: &StandbyReport) -> Result<()> {
+        let data =
+            serde_json::to_vec(report).map_err(|error| Error::from_cause("encode a report", &error))?;
+        let sent = self.calls.call(|channel| {
+            let request = Payload { data: data.clone() };
+            async move { DispatcherClient::new(channel).report_standby(request).await }
         });
         tokio::time::timeout(REPORT_TIMEOUT, sent).await.map_err(|_| Error::no_leader())?.map(drop)
     }

@@ -22,9 +22,12 @@ use gantry_model::node::{Connectivity, Node, NodeDescription, NodeState, TlsInfo
 use gantry_model::task::TaskStatus;
 use gantry_model::task_volume::Inventory;
 use gantry_model::volume_move::MoveReport;
+use gantry_model::volume_standby::StandbyReport;
 use gantry_planner::failure_detector::judge_data_path;
 use gantry_planner::lease::LEASE_DURATION;
-use gantry_planner::{AffectedNodes, Assignment, Change, Object, Revision, usage, volume_move};
+use gantry_planner::{
+    AffectedNodes, Assignment, Change, Object, Revision, usage, volume_move, volume_standby,
+};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -556,6 +559,16 @@ impl Dispatcher for DispatcherService {
         self.manager.store.confirm().await.map_err(status)?;
         let written =
             commit(&self.manager, |state| Ok((volume_move::report(state, &node, &report), ()))).await;
+        written.map(|()| Response::new(Empty {})).map_err(status)
+    }
+
+    async fn report_standby(&self, request: Request<Payload>) -> Result<Response<Empty>, Status> {
+        let node = self.admit(&request)?.node_id;
+        let report: StandbyReport = status::parse(&request.get_ref().data, "the standby report")?;
+        // A new leader would ignore a report for a copy that it has not applied yet.
+        self.manager.store.confirm().await.map_err(status)?;
+        let written =
+            commit(&self.manager, |state| Ok((volume_standby::report(state, &node, &report), ()))).await;
         written.map(|()| Response::new(Empty {})).map_err(status)
     }
 

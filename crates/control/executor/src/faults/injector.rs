@@ -171,6 +171,7 @@ fn has_disk_limits(view: &ContainerView) -> bool {
     ];
     all.iter().any(|limits| !limits.is_empty())
         || view.spec.class.as_ref().is_some_and(|class| class.disk_rate + class.disk_iops > 0)
+        || !view.spec.volume_classes.is_empty()
 }
 
 /// Runs an injector until it exits and returns its final reply, if any.

@@ -21,6 +21,7 @@ use gantry_rbac::Policy;
 use gantry_resources::Resource as _;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
+use gantry_resources::volume_standby::VolumeStandby;
 use jiff::Timestamp;
 
 /// Maximum number of names listed in one message.
@@ -269,7 +270,10 @@ fn differences(old: &State, present: &State) -> Vec<String> {
         .extend(compare("Networks", old.networks(), present.networks(), |it| (&it.network.spec.name, ())));
     sentences.extend(compare("Secrets", old.secrets(), present.secrets(), |it| (&it.spec.name, ())));
     sentences.extend(compare("Configs", old.configs(), present.configs(), |it| (&it.spec.name, ())));
-    for kind in KINDS.iter().filter(|kind| ![Volume::KIND, VolumeMove::KIND].contains(&kind.name)) {
+    for kind in KINDS
+        .iter()
+        .filter(|kind| ![Volume::KIND, VolumeMove::KIND, VolumeStandby::KIND].contains(&kind.name))
+    {
         let [old, present] = [old, present].map(|state| state.resources().of_kind(kind.name));
         let title = format!("Resources of kind {}", kind.name);
         sentences
