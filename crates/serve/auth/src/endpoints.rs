@@ -97,7 +97,6 @@ const TABLE: &[(&str, Requirement)] = &[
     ),
     ("DELETE /gantry/volumes/{name}/snapshots/{snapshot}", On(Delete, ResourceParam::Volume)),
     ("POST /gantry/volumes/{name}/snapshots/{snapshot}/restore", On(Delete, ResourceParam::Volume)),
-    ("GET /gantry/volumes/backup", Any(Use, Kind::Volume)),
     // A backup can contain arbitrary labels and options.
     ("POST /gantry/volumes/restore", Everything),
     ("GET /networks", Any(Read, Kind::Network)),

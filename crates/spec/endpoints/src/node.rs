@@ -74,13 +74,7 @@ endpoints! {
         size: String,
     } -> 204 Empty;
 
-    /// Returns a backup of a volume.
-    BackUpVolume: GET "/gantry/volumes/backup" {
-        /// The name of the volume.
-        name: String,
-    } -> 200 Zstd;
-
-    /// Restores a backup into a volume, which is created if it is missing.
+    /// Restores a volume archive of an earlier release into a volume, which is created if it is missing.
     RestoreVolume: POST "/gantry/volumes/restore" {
         /// The name of the volume.
         name: String,

@@ -1,6 +1,5 @@
 //! `gantry volume …`
 
-pub mod backup;
 pub mod bind;
 pub mod create;
 pub mod list;
@@ -8,6 +7,7 @@ pub mod mv;
 pub mod restore;
 pub mod rm;
 pub mod snapshot;
+pub mod standby;
 
 use crate::command::{inspect, prune};
 use crate::context::Context;
@@ -20,8 +20,6 @@ use serde_json::Value;
 /// Subcommands of `gantry volume`.
 #[derive(Debug, Subcommand)]
 pub enum Volume {
-    /// Back up a volume to a file, STDOUT or S3
-    Backup(backup::Arguments),
     /// Reassign a volume and its services to another node without copying data
     Bind(bind::Arguments),
     /// Create a copy-on-write clone of a btrfs volume
@@ -35,11 +33,13 @@ pub enum Volume {
     Ls(list::Arguments),
     /// Move a volume to another node, with its data and its services
     Move(mv::Arguments),
+    /// Replace a volume on a lost node with its standby copy
+    Promote(standby::PromoteArguments),
     /// Remove unused local volumes
     Prune(prune::WithAll),
     /// Grow a btrfs volume
     Resize(snapshot::ResizeArguments),
-    /// Restore a volume from a backup
+    /// Restore a volume from an archive of an earlier release
     Restore(restore::Arguments),
     /// Remove one or more volumes
     #[command(visible_alias = "remove")]
@@ -47,17 +47,21 @@ pub enum Volume {
     /// Manage the snapshots of a btrfs volume
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
+    /// Manage the standby copies of btrfs volumes
+    #[command(subcommand)]
+    Standby(standby::Standby),
 }
 
 impl Volume {
     /// Runs the command.
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
-            Volume::Backup(arguments) => backup::run(arguments, context).await,
             Volume::Bind(arguments) => bind::run(arguments, context).await,
             Volume::Clone(arguments) => snapshot::clone(arguments, context).await,
             Volume::Resize(arguments) => snapshot::resize(arguments, context).await,
             Volume::Snapshot(command) => command.run(context).await,
+            Volume::Standby(command) => command.run(context).await,
+            Volume::Promote(arguments) => standby::promote(arguments, context).await,
             Volume::Create(arguments) => create::run(arguments, context).await,
             Volume::Inspect(arguments) => inspect::typed(arguments, inspect::Kind::Volume, context).await,
             Volume::Ls(arguments) => list::run(arguments, context).await,

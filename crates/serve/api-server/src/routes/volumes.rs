@@ -1,21 +1,18 @@
-//! The `/volumes` endpoints, and volume snapshots, backup and restore.
-//!
-//! `GET /gantry/volumes/backup?name=` streams a backup, and `POST /gantry/volumes/restore?name=&force=`
-//! restores one. With `check=1`, the restore is only validated.
+//! The `/volumes` endpoints, volume snapshots, and the restore of volume archives.
 
 use crate::daemon::Shared;
 use crate::routing::{Params, Routes, get, post};
 use axum::body::Body;
 use axum::extract::Path;
 use gantry_api::volume::{VolumeCreateBody, VolumeInfo, VolumeList, VolumesPruned};
-use gantry_auth::resource::ResourceParam;
 use gantry_auth::{Principal, admission};
 use gantry_endpoints::node::{
-    BackUpVolume, CloneVolume, CreateSnapshot, ListSnapshots, RemoveSnapshot, ResizeVolume, RestoreSnapshot,
-    RestoreVolume, VolumeSnapshot,
+    CloneVolume, CreateSnapshot, ListSnapshots, RemoveSnapshot, ResizeVolume, RestoreSnapshot, RestoreVolume,
+    VolumeSnapshot,
 };
 use gantry_engine::{OverwritePolicy, Snapshot, VolumeRequest, VolumeView};
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, body, stream};
+use gantry_model::qos_class;
 use gantry_planner::usage::Scope;
 use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
@@ -33,7 +30,6 @@ pub(super) fn routes() -> Routes {
         .endpoint(restore_snapshot)
         .endpoint(clone)
         .endpoint(resize)
-        .raw_endpoint::<BackUpVolume, _>(backup)
         .raw_endpoint::<RestoreVolume, _>(restore)
 }
 
@@ -48,6 +44,13 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
 async fn create(daemon: Shared, principal: Principal, Json(body): Json<VolumeCreateBody>) -> Reply {
     if body.cluster_volume_spec.is_some() {
         return Err(ApiError::not_implemented("cluster volumes are not supported"));
+    }
+    if body.labels.contains_key(qos_class::LABEL) {
+        return Err(ApiError::bad_request(format!(
+            "cannot create a volume with the label {}: a QoS class applies only to services. Set the label \
+             in the Compose file of `gantry up`, or with volume-label in the service's mount",
+            qos_class::LABEL
+        )));
     }
     let mut request = VolumeRequest {
         name: Some(body.name).filter(|name| !name.is_empty()),
@@ -163,19 +166,6 @@ async fn clone(daemon: Shared, principal: Principal, request: CloneVolume) -> Re
 
 async fn resize(daemon: Shared, request: ResizeVolume) -> Result<(), ApiError> {
     Ok(daemon.engine.volumes.resize(&request.name, &request.size).await?)
-}
-
-async fn backup(
-    daemon: Shared,
-    principal: Principal,
-    Params(BackUpVolume { name }): Params<BackUpVolume>,
-) -> Reply {
-    principal.audit_event.is_about(Verb::Use.as_str(), Kind::Volume.as_str(), &name);
-    principal.require(
-        &ResourceParam::Volume.find(&daemon.authorizer, &name, None, &principal).await?.operation(Verb::Use),
-    )?;
-    let backup = daemon.engine.volumes.backup(&name).await?;
-    Ok(stream::chunks("application/zstd", tokio_util::io::ReaderStream::with_capacity(backup, 128 << 10)))
 }
 
 async fn restore(daemon: Shared, Params(request): Params<RestoreVolume>, backup: Body) -> Reply {

@@ -61,6 +61,8 @@ export const PATHS = {
   ListVolumeResources: "/gantry/resources/volume",
   ListVolumeMoveResources: "/gantry/resources/volume-move",
   InspectVolumeMoveResource: "/gantry/resources/volume-move/{name}",
+  ListVolumeStandbyResources: "/gantry/resources/volume-standby",
+  InspectVolumeStandbyResource: "/gantry/resources/volume-standby/{name}",
   InspectVolumeResource: "/gantry/resources/volume/{name}",
   ListRoles: "/gantry/roles",
   InspectRole: "/gantry/roles/{name}",
@@ -143,6 +145,8 @@ export interface Operations {
   ListVolumeResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<VolumeResource> };
   ListVolumeMoveResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<VolumeMoveResource> };
   InspectVolumeMoveResource: { parameters: { name: string; }; response: VolumeMoveResource };
+  ListVolumeStandbyResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<VolumeStandbyResource> };
+  InspectVolumeStandbyResource: { parameters: { name: string; }; response: VolumeStandbyResource };
   InspectVolumeResource: { parameters: { name: string; }; response: VolumeResource };
   ListRoles: { parameters: {  }; response: Array<RoleView> };
   InspectRole: { parameters: { name: string; }; response: RoleView };
@@ -430,12 +434,16 @@ export type VerifiedImage = { Digest: string; Rule: string; Signatures: Array<Si
 export type Version = { Index: number; };
 export type Victim = { Container: string | null; Name: string; };
 export type VolumeInput = { ID?: string; NodeID: string; Provisional?: boolean; };
+export type VolumeInstance = { ID: string; NodeID: string; };
 export type VolumeMoveInput = { NodeID?: string; };
 export type VolumeMoveResource = { Kind: "volume-move"; Metadata: Metadata; Spec: VolumeMoveInput; Status: VolumeMoveStatus | null; };
 export type VolumeMoveStatus = { CopiedBytes: number; ID: string; Message: string; Phase: MovePhase; Records: Array<string>; Services: Array<string>; Source: string; Target: string; TotalBytes: number; Volumes: Array<MovedVolume>; };
 export type VolumeOptions = { DriverConfig?: DriverConfig | null; Labels?: Record<string, string>; NoCopy?: boolean; Subpath?: string; };
 export type VolumeOptionsInput = { DriverConfig?: DriverConfigInput | null; Labels?: Record<string, string>; NoCopy?: boolean; Subpath?: string; };
 export type VolumeResource = { Kind: "volume"; Metadata: Metadata; Spec: VolumeInput; Status: null; };
+export type VolumeStandbyInput = { IntervalSeconds: number; NodeID?: string; };
+export type VolumeStandbyResource = { Kind: "volume-standby"; Metadata: Metadata; Spec: VolumeStandbyInput; Status: VolumeStandbyStatus | null; };
+export type VolumeStandbyStatus = { CopiedAt?: string | null; ID: string; Message: string; NodeID: string; Outdated: Array<VolumeInstance>; Promoting: boolean; Source: VolumeInstance; };
 export type VolumeSnapshot = { CreatedAt: string; Name: string; Path: string; };
 export type WeightDevice = { Path: string; Weight: number; };
 export type WeightDeviceInput = { Path?: string; Weight?: number; };

@@ -46,7 +46,7 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
             rules.limits.certificate_expires,
         ));
         alerts.extend(invalid_resources(&state));
-        alerts.extend(super::volumes::evaluate(&state));
+        alerts.extend(super::volumes::evaluate(&state, monitor.cluster.now()));
         alerts.extend(super::plans::evaluate(&state, monitor.cluster.now()));
         alerts.extend(invalid_services(&state));
         alerts.extend(jobs(&state, monitor.cluster.now()));

@@ -20,6 +20,7 @@ const OOM_WINDOW: SignedDuration = SignedDuration::from_mins(10);
 pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
     let limits = &rules.limits;
     let mut alerts: Vec<Alert> = disk(monitor, limits).into_iter().chain(filling(monitor)).collect();
+    alerts.extend(full_volumes(monitor, limits));
     alerts.extend(certificates(monitor, limits));
     alerts.extend(http_ingress(monitor));
     alerts.extend(networking(monitor));
@@ -71,6 +72,20 @@ fn disk(monitor: &Monitor, limits: &Limits) -> Option<Alert> {
     // Name the node, because the alert may be read elsewhere.
     let advice = format!("Remove unused data. On {}, run `gantry system prune --all`", monitor.name);
     Some(Alert::new("DiskFull", severity, &monitor.name).summary(summary).advice(advice))
+}
+
+fn full_volumes(monitor: &Monitor, limits: &Limits) -> impl Iterator<Item = Alert> {
+    let mut volumes = monitor.engine.volumes.btrfs_usage();
+    volumes.retain(|(_, disk)| disk.free_percent() < limits.volume_full);
+    volumes.into_iter().map(|(name, disk)| {
+        let (node, free, megabytes) = (&monitor.name, disk.free_percent(), disk.free / 1_000_000);
+        let severity = if free < CRITICAL_FREE_PERCENT { Severity::Critical } else { Severity::Warning };
+        Alert::new("VolumeFull", severity, &name)
+            .summary(format!("Volume {name} on {node} is nearly full: {megabytes} MB ({free}%) free."))
+            .advice(format!(
+                "Remove snapshots or clones, or run `gantry --node {node} volume resize {name} SIZE`"
+            ))
+    })
 }
 
 fn certificates(monitor: &Monitor, limits: &Limits) -> Vec<Alert> {

@@ -51,6 +51,8 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("HttpErrors", "In the last minute, the percentage of a service's requests that got a 5xx response reached the limit. The alert only fires if there were at least 10 requests. The alert is critical if 50% or more of the requests failed"),
     ("VolumeUnavailable", "A service cannot start because its volume is unavailable"),
     ("VolumeDuplicated", "A service uses a volume on one node, and a different node has an unused volume with the same name"),
+    ("VolumeFull", "The percentage of free space in a btrfs volume is below the configured limit"),
+    ("StandbyOverdue", "A volume's standby copy is older than twice its interval plus one minute, or cannot be made"),
     ("VolumeMoveFailed", "A volume move has failed in the last hour"),
     ("DrainBlocked", "A member of a stateful service has kept running on a drained node for one minute, because stopping it would exceed the disruption budget"),
     ("PlanFailed", "A step of a plan has failed"),
@@ -92,6 +94,8 @@ pub struct Rules {
 pub struct Limits {
     /// The free disk space percentage below which `DiskFull` fires.
     pub disk_full: u64,
+    /// The percentage of free space in a btrfs volume below which `VolumeFull` fires.
+    pub volume_full: u64,
     /// The number of days before expiry at which `CertificateExpires` fires.
     pub certificate_expires: i64,
     /// The number of seconds that a service may lack tasks before `TasksMissing` fires.
@@ -108,6 +112,7 @@ impl Default for Limits {
     fn default() -> Limits {
         Limits {
             disk_full: 10,
+            volume_full: 10,
             certificate_expires: 14,
             tasks_missing: 30,
             task_fails: 3,

@@ -1,15 +1,21 @@
-//! Alerts for services waiting for their data, volumes duplicated across nodes, and failed volume moves.
+//! Alerts for services waiting for their data, volumes duplicated across nodes, failed volume moves, and
+//! overdue standby copies.
 
 use super::{Alert, Severity};
+use gantry_model::duration;
 use gantry_model::node::Node;
 use gantry_model::service::Service;
 use gantry_model::task::{PendingCause, Task};
 use gantry_model::task_volume::inventory_key;
 use gantry_model::volume_move::MovePhase;
+use gantry_model::volume_standby::overdue_after;
+use gantry_planner::resource::Typed;
 use gantry_planner::volume::{RecordIndex, Unavailable, locate_service};
-use gantry_planner::{State, volume_move};
+use gantry_planner::{State, volume_move, volume_standby};
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
+use gantry_resources::volume_standby::VolumeStandby;
+use jiff::Timestamp;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -20,9 +26,9 @@ const PENDING_SECS: u64 = 5;
 /// than `PENDING_SECS`, because a move stops the volume's services on purpose.
 const MOVE_PENDING_SECS: u64 = 60;
 
-const UNAVAILABLE_ADVICE: &str = "The service starts as soon as its data is available. If the node that holds the volume is up, you can move the volume to another node. If the data is lost, restore a backup on another node and run `gantry volume bind`. To see where each volume is stored, run `gantry volume ls --cluster`";
+const UNAVAILABLE_ADVICE: &str = "The service starts as soon as its data is available. If the node that holds the volume is up, you can move the volume to another node. If the node is lost, run `gantry volume promote` if the volume has a standby copy. Otherwise run `gantry volume bind` and restore a backup. To see where each volume is stored, run `gantry volume ls --cluster`";
 
-pub fn evaluate(state: &State) -> Vec<Alert> {
+pub fn evaluate(state: &State, now: Timestamp) -> Vec<Alert> {
     let waiting = state.unplaced().filter(|task| task.status.pending_cause == Some(PendingCause::Volume));
     let waiting: BTreeMap<&String, &Arc<Task>> = waiting.map(|task| (&task.service_name, task)).collect();
     let unavailable = waiting.into_iter().map(|(service, task)| {
@@ -36,7 +42,8 @@ pub fn evaluate(state: &State) -> Vec<Alert> {
             .after(if is_moving { MOVE_PENDING_SECS } else { PENDING_SECS })
     });
     let idle = state.persistent_services().filter_map(|service| cannot_scale_up(state, service));
-    unavailable.chain(idle).chain(duplicates(state)).chain(failed_moves(state)).collect()
+    let overdue = volume_standby::all(state).filter_map(|item| overdue_standby(item, now));
+    unavailable.chain(idle).chain(duplicates(state)).chain(failed_moves(state)).chain(overdue).collect()
 }
 
 /// Returns an alert if a service is scaled to zero and its volume is unavailable. The service has no tasks,
@@ -48,7 +55,7 @@ fn cannot_scale_up(state: &State, service: &Service) -> Option<Alert> {
     }
     let reason = match locate_service(state, &service.spec) {
         Ok(location) => location?.outage()?,
-        Err(Unavailable::Moving(_)) => return None,
+        Err(Unavailable::Moving(_) | Unavailable::Promoting(_)) => return None,
         Err(reason) => reason.to_string(),
     };
     let name = &service.spec.name;
@@ -57,6 +64,25 @@ fn cannot_scale_up(state: &State, service: &Service) -> Option<Alert> {
         alert
             .summary(format!("Service {name} cannot scale up from zero replicas: {reason}."))
             .after(PENDING_SECS),
+    )
+}
+
+fn overdue_standby(item: Typed<'_, VolumeStandby>, now: Timestamp) -> Option<Alert> {
+    let (name, limit) = (&item.metadata.name, overdue_after(item.spec.interval()));
+    let cause = Some(item.status.message.trim_end_matches('.')).filter(|cause| !cause.is_empty());
+    let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+    let alert = Alert::new("StandbyOverdue", Severity::Warning, name)
+        .advice("Check both nodes with `gantry volume standby ls`");
+    let Some(copied_at) = item.status.copied_at else {
+        let alert = alert.summary(format!("Volume {name} has no complete standby copy{cause}."));
+        return Some(alert.after(if cause.is_empty() { limit.as_secs() } else { PENDING_SECS }));
+    };
+    let due = Some(copied_at.after(limit)).filter(|due| due.timestamp() <= now)?;
+    let limit = duration::format(limit);
+    Some(
+        alert
+            .since(Some(due))
+            .summary(format!("The standby copy of volume {name} is older than {limit}{cause}.")),
     )
 }
 

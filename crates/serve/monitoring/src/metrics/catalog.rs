@@ -163,6 +163,8 @@ catalog! {
             "Desired number of tasks for the service";
         SERVICE_TASKS_RUNNING: Gauge "gantry_service_tasks_running" ["service"]
             "Number of running tasks for the service";
+        VOLUME_STANDBY_AGE_SECONDS: Gauge "gantry_volume_standby_age_seconds" ["volume"]
+            "Age of the volume's last reported standby copy, in seconds. Absent without a complete copy";
         SERVICES_OMITTED: Gauge "gantry_services_omitted" []
             "Number of services omitted from the metrics because the limit of 1000 services was exceeded";
     }

@@ -38,6 +38,11 @@ pub fn metrics(monitor: &Monitor) -> Vec<Metric> {
         Metric::new(catalog::RAFT_APPLIED_INDEX).with_value(number(raft.applied)),
     ];
     metrics.extend(services(&state));
+    let ages = gantry_planner::volume_standby::all(&state).filter_map(|item| {
+        let age = monitor.cluster.now().duration_since(item.status.copied_at?.timestamp());
+        Some((item.metadata.name.as_str(), age.as_secs_f64().max(0.0)))
+    });
+    metrics.push(Metric::new(catalog::VOLUME_STANDBY_AGE_SECONDS).by("volume", ages));
     metrics
 }
 

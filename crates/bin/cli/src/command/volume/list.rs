@@ -8,17 +8,24 @@ use crate::error::Result;
 use crate::json::JsonPath;
 use crate::table::{self, List, ListOptions};
 use clap::Args;
+use futures_util::{StreamExt, stream};
 use gantry_api::volume::{VolumeInfo, VolumeList};
+use gantry_model::task_volume::{SET_ASIDE_INFIX, is_set_aside};
 use gantry_model::volume_move::MovePhase;
 use gantry_resources::Resource;
 use gantry_resources::volume::Volume;
 use serde_json::Value;
 use std::collections::HashMap;
+use std::time::Duration;
+
+/// How many nodes are asked for their volumes at once, and how long each may take.
+const NODE_CONCURRENCY: usize = 32;
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Arguments of `gantry volume ls`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// List service volumes across the cluster, with their nodes
+    /// List service volumes and set-aside data across the cluster, with their nodes
     #[arg(long)]
     cluster: bool,
     /// Provide filter values (e.g. "dangling=true")
@@ -64,8 +71,16 @@ async fn bound_volumes(filters: &[String], context: &Context) -> Result<List> {
     let columns =
         [("VOLUME NAME", "Name"), ("NODE", "Node"), ("NODE STATUS", "NodeStatus"), ("MOVE", "Move")];
     let mut list = List::new(&columns, "Name");
-    for record in records {
-        let id = record.spec.text("NodeID");
+    let mut rows: Vec<(String, &str)> =
+        records.iter().map(|record| (record.metadata.name.clone(), record.spec.text("NodeID"))).collect();
+    let ready = nodes.iter().filter(|(_, node)| node.text("Status.State") == "ready");
+    let asked = ready.map(|(id, _)| async move { (set_aside(id, filters, context).await, *id) });
+    for (names, id) in stream::iter(asked).buffer_unordered(NODE_CONCURRENCY).collect::<Vec<_>>().await {
+        rows.extend(names.into_iter().map(|name| (name, id)));
+    }
+    rows.sort();
+    rows.dedup();
+    for (name, id) in rows {
         let (node, status) = nodes.get(id).map_or((id, "removed"), |node| {
             let (state, availability) = (node.text("Status.State"), node.text("Spec.Availability"));
             (
@@ -74,13 +89,26 @@ async fn bound_volumes(filters: &[String], context: &Context) -> Result<List> {
             )
         });
         list.push([
-            ("Name", record.metadata.name.clone()),
+            ("Name", name.clone()),
             ("Node", node.to_owned()),
             ("NodeStatus", status.to_owned()),
-            ("Move", describe_move(&record.metadata.name)),
+            ("Move", describe_move(&name)),
         ]);
     }
     Ok(list)
+}
+
+/// Returns the volumes in which a node keeps data that was set aside. The managers have no records of them.
+async fn set_aside(node: &str, filters: &[String], context: &Context) -> Vec<String> {
+    let (there, mut filters) = (context.on_node(node), filters.to_vec());
+    if !filters.iter().any(|filter| filter.starts_with("name=")) {
+        filters.push(format!("name={SET_ASIDE_INFIX}"));
+    }
+    let Ok(Ok(volumes)) = tokio::time::timeout(NODE_TIMEOUT, read(&filters, &there)).await else {
+        eprintln!("WARNING: node {node} did not list its volumes, so its set-aside data is not shown");
+        return Vec::new();
+    };
+    volumes.into_iter().map(|volume| volume.name).filter(|name| is_set_aside(name)).collect()
 }
 
 /// Fetches the node's volumes that match the filters.

@@ -111,7 +111,8 @@ async fn start(volume: &str, target: &str, context: &Context) -> Result<()> {
     Ok(())
 }
 
-async fn hostname(id: &str, context: &Context) -> String {
+/// Returns the hostname of a node, or its ID if it has been removed.
+pub(super) async fn hostname(id: &str, context: &Context) -> String {
     let node = object(Kind::Node, id, false, context).await;
     node.map_or_else(|_| id.to_owned(), |node| node.text("Description.Hostname").to_owned())
 }

@@ -28,6 +28,7 @@ export function Volumes() {
         <List label="volumes" none="No volumes." head={["Name", "Size", "Used by", "Node", "Actions"]} rows={rows} />
       </Card>
       {!noSystem.value && nodes.value.size > 0 && <BoundVolumes />}
+      {!noSystem.value && nodes.value.size > 1 && <Standbys />}
     </Page>
   );
 }
@@ -47,6 +48,23 @@ function BoundVolumes() {
     <Card title="Service volumes">
       <Trouble text={error} />
       {(rows || !error) && <List label="service volumes" none="No service volumes." head={["Name", "Node", "Node status", "Services", "Waiting reason"]} rows={rows} />}
+    </Card>
+  );
+}
+
+function Standbys() {
+  const [all, error] = usePolled((signal) => read("here", "ListVolumeStandbyResources", {}, signal), 10_000);
+  const rows = all?.flatMap(({ Metadata, Spec, Status }) => !Status || Metadata.DeletedAt ? [] : [{
+    key: Metadata.Name,
+    text: Metadata.Name,
+    cells: [Metadata.Name, <NodeLink id={Status.Source.NodeID} />, Status.NodeID ? <NodeLink id={Status.NodeID} /> : "", `${Spec.IntervalSeconds} s`,
+      Status.CopiedAt ? ago(Status.CopiedAt) : "never", Status.Message || (Status.Promoting ? "promoting" : "")],
+  }]);
+  if (!error && !rows?.length) return null;
+  return (
+    <Card title="Standby copies">
+      <Trouble text={error} />
+      {rows && <List label="standby copies" none="No standby copies." head={["Volume", "Node", "Standby node", "Interval", "Copied", "Message"]} rows={rows} />}
     </Card>
   );
 }

@@ -1,0 +1,203 @@
+//! `gantry volume standby …` and `gantry volume promote`
+
+use super::mv::hostname;
+use crate::client::segment;
+use crate::command::inspect::{Kind, object};
+use crate::command::settings::Listing;
+use crate::command::{prompt, resource};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::json::JsonPath;
+use crate::table::{self, List};
+use crate::units;
+use clap::{Args, Subcommand};
+use gantry_endpoints::resources::{InspectResource, PutResource, RemoveResource};
+use gantry_model::duration;
+use gantry_resources::volume::Volume;
+use gantry_resources::volume_standby::{VolumeStandby, VolumeStandbyStatus};
+use gantry_resources::{RawResource, Resource};
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long to wait for the node to turn its copy into the volume.
+const PROMOTE_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// Subcommands of `gantry volume standby`.
+#[derive(Debug, Subcommand)]
+pub enum Standby {
+    /// Keep a copy of a btrfs volume on another node, or change its interval or node
+    Create {
+        /// Time between two copies
+        #[arg(long, default_value = "1m", value_name = "DURATION")]
+        interval: String,
+        /// Volume name, as shown by `gantry volume ls --cluster`
+        volume: String,
+        /// Node for the copy [default: a node that can run the volume's services, in another zone if
+        /// possible]
+        node: Option<String>,
+    },
+    /// List standby copies and their ages
+    #[command(visible_alias = "list")]
+    Ls {
+        #[command(flatten)]
+        listing: Listing,
+    },
+    /// Stop copying a volume, and delete its standby copy
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// Volume name
+        volume: String,
+    },
+}
+
+/// Arguments of `gantry volume promote`.
+#[derive(Debug, Args)]
+pub struct PromoteArguments {
+    /// Do not prompt for confirmation
+    #[arg(short, long)]
+    force: bool,
+    /// Volume name, as shown by `gantry volume standby ls`
+    volume: String,
+}
+
+impl Standby {
+    /// Runs the command.
+    pub async fn run(self, context: &Context) -> Result<()> {
+        let kind = VolumeStandby::KIND.into();
+        match self {
+            Self::Create { interval, volume, node } => {
+                let interval =
+                    duration::parse(&interval).map_err(|error| Error::invalid(error.to_string()))?;
+                let mut spec = json!({"IntervalSeconds": interval.as_secs()});
+                if let Some(node) = node {
+                    spec["NodeID"] = object(Kind::Node, &node, false, context).await?.text("ID").into();
+                }
+                check_btrfs(&volume, context).await?;
+                let body = RawResource::new(VolumeStandby::KIND, &volume, &spec);
+                context.client.call(PutResource { kind, name: volume.clone(), body }).await?;
+                table::line(&volume);
+            }
+            Self::Ls { listing } => list(context).await?.print(&listing.shape())?,
+            Self::Rm { volume } => {
+                context.client.call(RemoveResource { kind, name: volume.clone() }).await?;
+                table::line(&volume);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Fails if the volume's node says that it is not a btrfs volume. The managers do not know its options.
+async fn check_btrfs(volume: &str, context: &Context) -> Result<()> {
+    let request = InspectResource { kind: Volume::KIND.into(), name: volume.to_owned() };
+    let Ok(record) = context.client.call(request).await else { return Ok(()) };
+    let path = format!("/volumes/{}", segment(Volume::name_of(volume)));
+    match context.on_node(record.spec.text("NodeID")).client.get::<Value>(path).await {
+        Ok(found) if found.text("Options.filesystem").is_empty() => Err(Error::invalid(format!(
+            "cannot keep a standby copy of volume {volume}: it does not have the option filesystem=btrfs"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn status_of(resource: &RawResource) -> Result<VolumeStandbyStatus> {
+    let operation = format!("read the standby status of volume {}", resource.metadata.name);
+    serde_json::from_value(resource.status.clone()).map_err(|source| Error::Answer { operation, source })
+}
+
+async fn inspect(volume: &str, context: &Context) -> Result<VolumeStandbyStatus> {
+    let request = InspectResource { kind: VolumeStandby::KIND.into(), name: volume.to_owned() };
+    status_of(&context.client.call(request).await?)
+}
+
+async fn list(context: &Context) -> Result<List> {
+    let columns = [
+        ("VOLUME NAME", "Name"),
+        ("NODE", "Node"),
+        ("STANDBY NODE", "StandbyNode"),
+        ("INTERVAL", "Interval"),
+        ("COPIED", "Copied"),
+        ("MESSAGE", "Message"),
+    ];
+    let mut list = List::new(&columns, "Name");
+    let all = resource::list(VolumeStandby::KIND, &[], context).await?;
+    for item in all.iter().filter(|item| item.metadata.deleted_at.is_none()) {
+        let status = status_of(item)?;
+        let interval = Duration::from_secs(item.spec["IntervalSeconds"].as_u64().unwrap_or_default());
+        let copied = status.copied_at.map(|at| units::ago(Timestamp::now(), Some(at.timestamp())));
+        let standby = if status.id.is_empty() {
+            String::new()
+        } else {
+            hostname(status.node_id.as_str(), context).await
+        };
+        list.push([
+            ("Name", item.metadata.name.clone()),
+            ("Node", hostname(status.source.node_id.as_str(), context).await),
+            ("StandbyNode", standby),
+            ("Interval", duration::format(interval)),
+            ("Copied", copied.unwrap_or_else(|| "never".to_owned())),
+            (
+                "Message",
+                if status.promoting && status.message.is_empty() {
+                    "promoting".to_owned()
+                } else {
+                    status.message
+                },
+            ),
+        ]);
+    }
+    Ok(list)
+}
+
+/// Binds a volume to its standby copy, and waits until the node has turned the copy into the volume.
+pub async fn promote(PromoteArguments { force, volume }: PromoteArguments, context: &Context) -> Result<()> {
+    let status = inspect(&volume, context).await?;
+    let Some(copied_at) = status.copied_at.map(|at| at.timestamp()) else {
+        return Err(Error::invalid(format!(
+            "cannot promote volume {volume}: it has no complete standby copy; see `gantry volume standby ls`"
+        )));
+    };
+    let (old, new) = (
+        hostname(status.source.node_id.as_str(), context).await,
+        hostname(status.node_id.as_str(), context).await,
+    );
+    let age = duration::format(Duration::from_secs(
+        Timestamp::now().duration_since(copied_at).unsigned_abs().as_secs(),
+    ));
+    let loss = format!(
+        "The copy on node {new} has all writes up to {copied_at:.0} ({age} ago). Later writes may \
+         exist only on node {old}."
+    );
+    table::line(&loss);
+    if !force && !prompt::confirmed(&format!("Continue without them? Make sure that node {old} is off."))? {
+        return Err(Error::invalid(format!(
+            "volume {volume} was not promoted because you did not confirm. To skip the confirmation \
+             prompt, use --force"
+        )));
+    }
+    // The ID makes the node refuse anything but this copy, so it must still be the current one.
+    if inspect(&volume, context).await?.id != status.id {
+        return Err(Error::invalid(format!(
+            "the standby copy of volume {volume} has changed; run the command again"
+        )));
+    }
+    let body = RawResource::new(Volume::KIND, &volume, &json!({"NodeID": status.node_id, "ID": status.id}));
+    context.client.call(PutResource { kind: Volume::KIND.into(), name: volume.clone(), body }).await?;
+    let begun = Instant::now();
+    loop {
+        let now = inspect(&volume, context).await?;
+        if now.source.id == status.id {
+            table::line(&format!("Volume {volume} is now on node {new}"));
+            return Ok(());
+        }
+        if begun.elapsed() > PROMOTE_TIMEOUT {
+            return Err(Error::invalid(format!(
+                "node {new} has not promoted its copy of volume {volume} yet, and keeps trying; see \
+                 `gantry volume standby ls`"
+            )));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
