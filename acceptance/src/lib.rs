@@ -43,6 +43,7 @@ pub mod service;
 pub mod suite;
 pub mod terminal;
 pub mod traffic;
+pub mod volume_archive;
 pub mod wait;
 
 /// Returns a path for a debugging artifact. `cargo xtask test` empties the directory before each run.

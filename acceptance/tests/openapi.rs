@@ -121,10 +121,6 @@ fn reads(nodes: &Nodes) {
         [[operations]]
         include-operation-id = "InspectIngressConfigResource"
         parameters = { name = "default" }
-
-        [[operations]]
-        include-operation-id = "BackUpVolume"
-        parameters = { name = "sample" }
     "#;
     let succeeded = schemathesis(nodes, parameters, &["--include-method=GET", "--mode=positive"]);
 
@@ -142,6 +138,7 @@ fn reads(nodes: &Nodes) {
         "InspectProvider",
         "InspectCertificateResource",
         "InspectVolumeMoveResource",
+        "InspectVolumeStandbyResource",
         "InspectSchedulerTask",
     ];
     assert_eq!(unseen.collect::<Vec<_>>(), expected);

@@ -4,6 +4,7 @@
 mod addons;
 mod backups;
 mod btrfs;
+mod standby;
 
 use crate::applications::Fixture;
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -48,6 +49,7 @@ pub fn register(suite: &mut Suite) {
     suite.add("stateful::backups", || with_image(1), &[backups::CASES]);
     suite.add("stateful::btrfs", || with_image(1), &[btrfs::CASES]);
     suite.add("stateful::btrfs", || with_image(3), &[btrfs::CLUSTER_CASES]);
+    suite.add("stateful::standby", || with_image(3), &[standby::CASES]);
     suite.add("stateful::addons", || Fixture::new(4), &[addons::CASES]);
 }
 

@@ -170,8 +170,7 @@ fn lost(nodes: &Nodes) {
 
 fn restored(nodes: &Nodes) {
     let backup = nodes.path("backup").display().to_string();
-    nodes.docker(1).ok("run --rm -v seed:/data sample:1 touch /data/row");
-    nodes.cli(1).ok(&format!("volume backup seed {backup}"));
+    std::fs::write(&backup, acceptance::volume_archive::RELEASED).expect("write the archive");
     for node in [2, 3] {
         nodes.cli(node).ok(&format!("volume restore data {backup}"));
     }
@@ -179,7 +178,7 @@ fn restored(nodes: &Nodes) {
     await_reason(nodes, "volume data exists on several nodes");
     nodes.cli(1).ok(&format!("volume bind -f data {}", nodes.hostname(3)));
     let (node, first) = next_container(nodes, "");
-    assert_eq!((node, nodes.docker(node).ok(&format!("exec {first} ls /data"))), (3, "row".to_owned()));
+    assert_eq!((node, nodes.docker(node).ok(&format!("exec {first} ls /data"))), (3, "file".to_owned()));
     let await_alert = |is_raised: bool| {
         wait::until("the alert follows the copy", WAIT_TIMEOUT, || {
             let alerts = nodes.docker(1).get("gantry/alerts")?.to_string();

@@ -1,10 +1,10 @@
-//! S3-backed registries with the Docker CLI, and volume backups.
+//! S3-backed registries with the Docker CLI, and the restore of volume archives.
 
 use acceptance::docker::{CommandOutput, answer};
 use acceptance::nodes::{IMAGE, Nodes, gantry};
 use acceptance::object_store::{ObjectStore, SECRET, Transport};
 use acceptance::suite::{Case, case, full};
-use acceptance::{fixtures, wait};
+use acceptance::{fixtures, volume_archive, wait};
 use rustix::fs::{XattrFlags, setxattr};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -104,7 +104,9 @@ fn s3_holds_the_backup_of_a_volume(nodes: &Nodes) {
         on_node(nodes, command)
     };
     let sum = within(nodes, "source", "dd if=/dev/urandom of=noise bs=1M count=11 2>/dev/null; md5sum noise");
-    let saved = run("volume backup source s3://tests/volumes/ä+1=2.tar.zst?part-size=5m", &[]);
+    let file = nodes.path("source.tar.zst");
+    std::fs::write(&file, volume_archive::pack(&dir_of(nodes, "source"))).expect("write the archive");
+    let saved = on_node(nodes, store.upload_command(&file, "volumes/%C3%A4%2B1%3D2.tar.zst"));
     assert_eq!((saved.code, saved.err.as_str()), (0, ""));
     let restore = "volume restore copy s3://tests/volumes/ä+1=2.tar.zst";
     for (variable, cause) in
@@ -124,8 +126,8 @@ fn s3_holds_the_backup_of_a_volume(nodes: &Nodes) {
 
 fn a_backup_keeps_owners_modes_and_attributes(nodes: &Nodes) {
     let (docker, cli, file) = (nodes.docker(1), nodes.cli(1), nodes.path("kept.tar.zst"));
-    let file = file.display();
-    docker.ok("volume create --label tier=gold source");
+    assert_eq!(cli.with_input("volume restore released -", volume_archive::RELEASED).code, 0);
+    assert_eq!(within(nodes, "released", "cat file"), "content");
     let make = "mkdir -p a/empty; echo text > a/file; ln a/file second; ln -s /nowhere link; mkfifo pipe; touch .wh.name; \
         chown 70:71 . a/file; chown -h 5:6 link; chmod 4750 a/file; chmod 2700 .; touch -d '2020-02-02 02:02:02' a/file a";
     within(nodes, "source", make);
@@ -134,10 +136,12 @@ fn a_backup_keeps_owners_modes_and_attributes(nodes: &Nodes) {
             .expect("set");
     }
     let show = "find . | sort | xargs stat -c '%N %F %a %u %g %h %Y'; cat second";
-    cli.ok(&format!("volume backup source {file}"));
+    let piped = volume_archive::pack(&dir_of(nodes, "source"));
+    std::fs::write(&file, &piped).expect("write the archive");
+    let file = file.display();
     assert_eq!(cli.ok(&format!("volume restore copy {file}")), "copy");
     assert_eq!(within(nodes, "copy", show), within(nodes, "source", show));
-    assert_eq!(docker.inspect("copy")["Labels"]["tier"], "gold");
+    assert_eq!(docker.inspect("copy")["Labels"]["a"], "b");
     for path in ["", "a/file"] {
         let attribute = gantry_linux::root::Root::open(dir_of(nodes, "copy")).expect("open");
         let attribute = attribute.get_xattr(path, gantry_linux::root::Links::Keep, "user.colour".as_ref());
@@ -152,14 +156,9 @@ fn a_backup_keeps_owners_modes_and_attributes(nodes: &Nodes) {
     );
     docker.ok(&format!("run -d --name user -v copy:/v {IMAGE}"));
     assert!(cli.fails(&format!("volume restore -f copy {file}")).err.contains("it is in use"));
-    assert!(
-        cli.try_run(["volume", "backup", "copy", "/dev/null"]).err.contains("running containers use copy")
-    );
     docker.ok("rm -f user");
-    let piped = wait::output(&mut cli.command(["volume", "backup", "source", "-"])).expect("a backup").stdout;
     assert_eq!(cli.with_input("volume restore --force copy -", &piped).code, 0);
     assert_eq!(within(nodes, "copy", show), within(nodes, "source", show));
-    assert!(cli.fails(&format!("volume backup none {file}")).err.contains("no such volume"));
     assert!(cli.fails(&format!("volume restore ../out {file}")).err.contains("../out"));
 }
 
@@ -167,8 +166,7 @@ fn a_damaged_or_interrupted_backup_restores_nothing(nodes: &Nodes) {
     let (docker, cli) = (nodes.docker(1), nodes.cli(1));
     within(nodes, "source", "echo first > first; dd if=/dev/urandom of=noise bs=1M count=2");
     within(nodes, "former", "echo former > former");
-    let backup =
-        wait::output(&mut cli.command(["volume", "backup", "source", "-"])).expect("a backup").stdout;
+    let backup = volume_archive::pack(&dir_of(nodes, "source"));
     let leaving = dir_of(nodes, "former").ancestors().nth(3).expect("the data folder").join("leaving");
     let staged = |name: &str| -> usize {
         let stages = leaving.read_dir().expect("list").flatten();

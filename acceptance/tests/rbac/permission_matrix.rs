@@ -35,7 +35,7 @@ create job POST /services/create JOB
 update job POST /services/nightly/update?version=1 {"Name":"nightly"}
 delete job DELETE /gantry/jobs/nightly
 read volume GET /volumes/data
-use volume GET /gantry/volumes/backup?name=data
+use volume POST /gantry/volumes/data/snapshots
 create volume POST /volumes/create {"Name":"data"}
 delete volume DELETE /volumes/data
 read network GET /networks/net

@@ -1,15 +1,18 @@
-//! btrfs volumes: sizes, snapshots, clones, moves and backups.
+//! btrfs volumes: sizes, snapshots, clones, moves, backups and QoS classes.
 
-use super::Members;
 use super::backups::Destination;
+use super::{Members, await_alert};
 use crate::applications::Fixture;
 use acceptance::suite::{Case, case, full};
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 pub const CASES: &[Case<Fixture>] = &[
     case("a volume has a size, grows in use, and has snapshots and clones", snapshots),
     full("a volume is mounted again after a reboot, and is missing if that fails", reboot),
     full("a backup reads a snapshot without stopping the service", backup),
+    full("a volume's QoS class limits that volume only", class).serial(),
+    full("a nearly full volume raises an alert", nearly_full),
 ];
 pub const CLUSTER_CASES: &[Case<Fixture>] = &[full("a member moves with its volume and address", moved)];
 
@@ -105,7 +108,59 @@ fn backup(fixture: &Fixture) {
     gantry.ok("backup restore --force app_db");
     assert_eq!([db.sh(1, "cat /data/row; stat -c %u /data"), size_in_mib(db)], ["one\n999", "300"]);
     let kept = gantry.ok("volume ls -q --filter name=replaced");
+    gantry.ok("volume prune --all --force");
+    assert_eq!(gantry.ok("volume ls -q --cluster"), format!("app_data-1\n{kept}"));
     assert_eq!(gantry.ok(&format!("run --rm -v {kept}:/v sample:1 cat /v/row")), "two");
+}
+
+fn class(fixture: &Fixture) {
+    let (db, gantry) = (Members::new(&fixture.nodes, "app_db"), fixture.gantry());
+    gantry.ok("qos-class create slow --disk-rate 512k");
+    let file = FILE.replace("data:/data", "data:/data, other:/other").replace(", compression: zstd", "");
+    let other = "other: {driver_opts: {filesystem: btrfs, size: 256m}}";
+    fixture.up(&format!("{file}    labels: {{gantry.class: slow}}\n  {other}\n"));
+    // 2 MiB take four seconds.
+    let is_slow = |arguments: &str| {
+        let begun = Instant::now();
+        db.sh(1, &format!("busybox dd bs=64k count=32 {arguments}"));
+        begun.elapsed() > Duration::from_secs(3)
+    };
+    let writes_slowly = |dir: &str| is_slow(&format!("if=/dev/urandom of={dir}/file oflag=direct"));
+    assert_eq!([writes_slowly("/data"), writes_slowly("/other")], [true, false]);
+    gantry.ok(&format!("update --cpu-shares 512 {}", db.container(1).1));
+    assert!(is_slow("if=/data/file of=/dev/null iflag=direct"));
+
+    assert!(gantry.fails("qos-class rm slow").err.contains("app_db"));
+    let old = db.container(1);
+    gantry.ok("qos-class update slow --disk-rate 1g");
+    acceptance::wait::until("the member restarts", acceptance::cluster::WAIT_TIMEOUT, || {
+        acceptance::wait::that(db.container(1) != old, "the old container")
+    });
+    assert!(!writes_slowly("/data"));
+
+    let create = |options: &str| {
+        format!(
+            "service create -d --name plain --mount src=plain,dst=/v,volume-label=gantry.class={options} \
+             sample:1"
+        )
+    };
+    assert!(gantry.fails(&create("gold")).err.contains("neither disk-rate nor disk-iops"));
+    assert!(gantry.fails(&create("slow,volume-opt=size=1g")).err.contains("filesystem=btrfs"));
+    assert!(gantry.fails("volume create --label gantry.class=slow v").err.contains("only to services"));
+    gantry.ok(&create("slow"));
+    acceptance::wait::until("the node refuses", acceptance::cluster::WAIT_TIMEOUT, || {
+        let tasks = gantry.ok("service ps --no-trunc plain");
+        acceptance::wait::that(tasks.contains("cannot apply QoS class slow to volume plain"), tasks)
+    });
+}
+
+fn nearly_full(fixture: &Fixture) {
+    let db = Members::new(&fixture.nodes, "app_db");
+    fixture.up(&FILE.replace(", compression: zstd", ""));
+    db.sh(1, "dd if=/dev/zero of=/data/zeros bs=1M count=280 || true; sync /data/zeros");
+    await_alert(&fixture.nodes, "VolumeFull", true);
+    fixture.gantry().ok("volume resize app_data-1 400m");
+    await_alert(&fixture.nodes, "VolumeFull", false);
 }
 
 fn moved(fixture: &Fixture) {

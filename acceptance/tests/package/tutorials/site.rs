@@ -8,7 +8,7 @@ use acceptance::{fixtures, forky, wait};
 use std::path::Path;
 use std::process::Command;
 
-const MACHINE_PACKAGES: &[&str] = &["curl", "iproute2", "iptables", "openssh-server", "openssl"];
+const MACHINE_PACKAGES: &[&str] = &["curl", "iproute2", "iptables", "openssh-server", "openssl", "restic"];
 const IMAGE_PACKAGES: &str = "curl,gunicorn,nginx-light,postgresql,python3-flask,python3-psycopg2";
 
 const HOSTS: &str = "127.0.0.1 localhost
