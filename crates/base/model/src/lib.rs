@@ -10,7 +10,7 @@
 //! # Modules
 //!
 //! - Identifiers: [`id`], [`names`], [`digest`], [`mod@reference`], [`platform`].
-//! - Engine objects: [`container`], [`network`], [`endpoint`], [`volume`], [`build`].
+//! - Engine objects: [`container`], [`network`], [`endpoint`], [`cluster_volume`], [`build`].
 //! - Cluster objects: [`swarm`], [`node`], [`service`], [`task`], [`secret`], [`overlay`], [`store`].
 //! - Gantry extensions: [`job`], [`function`], [`handover`], [`http_ingress`], [`qos_class`], [`team`],
 //!   [`fault`], [`member`], [`plan`], [`backup`].
@@ -30,6 +30,7 @@
 
 pub mod backup;
 pub mod build;
+pub mod cluster_volume;
 pub mod container;
 pub mod digest;
 pub mod duration;
@@ -81,7 +82,6 @@ pub mod template;
 pub mod time;
 pub mod update_strategy;
 pub mod url;
-pub mod volume;
 pub mod volume_move;
 pub mod volume_standby;
 

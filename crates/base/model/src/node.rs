@@ -208,6 +208,9 @@ pub struct NodeDescription {
     /// Root certificate and issuer.
     #[serde(rename = "TLSInfo", deserialize_with = "nullable")]
     pub tls_info: TlsInfo,
+    /// The node's CSI drivers.
+    #[serde(rename = "CSIInfo", deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
+    pub csi_info: Vec<crate::cluster_volume::CsiDriverInfo>,
 }
 
 /// The resources of a node.

@@ -169,6 +169,9 @@ pub struct Task {
     /// Volumes that must exist on the node. Set by the scheduler when it assigns the task.
     #[serde(rename = "GantryVolumes", skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<TaskVolume>,
+    /// The volume for each cluster mount, in order. Set by the scheduler when it assigns the task.
+    #[serde(rename = "GantryClusterVolumes", skip_serializing_if = "Vec::is_empty")]
+    pub cluster_volumes: Vec<crate::cluster_volume::VolumeClaim>,
     /// Earliest start time of a replacement task; `None` means immediately.
     #[serde(rename = "GantryStartAfter", with = "empty_as_none", skip_serializing_if = "Option::is_none")]
     pub start_after: Option<Time>,
@@ -205,6 +208,12 @@ pub struct Task {
 }
 
 impl Task {
+    /// Returns whether the task may run only while its node holds a lease, because another task must be able
+    /// to take its place safely: it is a singleton, or has exclusive access to a cluster volume.
+    pub fn needs_lease(&self) -> bool {
+        self.spec.singleton || self.cluster_volumes.iter().any(|claim| claim.is_exclusive)
+    }
+
     /// Returns whether a user stopped or removed the container. Such a task is not replaced.
     pub fn is_stopped_by_user(&self) -> bool {
         self.status.condition == Some(TaskCondition::Stopped)
@@ -451,6 +460,7 @@ impl Keyed for Task {
             // These fields never change after the node first receives the task.
             assigned_generic_resources: _,
             volumes: _,
+            cluster_volumes: _,
             restart_count: _,
             service_initialized: _,
             inherited_sandbox: _,

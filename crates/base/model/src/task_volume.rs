@@ -180,6 +180,7 @@ impl Mount {
     pub fn is_writable_data(&self) -> bool {
         let is_data = match self.r#type.as_str() {
             "bind" => is_data_path(&self.source),
+            "cluster" => true,
             _ => {
                 self.is_volume()
                     && !self.volume_options.as_ref().is_some_and(|volume| is_cache(&volume.labels))
@@ -288,6 +289,13 @@ impl Task {
         let shares_data = !self.writable_data().is_disjoint(&stopping.writable_data())
             || (is_renamed || self.service_id == stopping.service_id) && self.spec.may_alias(&stopping.spec);
         !is_sibling && !is_handover && shares_data
+    }
+
+    /// Returns the source of each cluster mount with its template expanded, and whether it is read-only.
+    pub fn cluster_sources(&self) -> impl Iterator<Item = (String, bool)> {
+        let mounts =
+            self.spec.mounts().iter().filter(|mount| mount.is_cluster() && !self.borrows_container());
+        mounts.map(|mount| (self.replica().source(mount).unwrap_or_default(), mount.read_only))
     }
 
     /// Returns the volume names and host paths to which the task can write data.

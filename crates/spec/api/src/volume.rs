@@ -1,6 +1,9 @@
 //! Request and response types for the volume endpoints.
 
+use gantry_model::cluster_volume::{ClusterVolumeSpec, CsiVolume, VolumePublication};
 use gantry_model::nullable;
+use gantry_model::service::Version;
+use gantry_model::time::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -21,15 +24,51 @@ pub struct VolumeCreateBody {
     /// User-defined key-value metadata.
     #[serde(deserialize_with = "nullable")]
     pub labels: BTreeMap<String, String>,
-    /// Cluster volume spec. Unsupported, and rejected if set.
+    /// If set, the volume is a cluster volume.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub cluster_volume_spec: Option<serde_json::Value>,
+    pub cluster_volume_spec: Option<ClusterVolumeSpec>,
+}
+
+/// Body of `PUT /volumes/{name}`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct VolumeUpdateBody {
+    /// The new settings. As in Docker, only the availability is used.
+    pub spec: ClusterVolumeSpec,
+}
+
+/// The part of a [`VolumeInfo`] that only cluster volumes have.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ClusterVolumeInfo {
+    /// Volume ID.
+    #[serde(rename = "ID")]
+    pub id: String,
+    /// Object version for optimistic concurrency control.
+    pub version: Version,
+    /// Creation time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub created_at: Option<Time>,
+    /// Time of the last update.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub updated_at: Option<Time>,
+    /// The volume's settings.
+    pub spec: ClusterVolumeSpec,
+    /// The nodes that have the volume.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub publish_status: Vec<VolumePublication>,
+    /// What the driver returned; absent until it has created the volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub info: Option<CsiVolume>,
 }
 
 /// A volume, as returned by the API.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeInfo {
+    /// Details of a cluster volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster_volume: Option<ClusterVolumeInfo>,
     /// Creation time (RFC 3339).
     pub created_at: String,
     /// Volume driver name.

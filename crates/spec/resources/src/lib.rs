@@ -25,6 +25,7 @@
 pub mod application;
 pub mod backup_config;
 pub mod certificate;
+mod cluster_volume;
 pub mod constraint;
 pub mod ingress_config;
 mod raw;

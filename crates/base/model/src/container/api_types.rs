@@ -39,7 +39,7 @@ pub struct HealthConfig {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Mount {
-    /// Mount type: `bind`, `volume`, `tmpfs` or `image`.
+    /// Mount type: `bind`, `volume`, `tmpfs`, `image`, or in a service `cluster`.
     pub r#type: String,
     /// Host path, volume name or image name. Empty for tmpfs mounts and anonymous volumes.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "String::is_empty")]

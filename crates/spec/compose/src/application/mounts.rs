@@ -126,7 +126,8 @@ fn one(subject: &ServiceContext<'_>, index: usize, mount: &Mount, notes: &mut Di
             let subpath = mount.image.clone().unwrap_or_default().subpath;
             wanted.image_options = Some(ImageOptions { subpath });
         }
-        MountKind::Cluster => notes.refuse(path, "cluster volumes are not supported"),
+        // A cluster volume outlives applications, so its name has no project prefix.
+        MountKind::Cluster => wanted.source = with_slot_template(&mount.source),
         MountKind::Pipe => notes.refuse(path, "named pipes are only supported on Windows"),
     }
     wanted
@@ -136,8 +137,7 @@ fn volume(subject: &ServiceContext<'_>, mount: &Mount, wanted: &mut Wanted) {
     let options = mount.volume.clone().unwrap_or_default();
     let volume = subject.project.volumes.get(&mount.source).cloned().unwrap_or_default();
     if !volume.name.is_empty() {
-        // Braces are invalid in volume names, so allowing this template cannot affect a valid Compose file.
-        wanted.source = Vec::from_iter(volume.name.split(SLOT_TEMPLATE).map(literal)).join(SLOT_TEMPLATE);
+        wanted.source = with_slot_template(&volume.name);
     }
     let mut all = options.labels;
     let has_driver = !volume.driver.is_empty() || !volume.driver_opts.is_empty();
@@ -155,6 +155,12 @@ fn volume(subject: &ServiceContext<'_>, mount: &Mount, wanted: &mut Wanted) {
         driver_config: (has_driver && !volume.external)
             .then(|| DriverConfig { name: volume.driver, options: literals(volume.driver_opts) }),
     });
+}
+
+/// Escapes a volume name except for the slot template. Braces are invalid in volume names, so allowing this
+/// template cannot affect a valid Compose file.
+fn with_slot_template(name: &str) -> String {
+    Vec::from_iter(name.split(SLOT_TEMPLATE).map(literal)).join(SLOT_TEMPLATE)
 }
 
 fn literals(map: BTreeMap<String, String>) -> BTreeMap<String, String> {

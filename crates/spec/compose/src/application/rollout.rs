@@ -127,11 +127,9 @@ fn mode(subject: &ServiceContext<'_>, deploy: &Deploy, notes: &mut Diagnostics) 
 /// static address or a reserved GPU.
 fn may_overlap(subject: &ServiceContext<'_>) -> bool {
     let service = subject.service;
-    let writes = service
-        .volumes
-        .iter()
-        .any(|mount| !mount.read_only && matches!(mount.kind, MountKind::Volume | MountKind::Bind))
-        || service.volumes_from.iter().any(|from| from.access.as_deref() != Some("ro"));
+    let writes = service.volumes.iter().any(|mount| {
+        !mount.read_only && matches!(mount.kind, MountKind::Volume | MountKind::Bind | MountKind::Cluster)
+    }) || service.volumes_from.iter().any(|from| from.access.as_deref() != Some("ro"));
     let wished = subject.facts.images.get(subject.key).is_some_and(|image| !image.volumes.is_empty());
     let takes_port = service.ports.iter().any(|port| port.mode == Some(PortMode::Host));
     let has_address = service
