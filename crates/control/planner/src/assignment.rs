@@ -15,8 +15,10 @@ pub use mesh::MESH_VNI;
 pub use rbac::RbacRecords;
 
 use crate::allocator::is_of_node;
+use crate::cluster_volume;
 use crate::state::State;
 use crate::table::Keyed;
+use gantry_model::cluster_volume::CsiOperation;
 use gantry_model::http_ingress::{CERTIFICATE_LABEL, CHALLENGE_LABEL, HttpIngressService};
 use gantry_model::id::{ConfigId, NetworkId, NodeId, SecretId, TaskId};
 use gantry_model::ingress_config::IngressConfig;
@@ -66,6 +68,9 @@ pub struct Assignment {
     /// The node's part in standby copies of volumes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub standbys: Vec<StandbyAssignment>,
+    /// Operations on cluster volumes that the node must carry out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub csi_operations: Vec<CsiOperation>,
 }
 
 impl Assignment {
@@ -101,6 +106,7 @@ pub struct Assigner {
     rbac: RbacRecords,
     volume_moves: PerNode<MoveAssignment>,
     standbys: PerNode<StandbyAssignment>,
+    csi_operations: PerNode<CsiOperation>,
     /// Networks used by each node's tasks, with the log index at which those tasks last changed.
     joined: HashMap<NodeId, (u64, BTreeSet<NetworkId>)>,
     revisions: u64,
@@ -125,6 +131,7 @@ pub struct Revision {
     rbac: u64,
     volume_moves: u64,
     standbys: u64,
+    csi_operations: u64,
     networks: Vec<u64>,
 }
 
@@ -148,6 +155,7 @@ impl Assigner {
             rbac: RbacRecords::from_state(&state),
             volume_moves: PerNode::new(&state, volume_moves::by_node),
             standbys: PerNode::new(&state, crate::volume_standby::by_node),
+            csi_operations: PerNode::new(&state, cluster_volume::operations),
             state,
             networks: HashMap::new(),
             ingress,
@@ -188,6 +196,7 @@ impl Assigner {
         let has_new_rights = self.rbac.follow(&self.state, state);
         nodes.append(&mut self.volume_moves.follow(state));
         nodes.append(&mut self.standbys.follow(state));
+        nodes.append(&mut self.csi_operations.follow(state));
         let networks = self.follow_networks(state);
         let old = std::mem::replace(&mut self.state, Arc::clone(state));
         state.nodes.differences(&old.nodes, &mut |_, before, now| {
@@ -255,6 +264,7 @@ impl Assigner {
             rbac: self.rbac.index,
             volume_moves: self.volume_moves.revision(node),
             standbys: self.standbys.revision(node),
+            csi_operations: self.csi_operations.revision(node),
             networks: joined.iter().map(|id| self.shared(id).revision).collect(),
         }
     }
@@ -295,6 +305,7 @@ impl Assigner {
             rights: self.rbac.clone(),
             volume_moves: self.volume_moves.for_node(node),
             standbys: self.standbys.for_node(node),
+            csi_operations: self.csi_operations.for_node(node),
             tasks,
         }
     }

@@ -9,6 +9,7 @@ use crate::object::{ClusterNetwork, Object, ObjectRef};
 use crate::state::{LogStamp, Placement, State};
 use crate::table::{Changed, Handle, Keyed, Table};
 use crate::unallocated::Unallocated;
+use gantry_model::cluster_volume::ClusterVolume;
 use gantry_model::id::{NodeId, ServiceId, TaskId};
 use gantry_model::job::{JobRecord, Run};
 use gantry_model::node::Node;
@@ -180,7 +181,7 @@ impl<'p> Draft<'p> {
         self.put(Object::Service(Box::new(service)));
     }
 
-    /// Creates or updates a volume, volume move or standby resource.
+    /// Creates or updates a volume, volume move, standby or cluster volume resource.
     pub fn put_volume(&mut self, record: RawResource) {
         self.put(record.into());
     }
@@ -229,7 +230,7 @@ impl<'p> Draft<'p> {
         changed(&self.base.services, &self.state.services, &mut changes, Object::Service);
         changed(&self.base.jobs, &self.state.jobs, &mut changes, Object::Job);
         changed(&self.base.runs, &self.state.runs, &mut changes, Object::Run);
-        for kind in [Volume::KIND, VolumeMove::KIND, VolumeStandby::KIND] {
+        for kind in [Volume::KIND, VolumeMove::KIND, VolumeStandby::KIND, ClusterVolume::KIND] {
             for Changed { before, now } in self.state.resources.changes(&self.base.resources, kind) {
                 let put = if before.is_some() { Change::replace } else { Change::create };
                 changes.extend(now.map(|record| put(record.raw.clone().into())));

@@ -245,6 +245,8 @@ pub struct Indexes {
     pub gated: NumberSet,
     /// Handles of singleton tasks that are marked for removal but may still be running.
     pub leaving_singletons: NumberSet,
+    /// Handles of the tasks that claim cluster volumes and have not terminated.
+    pub with_cluster_volumes: NumberSet,
     /// Unresponsive or removed nodes. Their tasks, if any, are eventually orphaned.
     pub silent: Arc<BTreeSet<NodeId>>,
     /// Services by name.
@@ -293,6 +295,9 @@ impl Indexes {
         move_between(&mut self.gated, handle, old, new, is_gated);
         move_between(&mut self.leaving_singletons, handle, old, new, |task| {
             task.spec.singleton && task.desired_state == TaskState::Remove && holds_resources(task)
+        });
+        move_between(&mut self.with_cluster_volumes, handle, old, new, |task| {
+            !task.cluster_volumes.is_empty() && !task.status.state.is_terminal()
         });
         self.task_addresses(handle, old, new);
     }

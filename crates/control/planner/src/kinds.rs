@@ -12,7 +12,8 @@ use crate::qos_class::{self, Class};
 use crate::quota::Quota;
 use crate::resource::{StoredResource, Typed};
 use crate::state::{State, upgrade};
-use crate::{edit, usage, validate, volume, volume_move, volume_standby};
+use crate::{cluster_volume, edit, usage, validate, volume, volume_move, volume_standby};
+use gantry_model::cluster_volume::ClusterVolume;
 use gantry_model::ingress_config::IngressConfig;
 use gantry_model::volume_move::MovePhase;
 use gantry_resources::application::Application;
@@ -33,6 +34,7 @@ pub static KINDS: &[Kind] = &[
     Kind::new::<Application>(),
     Kind::new::<BackupConfig>(),
     Kind::new::<Certificate>(),
+    Kind::new::<ClusterVolume>(),
     Kind::new::<FaultPolicy>(),
     Kind::new::<IngressConfig>(),
     Kind::new::<Window>(),
@@ -104,6 +106,16 @@ impl Admission for BackupConfig {
 
 impl Admission for Certificate {
     const IS_MANAGED: bool = true;
+}
+
+impl Admission for ClusterVolume {
+    fn admit(state: &State, new: Typed<'_, Self>, old: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
+        cluster_volume::admit(state, new, old).map(|()| Vec::new())
+    }
+
+    fn users(state: &State, name: &str) -> Vec<String> {
+        cluster_volume::users(state, name)
+    }
 }
 
 impl Admission for Application {

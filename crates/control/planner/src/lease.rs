@@ -42,7 +42,7 @@ pub fn silent(state: &State) -> impl Iterator<Item = &NodeId> {
 /// Returns the changes that orphan the singleton tasks on a node whose lease has expired.
 pub fn fence(state: &State, node: &NodeId, now: Timestamp) -> Vec<Change> {
     let held =
-        state.tasks_of_node(node).filter(|task| task.spec.singleton && !task.status.state.is_terminal());
+        state.tasks_of_node(node).filter(|task| task.needs_lease() && !task.status.state.is_terminal());
     let status = TaskStatus {
         timestamp: Some(now.into()),
         state: TaskState::Orphaned,

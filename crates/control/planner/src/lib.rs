@@ -14,7 +14,7 @@
 //! - Derived views: [`assignment`](mod@assignment), [`status`] and [`usage`].
 //! - Workloads: [`application`], [`job`], [`schedule`], [`autoscaler`] and [`live_migration`].
 //! - Stateful services: [`member`], [`plans`], [`plan_spec`] and [`affinity`].
-//! - Volumes: [`volume`], [`volume_move`] and [`volume_standby`].
+//! - Volumes: [`volume`], [`volume_move`], [`volume_standby`] and [`cluster_volume`].
 //! - Multi-tenancy: [`team`], [`qos_class`] and [`offer`].
 //! - Nodes and managers: [`failure_detector`], [`lease`], [`clock`], [`membership`] and [`maintenance`].
 //! - Gantry-specific resources: [`resource`], [`kinds`], [`acme`], [`fault`] and [`silence`].
@@ -55,6 +55,7 @@ pub mod assignment;
 pub mod autoscaler;
 pub mod change;
 pub mod clock;
+pub mod cluster_volume;
 mod draft;
 pub mod edit;
 mod eligibility;

@@ -102,6 +102,7 @@ fn obstacle(state: &State, service: &Service, task: &Task) -> Option<&'static st
         }
         () if state.labels(&service.id).function.is_some() => "a function has no state to migrate",
         () if task.member.is_some() => "a member of a stateful service stays on its node",
+        () if !task.cluster_volumes.is_empty() => "the task mounts a cluster volume",
         () if task.spec.singleton => {
             "the task is a singleton, and a singleton must never run on two nodes, even briefly during a \
              migration"

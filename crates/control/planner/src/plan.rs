@@ -11,7 +11,7 @@ use crate::resource::Resources;
 use crate::scheduler::schedule;
 use crate::state::State;
 use crate::table::{Keyed, Table};
-use crate::{volume, volume_move, volume_standby};
+use crate::{cluster_volume, volume, volume_move, volume_standby};
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::Node;
 use gantry_resources::Resource as _;
@@ -109,6 +109,7 @@ impl Planner {
         mark_orphans(&mut draft);
         volume_move::reconcile(&mut draft);
         volume_standby::reconcile(&mut draft);
+        cluster_volume::reconcile(&mut draft);
         self.services(state, &mut draft);
         reap_attachments(&mut draft);
         open_gates(&mut draft);

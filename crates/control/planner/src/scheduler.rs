@@ -30,6 +30,7 @@ mod tree;
 pub use quota::waits_for_quota;
 
 use crate::allocator::TaskNetworks;
+use crate::cluster_volume::Demand;
 use crate::draft::Draft;
 use crate::lease::predecessor;
 use crate::state::State;
@@ -268,13 +269,28 @@ fn assign(
         let task = Task { assigned_generic_resources: share, ..Task::clone(task) };
         draft.put_task(task);
     }
+    if !needs.volumes.is_empty()
+        && let Some(task) = draft.state.tasks.at(handle)
+        && let Ok(cluster_volumes) = Demand::for_task(&draft.state, task).claims_on(node)
+    {
+        let task = Task { cluster_volumes, ..Task::clone(task) };
+        draft.put_task(task);
+    }
     volume::claim(draft, handle, node);
     draft.place(handle, &node.id, attachments, ASSIGNED);
+}
+
+/// Returns whether the task's requirements depend on its slot and on the tasks placed before it.
+fn is_scheduled_alone(task: &Task) -> bool {
+    task.cluster_sources().next().is_some()
 }
 
 /// Schedules tasks that are pinned to a node, such as global tasks and network attachments.
 fn place_bound(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId, tasks: &[Handle]) {
     let Some(first) = tasks.first().and_then(|first| draft.state.tasks.at(*first)).cloned() else { return };
+    if is_scheduled_alone(&first) && tasks.len() > 1 {
+        return tasks.chunks(1).for_each(|task| place_bound(draft, field, service, task));
+    }
     let (needs, joining) = (Requirements::for_task(&draft.state, &first), joining(draft, service, &first));
     let mut allowance = QuotaCheck::for_task(&draft.state, &first);
     drop(first);
@@ -322,6 +338,9 @@ fn place_bound(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId
 /// Places tasks of one template, in the given order.
 fn place_free(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId, tasks: &[Handle]) {
     let Some(first) = tasks.first().and_then(|first| draft.state.tasks.at(*first)).cloned() else { return };
+    if is_scheduled_alone(&first) && tasks.len() > 1 {
+        return tasks.chunks(1).for_each(|task| place_free(draft, field, service, task));
+    }
     let (mut needs, joining) =
         (Requirements::for_task(&draft.state, &first), joining(draft, service, &first));
     needs.forget_owner(&field.owners);

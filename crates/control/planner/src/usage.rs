@@ -11,6 +11,7 @@ use crate::object::{ClusterNetwork, Object, ObjectRef};
 use crate::resource::Typed;
 use crate::state::State;
 use crate::volume::{RecordIndex, data_id, pin, with_present_ids};
+use gantry_model::cluster_volume::ClusterVolume;
 use gantry_model::http_ingress::is_scaled;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::Node;
@@ -440,8 +441,8 @@ fn has_recorded_data(node: &Node, name: &str, bound: &Volume) -> bool {
 /// If a volume was removed after the backup was taken, the backup's record is kept only if a restored service
 /// uses the volume. The record makes that service wait instead of starting with an empty volume.
 pub fn keep_records(restored: &State, present: &State) -> Vec<Change> {
-    let kinds =
-        [Volume::KIND, VolumeMove::KIND, VolumeStandby::KIND].map(|kind| present.resources().of_kind(kind));
+    let kinds = [Volume::KIND, VolumeMove::KIND, VolumeStandby::KIND, ClusterVolume::KIND]
+        .map(|kind| present.resources().of_kind(kind));
     let records = kinds.into_iter().flat_map(|table| table.iter()).map(|stored| &stored.raw);
     let changed = records.filter(|record| restored.resources().raw(&record.key()) != Some(*record));
     let changes = changed.flat_map(|record| {

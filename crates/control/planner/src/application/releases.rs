@@ -204,7 +204,9 @@ pub(super) fn remove_unused_data(state: &State, name: &str, application: &Applic
     let secrets = application.removable_secrets.iter().filter_map(|id| state.secret(id));
     // Keep certificates: any route may use one, and the planner cannot read their hostnames.
     let secrets = secrets.filter(|secret| {
-        !secret.spec.labels.contains_key(CERTIFICATE_LABEL) && usage::secret(state, secret).next().is_none()
+        !secret.spec.labels.contains_key(CERTIFICATE_LABEL)
+            && usage::secret(state, secret).next().is_none()
+            && crate::cluster_volume::secret_user(state, secret).is_none()
     });
     let key_config = upgrade::needed_key_config(state, name);
     let configs = application.removable_configs.iter().filter_map(|id| state.config(id));

@@ -90,7 +90,7 @@ impl RunReconciler<'_, '_> {
         }
         let has_failed = self.run.shards.get(number)?.verdict.is_some();
         // No agent will report these tasks as exited. A singleton must wait for its lease to expire.
-        if fitness == Fitness::Lost && !task.spec.singleton || has_failed && !is_placed(task) {
+        if fitness == Fitness::Lost && !task.needs_lease() || has_failed && !is_placed(task) {
             self.draft.desire(task, TaskState::Remove);
             return Some(self.ended(number, task, fitness));
         }

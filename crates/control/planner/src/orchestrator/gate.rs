@@ -50,7 +50,7 @@ fn clear_slot(draft: &mut Draft<'_>, task: &Task) -> bool {
     let mut others: Vec<Arc<Task>> =
         draft.state.tasks_of_service(&task.service_id).filter(may_run).cloned().collect();
     // A task from before the service became a singleton has no lease to wait for.
-    others.retain(|other| other.spec.singleton || !is_placed(other) || !is_lost(draft, &other.node_id));
+    others.retain(|other| other.needs_lease() || !is_placed(other) || !is_lost(draft, &other.node_id));
     if task.status.state >= TaskState::Ready {
         others.iter().for_each(|other| draft.desire(other, TaskState::Shutdown));
     }

@@ -19,7 +19,7 @@ const DEFAULT_HISTORY_LIMIT: i64 = 5;
 const ORPHANED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Marks tasks as orphaned if their node was removed or has been down for a day. Such a node will never
-/// report that the tasks exited. Singleton tasks are handled by [`crate::lease`] instead.
+/// report that the tasks exited. Tasks with a lease are handled by [`crate::lease`] instead.
 pub fn mark_orphans(draft: &mut Draft<'_>) {
     let mut gone = Vec::new();
     for id in Arc::clone(&draft.state.indexes.silent).iter() {
@@ -31,7 +31,7 @@ pub fn mark_orphans(draft: &mut Draft<'_>) {
     }
     for node in gone {
         let tasks: Vec<Arc<Task>> = draft.state.tasks_of_node(&node).cloned().collect();
-        for task in tasks.iter().filter(|task| !task.status.state.is_terminal() && !task.spec.singleton) {
+        for task in tasks.iter().filter(|task| !task.status.state.is_terminal() && !task.needs_lease()) {
             draft.observe(
                 &task.id,
                 TaskState::Orphaned,

@@ -3,6 +3,7 @@
 use super::affinity::Affinity;
 use super::generic;
 use crate::allocator::{joined_by, network_of};
+use crate::cluster_volume::Demand;
 use crate::constraint::Constraints;
 use crate::eligibility::{is_named, is_open, runs_platform};
 use crate::encryption::is_encrypted;
@@ -34,6 +35,8 @@ pub struct Requirements {
     pub slot: u64,
     /// Rules that depend on where other tasks are.
     pub affinity: Affinity,
+    /// The cluster volumes that the task could use.
+    pub volumes: Demand,
     /// Requirements that do not depend on node load.
     pub kind: NodeKind,
     /// Reserved CPU, in billionths of a core.
@@ -115,6 +118,7 @@ impl Requirements {
             service: task.service_id.clone(),
             slot: task.slot,
             affinity: Affinity::for_task(state, task),
+            volumes: Demand::for_task(state, task),
             kind: NodeKind {
                 constraints: placement.constraints.clone(),
                 platforms: placement
@@ -279,11 +283,13 @@ pub enum Filter {
     MaxReplicas,
     /// The node breaks an affinity or anti-affinity rule.
     Affinity,
+    /// A cluster volume is unavailable on the node.
+    ClusterVolumes,
 }
 
 impl Filter {
     /// All filters, in the order in which they are applied.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Ready,
         Self::Reserved,
         Self::Resources,
@@ -296,6 +302,7 @@ impl Filter {
         Self::HostPorts,
         Self::MaxReplicas,
         Self::Affinity,
+        Self::ClusterVolumes,
     ];
     /// Filters whose results do not depend on the tasks already placed on a node.
     pub const STATIC: [Self; 6] =
@@ -330,6 +337,7 @@ impl Filter {
                 needs.max_replicas == 0 || seen.count_of(&needs.service) < needs.max_replicas
             }
             Self::Affinity => needs.affinity.allows(seen.state, &needs.service, needs.slot, node),
+            Self::ClusterVolumes => needs.volumes.claims_on(node).is_ok(),
         }
     }
 
@@ -349,6 +357,7 @@ impl Filter {
             Self::HostPorts => format!("host-mode port already in use on {on}"),
             Self::MaxReplicas => "max replicas per node limit exceed".to_owned(),
             Self::Affinity => format!("affinity or anti-affinity rules not satisfied on {on}"),
+            Self::ClusterVolumes => format!("cluster volume not available on {on}"),
         }
     }
 }
@@ -372,6 +381,8 @@ pub struct Failures {
     counts: BTreeMap<Filter, usize>,
     /// Missing plugins that caused a rejection.
     plugins: BTreeSet<(&'static str, String)>,
+    /// Why cluster volumes were unavailable.
+    volumes: BTreeSet<String>,
 }
 
 impl Failures {
@@ -380,6 +391,8 @@ impl Failures {
         *self.counts.entry(filter).or_default() += 1;
         if filter == Filter::Plugins {
             self.plugins.extend(needs.plugins_missing_on(node).cloned());
+        } else if filter == Filter::ClusterVolumes {
+            self.volumes.extend(needs.volumes.claims_on(node).err());
         }
     }
 
@@ -397,6 +410,10 @@ impl Failures {
     }
 
     fn reason(&self, filter: Filter, nodes: usize) -> String {
+        if filter == Filter::ClusterVolumes {
+            let reasons = Vec::from_iter(self.volumes.iter().map(String::as_str));
+            return format!("{}: {}", filter.reason(nodes), reasons.join(", "));
+        }
         if filter != Filter::Plugins {
             return filter.reason(nodes);
         }

@@ -196,7 +196,7 @@ impl NodeCache {
             return reason.clone();
         }
         let reason = super::explain(draft, needs);
-        if needs.max_replicas == 0 && needs.affinity.is_empty() {
+        if needs.max_replicas == 0 && needs.affinity.is_empty() && needs.volumes.is_empty() {
             self.hopeless.insert(needs.clone(), (self.placements, reason.clone()));
         }
         reason

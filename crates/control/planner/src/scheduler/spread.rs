@@ -214,6 +214,7 @@ fn has_capacity(
         && (needs.max_replicas == 0 || u64::from(history.tasks[place]) < needs.max_replicas)
         && (needs.generic.is_empty() || needs.find_generic(NodeWithLoad::new(&draft.state, node)))
         && (!needs.has_ports() || Filter::HostPorts.passes(needs, NodeWithLoad::new(&draft.state, node)))
+        && needs.volumes.claims_on(node).is_ok()
         && (needs.affinity.is_empty()
             || Filter::Affinity.passes(needs, NodeWithLoad::new(&draft.state, node)))
 }

@@ -62,8 +62,14 @@ pub fn config_spec(
 ///
 /// # Errors
 ///
-/// Returns [`ValidationError::Spec`] if a service, job or retained release uses it.
+/// Returns [`ValidationError::Spec`] if a service, job, cluster volume or retained release uses it.
 pub fn secret_remove(state: &State, secret: &Secret) -> Result<(), ValidationError> {
+    if let Some(volume) = crate::cluster_volume::secret_user(state, secret) {
+        return spec(format!(
+            "secret {} is in use by cluster volume {}",
+            secret.spec.name, volume.metadata.name
+        ));
+    }
     check_unused(state, "secret", &secret.spec.name, usage::secret(state, secret))
 }
 

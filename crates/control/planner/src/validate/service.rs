@@ -7,6 +7,8 @@ use crate::encryption::can_wake_through;
 use crate::state::{State, upgrade};
 use crate::volume;
 use crate::{find, team};
+use gantry_model::cluster_volume::GROUP_PREFIX;
+use gantry_model::container::Mount;
 use gantry_model::function::Function;
 use gantry_model::reference::Reference;
 use gantry_model::service::UpdateOrder;
@@ -135,6 +137,23 @@ fn check_keeps_volume(
     }
 }
 
+fn check_cluster_mount(state: &State, mount: &Mount) -> Result<(), ValidationError> {
+    upgrade::require_current(state, "cluster volumes are")?;
+    let Mount { source, target, .. } = mount;
+    let problem = if source.is_empty() || source == GROUP_PREFIX {
+        "needs the name of a volume or group:NAME as its source"
+    } else if [".Node.", ".Task.ID", ".Task.Name"].iter().any(|field| source.contains(field)) {
+        "cannot have a source that depends on the node or the task. Use {{.Task.Slot}}"
+    } else if !target.starts_with('/') {
+        "needs an absolute path as its target"
+    } else if mount.volume_options.is_some() || mount.bind_options.is_some() {
+        "takes no volume or bind options"
+    } else {
+        return Ok(());
+    };
+    spec(format!("ContainerSpec: the cluster mount at {target} {problem}"))
+}
+
 /// Rejects a static address or a fixed container name if the service has multiple replicas, because only one
 /// replica could use it.
 fn check_single(wanted: &ServiceSpec) -> Result<(), ValidationError> {
@@ -242,6 +261,7 @@ fn check_template(state: &State, template: &mut TaskSpec) -> Result<(), Validati
     };
     check_container(container)?;
     upgrade::check_container(state, container)?;
+    container.mounts.iter().filter(|it| it.is_cluster()).try_for_each(|it| check_cluster_mount(state, it))?;
     check_secrets(state, container)?;
     check_configs(state, container)?;
     check_resources(template.resources.limits.as_ref())?;
@@ -266,9 +286,10 @@ fn check_container(container: &ContainerSpec) -> Result<(), ValidationError> {
     }
     let mut targets = BTreeSet::new();
     for mount in &container.mounts {
-        if !matches!(mount.r#type.to_ascii_lowercase().as_str(), "" | "volume" | "bind" | "tmpfs" | "image") {
+        let kind = mount.r#type.to_ascii_lowercase();
+        if !mount.is_cluster() && !matches!(kind.as_str(), "" | "volume" | "bind" | "tmpfs" | "image") {
             return spec(format!(
-                "ContainerSpec: the mount at {} has the unsupported type {:?}. Use volume, bind, tmpfs or image",
+                "ContainerSpec: the mount at {} has the unsupported type {:?}. Use volume, bind, tmpfs, image or cluster",
                 mount.target, mount.r#type
             ));
         }
@@ -372,6 +393,7 @@ pub fn service_warnings(state: &State, wanted: &ServiceSpec) -> Vec<String> {
     preferences
         .chain(others)
         .chain(data)
+        .chain(plugin_volume_warning(wanted))
         .chain(job::warnings(state, wanted))
         .chain(stateful::warnings(state, wanted))
         .collect()
@@ -386,6 +408,23 @@ fn wake_warning(state: &State, wanted: &ServiceSpec) -> Option<String> {
         "connections on the encrypted network {name} are refused while the service is scaled to zero, because \
          waking it would send them through the unencrypted routing mesh. Set a minimum of 1 replica, or encrypt \
          the ingress network (docs/guides/encryption.md)"
+    ))
+}
+
+/// Warns if a plugin's volume seems meant for one writer, but nothing stops that writer on a lost node.
+fn plugin_volume_warning(wanted: &ServiceSpec) -> Option<String> {
+    let is_unfenced = wanted.mode == ServiceMode::Replicated { replicas: 1 }
+        && !wanted.is_stateful()
+        && !wanted.labels.contains_key(gantry_model::job::SINGLETON_LABEL);
+    let is_of_plugin = |mount: &&Mount| {
+        let driver = mount.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
+        mount.is_writable_data() && driver.is_some_and(|driver| !matches!(driver.name.as_str(), "" | "local"))
+    };
+    let Mount { source, .. } =
+        wanted.task_template.mounts().iter().find(is_of_plugin).filter(|_| is_unfenced)?;
+    Some(format!(
+        "if the task's node is cut off, the task and its replacement can both write to the volume {source}. Set \
+         the label gantry.singleton=true to prevent that, or gantry.singleton=false to accept it"
     ))
 }
 

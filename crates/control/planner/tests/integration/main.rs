@@ -4,6 +4,7 @@ mod applications;
 mod bind_mounts;
 mod calendar;
 mod certificates;
+mod cluster_volumes;
 mod compat;
 mod controllers;
 mod failure_detector;

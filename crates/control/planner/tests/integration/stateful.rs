@@ -263,10 +263,9 @@ fn specs_that_would_lose_data_are_rejected() {
     let mut world = cluster(1);
     let rejection =
         |world: &World, spec| validate::service_spec(&world.state, spec, None).expect_err("an error");
-    let mut cluster_volume = replicated("web", 1);
-    let mount =
-        Mount { r#type: "cluster".into(), source: "v".into(), target: "/v".into(), ..Mount::default() };
-    cluster_volume.task_template.container_spec.as_mut().expect("a container").mounts.push(mount);
+    let mut pipe = replicated("web", 1);
+    let mount = Mount { r#type: "npipe".into(), source: "v".into(), target: "/v".into(), ..Mount::default() };
+    pipe.task_template.container_spec.as_mut().expect("a container").mounts.push(mount);
     for (spec, reason) in [
         (labeled(with_volumes("db", 2, &["data"]), &[("stateful", "true")]), "data-{{.Task.Slot}}"),
         (labeled(with_volumes("db", 2, &["d-{{.Node.ID}}"]), &[("stateful", "true")]), "cannot share"),
@@ -275,7 +274,7 @@ fn specs_that_would_lose_data_are_rejected() {
         (database(1, &[("backup", "true")]), "gantry backup init"),
         (database(1, &[("plan.x", r#"{"phases": [{"steps": ["stop"]}]}"#)]), "a start after each stop"),
         (database(1, &[("plan.update", "true")]), "built-in plan"),
-        (cluster_volume, "cluster"),
+        (pipe, "unsupported type"),
     ] {
         let error = rejection(&world, spec).to_string();
         assert!(error.contains(reason), "{error}");
