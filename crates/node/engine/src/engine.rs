@@ -54,7 +54,7 @@ impl Engine {
             Kind::Volume => &["local"],
             Kind::Network => &gantry_network::drivers::names(),
             Kind::Log => &crate::log_drivers(),
-            Kind::Ipam | Kind::Authorization | Kind::Metrics => &[],
+            Kind::Ipam | Kind::Authorization | Kind::Metrics | Kind::CsiController | Kind::CsiNode => &[],
         };
         built_in.iter().map(|name| (*name).to_owned()).chain(self.config().plugins.names(kind)).collect()
     }

@@ -202,7 +202,7 @@ impl Plugin {
         self.failed(method, Failure::Invalid(shortened(&reason.to_string())))
     }
 
-    fn failed(&self, method: &str, source: Failure) -> Error {
+    pub(crate) fn failed(&self, method: &str, source: Failure) -> Error {
         Error::Call { plugin: self.name.to_string(), method: method.to_owned(), source }
     }
 
@@ -226,7 +226,7 @@ impl Plugin {
         Failure::Unreachable { address: self.address.to_string(), source }
     }
 
-    async fn connect_in_time(&self) -> Result<Box<dyn Connection>, Failure> {
+    pub(crate) async fn connect_in_time(&self) -> Result<Box<dyn Connection>, Failure> {
         let connected = tokio::time::timeout(self.timeout, self.connect()).await;
         connected.unwrap_or_else(|late| Err(late.into())).map_err(|source| self.unreachable(source))
     }
@@ -339,7 +339,7 @@ fn read<A: DeserializeOwned>((status, body): (StatusCode, Bytes)) -> Result<A, F
 }
 
 /// Sanitizes and truncates plugin-supplied text to a single line for terminals and logs.
-fn shortened(words: &str) -> String {
+pub(crate) fn shortened(words: &str) -> String {
     let mut rest = words.trim().chars().map(|letter| if letter.is_control() { ' ' } else { letter });
     let mut line: String = rest.by_ref().take(MAX_REASON_CHARS).collect();
     line.extend(rest.next().map(|_| '…'));

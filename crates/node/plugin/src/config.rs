@@ -402,7 +402,7 @@ mod tests {
 
     fn config(debug: &str) -> Config {
         let text = serde_json::json!({
-            "interface": {"types": ["docker.volumedriver/1.0", "docker.csinode/1.0"], "socket": "p.sock"},
+            "interface": {"types": ["docker.volumedriver/1.0", "docker.secretprovider/1.0"], "socket": "p.sock"},
             "network": {"type": "host"},
             "linux": {"capabilities": ["CAP_SYS_ADMIN"], "devices": [{"path": "/dev/fuse"}]},
             "mounts": [{"name": "state", "source": "/a", "destination": "/state", "type": "bind", "settable": ["source"]}],

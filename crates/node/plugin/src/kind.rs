@@ -22,11 +22,23 @@ pub enum Kind {
     Log,
     /// A collector for the node's metrics.
     Metrics,
+    /// The controller service of a CSI driver.
+    CsiController,
+    /// The node service of a CSI driver.
+    CsiNode,
 }
 
 impl Kind {
-    const ALL: [Kind; 6] =
-        [Kind::Volume, Kind::Network, Kind::Ipam, Kind::Authorization, Kind::Log, Kind::Metrics];
+    const ALL: [Kind; 8] = [
+        Kind::Volume,
+        Kind::Network,
+        Kind::Ipam,
+        Kind::Authorization,
+        Kind::Log,
+        Kind::Metrics,
+        Kind::CsiController,
+        Kind::CsiNode,
+    ];
 
     /// Returns the protocol name of this plugin kind, such as `VolumeDriver`. The name appears in activation
     /// responses and in the interface types of managed plugins.
@@ -38,6 +50,8 @@ impl Kind {
             Kind::Authorization => "authz",
             Kind::Log => "LogDriver",
             Kind::Metrics => "MetricsCollector",
+            Kind::CsiController => "csicontroller",
+            Kind::CsiNode => "csinode",
         }
     }
 
@@ -56,6 +70,8 @@ impl fmt::Display for Kind {
             Kind::Authorization => "authorization",
             Kind::Log => "log",
             Kind::Metrics => "metrics",
+            Kind::CsiController => "CSI controller",
+            Kind::CsiNode => "CSI node",
         })
     }
 }

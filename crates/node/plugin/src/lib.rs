@@ -10,6 +10,7 @@
 //! | `cleanup_log` | Persistence for cleanup calls |
 //! | `discovery` | Discovery of sockets and spec files in plugin directories |
 //! | `client`, `address` | Calls and connections |
+//! | [`csi`] | The gRPC client for CSI drivers |
 //! | [`config`] | Configuration and settings of managed plugins |
 //!
 //! Plugins are untrusted. Every call has its own connection, a timeout and, except for a [`Stream`], a
@@ -32,6 +33,7 @@ mod address;
 mod cleanup_log;
 mod client;
 pub mod config;
+pub mod csi;
 mod discovery;
 mod error;
 mod kind;

@@ -2,6 +2,7 @@
 
 use crate::cleanup_log::CleanupLog;
 use crate::client::{Managed, Plugin};
+use crate::csi::Driver;
 use crate::discovery::{self, PluginFile};
 use crate::error::{Error, Failure, Result};
 use crate::kind::{ACTIVATE, Kind};
@@ -10,7 +11,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -176,6 +177,34 @@ impl Plugins {
             activated.iter().filter(|(_, it)| it.kinds.contains(&kind)).map(|(name, _)| name.clone()),
         );
         names
+    }
+
+    /// Returns the names of the CSI drivers, without contacting them.
+    pub fn csi_drivers(&self) -> BTreeSet<String> {
+        let managed = [Kind::CsiController, Kind::CsiNode].into_iter().flat_map(|kind| self.enabled(kind));
+        managed.map(|plugin| plugin.name).chain(discovery::names(&self.csi_dirs())).collect()
+    }
+
+    /// Looks up a CSI driver without contacting it. As in [`Plugins::known_as`], the host's drivers come
+    /// first.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the driver does not exist or is disabled, or its spec file is invalid.
+    pub fn csi_driver(&self, name: &str) -> Result<Driver> {
+        let timeout = self.inner.config.timeout;
+        if let Some(file) = discovery::find(&self.csi_dirs(), name) {
+            return Ok(Driver::new(Plugin::found(name, file.address(name)?, timeout)));
+        }
+        match self.inner.managed.borrow().get(&full_name(name)).cloned() {
+            Some(Managed { name, pid: None, .. }) => Err(Error::Disabled(name)),
+            Some(managed) => Ok(Driver::new(Plugin::managed(managed, timeout))),
+            None => Err(Error::NotFound(name.to_owned())),
+        }
+    }
+
+    fn csi_dirs(&self) -> Vec<PathBuf> {
+        self.inner.config.dirs.iter().map(|dir| dir.join("csi")).collect()
     }
 
     /// Returns the enabled managed plugins of `kind`.
