@@ -12,6 +12,7 @@
 //! - [`logs`]: periodically removes the logs of runs that were pruned from the history.
 //! - [`disk`]: persists assignments and statuses so that the agent can resume after a restart.
 
+mod cluster_volumes;
 pub mod disk;
 mod heartbeat;
 pub mod lease;

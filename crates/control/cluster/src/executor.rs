@@ -26,6 +26,7 @@ use crate::rpc::dial::MAX_MESSAGE_BYTES;
 use crate::rpc::leader::LeaderClient;
 use crate::rpc::stream::StreamHandler;
 use futures_util::StreamExt;
+use gantry_model::cluster_volume::{CsiArguments, CsiOperation, CsiOutcome};
 use gantry_model::http_ingress::{CERTIFICATE_LABEL, CHALLENGE_LABEL, HttpIngressService, application};
 use gantry_model::id::{NodeId, ServiceId, TaskId};
 use gantry_model::ingress_config::IngressConfig;
@@ -121,6 +122,15 @@ pub trait Executor: Send + Sync + 'static {
 
     /// Ends all work on standby copies, and sets the copies aside. Called when the node leaves the cluster.
     async fn abandon_standbys(&self) {}
+
+    /// Carries out an operation on a cluster volume. Calls for the same volume never overlap.
+    async fn call_csi_driver(
+        &self,
+        _operation: &CsiOperation,
+        _arguments: CsiArguments,
+    ) -> Result<CsiOutcome, TaskError> {
+        Err(Error::unavailable("cluster volumes are not supported on this node").into())
+    }
 
     /// Removes the containers of all tasks that are not listed in `tasks`. The agent calls this method once
     /// at startup. When the node leaves the cluster, the agent calls this method again with an empty list.

@@ -64,6 +64,11 @@ pub enum SpecError {
     /// the API only over the network.
     #[error("cannot mount the API socket: this node does not serve its API on a Unix socket")]
     NoSocket,
+    /// A container outside a task would have a cluster volume without the managers' knowledge.
+    #[error(
+        "cannot mount cluster volume {0}: only the tasks of a service can use it. Use `exec` or a job instead"
+    )]
+    ClusterVolume(String),
     /// The custom seccomp profile cannot be decoded.
     #[error("invalid seccomp profile: Privileges.Seccomp.Profile must be base64-encoded JSON")]
     SeccompProfile,
@@ -168,7 +173,11 @@ pub fn request(
         None => Spec::default(),
     };
     let has_own_hostname = !host.host_uts && !matches!(host.network, NetworkMode::Container(_));
-    let mounts = written.iter().map(|mount| gantry_api::config::mount(mount, ReadOnlyDepth::All));
+    // `cluster_volumes::bind` adds the cluster mounts.
+    let mounts = written
+        .iter()
+        .filter(|mount| !mount.is_cluster())
+        .map(|mount| gantry_api::config::mount(mount, ReadOnlyDepth::All));
     let sockets = spec.host.iter().flat_map(|options| &options.api_sockets);
     let sockets = sockets.map(|target| Ok(api_socket(socket.ok_or(SpecError::NoSocket)?, target)));
     let mounts = host.mounts.into_iter().map(Ok).chain(mounts.map(|mount| mount.map_err(SpecError::from)));
@@ -201,7 +210,7 @@ pub fn request(
             resources: resources(context, spec, host.resources),
             log: task.spec.log_driver.as_ref().map(log).unwrap_or_default(),
             init: spec.init,
-            leased: task.spec.singleton,
+            leased: task.needs_lease(),
             class: task.spec.class.clone(),
             volume_classes: task.spec.volume_classes.clone(),
             written: RawDockerConfig { mounts: written, ..host.written },
@@ -231,7 +240,7 @@ pub fn outline(template: &TaskSpec, spec: &ContainerSpec) -> Result<Spec, SpecEr
         )?,
         None => Spec::default(),
     };
-    for mount in &spec.mounts {
+    for mount in spec.mounts.iter().filter(|mount| !mount.is_cluster()) {
         host.mounts.push(outline_of_mount(mount)?);
     }
     Ok(Spec {

@@ -6,7 +6,7 @@ use crate::container::{
 use crate::failure::Failure;
 use crate::init_containers::InitContainers;
 use crate::pull::Puller;
-use crate::{OwnNetworks, RunLogs, find, functions, handover, hooks, tcp_sockets};
+use crate::{OwnNetworks, RunLogs, cluster_volumes, find, functions, handover, hooks, tcp_sockets};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use gantry_cluster::executor::{
@@ -567,6 +567,7 @@ impl Controller {
         if !share.is_empty() {
             request.spec.reserved_devices = crate::generic_resources::devices(share, &self.engine.devices());
         }
+        cluster_volumes::bind(&self.engine, &self.context.task, &mut request)?;
         handover::complete(&mut request.spec, &self.context.task);
         Ok(request)
     }
@@ -621,6 +622,7 @@ impl Controller {
             self.images.ensure_mounted(image, spec).await?;
         }
         self.own_networks.ensure(&self.context.task).await?;
+        cluster_volumes::create_mount_points(&self.engine, &self.context.task).await?;
         let mut request = self.request()?;
         for mount in &request.spec.mounts {
             if let MountSource::Image { name, .. } = &mount.source {

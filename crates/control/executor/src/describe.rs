@@ -57,6 +57,7 @@ impl Description {
                 ..EngineDescription::default()
             },
             tls_info: TlsInfo::default(),
+            csi_info: Vec::new(),
         }
     }
 }

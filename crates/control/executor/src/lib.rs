@@ -11,6 +11,7 @@
 //! - `functions` starts a container for each invocation of a function.
 //! - `handover` transfers process state to a successor, and `volume_moves` and `volume_standbys` copy
 //!   volumes between nodes.
+//! - `cluster_volumes` calls CSI drivers.
 //! - `operation` runs the steps of plans, and [`restic`] reads and writes backups.
 //! - [`faults`] runs fault injectors.
 //!
@@ -33,6 +34,7 @@
 
 pub mod attachments;
 pub mod certificates;
+mod cluster_volumes;
 mod container;
 mod controller;
 mod custom_metric;
@@ -66,6 +68,7 @@ use gantry_cluster::executor::{
     MoveClient, NodeStream, TaskContext, TaskController, TaskError, async_trait,
 };
 use gantry_engine::{ContainerView, CreateRequest, Engine, RemoveOptions, StdStream};
+use gantry_model::cluster_volume::{CsiArguments, CsiOperation, CsiOutcome};
 use gantry_model::container::ContainerStatus;
 use gantry_model::error::chain;
 use gantry_model::id::{NodeId, TaskId};
@@ -152,6 +155,7 @@ pub struct NodeExecutor {
     own_networks: Arc<RwLock<Vec<Network>>>,
     volume_moves: VolumeMoves,
     standbys: Standbys,
+    csi_drivers: cluster_volumes::Drivers,
 }
 
 impl NodeExecutor {
@@ -176,6 +180,7 @@ impl NodeExecutor {
             run_logs,
             clients,
             own_networks: Arc::default(),
+            csi_drivers: cluster_volumes::Drivers::default(),
         }
     }
 }
@@ -223,6 +228,7 @@ impl Executor for NodeExecutor {
         let plugins = self.engine.config().plugins.clone();
         gantry_task::spawn(async move { plugins.discover().await });
         let mut description = self.description.node(&self.engine, self.engine.device_names());
+        description.csi_info = self.csi_drivers.describe(&self.engine);
         let networks = Arc::clone(&self.networks);
         let data_path = move || {
             let key = networks.wireguard_key();
@@ -332,6 +338,14 @@ impl Executor for NodeExecutor {
         client: &MoveClient,
     ) -> Result<(), TaskError> {
         self.volume_moves.follow(moves, client).await
+    }
+
+    async fn call_csi_driver(
+        &self,
+        operation: &CsiOperation,
+        arguments: CsiArguments,
+    ) -> Result<CsiOutcome, TaskError> {
+        Ok(cluster_volumes::call(&self.engine, operation, arguments).await?)
     }
 
     async fn retain(&self, tasks: &[TaskId]) {

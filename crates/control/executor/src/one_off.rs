@@ -59,6 +59,9 @@ pub fn request(
 ) -> Result<CreateRequest, SpecError> {
     let mut template = service.task_template;
     template.singleton = false;
+    if let Some(mount) = template.mounts().iter().find(|mount| mount.is_cluster()) {
+        return Err(SpecError::ClusterVolume(mount.source.clone()));
+    }
     if let Some(container) = &mut template.container_spec {
         // The name is reserved for the service's own container.
         container.container_name.clear();

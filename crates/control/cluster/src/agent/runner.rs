@@ -1,6 +1,7 @@
 //! A runner drives one task through its lifecycle. States only advance; see the diagram in
 //! [`crate::executor`].
 
+use super::cluster_volumes::ClusterVolumes;
 use super::lease::Lease;
 use super::reports::Reports;
 use crate::error::Error;
@@ -84,6 +85,8 @@ pub struct RunnerContext {
     pub everywhere: SettledIndex,
     pub lease: Lease,
     pub writers: StoppingWriters,
+    /// Present if the task has cluster volumes.
+    pub volumes: Option<ClusterVolumes>,
 }
 
 /// Handle to a task runner.
@@ -101,7 +104,7 @@ impl Runner {
     pub fn start(
         task: Shared<Task>,
         controller: Arc<dyn TaskController>,
-        RunnerContext { reports, everywhere, lease, writers }: RunnerContext,
+        RunnerContext { reports, everywhere, lease, writers, volumes }: RunnerContext,
         goal: Goal,
         previous: Option<Runner>,
     ) -> Self {
@@ -116,6 +119,7 @@ impl Runner {
             everywhere,
             lease,
             writers: writers.clone(),
+            volumes,
             goal_update,
         };
         Self {
@@ -160,6 +164,7 @@ struct Driver {
     everywhere: SettledIndex,
     lease: Lease,
     writers: StoppingWriters,
+    volumes: Option<ClusterVolumes>,
     goal_update: watch::Receiver<GoalUpdate>,
 }
 
@@ -227,7 +232,12 @@ impl Driver {
         if found != Adopted::Exited {
             self.report(id, TaskState::Ready, "prepared").await;
             self.reached(Goal::Run).await;
-            if self.task.spec.singleton && found != Adopted::Running {
+            if found != Adopted::Running
+                && let Err(error) = Box::pin(self.mount_volumes()).await
+            {
+                return RunOutcome::Failed(TaskState::Rejected, error.into());
+            }
+            if self.task.needs_lease() && found != Adopted::Running {
                 let lease = self.lease.clone();
                 self.unless_stopped(lease.held()).await;
             }
@@ -258,6 +268,19 @@ impl Driver {
             Some(Ok(exit)) => RunOutcome::Exited(exit),
             Some(Err(error)) => RunOutcome::Failed(TaskState::Failed, error),
         }
+    }
+
+    /// Mounts the task's cluster volumes unless it is asked to stop, and shows in its status what it waits
+    /// for.
+    async fn mount_volumes(&mut self) -> Result<(), Error> {
+        let Some(volumes) = self.volumes.clone() else { return Ok(()) };
+        let (task, reports) = (self.task.clone(), Arc::clone(&self.reports));
+        let explain = |err: String| {
+            if let Some(last) = reports.get(&task.id).filter(|last| last.err != err) {
+                reports.put(&task.id, TaskStatus { err, ..last });
+            }
+        };
+        self.unless_stopped(volumes.mount(&task, explain)).await.unwrap_or(Ok(()))
     }
 
     /// Stops the container if it is still running and reports the terminal status.
@@ -479,7 +502,8 @@ mod tests {
     ) -> (Runner, Arc<Reports>) {
         let reports = Arc::new(Reports::new(Default::default()));
         let (everywhere, lease) = (SettledIndex(settled), Lease::default());
-        let context = RunnerContext { reports: Arc::clone(&reports), everywhere, lease, writers };
+        let context =
+            RunnerContext { reports: Arc::clone(&reports), everywhere, lease, writers, volumes: None };
         (Runner::start(task.into(), controller, context, Goal::Run, None), reports)
     }
 
@@ -492,7 +516,8 @@ mod tests {
         reports.take().await;
         old.want(Goal::Gone, 0);
         let (everywhere, lease, writers) = (SettledIndex(settled), Lease::default(), old.writers.clone());
-        let context = RunnerContext { reports: Arc::clone(&reports), everywhere, lease, writers };
+        let context =
+            RunnerContext { reports: Arc::clone(&reports), everywhere, lease, writers, volumes: None };
         let _new = Runner::start(task.into(), Arc::new(Stoppable::default()), context, Goal::Run, Some(old));
         while reports.take().await[0].1.state != TaskState::Running {}
         assert!(!controller.stops.lock().is_empty());

@@ -291,7 +291,7 @@ async fn beat(
 
 fn has_singletons(agent: &Agent) -> bool {
     let assignment = agent.shared.assignment.borrow();
-    assignment.iter().flat_map(|received| &received.assignment.tasks).any(|task| task.spec.singleton)
+    assignment.iter().flat_map(|received| &received.assignment.tasks).any(|task| task.needs_lease())
 }
 
 /// Waits until the lease is due for renewal.

@@ -30,12 +30,12 @@ pub(super) async fn report_changes(agent: &Agent) -> Result<()> {
     }
 }
 
-fn payload(value: &impl Serialize) -> Result<Payload> {
+pub(super) fn payload(value: &impl Serialize) -> Result<Payload> {
     let data = serde_json::to_vec(value).map_err(|error| Error::from_cause("encode a request", &error))?;
     Ok(Payload { data })
 }
 
-async fn in_time<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
+pub(super) async fn in_time<T>(call: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::time::timeout(REQUEST_TIMEOUT, call)
         .await
         .map_err(|_| Error::unavailable("timed out waiting for a manager"))?

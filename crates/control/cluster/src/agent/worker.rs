@@ -1,5 +1,6 @@
 //! The worker reconciles the node's tasks with its assignment.
 
+use super::cluster_volumes::ClusterVolumes;
 use super::runner::{Runner, RunnerContext, SettledIndex, StoppingWriters};
 use super::{Agent, AgentConfig, ReceivedAssignment, disk};
 use crate::executor::{HttpIngressUpdate, ImageSource, MoveClient, TaskContext};
@@ -26,6 +27,7 @@ struct Worker {
     /// because restoring a backup can assign the same task to this node again.
     removing: BTreeMap<TaskId, Runner>,
     writers: StoppingWriters,
+    cluster_volumes: ClusterVolumes,
     move_client: MoveClient,
     /// Volume moves last applied by the executor. `None` initially and after an error.
     moves: Option<Vec<MoveAssignment>>,
@@ -43,6 +45,7 @@ pub async fn run(agent: Agent) {
         runners: BTreeMap::new(),
         removing: BTreeMap::new(),
         writers: StoppingWriters::default(),
+        cluster_volumes: ClusterVolumes::new(agent.clone()),
         move_client: move_client(&agent.shared.config, agent.shared.stop.clone()),
         moves: None,
         before: None,
@@ -128,6 +131,7 @@ impl Worker {
         }
         self.before = Some(Arc::clone(received));
         self.follow_moves().await;
+        self.cluster_volumes.follow(&assignment.csi_operations);
         let listed: BTreeSet<TaskId> = assignment.task_ids().collect();
         self.remove(&listed);
         // Process stopping tasks first so that starting tasks can wait for them.
@@ -210,7 +214,8 @@ impl Worker {
         let reports = self.agent.shared.reports.clone();
         let everywhere = SettledIndex(self.agent.shared.settled.subscribe());
         let (lease, writers) = (self.agent.shared.lease.clone(), self.writers.clone());
-        let shared = RunnerContext { reports, everywhere, lease, writers };
+        let volumes = (!task.cluster_volumes.is_empty()).then(|| self.cluster_volumes.clone());
+        let shared = RunnerContext { reports, everywhere, lease, writers, volumes };
         let runner = Runner::start(task.clone(), controller, shared, goal, self.removing.remove(&task.id));
         self.runners.insert(task.id.clone(), runner);
     }

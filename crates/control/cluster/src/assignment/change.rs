@@ -1,6 +1,7 @@
 //! Deltas between two assignments of a node. For example, adding one service to a network that already has a
 //! thousand services produces a delta with a single entry. This module performs no I/O.
 
+use gantry_model::cluster_volume::CsiOperation;
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::ingress_config::IngressConfig;
 use gantry_model::list::ListChange;
@@ -37,6 +38,9 @@ pub struct AssignmentChange {
     /// The full list of standby copies, if any of them changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     standbys: Option<Vec<StandbyAssignment>>,
+    /// The full list of operations on cluster volumes, if it changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    csi_operations: Option<Vec<CsiOperation>>,
 }
 
 impl AssignmentChange {
@@ -54,6 +58,7 @@ impl AssignmentChange {
                 .then(|| (new.rights.index, ListChange::between(&old.rights.entries, &new.rights.entries))),
             volume_moves: (old.volume_moves != new.volume_moves).then(|| new.volume_moves.clone()),
             standbys: (old.standbys != new.standbys).then(|| new.standbys.clone()),
+            csi_operations: (old.csi_operations != new.csi_operations).then(|| new.csi_operations.clone()),
         }
     }
 
@@ -75,6 +80,7 @@ impl AssignmentChange {
             rights,
             volume_moves,
             standbys,
+            csi_operations,
         } = assignment;
         self.tasks.apply(tasks);
         self.secrets.apply(secrets);
@@ -94,6 +100,9 @@ impl AssignmentChange {
         }
         if let Some(all) = self.standbys {
             *standbys = all;
+        }
+        if let Some(operations) = self.csi_operations {
+            *csi_operations = operations;
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::error::{Error, Result};
 use crate::manager::writes::swarm;
 use crate::node::{Node, Settings};
 use crate::rpc::socket::{Listener, ManagerAddr};
+use gantry_model::cluster_volume::ClusterVolume;
 use gantry_model::id::NodeId;
 use gantry_planner::validate;
 
@@ -38,7 +39,7 @@ impl Cluster {
     }
 
     /// Tears down the single-node cluster so that this node can join a swarm. Fails if the single-node
-    /// cluster has services or RBAC records, because they would be lost.
+    /// cluster has services, cluster volumes or RBAC records, because they would be lost.
     pub(super) async fn give_up(&self, node: &Node) -> Result<()> {
         if let Some(manager) = node.manager() {
             let state = manager.store.read();
@@ -51,6 +52,13 @@ impl Cluster {
             }
             if !names.is_empty() {
                 return Err(has_services(&names.join(", ")));
+            }
+            if let Some(volume) = state.resources().all::<ClusterVolume>().next() {
+                return Err(Error::precondition(format!(
+                    "cannot join the swarm: this node would forget its cluster volume {}. Remove the volume \
+                     first, or run \"docker swarm init\" here and join the other nodes to this node",
+                    volume.metadata.name
+                )));
             }
             if !state.rbac().is_empty() {
                 return Err(Error::precondition(

@@ -26,7 +26,7 @@ use gantry_model::volume_standby::StandbyReport;
 use gantry_planner::failure_detector::judge_data_path;
 use gantry_planner::lease::LEASE_DURATION;
 use gantry_planner::{
-    AffectedNodes, Assignment, Change, Object, Revision, usage, volume_move, volume_standby,
+    AffectedNodes, Assignment, Change, Object, Revision, cluster_volume, usage, volume_move, volume_standby,
 };
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -569,6 +569,25 @@ impl Dispatcher for DispatcherService {
         self.manager.store.confirm().await.map_err(status)?;
         let written =
             commit(&self.manager, |state| Ok((volume_standby::report(state, &node, &report), ()))).await;
+        written.map(|()| Response::new(Empty {})).map_err(status)
+    }
+
+    async fn begin_csi_operation(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
+        let node = self.admit(&request)?.node_id;
+        let operation = status::parse(&request.get_ref().data, "the volume operation")?;
+        // A deposed leader could permit an operation that is no longer due.
+        self.manager.store.confirm().await.map_err(status)?;
+        let arguments = cluster_volume::begin(&self.manager.store.read(), &node, &operation);
+        Ok(Response::new(Payload { data: status::json(&arguments, "the response")? }))
+    }
+
+    async fn report_csi_operation(&self, request: Request<Payload>) -> Result<Response<Empty>, Status> {
+        let node = self.admit(&request)?.node_id;
+        let (operation, outcome) = status::parse(&request.get_ref().data, "the volume operation")?;
+        let written = commit(&self.manager, |state| {
+            Ok((cluster_volume::report(state, &node, &operation, &outcome), ()))
+        })
+        .await;
         written.map(|()| Response::new(Empty {})).map_err(status)
     }
 
