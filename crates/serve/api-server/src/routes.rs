@@ -5,6 +5,7 @@ mod applications;
 mod auth;
 mod bound_volumes;
 mod build;
+mod cluster_volumes;
 mod configs;
 mod connections;
 mod containers;

@@ -90,6 +90,8 @@ const TABLE: &[(&str, Requirement)] = &[
     ("POST /volumes/prune", Any(Delete, Kind::Volume)),
     ("GET /volumes/{*name}", On(Read, ResourceParam::Volume)),
     ("DELETE /volumes/{*name}", On(Delete, ResourceParam::Volume)),
+    // Draining a cluster volume stops its users, and is the first step of its removal.
+    ("PUT /volumes/{*name}", Any(Delete, Kind::Volume)),
     ("GET /gantry/volumes/{name}/snapshots", On(Read, ResourceParam::Volume)),
     (
         "POST /gantry/volumes/{name}/snapshots /gantry/volumes/{name}/clone /gantry/volumes/{name}/resize",

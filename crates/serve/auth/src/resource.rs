@@ -11,6 +11,7 @@ use gantry_model::secret::DataSpec;
 use gantry_model::service::{Service, ServiceSpec};
 use gantry_model::task::Task;
 use gantry_model::{job, team};
+use gantry_planner::cluster_volume;
 use gantry_planner::{State, find, kinds};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
 use gantry_resources::application::LABEL_STACK;
@@ -234,7 +235,15 @@ impl ResourceParam {
                 let exec = engine.processes.get(&gantry_engine::Processes::parse_id(reference)?)?;
                 Resource::container(&engine.containers.get(exec.container.as_str())?)
             }
-            Self::Volume => Resource::volume(&authorizer.node.engine.volumes.inspect(reference).await?),
+            Self::Volume => match authorizer.node.engine.volumes.inspect(reference).await {
+                Ok(volume) => Resource::volume(&volume),
+                Err(error) => {
+                    let state = authorizer.node.cluster.known_state();
+                    let found = state.as_ref().and_then(|state| cluster_volume::find(state, reference));
+                    let Metadata { name, labels, .. } = found.ok_or(error)?.metadata;
+                    Resource::new(Kind::Volume, name, name, labels)
+                }
+            },
             Self::Network => Resource::network(&crate::lookup::network(authorizer, reference, scope).await?),
             Self::Service => {
                 Resource::service(&*find::service(&*state().await?, reference).map_err(refused)?)

@@ -8,6 +8,7 @@ pub mod restore;
 pub mod rm;
 pub mod snapshot;
 pub mod standby;
+pub mod update;
 
 use crate::command::{inspect, prune};
 use crate::context::Context;
@@ -25,7 +26,7 @@ pub enum Volume {
     /// Create a copy-on-write clone of a btrfs volume
     Clone(snapshot::CloneArguments),
     /// Create a volume
-    Create(create::Arguments),
+    Create(Box<create::Arguments>),
     /// Display detailed information on one or more volumes
     Inspect(inspect::KindArgs),
     /// List volumes
@@ -50,6 +51,8 @@ pub enum Volume {
     /// Manage the standby copies of btrfs volumes
     #[command(subcommand)]
     Standby(standby::Standby),
+    /// Update a cluster volume
+    Update(update::Arguments),
 }
 
 impl Volume {
@@ -62,13 +65,14 @@ impl Volume {
             Volume::Snapshot(command) => command.run(context).await,
             Volume::Standby(command) => command.run(context).await,
             Volume::Promote(arguments) => standby::promote(arguments, context).await,
-            Volume::Create(arguments) => create::run(arguments, context).await,
+            Volume::Create(arguments) => create::run(*arguments, context).await,
             Volume::Inspect(arguments) => inspect::typed(arguments, inspect::Kind::Volume, context).await,
             Volume::Ls(arguments) => list::run(arguments, context).await,
             Volume::Move(arguments) => mv::run(arguments, context).await,
             Volume::Prune(arguments) => prune::run(arguments, prune::PruneTarget::Volumes, context).await,
             Volume::Restore(arguments) => restore::run(arguments, context).await,
             Volume::Rm(arguments) => rm::run(arguments, context).await,
+            Volume::Update(arguments) => update::run(arguments, context).await,
         }
     }
 }

@@ -1,10 +1,11 @@
 //! The `/volumes` endpoints, volume snapshots, and the restore of volume archives.
 
+use super::cluster_volumes;
 use crate::daemon::Shared;
 use crate::routing::{Params, Routes, get, post};
 use axum::body::Body;
 use axum::extract::Path;
-use gantry_api::volume::{VolumeCreateBody, VolumeInfo, VolumeList, VolumesPruned};
+use gantry_api::volume::{VolumeCreateBody, VolumeInfo, VolumeList, VolumeUpdateBody, VolumesPruned};
 use gantry_auth::{Principal, admission};
 use gantry_endpoints::node::{
     CloneVolume, CreateSnapshot, ListSnapshots, RemoveSnapshot, ResizeVolume, RestoreSnapshot, RestoreVolume,
@@ -38,13 +39,12 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
     let (mut found, warnings) = daemon.engine.volumes.list_all(&filters.to_lists()).await?;
     found.retain(|volume| principal.sees(Kind::Volume, &volume.name, &volume.labels));
     let warnings = Some(warnings).filter(|warnings| !warnings.is_empty());
-    stream::json(&VolumeList { volumes: found.iter().map(info).collect(), warnings })
+    let volumes =
+        found.iter().map(info).chain(cluster_volumes::list(&daemon, &principal, &filters)).collect();
+    stream::json(&VolumeList { volumes, warnings })
 }
 
 async fn create(daemon: Shared, principal: Principal, Json(body): Json<VolumeCreateBody>) -> Reply {
-    if body.cluster_volume_spec.is_some() {
-        return Err(ApiError::not_implemented("cluster volumes are not supported"));
-    }
     if body.labels.contains_key(qos_class::LABEL) {
         return Err(ApiError::bad_request(format!(
             "cannot create a volume with the label {}: a QoS class applies only to services. Set the label \
@@ -58,6 +58,10 @@ async fn create(daemon: Shared, principal: Principal, Json(body): Json<VolumeCre
         options: body.driver_opts,
         labels: body.labels,
     };
+    if let Some(spec) = body.cluster_volume_spec {
+        let made = cluster_volumes::create(&daemon, &principal, request, spec).await?;
+        return stream::with_status(StatusCode::CREATED, &made);
+    }
     admission::volume::create(&daemon.authorizer, &principal, &mut request)?;
     let made = daemon.engine.volumes.create(request).await?;
     daemon.cluster.report_volumes().await;
@@ -65,12 +69,23 @@ async fn create(daemon: Shared, principal: Principal, Json(body): Json<VolumeCre
 }
 
 async fn inspect(daemon: Shared, Path(name): Path<String>) -> Reply {
-    stream::json(&info(&daemon.engine.volumes.inspect(&name).await?))
+    // As in Docker, a local volume hides a cluster volume of the same name.
+    match daemon.engine.volumes.inspect(&name).await {
+        Ok(volume) => stream::json(&info(&volume)),
+        Err(error) => stream::json(&cluster_volumes::inspect(&daemon, &name).ok_or(error)?),
+    }
 }
 
-/// Rejects the update, which Docker supports only for cluster volumes.
-async fn update() -> ApiError {
-    ApiError::not_implemented("cluster volumes are not supported")
+async fn update(
+    daemon: Shared,
+    principal: Principal,
+    Path(name): Path<String>,
+    call: RequestContext,
+    Json(body): Json<VolumeUpdateBody>,
+) -> Reply {
+    let version = super::swarm::version(&call)?;
+    cluster_volumes::update(&daemon, &principal, &name, version, body.spec.availability).await?;
+    stream::empty(StatusCode::OK)
 }
 
 async fn remove(
@@ -108,6 +123,9 @@ async fn remove(
             Err(_) if force && volumes.id(&name).await.is_none() => {}
             Err(error) => return Err(unknown_users(&format!("remove volume {name}"), &error)),
         }
+    } else if cluster_volumes::inspect(&daemon, &name).is_some() {
+        cluster_volumes::remove(&daemon, &principal, &name, force).await?;
+        return stream::empty(StatusCode::NO_CONTENT);
     }
     volumes.remove(&name, force).await?;
     daemon.cluster.report_volumes().await;
@@ -208,6 +226,7 @@ pub(super) fn info(volume: &VolumeView) -> VolumeInfo {
         labels.get_or_insert_default().insert("com.docker.volume.anonymous".to_owned(), String::new());
     }
     VolumeInfo {
+        cluster_volume: None,
         created_at: gantry_api::time::format(jiff_seconds(volume.created)),
         driver: volume.driver.clone(),
         labels,

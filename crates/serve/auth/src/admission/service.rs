@@ -311,6 +311,10 @@ pub fn template(
         image::require(authorizer, principal, Verb::Use, name)?;
     }
     for mount in &mut container.mounts {
+        if mount.is_cluster() {
+            volume::mount_from_cluster(principal, state, &mount.source)?;
+            continue;
+        }
         match gantry_executor::outline_of_mount(mount)?.source {
             MountSource::Volume { driver, options, mut labels, .. } => {
                 volume::driver(host, &driver, &options)?;

@@ -6,8 +6,11 @@ use super::container::check_labels;
 use super::host::HostAdmission;
 use crate::Authorizer;
 use crate::Principal;
+use crate::resource::Resource;
 use gantry_engine::{LABEL_SAME, VolumeRequest};
 use gantry_http_server::ApiError;
+use gantry_model::cluster_volume::{ClusterVolume, ClusterVolumeSpec, GROUP_PREFIX};
+use gantry_planner::{State, cluster_volume};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
 
 /// Admits `volume create`, which may also return an existing volume.
@@ -37,6 +40,57 @@ pub fn create(
     }
     add_label_guard(principal, Verb::Create, name, &mut request.labels);
     Ok(())
+}
+
+/// Admits the creation of a cluster volume.
+///
+/// # Errors
+///
+/// Returns 403 if the principal's grants do not cover the volume, its driver or its secrets, or if a label is
+/// reserved. Returns 404 if a secret does not exist.
+pub fn create_in_cluster(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    state: &State,
+    request: &mut VolumeRequest,
+    spec: &ClusterVolumeSpec,
+) -> Result<(), ApiError> {
+    principal.own(Kind::Volume, request.name.as_deref().unwrap_or_default(), &mut request.labels, None)?;
+    if principal.is_unlimited() {
+        return Ok(());
+    }
+    check_labels(&request.labels)?;
+    HostAdmission { authorizer, principal, labels: &request.labels }.part(Kind::Plugin, &request.driver)?;
+    if !spec.group.is_empty() {
+        // A volume in another team's group would receive that team's data.
+        principal.require(&Operation::on_all(Verb::Use, Kind::Volume))?;
+    }
+    for used in &spec.secrets {
+        let secret = cluster_volume::secret(state, &used.secret)
+            .ok_or_else(|| ApiError::not_found(format!("secret {} not found", used.secret)))?;
+        principal.require(&Resource::data(Kind::Secret, "", &secret.spec).operation(Verb::Use))?;
+    }
+    Ok(())
+}
+
+/// Admits a mount of a cluster volume. Unless the source names an existing volume, the labels of the volume
+/// that it will stand for are unknown, so only a grant by name can allow it.
+///
+/// # Errors
+///
+/// Returns 403 if the principal may not use every volume that the source can stand for.
+pub fn mount_from_cluster(principal: &Principal, state: &State, source: &str) -> Result<(), ApiError> {
+    // A template could complete the prefix of a group.
+    let fixed = source.split("{{").next().unwrap_or_default();
+    if source.starts_with(GROUP_PREFIX) || fixed != source && GROUP_PREFIX.starts_with(fixed) {
+        return principal.require(&Operation::on_all(Verb::Use, Kind::Volume));
+    }
+    match state.resources().get::<ClusterVolume>(source) {
+        Some(volume) => {
+            principal.require(&Operation::new(Verb::Use, Kind::Volume, source, &volume.metadata.labels))
+        }
+        None => principal.require(&Operation::named(Verb::Use, Kind::Volume, source)),
+    }
 }
 
 /// Admits a volume mount. `labels` are applied if the volume has to be created.

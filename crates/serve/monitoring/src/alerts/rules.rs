@@ -54,6 +54,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("VolumeFull", "The percentage of free space in a btrfs volume is below the configured limit"),
     ("StandbyOverdue", "A volume's standby copy is older than twice its interval plus one minute, or cannot be made"),
     ("VolumeMoveFailed", "A volume move has failed in the last hour"),
+    ("ClusterVolumeFails", "The CSI driver of a cluster volume is missing, fails or does not respond"),
     ("DrainBlocked", "A member of a stateful service has kept running on a drained node for one minute, because stopping it would exceed the disruption budget"),
     ("PlanFailed", "A step of a plan has failed"),
     ("PlanStalled", "A step of a plan has been waiting for 10 minutes"),

@@ -1,7 +1,8 @@
-//! Alerts for services waiting for their data, volumes duplicated across nodes, failed volume moves, and
-//! overdue standby copies.
+//! Alerts for services waiting for their data, volumes duplicated across nodes, failed volume moves,
+//! overdue standby copies and failing CSI drivers.
 
 use super::{Alert, Severity};
+use gantry_model::cluster_volume::ClusterVolume;
 use gantry_model::duration;
 use gantry_model::node::Node;
 use gantry_model::service::Service;
@@ -11,7 +12,7 @@ use gantry_model::volume_move::MovePhase;
 use gantry_model::volume_standby::overdue_after;
 use gantry_planner::resource::Typed;
 use gantry_planner::volume::{RecordIndex, Unavailable, locate_service};
-use gantry_planner::{State, volume_move, volume_standby};
+use gantry_planner::{State, cluster_volume, volume_move, volume_standby};
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
 use gantry_resources::volume_standby::VolumeStandby;
@@ -43,7 +44,26 @@ pub fn evaluate(state: &State, now: Timestamp) -> Vec<Alert> {
     });
     let idle = state.persistent_services().filter_map(|service| cannot_scale_up(state, service));
     let overdue = volume_standby::all(state).filter_map(|item| overdue_standby(item, now));
-    unavailable.chain(idle).chain(duplicates(state)).chain(failed_moves(state)).chain(overdue).collect()
+    unavailable
+        .chain(idle)
+        .chain(duplicates(state))
+        .chain(failed_moves(state))
+        .chain(overdue)
+        .chain(driver_problems(state))
+        .collect()
+}
+
+fn driver_problems(state: &State) -> impl Iterator<Item = Alert> {
+    state.resources().all::<ClusterVolume>().filter_map(|volume| {
+        let (name, problem) = (&volume.metadata.name, cluster_volume::problem(state, volume)?);
+        let alert = Alert::new("ClusterVolumeFails", Severity::Warning, name)
+            .summary(format!("Cluster volume {name}: {problem}."))
+            .advice(format!(
+                "Check the log of CSI driver {} and its storage. Gantry keeps retrying",
+                volume.spec.driver
+            ));
+        Some(alert.after(PENDING_SECS))
+    })
 }
 
 /// Returns an alert if a service is scaled to zero and its volume is unavailable. The service has no tasks,

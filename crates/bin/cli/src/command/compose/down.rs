@@ -302,8 +302,9 @@ pub async fn remove_volumes_of(
 ) -> Result<()> {
     let query = Query::new().filters(&[format!("label={LABEL_PROJECT}={name}")])?;
     let volumes: Value = node.client.json(Call::get("/volumes").query(query)).await?;
-    for name in volumes.list("Volumes").iter().map(|volume| volume.text("Name")).filter(|name| is_meant(name))
-    {
+    // A cluster volume outlives applications, whatever its labels are.
+    let local = volumes.list("Volumes").iter().filter(|volume| volume.get("ClusterVolume").is_none());
+    for name in local.map(|volume| volume.text("Name")).filter(|name| is_meant(name)) {
         // Force removal, because a release may still reference a removed service's volume.
         let call =
             Call::delete(format!("/volumes/{}", segment(name))).query(Query::new().flag("force", true));

@@ -25,7 +25,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Arguments of `gantry volume ls`.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// List service volumes and set-aside data across the cluster, with their nodes
+    /// List service volumes, cluster volumes and set-aside data, with their nodes
     #[arg(long)]
     cluster: bool,
     /// Provide filter values (e.g. "dangling=true")
@@ -68,8 +68,14 @@ async fn bound_volumes(filters: &[String], context: &Context) -> Result<List> {
         }
         None => String::new(),
     };
-    let columns =
-        [("VOLUME NAME", "Name"), ("NODE", "Node"), ("NODE STATUS", "NodeStatus"), ("MOVE", "Move")];
+    let mut shared = read(filters, context).await?;
+    shared.retain(|volume| volume.cluster_volume.is_some());
+    shared.sort_by(|a, b| a.name.cmp(&b.name));
+    let mut columns =
+        vec![("VOLUME NAME", "Name"), ("NODE", "Node"), ("NODE STATUS", "NodeStatus"), ("MOVE", "Move")];
+    if !shared.is_empty() {
+        columns.extend([("DRIVER", "Driver"), ("AVAILABILITY", "Availability"), ("STATUS", "Status")]);
+    }
     let mut list = List::new(&columns, "Name");
     let mut rows: Vec<(String, &str)> =
         records.iter().map(|record| (record.metadata.name.clone(), record.spec.text("NodeID"))).collect();
@@ -93,6 +99,24 @@ async fn bound_volumes(filters: &[String], context: &Context) -> Result<List> {
             ("Node", node.to_owned()),
             ("NodeStatus", status.to_owned()),
             ("Move", describe_move(&name)),
+            ("Driver", "local".to_owned()),
+            ("Availability", String::new()),
+            ("Status", String::new()),
+        ]);
+    }
+    for volume in shared {
+        let published = volume.cluster_volume.iter().flat_map(|it| &it.publish_status);
+        let hosts: Vec<&Value> = published.filter_map(|it| nodes.get(it.node_id.as_str()).copied()).collect();
+        let column = |path: &str| Vec::from_iter(hosts.iter().map(|node| node.text(path))).join(",");
+        let [availability, _, status] = cluster_fields(&volume);
+        list.push([
+            ("Name", volume.name),
+            ("Node", column("Description.Hostname")),
+            ("NodeStatus", column("Status.State")),
+            ("Move", String::new()),
+            ("Driver", volume.driver),
+            ("Availability", availability),
+            ("Status", status),
         ]);
     }
     Ok(list)
@@ -109,6 +133,14 @@ async fn set_aside(node: &str, filters: &[String], context: &Context) -> Vec<Str
         return Vec::new();
     };
     volumes.into_iter().map(|volume| volume.name).filter(|name| is_set_aside(name)).collect()
+}
+
+/// Returns the availability, group and status of a cluster volume, and Docker's placeholder for other
+/// volumes.
+fn cluster_fields(volume: &VolumeInfo) -> [String; 3] {
+    let Some(cluster) = &volume.cluster_volume else { return ["N/A"; 3].map(str::to_owned) };
+    let notes = ["State", "Error"].into_iter().filter_map(|key| volume.status.get(key)?.as_str());
+    [cluster.spec.availability.to_string(), cluster.spec.group.clone(), Vec::from_iter(notes).join(": ")]
 }
 
 /// Fetches the node's volumes that match the filters.
@@ -139,6 +171,7 @@ pub fn print(
         ("STATUS", "Status"),
     ]);
     for volume in volumes {
+        let [availability, group, status] = cluster_fields(&volume);
         list.push([
             ("Driver", volume.driver),
             ("Name", volume.name),
@@ -147,10 +180,9 @@ pub fn print(
             ("Labels", table::labels(&volume.labels.unwrap_or_default())),
             ("Size", "N/A".to_owned()),
             ("Links", "N/A".to_owned()),
-            // Docker's cluster volume fields, which scripts may reference in templates.
-            ("Availability", "N/A".to_owned()),
-            ("Group", "N/A".to_owned()),
-            ("Status", "N/A".to_owned()),
+            ("Availability", availability),
+            ("Group", group),
+            ("Status", status),
         ]);
     }
     list.print(&ListOptions { format: format.as_deref(), quiet })

@@ -14,7 +14,7 @@ import { NodeState } from "./overview";
 export function Volumes() {
   const [answer, error, again] = useEverywhere(noSystem.value ? "/volumes" : "/system/df?type=volume", 20_000);
   const rows = answer?.found.flatMap(([place, own]) =>
-    (own.Volumes ?? []).map((one: Json) => ({
+    (own.Volumes ?? []).filter((one: Json) => !one.ClusterVolume).map((one: Json) => ({
       key: `${place.way} ${one.Name}`,
       text: `${one.Name} ${place.name}`,
       cells: [<a href={to("volumes", place.way, one.Name)}>{one.Name}</a>, one.UsageData ? bytes(one.UsageData.Size) : "", one.UsageData ? many(one.UsageData.RefCount, "container") : "", <NodeLink id={place.way} />,
@@ -29,6 +29,7 @@ export function Volumes() {
       </Card>
       {!noSystem.value && nodes.value.size > 0 && <BoundVolumes />}
       {!noSystem.value && nodes.value.size > 1 && <Standbys />}
+      {nodes.value.size > 0 && <ClusterVolumes />}
     </Page>
   );
 }
@@ -65,6 +66,23 @@ function Standbys() {
     <Card title="Standby copies">
       <Trouble text={error} />
       {rows && <List label="standby copies" none="No standby copies." head={["Volume", "Node", "Standby node", "Interval", "Copied", "Message"]} rows={rows} />}
+    </Card>
+  );
+}
+
+/** Shows the volumes on shared storage, if there are any. */
+function ClusterVolumes() {
+  const [answer] = usePolled((signal) => get("here", "/volumes", signal), 10_000);
+  const rows = answer?.Volumes?.filter((one: Json) => one.ClusterVolume).map(({ Name, Driver, Status, ClusterVolume: { Spec, PublishStatus } }: Json) => ({
+    key: Name,
+    text: `${Name} ${Driver} ${Spec.Group ?? ""}`,
+    cells: [Name, Driver, `${Spec.AccessMode.Scope}, ${Spec.AccessMode.Sharing}`, Spec.Availability,
+      <>{PublishStatus?.map((one: Json) => <div key={one.NodeID}><NodeLink id={one.NodeID} /></div>)}</>, Status.State, Status.Error ?? ""],
+  }));
+  if (!rows?.length) return null;
+  return (
+    <Card title="Cluster volumes">
+      <List label="cluster volumes" none="No cluster volumes." head={["Name", "Driver", "Access mode", "Availability", "Nodes", "Status", "Error"]} rows={rows} />
     </Card>
   );
 }
