@@ -4,6 +4,7 @@
 mod addons;
 mod backups;
 mod btrfs;
+mod shared_storage;
 mod standby;
 
 use crate::applications::Fixture;
@@ -50,6 +51,7 @@ pub fn register(suite: &mut Suite) {
     suite.add("stateful::btrfs", || with_image(1), &[btrfs::CASES]);
     suite.add("stateful::btrfs", || with_image(3), &[btrfs::CLUSTER_CASES]);
     suite.add("stateful::standby", || with_image(3), &[standby::CASES]);
+    suite.add("stateful::shared_storage", || (), &[shared_storage::CASES]);
     suite.add("stateful::addons", || Fixture::new(4), &[addons::CASES]);
 }
 

@@ -28,6 +28,7 @@ pub const FOR_FULL_TESTS: &[Package] = &[
     Package { name: "python3-gi", shown_by: &["/usr/lib/python3/dist-packages/gi"] },
     Package { name: "python3-nftables", shown_by: &["/usr/lib/python3/dist-packages/nftables"] },
     Package { name: "patch", shown_by: &["/usr/bin/patch"] },
+    Package { name: "glusterfs-server", shown_by: &["/usr/sbin/glusterd"] },
 ];
 
 /// Packages needed by `cargo xtask test`.
@@ -48,6 +49,7 @@ pub const FOR_TESTS: &[Package] = &[
     Package { name: "zsh", shown_by: &["/usr/bin/zsh", "/bin/zsh"] },
     Package { name: "fish", shown_by: &["/usr/bin/fish"] },
     Package { name: "python3-seccomp", shown_by: &["/usr/share/doc/python3-seccomp"] },
+    Package { name: "python3-grpcio", shown_by: &["/usr/lib/python3/dist-packages/grpc"] },
     Package { name: "git", shown_by: &["/usr/bin/git", "/usr/local/bin/git"] },
     Package { name: "curl", shown_by: &["/usr/bin/curl"] },
     Package { name: "openssl", shown_by: &["/usr/bin/openssl"] },

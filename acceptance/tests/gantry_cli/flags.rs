@@ -18,8 +18,8 @@ pub const CASES: &[Case<()>] = &[
     ),
 ];
 
-/// Flags without a meaning on Linux, or for features that this version lacks: cluster volumes, checkpoints.
-const UNSUPPORTED_FLAGS: [(&str, &str); 24] = [
+/// Flags without a meaning on Linux, or for features that this version lacks: checkpoints.
+const UNSUPPORTED_FLAGS: [(&str, &str); 15] = [
     ("", "cpu-count"),
     ("", "cpu-percent"),
     ("", "io-maxbandwidth"),
@@ -35,15 +35,6 @@ const UNSUPPORTED_FLAGS: [(&str, &str); 24] = [
     ("rmi", "platform"),
     ("start", "checkpoint"),
     ("start", "checkpoint-dir"),
-    ("volume create", "availability"),
-    ("volume create", "group"),
-    ("volume create", "scope"),
-    ("volume create", "secret"),
-    ("volume create", "sharing"),
-    ("volume create", "type"),
-    ("volume ls", "cluster"),
-    ("volume create", "limit-bytes"),
-    ("volume create", "required-bytes"),
 ];
 
 const COMMANDS: &str = "run create ps logs exec attach start stop restart kill pause unpause wait rm inspect events pull \

@@ -19,6 +19,7 @@ pub const CASES: &[Case<()>] = &[
     full("a removal that hangs or fails loses no volume, and does not hold up the daemon", removals),
     full("sockets and files of other users are refused", owners),
     full("a service finds its global volume on whichever node it runs", in_a_cluster),
+    full("a singleton is the only writer of its global volume, even if its node is cut off", singleton),
 ];
 
 fn start(bench: &Fixture, scope: &str) -> (PluginProcess, PathBuf) {
@@ -215,4 +216,24 @@ fn in_a_cluster(_: &()) {
         let text = std::fs::read_to_string(store.join("state/nodes")).unwrap_or_default();
         wait::that(text == format!("{}\n{}\n", bench.nodes.hostname(1), bench.nodes.hostname(2)), text)
     });
+}
+
+fn singleton(_: &()) {
+    let bench = Fixture::with_nodes(3, &[]).with_image();
+    let (nodes, (_plugin, store)) = (&bench.nodes, start(&bench, "global"));
+    let line = "service create -d --name s --no-resolve-image --hostname {{.Node.Hostname}} -l gantry.singleton=true \
+                --mount type=volume,src=state,dst=/d,volume-driver=shelf sample:1 sh -c";
+    let script = "while sleep 0.05; do hostname >>/d/nodes; done";
+    bench.docker().ok_args(&Vec::from_iter(line.split_whitespace().chain([script])));
+    cluster::running(nodes, 1, "s", 1);
+    let old = nodes.container_of("s").0;
+    // The plugin's socket and storage stay reachable from the node.
+    nodes.playground().set_link(old, false).expect("cut the node off");
+    let mut writers = wait::until("another node writes", WAIT_TIMEOUT * 2, || {
+        let text = std::fs::read_to_string(store.join("state/nodes")).unwrap_or_default();
+        let others = text.lines().filter(|line| *line != nodes.hostname(old)).count();
+        wait::that(others >= 20, "not yet").map(|()| Vec::from_iter(text.lines().map(str::to_owned)))
+    });
+    writers.dedup();
+    assert_eq!(writers.len(), 2, "{writers:?}");
 }

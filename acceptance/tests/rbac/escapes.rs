@@ -19,6 +19,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("labels and releases order nothing that their maker may not do", orders),
     full("a team neither runs nor replaces the image of another", images),
     full("a team cannot raise the limits of an init container", init_container_limits),
+    full("a team gets no cluster volume of another, and no secret through its own", cluster_volumes),
     full("a team cannot take over the backups of a removed service", backups),
     full("a team cannot obtain data by creating another service's volume first", volume_names),
 ];
@@ -28,6 +29,26 @@ const SERVICE: &str = "service create -d --no-resolve-image";
 /// Returns scoped Docker clients for teams a and b.
 fn teams(site: &Fixture) -> [Docker; 2] {
     ["a", "b"].map(|team| site.socket(team, &format!("deployer,label=team={team}")))
+}
+
+fn cluster_volumes(site: &Fixture) {
+    let ([a, b], create) = (teams(site), "volume create --driver disks --type mount");
+    site.docker(1).ok(&format!("{create} --label team=b store"));
+    refused(&a, &format!("{create} mine"), "use,kind=plugin,name=disks");
+    assert_eq!([a.ok("volume ls -q"), b.ok("volume ls -q")], ["", "store"]);
+    refused(&a, "volume rm store", "delete,kind=volume");
+    let update = a.call("PUT", "volumes/store?version=0", &json!({"Spec": {"Availability": "drain"}}));
+    has(&update.unwrap_err(), &["delete,kind=volume"]);
+    let mount = |source: &str| format!("{SERVICE} --mount type=cluster,src={source},dst=/d {IMAGE}");
+    for source in ["store", "later", "group:g", "{{.Service.Name}}"] {
+        refused(&a, &mount(source), "use,kind=volume");
+    }
+    b.ok(&mount("store"));
+    b.ok("volume update --availability pause store");
+    succeeds(&b.with_input("secret create key -", b"theirs"));
+    let storage = site.socket("c", "create,kind=volume,name=c* use,kind=plugin");
+    refused(&storage, "volume create --driver c --type mount --secret k=key c1", "use,kind=secret");
+    refused(&storage, "volume create --driver c --type mount --group g c1", "use,kind=volume");
 }
 
 fn backups(site: &Fixture) {
