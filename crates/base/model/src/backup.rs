@@ -67,4 +67,6 @@ pub struct BackupView {
     pub snapshot: String,
     /// The URL of the restic repository.
     pub repository: String,
+    /// Whether the backup has everything that a restore of the service needs now.
+    pub complete: bool,
 }

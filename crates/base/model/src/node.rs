@@ -56,6 +56,9 @@ pub struct Node {
     /// Volumes last reported by the node, or `None` before its first report.
     #[serde(rename = "GantryVolumes", skip_serializing_if = "Option::is_none")]
     pub volumes: Option<crate::shared::Shared<crate::task_volume::Inventory>>,
+    /// The disk space that the node's volumes reserve, as last reported by the node.
+    #[serde(rename = "GantryVolumeSizes", skip_serializing_if = "Option::is_none")]
+    pub volume_sizes: Option<crate::shared::Shared<crate::task_volume::VolumeSizes>>,
     /// How far the node's clock is ahead of the cluster clock, in milliseconds. Negative if it is behind.
     /// Small differences of up to a few seconds are recorded as 0.
     #[serde(rename = "GantryClockSkew", skip_serializing_if = "crate::is_zero")]
@@ -92,6 +95,9 @@ impl fmt::Display for Maintenance {
 /// nodes are full. When tasks must be removed, the tasks on spare nodes are removed first.
 const RESERVE_LABEL: &str = "gantry.reserve";
 
+/// Label that sets how much disk space volumes may reserve on a node, such as `500g`.
+pub const DISK_LABEL: &str = "gantry.disk";
+
 /// Placeholder for the node's cluster address in [`EngineDescription::addresses`].
 pub const ANY_ADDRESS: &str = "0.0.0.0";
 
@@ -107,6 +113,12 @@ impl Node {
     /// Returns whether the node is labeled as spare capacity (`gantry.reserve`).
     pub fn is_reserve(&self) -> bool {
         self.spec.labels.get(RESERVE_LABEL).is_some_and(|value| value != "false")
+    }
+
+    /// Returns how many bytes volumes may reserve on the node, or `None` if that is unknown.
+    pub fn disk_bytes(&self) -> Option<i64> {
+        let set = self.spec.labels.get(DISK_LABEL).and_then(|text| crate::size::parse(text).ok());
+        set.map(u64::cast_signed).or(Some(self.description.resources.disk_bytes).filter(|bytes| *bytes > 0))
     }
 
     /// Returns the node's effective availability. If the node's spec and a maintenance window specify
@@ -223,6 +235,9 @@ pub struct NodeResources {
     /// Memory capacity in bytes.
     #[serde(rename = "MemoryBytes")]
     pub memory_bytes: i64,
+    /// Size in bytes of the file system that stores volumes. 0 if the node does not report it.
+    #[serde(rename = "GantryDiskBytes", skip_serializing_if = "crate::is_zero")]
+    pub disk_bytes: i64,
     /// Generic resources that tasks can reserve.
     #[serde(
         rename = "GenericResources",

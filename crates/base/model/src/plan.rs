@@ -188,6 +188,8 @@ string_enum! {
 pub enum OperationKind {
     /// Runs a shell command in the container.
     Run(String),
+    /// Runs a separate container to completion.
+    Job(JobStep),
     /// Moves the data of the stopped container's volumes to new volumes.
     ClearVolumes,
     /// Uploads the volumes of the running container, so that the backup that follows has less to upload.
@@ -202,6 +204,27 @@ pub enum OperationKind {
     CheckBackup(BackupSource),
     /// Restores a backup to the stopped container's volumes, or to the input of a command.
     Restore(BackupSource),
+}
+
+/// A container that a step runs with the settings of its service.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct JobStep {
+    /// The program and its arguments. Empty means the image's entrypoint and command.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub command: Vec<String>,
+    /// The image. Empty means the service's image.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub image: String,
+    /// Whether the container mounts the volumes of the stopped replica.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub mounts_volumes: bool,
+    /// How often a failed attempt is repeated.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub retries: u32,
+    /// How long one attempt may run, in milliseconds. 0 means the plan's timeout.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub timeout_millis: u64,
 }
 
 /// Identifies a backup and its content.
@@ -219,7 +242,7 @@ pub struct BackupSource {
 impl OperationKind {
     /// Returns whether the operation needs the backup repository.
     pub fn uses_repository(&self) -> bool {
-        !matches!(self, Self::Run(_) | Self::ClearVolumes)
+        !matches!(self, Self::Run(_) | Self::Job(_) | Self::ClearVolumes)
     }
 }
 
@@ -236,6 +259,7 @@ impl std::fmt::Display for Action {
             Self::Hook(hook) => hook.as_str(),
             Self::RunOnPeer(_) => "run-on-peer",
             Self::Execute(OperationKind::Run(_)) => "run",
+            Self::Execute(OperationKind::Job(_)) => "job",
             Self::Execute(OperationKind::ClearVolumes) => "clear-volumes",
             Self::Execute(OperationKind::Preload) => "preload",
             Self::Execute(OperationKind::Backup(_) | OperationKind::BackupSnapshot(_)) => "back-up",
@@ -246,7 +270,7 @@ impl std::fmt::Display for Action {
     }
 }
 
-/// The work of a task that runs a step. Such a task has no container of its own.
+/// The work of a task that runs a step. Only a job has a container of its own.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Operation {

@@ -2,7 +2,7 @@
 
 use crate::http_ingress::all_labels;
 use crate::member::{self, Member};
-use crate::plan::Plan;
+use crate::plan::{JobStep, OperationKind, Plan};
 use crate::service::{Service, ServiceSpec};
 use crate::task::Task;
 
@@ -39,9 +39,29 @@ impl Service {
 }
 
 impl Task {
-    /// Returns whether the task works in another task's container instead of having its own.
+    /// Returns whether the task is a call or a step of a plan. Such a task is not a replica, and works in a
+    /// replica's container unless it is a [`Self::plan_job`].
     pub fn borrows_container(&self) -> bool {
         self.call().is_some() || self.operation.is_some()
+    }
+
+    /// If the task runs a plan's job in its own container, returns the job.
+    pub fn plan_job(&self) -> Option<&JobStep> {
+        match &self.operation.as_ref()?.kind {
+            OperationKind::Job(job) => Some(job),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the task uses resources that a member or a scheduler has reserved, and therefore adds
+    /// nothing to its node's load.
+    pub fn is_on_reservation(&self) -> bool {
+        self.member.is_some() || self.reservation().is_some()
+    }
+
+    /// Returns the name of the scheduler's reservation that the task runs on.
+    pub fn reservation(&self) -> Option<&str> {
+        crate::offer::reservation_of(&self.service_labels)
     }
 
     /// Returns the role that the task's health check reports. Nodes are not trusted to have validated it.

@@ -13,6 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Label that, when `true`, marks a volume as disposable. Such a volume does not pin its service to a node.
 pub const CACHE_LABEL: &str = "gantry.cache";
 
+/// Label that reserves disk space for a volume without limiting its size.
+pub const SIZE_LABEL: &str = "gantry.size";
+
 /// The option of the local driver that sets a volume's size.
 pub const SIZE_OPTION: &str = "size";
 /// The option of the local driver that gives a volume its own file system.
@@ -59,6 +62,10 @@ const SYSTEM_PATHS: [&str; 16] = [
 /// The named volumes of a node, by [`inventory_key`].
 pub type Inventory = BTreeMap<String, LocalVolume>;
 
+/// The bytes that each volume reserves on its node, by [`inventory_key`]. Volumes without a size are omitted.
+/// Of the volumes that share their space, all but one have the size 0.
+pub type VolumeSizes = BTreeMap<String, i64>;
+
 /// The state of a named volume on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LocalVolume {
@@ -90,6 +97,17 @@ pub fn is_node_bound(
     labels: &BTreeMap<String, String>,
 ) -> bool {
     matches!(driver, "" | "local") && has_own_storage(options) && !is_cache(labels)
+}
+
+/// Returns how many bytes a volume with the given driver, options and labels reserves on its node.
+pub fn reserved_bytes(
+    driver: &str,
+    options: &BTreeMap<String, String>,
+    labels: &BTreeMap<String, String>,
+) -> Option<i64> {
+    let text = options.get(SIZE_OPTION).or_else(|| labels.get(SIZE_LABEL))?;
+    let is_local = matches!(driver, "" | "local") && has_own_storage(options);
+    crate::size::parse(text).ok().filter(|bytes| is_local && *bytes > 0).map(u64::cast_signed)
 }
 
 /// Returns whether the local driver stores a volume with these options itself, instead of mounting a device.
@@ -161,6 +179,15 @@ impl Mount {
         let Some(volume) = &self.volume_options else { return self.is_volume() };
         let driver = volume.driver_config.clone().unwrap_or_default();
         self.is_volume() && is_node_bound(&driver.name, &driver.options, &volume.labels)
+    }
+
+    /// Returns how many bytes the volume reserves if this mount creates it.
+    pub fn reserved_bytes(&self) -> Option<i64> {
+        let volume = self.volume_options.as_ref().filter(|_| self.is_volume())?;
+        match &volume.driver_config {
+            Some(driver) => reserved_bytes(&driver.name, &driver.options, &volume.labels),
+            None => reserved_bytes("", &BTreeMap::new(), &volume.labels),
+        }
     }
 
     /// Returns whether the options in this mount describe a volume that supports snapshots.
@@ -268,9 +295,28 @@ impl Task {
     }
 
     /// Returns whether the task's anonymous volumes are kept after the task is removed. They are not kept for
-    /// global services and jobs.
+    /// global services and jobs, except for a plan's job that uses the volumes of a replica.
     pub fn keeps_anonymous_volumes(&self) -> bool {
-        self.slot != 0 && self.work.is_none() && self.job_iteration.is_none()
+        let is_job = self.work.is_some() || self.job_iteration.is_some();
+        self.slot != 0 && !is_job && self.plan_job().is_none_or(|job| job.mounts_volumes)
+    }
+
+    /// Returns the sizes that the task's mounts ask for. Omits a volume whose name depends on the node or on
+    /// the task, because it cannot be matched with the node's report.
+    pub fn volume_sizes(&self) -> VolumeSizes {
+        let sized = |mount: &Mount| {
+            let bytes = mount.reserved_bytes()?;
+            let name = match mount.source.as_str() {
+                "" if self.keeps_anonymous_volumes() => {
+                    let path = crate::container::clean_path(&mount.target);
+                    self.replica().anonymous_volumes().name(&path.to_string_lossy())
+                }
+                source if self.slot == 0 && source.contains("{{") => return None,
+                _ => self.replica().source(mount)?,
+            };
+            (!name.is_empty() && !name.contains(char::is_control)).then(|| (inventory_key(&name), bytes))
+        };
+        self.spec.mounts().iter().filter_map(sized).collect()
     }
 
     /// Returns whether this task must wait for the task `stopping` to exit before it starts. Waiting is
@@ -301,8 +347,7 @@ impl Task {
     /// Returns the volume names and host paths to which the task can write data.
     pub fn writable_data(&self) -> BTreeSet<String> {
         // An invocation of a resident job has no mounts of its own.
-        let (replica, mounts) =
-            (self.replica(), if self.borrows_container() { &[] } else { self.spec.mounts() });
+        let (replica, mounts) = (self.replica(), if self.call().is_some() { &[] } else { self.spec.mounts() });
         let named: Vec<String> = mounts.iter().filter_map(|mount| replica.source(mount)).collect();
         let reported = self.reported_volumes().iter().filter(|volume| !volume.anonymous_path.is_empty());
         let anonymous = self.volumes.iter().filter(|volume| !named.contains(&volume.name)).chain(reported);

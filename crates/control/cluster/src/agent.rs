@@ -37,7 +37,7 @@ use crate::rpc::leader::LeaderClient;
 use gantry_model::id::{NetworkId, NodeId, ReportedContainerId, TaskId};
 use gantry_model::node::{NodeRole, TlsInfo};
 use gantry_model::task::{Goal, Task};
-use gantry_model::task_volume::Inventory;
+use gantry_model::task_volume::{Inventory, VolumeSizes};
 use gantry_planner::Assignment;
 use reports::Reports;
 use std::collections::BTreeSet;
@@ -109,7 +109,7 @@ struct Shared {
     link: watch::Sender<ConnectionState>,
     reports: Arc<Reports>,
     /// Volume inventory last reported to the managers.
-    reported_volumes: tokio::sync::Mutex<Option<Inventory>>,
+    reported_volumes: tokio::sync::Mutex<Option<(Inventory, VolumeSizes)>>,
     disk: Arc<tokio::sync::Mutex<disk::Disk>>,
     stop: CancellationToken,
     tasks: TaskTracker,

@@ -35,6 +35,9 @@ pub trait Controller: Send + 'static {
     /// Whether to block client writes while a plan is computed and committed. Required for invariants that
     /// span several objects, such as quotas.
     const IS_EXCLUSIVE: bool = false;
+    /// Whether the plans assign capacity to tasks. No reservation is made while such a plan is computed and
+    /// committed, because both could take the same capacity.
+    const ASSIGNS_CAPACITY: bool = false;
 
     /// Input collected from outside the store.
     type Observation: Send + 'static;

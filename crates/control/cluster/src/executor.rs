@@ -39,7 +39,7 @@ use gantry_model::secret::{Config, Secret};
 use gantry_model::shared::Shared;
 use gantry_model::task::TaskCondition;
 use gantry_model::task::{Task, TaskContainerStatus, TaskState};
-use gantry_model::task_volume::Inventory;
+use gantry_model::task_volume::{Inventory, VolumeSizes};
 use gantry_model::volume_move::MoveAssignment;
 use gantry_model::volume_standby::StandbyAssignment;
 use gantry_planner::Assignment;
@@ -177,6 +177,11 @@ pub trait Executor: Send + Sync + 'static {
     /// Returns the inventory of this node's named volumes.
     async fn volumes(&self) -> Inventory {
         Inventory::new()
+    }
+
+    /// Returns the disk space that this node's volumes reserve.
+    async fn volume_sizes(&self) -> VolumeSizes {
+        VolumeSizes::new()
     }
 
     /// Returns the job runs whose logs are still stored on this node even though their tasks were removed.

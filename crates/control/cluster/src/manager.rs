@@ -81,6 +81,8 @@ pub struct Manager {
     invitations: Arc<tunnels::Invitations>,
     /// Serializes user writes.
     writes: Arc<Mutex<()>>,
+    /// Serializes scheduling and reservations.
+    capacity: Arc<Mutex<()>>,
     /// Serializes store membership changes.
     membership: Arc<Mutex<()>>,
     /// Held while building a session message for a node.
@@ -125,6 +127,7 @@ impl Manager {
                 executor: Arc::clone(&config.executor),
                 invitations: Arc::default(),
                 writes: Arc::default(),
+                capacity: Arc::default(),
                 membership: Arc::default(),
                 dispatch_lock: Arc::default(),
                 events: config.events,
@@ -299,6 +302,11 @@ impl Manager {
     /// a request and proposing its changes.
     pub async fn exclusive(&self) -> tokio::sync::OwnedMutexGuard<()> {
         Arc::clone(&self.writes).lock_owned().await
+    }
+
+    /// Acquires the lock for assigning the capacity of nodes. Take it before [`Self::exclusive`].
+    pub async fn capacity(&self) -> tokio::sync::OwnedMutexGuard<()> {
+        Arc::clone(&self.capacity).lock_owned().await
     }
 
     /// Acquires the lock that serializes store membership changes.

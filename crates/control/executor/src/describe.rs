@@ -2,13 +2,16 @@
 
 use gantry_api::version::DOCKER_VERSION;
 use gantry_engine::Engine;
-use gantry_linux::host::Host;
+use gantry_linux::host::{Disk, Host};
 use gantry_model::node::{
     EngineDescription, EnginePlugin, NodeDescription, NodePlatform, NodeResources, TlsInfo,
 };
 use gantry_model::service::GenericResource;
 use gantry_plugin::Kind;
 use std::collections::BTreeMap;
+
+/// The size of a file system on ZFS or btrfs varies slightly, which must not keep changing the description.
+const DISK_GRANULARITY: u64 = 64 << 20;
 
 /// The parts of the description that do not change while the daemon runs.
 #[derive(Debug, Clone)]
@@ -39,12 +42,14 @@ impl Description {
             engine.driver_names(kind).into_iter().map(|name| EnginePlugin { r#type: word.to_owned(), name })
         });
         let cpus = i64::try_from(self.host.cpus).unwrap_or(i64::MAX);
+        let disk = Disk::usable(&engine.config().data_dir.join("volumes")).map_or(0, |disk| disk.size);
         NodeDescription {
             hostname: self.hostname.clone(),
             platform: NodePlatform { architecture: self.host.machine.clone(), os: "linux".to_owned() },
             resources: NodeResources {
                 nano_cpus: cpus.saturating_mul(1_000_000_000),
                 memory_bytes: i64::try_from(self.host.memory).unwrap_or(i64::MAX),
+                disk_bytes: i64::try_from(disk - disk % DISK_GRANULARITY).unwrap_or(i64::MAX),
                 generic_resources: crate::generic_resources::offers(&self.resources, &engine.devices()),
             },
             engine: EngineDescription {

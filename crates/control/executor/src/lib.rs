@@ -79,7 +79,7 @@ use gantry_model::node::{Connectivity, NodeDescription};
 use gantry_model::overlay::OverlayState;
 use gantry_model::service::{ContainerSpec, ServiceSpec};
 use gantry_model::task::Task;
-use gantry_model::task_volume::Inventory;
+use gantry_model::task_volume::{Inventory, VolumeSizes};
 use gantry_model::volume_move::MoveAssignment;
 use gantry_model::volume_standby::StandbyAssignment;
 use gantry_network::Networks;
@@ -390,6 +390,10 @@ impl Executor for NodeExecutor {
 
     async fn volumes(&self) -> Inventory {
         self.engine.volumes.inventory().await
+    }
+
+    async fn volume_sizes(&self) -> VolumeSizes {
+        self.engine.volumes.reserved_sizes().await
     }
 
     async fn logged_runs(&self) -> Vec<RunId> {

@@ -2,6 +2,7 @@
 
 use gantry_model::container::Mount;
 use gantry_model::node::Node;
+use gantry_model::offer::ReservedResources;
 use gantry_model::service::TaskSpec;
 use gantry_model::size;
 use std::ops::{Add, AddAssign, Index, Mul, Sub};
@@ -73,6 +74,11 @@ impl Amounts {
         Self::new(node.description.resources.nano_cpus, node.description.resources.memory_bytes)
     }
 
+    /// Returns how much a scheduler's reservation counts against a quota.
+    pub fn of_reservation(has: &ReservedResources) -> Self {
+        Self([has.nano_cpus, has.memory_bytes, has.disk_bytes].map(i128::from))
+    }
+
     /// Returns a task's reservations, which are the basis for fair shares.
     pub fn reserved(spec: &TaskSpec) -> Self {
         spec.reserved().map_or_else(Self::default, |has| Self::new(has.nano_cpus, has.memory_bytes))
@@ -90,8 +96,8 @@ impl Amounts {
         let layer =
             options.flat_map(|host| host.storage_opt.values()).filter_map(|text| size::parse(text).ok());
         let layers = layer.map(|size| i128::from(size) * calls);
-        most.0[Resource::Storage as usize] =
-            layers.chain(volumes(spec).filter_map(size_of).map(i128::from)).sum();
+        let size = |mount: &Mount| size_of(mount).map(i128::from).or(mount.reserved_bytes().map(i128::from));
+        most.0[Resource::Storage as usize] = layers.chain(volumes(spec).filter_map(size)).sum();
         let capacity = Self::reserved(spec);
         Self::by(|resource| most[resource].max(capacity[resource]))
     }

@@ -11,6 +11,7 @@ use crate::labels::ParsedLabels;
 use crate::number_set::NumberSet;
 use crate::object::ClusterNetwork;
 use crate::radix::Radix;
+use crate::resource::{StoredResource, Typed};
 use crate::subnet::{AddressSet, address_of};
 use crate::table::{Handle, Keyed, Table, TableBuilder};
 use gantry_model::id::{NetworkId, NodeId, ServiceId};
@@ -20,7 +21,9 @@ use gantry_model::node::{Node, NodeState};
 use gantry_model::overlay::Transport;
 use gantry_model::service::{PortConfig, PublishMode, Service};
 use gantry_model::task::{Task, TaskState};
+use gantry_resources::Resource as _;
 use gantry_resources::application::LABEL_STACK;
+use gantry_resources::reservation::Reservation as SchedulerReservation;
 use names::NamesBuilder;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -97,7 +100,7 @@ impl Keyed for NetworkUse {
     }
 }
 
-/// Resources held by the tasks and members on a node.
+/// Resources held by the tasks, members and schedulers' reservations on a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeLoad {
     /// Reserved CPU, in billionths of a core.
@@ -112,6 +115,8 @@ pub struct NodeLoad {
     pub leaving: u32,
     /// Number of tasks publishing each host port, by protocol and port number.
     pub host_ports: BTreeMap<(Transport, u16), u32>,
+    /// The names of the schedulers' reservations.
+    pub reservations: BTreeSet<String>,
 }
 
 /// Returns whether a task has been assigned to a node. A global task has a node ID from the moment it is
@@ -156,7 +161,7 @@ impl NodeLoad {
         self.count(task, -1);
     }
 
-    fn count_member(&mut self, reserved: &Reservation, sign: i32) {
+    fn count_reservation(&mut self, reserved: &Reservation, sign: i32) {
         self.nano_cpus = self.nano_cpus.saturating_add(reserved.nano_cpus.saturating_mul(i64::from(sign)));
         self.memory_bytes =
             self.memory_bytes.saturating_add(reserved.memory_bytes.saturating_mul(i64::from(sign)));
@@ -164,8 +169,8 @@ impl NodeLoad {
     }
 
     fn count(&mut self, task: &Task, sign: i32) {
-        if holds_resources(task) && task.member.is_some() {
-            // The member holds the resources, so that they stay reserved between its tasks.
+        if holds_resources(task) && task.is_on_reservation() {
+            // The reservation holds the resources, so that they stay reserved between its tasks.
             self.active = self.active.saturating_add_signed(if is_live(task) { sign } else { 0 });
         } else if holds_resources(task) {
             if let Some(reserved) = task.spec.reserved() {
@@ -457,7 +462,21 @@ impl Indexes {
         if !member.node_id.is_empty() && member.reservation != Reservation::default() {
             let node =
                 self.by_node.entry(member.node_id.as_str(), |key| NodeTasks { key, ..NodeTasks::default() });
-            node.load.count_member(&member.reservation, if matches!(mark, Mark::Use) { 1 } else { -1 });
+            node.load.count_reservation(&member.reservation, if matches!(mark, Mark::Use) { 1 } else { -1 });
+        }
+    }
+
+    /// Adds a resource to the indexes if `sign` is 1, or removes it if `sign` is -1.
+    pub fn resource(&mut self, stored: &StoredResource, sign: i8) {
+        self.accounts.resource(stored, sign);
+        if stored.raw.kind == SchedulerReservation::KIND
+            && let Ok(Typed { metadata, spec, .. }) = stored.typed::<SchedulerReservation>()
+        {
+            self.accounts.reservation(spec, sign);
+            let node = self.by_node.entry(spec.node_id.as_str(), |key| NodeTasks { key, ..NodeTasks::default() });
+            node.load.count_reservation(&spec.resources.held(), sign.into());
+            node.load.reservations.remove(&metadata.name);
+            node.load.reservations.extend((sign > 0).then(|| metadata.name.clone()));
         }
     }
 

@@ -20,6 +20,7 @@ use gantry_resources::application::Application;
 use gantry_resources::backup_config::BackupConfig;
 use gantry_resources::certificate::Certificate;
 use gantry_resources::release::Release;
+use gantry_resources::reservation::Reservation;
 use gantry_resources::silence::Silence;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
@@ -41,6 +42,7 @@ pub static KINDS: &[Kind] = &[
     Kind::new::<Class>(),
     Kind::new::<Quota>(),
     Kind::new::<Release>(),
+    Kind::new::<Reservation>(),
     Kind::new::<Silence>(),
     Kind::new::<Volume>(),
     Kind::new::<VolumeMove>(),
@@ -131,6 +133,14 @@ impl Admission for Application {
 
 impl Admission for Release {
     const IS_MANAGED: bool = true;
+}
+
+impl Admission for Reservation {
+    const IS_MANAGED: bool = true;
+
+    fn users(state: &State, name: &str) -> Vec<String> {
+        crate::reservation::users(state, name)
+    }
 }
 
 impl Admission for Volume {

@@ -11,6 +11,7 @@
 //! - Data structures: [`table`], [`radix`], [`number_set`] and [`subnet`].
 //! - Client requests: [`find`], [`validate`], [`edit`], [`write`](mod@write) and [`error`].
 //! - Planning: [`plan`](mod@plan) runs the private `allocator`, `orchestrator` and `scheduler`.
+//! - Capacity: [`reservation`].
 //! - Derived views: [`assignment`](mod@assignment), [`status`] and [`usage`].
 //! - Workloads: [`application`], [`job`], [`schedule`], [`autoscaler`] and [`live_migration`].
 //! - Stateful services: [`member`], [`plans`], [`plan_spec`] and [`affinity`].
@@ -85,6 +86,7 @@ mod plan_status;
 pub mod qos_class;
 mod quota;
 pub mod radix;
+pub mod reservation;
 pub mod resource;
 pub mod schedule;
 mod scheduler;

@@ -4,15 +4,17 @@
 //! - `capacity` computes the resources available to an owner.
 //! - `session` generates a subscriber's events: offers, rescinds and task updates.
 //! - `launch` validates and accepts tasks.
+//! - `operation` changes reservations and persistent volumes.
 //! - `report` derives task states.
 //!
 //! Offers are optimistic: they are derived from the state, reserve nothing and are not stored, so a scheduler
 //! that hoards them or crashes blocks no one. Each task is a transient job with one run, and only the planner
 //! assigns it to a node. Capacity therefore cannot be allocated twice, and quotas and fair shares apply as
-//! usual.
+//! usual. A scheduler that needs resources to outlast its tasks makes a [`crate::reservation`].
 
 mod capacity;
 mod launch;
+mod operation;
 mod report;
 mod session;
 

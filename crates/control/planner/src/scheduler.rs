@@ -282,7 +282,7 @@ fn assign(
 
 /// Returns whether the task's requirements depend on its slot and on the tasks placed before it.
 fn is_scheduled_alone(task: &Task) -> bool {
-    task.cluster_sources().next().is_some()
+    task.cluster_sources().next().is_some() || !task.volume_sizes().is_empty()
 }
 
 /// Schedules tasks that are pinned to a node, such as global tasks and network attachments.

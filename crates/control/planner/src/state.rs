@@ -540,14 +540,14 @@ impl State {
     fn put_resource(&mut self, index: u64, resource: RawResource) {
         self.remove_resource(index, &resource.key());
         let stored = Arc::new(StoredResource::new(resource));
-        self.indexes.accounts.add_resource(&stored);
+        self.indexes.resource(&stored, 1);
         self.resources.insert(stored);
     }
 
     fn remove_resource(&mut self, index: u64, key: &ResourceKey) {
         self.indexes.resources_touched = index;
-        self.indexes.accounts.remove_resource(key);
         if let Some(old) = self.resources.remove(key) {
+            self.indexes.resource(&old, -1);
             self.carriers.remove(old.raw.metadata.id.as_str());
         }
     }

@@ -38,7 +38,7 @@ pub type Users = BTreeMap<String, User>;
 /// The wire form of [`Users`], with descriptions such as `service web`.
 pub type Descriptions = BTreeMap<String, String>;
 
-/// A service, job, rollback target or volume move that needs an object.
+/// A service, job, rollback target, volume move or reservation that needs an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum User {
     /// The service with this name, whether or not it has tasks.
@@ -49,6 +49,8 @@ pub enum User {
     Rollback(String),
     /// A move of the named volume.
     Move(String),
+    /// The scheduler's reservation with this name.
+    Reservation(String),
     /// A service in an application release that is retained for rollback.
     Release {
         /// The name of the release.
@@ -61,20 +63,21 @@ pub enum User {
 }
 
 impl User {
-    /// Returns the name of the service, job or move.
+    /// Returns the name of the service, job, move or reservation.
     pub fn service(&self) -> &str {
         match self {
             Self::Service(service)
             | Self::Job(service)
             | Self::Rollback(service)
             | Self::Move(service)
+            | Self::Reservation(service)
             | Self::Release { service, .. } => service,
         }
     }
 
     /// Returns whether the object is needed now, as opposed to only after a rollback.
     pub fn is_current(&self) -> bool {
-        matches!(self, Self::Service(_) | Self::Job(_) | Self::Move(_))
+        matches!(self, Self::Service(_) | Self::Job(_) | Self::Move(_) | Self::Reservation(_))
     }
 
     /// Returns whether this reference blocks the removal of a network, secret or config. The removal cannot
@@ -88,7 +91,7 @@ impl User {
     ///   first and is unaware of releases.
     pub fn prevents_removal(&self, state: &State) -> bool {
         match self {
-            Self::Service(_) | Self::Job(_) | Self::Move(_) => true,
+            Self::Service(_) | Self::Job(_) | Self::Move(_) | Self::Reservation(_) => true,
             Self::Rollback(_) => false,
             Self::Release { application, .. } => state.services_of_stack(application).next().is_some(),
         }
@@ -101,6 +104,7 @@ impl fmt::Display for User {
             Self::Service(_) => "service",
             Self::Job(_) => "job",
             Self::Move(_) => "the move of volume",
+            Self::Reservation(_) => "reservation",
             Self::Rollback(_) => "a rollback of",
             Self::Release { .. } => "a release of",
         };
@@ -278,6 +282,8 @@ fn images(state: &State, names: &BTreeSet<String>) -> Users {
         // An image ID takes precedence, since the name may now refer to a newer image.
         let image = if container.image_id.is_empty() { &container.image } else { &container.image_id };
         let images = container.mounted_images().chain(container.init_images().map(String::as_str));
+        let plans = referrer.service().and_then(|service| state.labels(&service.id).valid_plans());
+        let images = images.chain(plans.into_iter().flat_map(|plans| plans.images()).map(String::as_str));
         let images = images.chain([image.as_str()]).filter(|image| seen.insert(*image));
         for name in images.flat_map(forms).filter(|name| names.contains(name)) {
             found.entry(name).or_insert_with(|| referrer.user(state));
@@ -340,6 +346,11 @@ pub fn volumes(state: &State, node: &NodeId, names: &BTreeSet<String>, scope: Sc
     for item in state.resources().all::<VolumeMove>() {
         for name in item.status.volumes_on(node).filter(|name| names.contains(*name)) {
             found.insert(name.clone(), User::Move(item.metadata.name.clone()));
+        }
+    }
+    for item in crate::reservation::on_node(state, node) {
+        for name in item.spec.resources.volumes.keys().filter(|name| names.contains(*name)) {
+            found.insert(name.clone(), User::Reservation(item.metadata.name.clone()));
         }
     }
     found

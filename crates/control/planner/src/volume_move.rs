@@ -39,6 +39,7 @@ use crate::error::ValidationError;
 use crate::index::{holds_resources, wanted};
 use crate::object::ObjectRef;
 use crate::orchestrator::evict;
+use crate::reservation::{self, Disk};
 use crate::resource::Typed;
 use crate::state::State;
 use crate::status::{answers, latest_tasks};
@@ -149,6 +150,12 @@ fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
     let volumes = volumes.collect::<Result<Vec<_>>>()?;
     let check = |target: &Node| {
         check_vacant(state, target, &volumes)?;
+        // A volume may have grown beyond the size in its mounts.
+        let disk = Disk::new(state, target);
+        let sizes = reservation::reported_sizes(source, volumes.iter().map(|it| it.name.as_str()));
+        if let Some(reason) = disk.shortage(disk.needed(&sizes)) {
+            return refuse(format!("on node {}, {reason}", target.description.hostname));
+        }
         group.check_target(state, &group.records, target)
     };
     let target = if item.spec.node_id.is_empty() {
@@ -178,6 +185,9 @@ fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
 /// Checks that a volume can be moved, and computes the data ID that the volume will have on the target node.
 fn moved_volume(state: &State, source: &Node, name: &str, move_id: &str) -> Result<MovedVolume> {
     let host = &source.description.hostname;
+    if let Some(holder) = reservation::with_volume(state, name) {
+        return refuse(format!("volume {name} belongs to reservation {} on node {host}", holder.metadata.name));
+    }
     let expects_other = |id: &str| {
         crate::volume::records(state, name)
             .any(|it| it.spec.node_id == source.id && !it.spec.id.is_empty() && it.spec.id != id)

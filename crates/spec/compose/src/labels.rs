@@ -284,9 +284,17 @@ pub const GROUPS: &[Group] = &[
         label("gantry.reserve", &[], "true",
             "Schedule tasks on this node only if no other node has capacity"),
     ] },
+    Group { title: "Disk capacity", applies_to: "nodes", guide: "guides/volumes.md", labels: &[
+        label("gantry.disk", &[], "SIZE",
+            "How much disk space volumes may reserve on this node. The default is the size of the file system"),
+    ] },
     Group { title: "TLS certificates", applies_to: "secrets", guide: "guides/http-ingress.md", labels: &[
         label("gantry.http.certificate", &[], "true",
             "Marks a secret that contains a PEM certificate chain and private key for the HTTP ingress"),
+    ] },
+    Group { title: "Disk reservations", applies_to: "volumes", guide: "guides/volumes.md", labels: &[
+        label("gantry.size", &[], "SIZE",
+            "Reserves disk space for the volume on its node, without limiting the volume's size"),
     ] },
     Group { title: "Cache volumes", applies_to: "volumes", guide: "guides/volumes.md", labels: &[
         label("gantry.cache", &[], "true",

@@ -1,7 +1,7 @@
 //! Resource offers for external schedulers (docs/guides/custom-schedulers.md).
 
 use crate::content::{Empty, Json, JsonLines};
-use gantry_model::offer::{Event, Report};
+use gantry_model::offer::{Event, OfferOperation, Report};
 use gantry_model::service::ServiceSpec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ endpoints! {
         name: String,
     } body(Subscription) -> 200 JsonLines<Event>;
 
-    /// Accepts an offer and launches tasks on its node.
+    /// Accepts an offer: changes the reservations on its node, and launches tasks there.
     AcceptOffer: POST "/gantry/schedulers/{name}/accept" {
         /// The name of the scheduler.
         name: String,
@@ -83,6 +83,8 @@ pub struct Subscription {
 pub struct Acceptance {
     /// The ID of the offer.
     pub offer: String,
+    /// Changes to reservations and persistent volumes, which are applied in order before the tasks launch.
+    pub operations: Vec<OfferOperation>,
     /// Tasks to launch, each given as a service spec.
     pub tasks: Vec<ServiceSpec>,
 }
@@ -111,6 +113,6 @@ pub struct Refusal {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Launched {
-    /// Warnings about ignored request fields.
+    /// Warnings about ignored request fields, and about destroyed volumes whose data is still on their node.
     pub warnings: Vec<String>,
 }

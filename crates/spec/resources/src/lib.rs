@@ -5,8 +5,8 @@
 //! parse are preserved. Typed access goes through the [`Resource`] trait.
 //!
 //! Kinds are registered in `gantry_planner::kinds`. This crate defines the kinds that clients also need:
-//! [`application`], [`backup_config`], [`release`], [`certificate`], [`silence`], [`volume`] and
-//! [`volume_move`]. The [`constraint`] module evaluates placement constraints.
+//! [`application`], [`backup_config`], [`release`], [`certificate`], [`reservation`], [`silence`],
+//! [`volume`] and [`volume_move`]. The [`constraint`] module evaluates placement constraints.
 //!
 //! # Examples
 //!
@@ -30,6 +30,7 @@ pub mod constraint;
 pub mod ingress_config;
 mod raw;
 pub mod release;
+pub mod reservation;
 mod resource;
 pub mod silence;
 pub mod volume;

@@ -51,7 +51,8 @@ impl Agent {
     pub(crate) async fn report_volumes(&self) -> Result<()> {
         // Hold the lock so that inventories are delivered in order.
         let mut reported = self.shared.reported_volumes.lock().await;
-        let volumes = self.shared.config.executor.volumes().await;
+        let executor = &self.shared.config.executor;
+        let volumes = (executor.volumes().await, executor.volume_sizes().await);
         if reported.as_ref() == Some(&volumes) {
             return Ok(());
         }

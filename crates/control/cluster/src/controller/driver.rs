@@ -167,6 +167,7 @@ async fn step<C: Controller>(
     observation: C::Observation,
     term: &Term,
 ) -> Option<(C, Outcome)> {
+    let _capacity = if C::ASSIGNS_CAPACITY { Some(term.manager.capacity().await) } else { None };
     let exclusive = if C::IS_EXCLUSIVE { Some(term.manager.exclusive().await) } else { None };
     let (state, now, begun): (Arc<State>, Timestamp, _) =
         (term.state(), term.manager.store.now(), Instant::now());

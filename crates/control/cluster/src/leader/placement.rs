@@ -12,6 +12,7 @@ pub struct Placement(Planner);
 impl Controller for Placement {
     const NAME: &'static str = "placement";
     const IS_CPU_BOUND: bool = true;
+    const ASSIGNS_CAPACITY: bool = true;
     type Observation = Ids;
     type Effect = Infallible;
 

@@ -20,7 +20,7 @@ use gantry_model::id::{NodeId, TaskId};
 use gantry_model::job::RunId;
 use gantry_model::node::{Connectivity, Node, NodeDescription, NodeState, TlsInfo};
 use gantry_model::task::TaskStatus;
-use gantry_model::task_volume::Inventory;
+use gantry_model::task_volume::{Inventory, VolumeSizes};
 use gantry_model::volume_move::MoveReport;
 use gantry_model::volume_standby::StandbyReport;
 use gantry_planner::failure_detector::judge_data_path;
@@ -524,14 +524,18 @@ impl Dispatcher for DispatcherService {
 
     async fn report_volumes(&self, request: Request<Payload>) -> Result<Response<Empty>, Status> {
         let subject = self.admit(&request)?;
-        let volumes: Inventory = status::parse(&request.get_ref().data, "the node's volume inventory")?;
+        let (volumes, sizes): (Inventory, VolumeSizes) = status::parse(&request.get_ref().data, "the node's volume inventory")?;
         if request.get_ref().data.len() > MAX_INVENTORY_BYTES {
             return Err(status(Error::precondition(format!(
                 "the node's volume inventory exceeds {MAX_INVENTORY_BYTES} bytes"
             ))));
         }
-        let volumes = Some(volumes.into());
-        let change = |node: &mut Node| std::mem::replace(&mut node.volumes, volumes.clone()) != volumes;
+        let new = (Some(volumes.into()), (!sizes.is_empty()).then(|| sizes.into()));
+        let change = |node: &mut Node| {
+            let old = (node.volumes.take(), node.volume_sizes.take());
+            (node.volumes, node.volume_sizes) = new.clone();
+            old != new
+        };
         self.manager.change_node(&subject.node_id, change).await.map_err(|e| self.manager.refused(e))?;
         Ok(Response::new(Empty {}))
     }

@@ -7,7 +7,8 @@ use crate::resource::StoredResource;
 use crate::table::{Keyed, Table};
 use gantry_model::service::Service;
 use gantry_model::task::Task;
-use gantry_resources::{Resource, ResourceKey};
+use gantry_resources::Resource;
+use gantry_resources::reservation::Reservation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ pub(crate) struct Account {
     pub owner: String,
     /// Number of services and jobs.
     pub services: u64,
-    /// Quota usage of the assigned, non-terminal tasks.
+    /// Quota usage of the assigned, non-terminal tasks and of the schedulers' reservations.
     pub held: Amounts,
     /// Reservations of the assigned tasks that are meant to run.
     pub reserved: Amounts,
@@ -98,7 +99,7 @@ impl Accounts {
         let owner = &task.spec.owner;
         let is_plain =
             owner.is_empty() && task.spec.resources.reservations.is_none() && task.spec.class.is_none();
-        if is_plain || !holds_resources(task) {
+        if is_plain || !holds_resources(task) || task.reservation().is_some() {
             return;
         }
         let reserved = Amounts::reserved(&task.spec);
@@ -128,19 +129,23 @@ impl Accounts {
         }
     }
 
-    /// Indexes a resource if it is a quota.
-    pub(crate) fn add_resource(&mut self, stored: &StoredResource) {
+    /// Adds a reservation to its owner's account if `sign` is 1, or subtracts it if `sign` is -1.
+    pub(crate) fn reservation(&mut self, reservation: &Reservation, sign: i8) {
+        let has = &reservation.resources;
+        self.change(&reservation.owner, |account| {
+            account.held += Amounts::of_reservation(has) * sign.into();
+            account.reserved += Amounts::new(has.nano_cpus, has.memory_bytes) * sign.into();
+        });
+    }
+
+    /// If a resource is a quota, adds it to the index if `sign` is 1, or removes it if `sign` is -1.
+    pub(crate) fn resource(&mut self, stored: &StoredResource, sign: i8) {
         if stored.raw.kind == Quota::KIND
             && let Ok(quota) = stored.typed::<Quota>()
         {
-            Arc::make_mut(&mut self.quotas).insert(quota.metadata.name.clone(), *quota.spec);
-        }
-    }
-
-    /// Removes a resource from the index if it is a quota.
-    pub(crate) fn remove_resource(&mut self, key: &ResourceKey) {
-        if key.kind == Quota::KIND {
-            Arc::make_mut(&mut self.quotas).remove(&key.name);
+            let quotas = Arc::make_mut(&mut self.quotas);
+            quotas.remove(&quota.metadata.name);
+            quotas.extend((sign > 0).then(|| (quota.metadata.name.clone(), *quota.spec)));
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Every session starts with the states of all tasks, so nothing is lost when a connection drops or a manager
 //! fails.
 
-use super::capacity::Capacity;
+use super::capacity::{Capacity, Free};
 use crate::amounts::{Amounts, Resource};
 use crate::maintenance::Window;
 use crate::state::State;
@@ -12,6 +12,7 @@ use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::{Maintenance, Node};
 use gantry_model::offer::{Event, Offer, Progress, Report};
 use gantry_model::time::Time;
+use gantry_resources::reservation::Reservation;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -37,12 +38,13 @@ pub struct SubscribeRequest {
 }
 
 /// A temporary suppression of offers for one node.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct DeclineFilter {
     until: Time,
     /// The node's free capacity at the time of the offer. If the node's free capacity grows beyond this
-    /// amount, the node is offered again before the filter expires.
-    free: Amounts,
+    /// amount, or the scheduler's reservations there change, the node is offered again before the filter
+    /// expires.
+    free: Free,
 }
 
 /// The state of one scheduler subscription.
@@ -53,7 +55,7 @@ pub struct Session {
     /// are invalid.
     name: String,
     made: u64,
-    offers: BTreeMap<NodeId, (Offer, Amounts)>,
+    offers: BTreeMap<NodeId, (Offer, Free)>,
     refusals: HashMap<NodeId, DeclineFilter>,
     /// Time until which all offers are suppressed.
     rests_until: Option<Time>,
@@ -121,7 +123,7 @@ impl Session {
         self.rests_until.take_if(|until| *until <= now);
         if self.rests_until.is_none() {
             let owner = self.request.owner.clone();
-            let capacity = Capacity::new(state, &owner);
+            let capacity = Capacity::new(state, &owner, now);
             let allowed = self.rescind(state, &capacity, now, &mut events);
             self.offer(state, &capacity, allowed, now, &mut events);
         }
@@ -170,11 +172,15 @@ impl Session {
         events: &mut Vec<Event>,
     ) -> Amounts {
         let mut allowed = capacity.allowed();
-        self.offers.retain(|node, (offer, _)| {
-            let offered = Amounts::new(offer.nano_cpus, offer.memory_bytes);
-            let reason = match state.node(node).and_then(|node| capacity.on(node)) {
+        self.offers.retain(|node, (offer, was)| {
+            let amounts = [offer.nano_cpus, offer.memory_bytes, offer.disk_bytes];
+            let offered = Amounts::by(|resource| amounts[resource as usize].into());
+            let reason = match state.node(node).and_then(|node| capacity.on(node, &self.request.scheduler)) {
                 None => "the node is not accepting tasks",
-                Some(free) if !offered.fits(free) => "the capacity is no longer available",
+                Some(free) if !offered.fits(free.amounts) || !free.taken_ports.is_subset(&was.taken_ports) => {
+                    "the capacity is no longer available"
+                }
+                Some(free) if free.reservations != was.reservations => "the reservations have changed",
                 Some(_) if !offered.fits(allowed) => "the quota is exhausted",
                 Some(free) if offer.expires <= now.timestamp() => {
                     // Move this node to the back of the queue.
@@ -203,13 +209,15 @@ impl Session {
     ) {
         let least =
             Amounts::new(self.request.nano_cpus.max(MIN_OFFER.0), self.request.memory_bytes.max(MIN_OFFER.1));
-        if self.offers.len() >= MAX_OFFERS || !least.fits(allowed) {
+        // Reservations are offered even when they have used up the quota.
+        let has_reservations = state.resources().all::<Reservation>().any(|it| it.spec.scheduler == self.request.scheduler);
+        if self.offers.len() >= MAX_OFFERS || !least.fits(allowed) && !has_reservations {
             return;
         }
         let (nodes, mut windows) = (self.candidates(state, capacity, least, now), None);
         for (node, free) in nodes.into_iter().take(MAX_OFFERS - self.offers.len()) {
-            let offered = Amounts::by(|resource| free[resource].min(allowed[resource]).max(0));
-            if !least.fits(offered) {
+            let offered = Amounts::by(|resource| free.amounts[resource].min(allowed[resource]).max(0));
+            if !least.fits(offered) && free.reservations.is_empty() {
                 break;
             }
             allowed = allowed - offered;
@@ -222,6 +230,9 @@ impl Session {
                 labels: node.spec.labels.clone(),
                 nano_cpus: offered.api_value(Resource::Cpu),
                 memory_bytes: offered.api_value(Resource::Memory),
+                disk_bytes: offered.api_value(Resource::Storage),
+                ports: free.ports(),
+                reservations: free.reservations.clone(),
                 reserved: node.owner().is_some(),
                 maintenance: windows
                     .iter()
@@ -234,25 +245,31 @@ impl Session {
         }
     }
 
-    /// Returns the nodes to offer, with the owner's dedicated nodes first and reserve nodes last. Within each
-    /// group, the least recently offered node comes first.
+    /// Returns the nodes to offer, in this order: those with the scheduler's reservations, the owner's
+    /// dedicated nodes, other nodes, and reserve nodes. Within each group, the least recently offered node comes first.
     fn candidates<'s>(
         &self,
         state: &'s State,
         capacity: &Capacity<'_>,
         least: Amounts,
         now: Time,
-    ) -> Vec<(&'s Node, Amounts)> {
-        let open = state.nodes().iter().filter_map(|node| Some((node.as_ref(), capacity.on(node)?)));
-        let is_wanted = |(node, free): &(&Node, Amounts)| {
-            let is_refused = |refusal: &DeclineFilter| refusal.until > now && free.fits(refusal.free);
-            least.fits(*free)
+    ) -> Vec<(&'s Node, Free)> {
+        let scheduler = &self.request.scheduler;
+        let open = state.nodes().iter().filter_map(|node| Some((node.as_ref(), capacity.on(node, scheduler)?)));
+        let is_wanted = |(node, free): &(&Node, Free)| {
+            let is_refused = |DeclineFilter { until, free: was }: &DeclineFilter| {
+                *until > now
+                    && Amounts::by(|it| free.amounts[it].max(0)).fits(was.amounts)
+                    && free.reservations == was.reservations
+            };
+            (least.fits(free.amounts) || !free.reservations.is_empty())
                 && !self.offers.contains_key(&node.id)
                 && !self.refusals.get(&node.id).is_some_and(is_refused)
         };
         let mut nodes: Vec<_> = open.filter(is_wanted).collect();
-        nodes.sort_by_cached_key(|(node, _)| {
+        nodes.sort_by_cached_key(|(node, free)| {
             (
+                free.reservations.is_empty(),
                 node.owner().is_none(),
                 node.is_reserve(),
                 self.refusals.get(&node.id).map(|refusal| refusal.until),

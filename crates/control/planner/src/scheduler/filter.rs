@@ -9,6 +9,7 @@ use crate::eligibility::{is_named, is_open, runs_platform};
 use crate::encryption::is_encrypted;
 use crate::index::{NodeLoad, holds_resources, is_live};
 use crate::object::ClusterNetwork;
+use crate::reservation::{Claim, Disk};
 use crate::state::State;
 use gantry_model::container::DeviceRequest;
 use gantry_model::id::ServiceId;
@@ -17,6 +18,7 @@ use gantry_model::node::{Node, NodePlatform};
 use gantry_model::overlay::Transport;
 use gantry_model::service::{GenericResource, HostOptions};
 use gantry_model::task::{Task, TaskState};
+use gantry_model::task_volume::VolumeSizes;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
@@ -49,6 +51,10 @@ pub struct Requirements {
     pub constraints: Option<Constraints>,
     platforms: Vec<NodePlatform>,
     ports: Vec<Port>,
+    /// The sizes of the task's volumes. Their names may differ between slots.
+    pub disk: VolumeSizes,
+    /// What the task takes from a scheduler's reservation.
+    claim: Option<Claim>,
     /// Maximum number of the service's tasks per node, or 0 for no limit.
     pub max_replicas: u64,
     /// The task's owner, which determines the dedicated nodes that the task may use. `None` if the
@@ -93,6 +99,7 @@ impl PartialEq for Requirements {
     fn eq(&self, other: &Self) -> bool {
         self.key() == other.key()
             && self.owner == other.owner
+            && (&self.disk, &self.claim) == (&other.disk, &other.claim)
             && self.affinity == other.affinity
             && (self.max_replicas == 0 || self.service == other.service)
     }
@@ -111,9 +118,12 @@ impl std::hash::Hash for Requirements {
 impl Requirements {
     /// Collects a task's requirements.
     pub fn for_task(state: &State, task: &Task) -> Self {
-        let reserved = task.spec.reserved().unwrap_or_default();
+        let (mut reserved, claim) = (task.spec.reserved().unwrap_or_default(), Claim::for_task(task));
+        if claim.is_some() {
+            (reserved.nano_cpus, reserved.memory_bytes) = (0, 0);
+        }
         let placement = &task.spec.placement;
-        let ports = task.host_ports.iter().filter(|port| port.published_port != 0);
+        let ports = task.host_ports.iter().filter(|port| port.published_port != 0 && claim.is_none());
         Self {
             service: task.service_id.clone(),
             slot: task.slot,
@@ -137,6 +147,8 @@ impl Requirements {
             constraints: Constraints::parse(&placement.constraints).ok(),
             platforms: placement.platforms.clone(),
             ports: ports.map(|port| (port.protocol, port.published_port)).collect(),
+            disk: task.volume_sizes(),
+            claim,
             max_replicas: placement.max_replicas,
             owner: (task.slot != 0).then(|| task.spec.owner.clone()),
         }
@@ -176,6 +188,12 @@ impl Requirements {
     /// Returns `false` if `node` is dedicated to another owner.
     pub fn may_use(&self, node: &Node) -> bool {
         self.owner.as_deref().is_none_or(|owner| node.owner().is_none_or(|own| own == owner))
+    }
+
+    /// Returns whether a node has the disk space and the reservation that the task needs.
+    pub fn find_reserved(&self, state: &State, node: &Node) -> bool {
+        let seen = NodeWithLoad { state, node, load: None };
+        Filter::Disk.passes(self, seen) && Filter::Reservation.passes(self, seen)
     }
 
     /// Returns whether the task publishes host ports.
@@ -264,6 +282,10 @@ pub enum Filter {
     Reserved,
     /// The node has insufficient unreserved CPU, memory or generic resources.
     Resources,
+    /// The node has insufficient unreserved disk space for the task's volumes.
+    Disk,
+    /// The task runs on a scheduler's reservation that is on another node or is used up.
+    Reservation,
     /// The node lacks a driver for volumes, logs or networks.
     Plugins,
     /// The node lacks a device.
@@ -289,10 +311,12 @@ pub enum Filter {
 
 impl Filter {
     /// All filters, in the order in which they are applied.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 15] = [
         Self::Ready,
         Self::Reserved,
         Self::Resources,
+        Self::Disk,
+        Self::Reservation,
         Self::Plugins,
         Self::Devices,
         Self::Constraints,
@@ -315,6 +339,11 @@ impl Filter {
             Self::Ready => is_open(node),
             Self::Reserved => needs.may_use(node),
             Self::Resources => has_resources(needs, node, load) && needs.find_generic(seen),
+            Self::Disk => {
+                let disk = (!needs.disk.is_empty()).then(|| Disk::new(seen.state, node));
+                disk.is_none_or(|disk| disk.shortage(disk.needed(&needs.disk)).is_none())
+            }
+            Self::Reservation => needs.claim.as_ref().is_none_or(|it| it.obstacle(seen.state, &node.id).is_none()),
             Self::Plugins => needs.plugins_missing_on(node).next().is_none(),
             Self::Devices => needs
                 .kind
@@ -348,6 +377,8 @@ impl Filter {
             Self::Ready => format!("{on} not available for new tasks"),
             Self::Reserved => format!("{on} reserved for another owner"),
             Self::Resources => format!("insufficient resources on {on}"),
+            Self::Disk => format!("insufficient unreserved disk space for volumes on {on}"),
+            Self::Reservation => format!("reservation missing or in use on {on}"),
             Self::Plugins => format!("missing plugin on {on}"),
             Self::Devices => format!("requested devices not available on {on}"),
             Self::Constraints => format!("scheduling constraints not satisfied on {on}"),

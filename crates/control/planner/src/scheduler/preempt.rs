@@ -26,8 +26,9 @@ pub struct Claims {
     first: BTreeMap<String, (i32, String)>,
 }
 
+/// Returns the CPU and memory that a task adds to its node's load.
 fn reserved(task: &Task) -> (i64, i64) {
-    task.spec.reserved().map_or((0, 0), |has| (has.nano_cpus, has.memory_bytes))
+    task.spec.reserved().filter(|_| !task.is_on_reservation()).map_or((0, 0), |has| (has.nano_cpus, has.memory_bytes))
 }
 
 /// Returns a task's priority. Service tasks outrank all jobs.
@@ -129,12 +130,14 @@ impl Claims {
         }
         let (has, promised) =
             (&node.description.resources, self.nominated.get(&node.id).copied().unwrap_or_default());
-        let mut free = (has.nano_cpus - promised.0, has.memory_bytes - promised.1);
+        let load = seen.load.map_or((0, 0), |load| (load.nano_cpus, load.memory_bytes));
+        let mut free = (has.nano_cpus - promised.0 - load.0, has.memory_bytes - promised.1 - load.1);
         let without =
             |free: (i64, i64), other: &Task| (free.0 - reserved(other).0, free.1 - reserved(other).1);
-        let staying = state.tasks_of_node(&node.id).filter(|other| holds_resources(other) && is_live(other));
-        let (mut lesser, others): (Vec<_>, Vec<_>) = staying.cloned().partition(|other| may_stop(other));
-        free = others.iter().fold(free, |free, other| without(free, other));
+        let holding = state.tasks_of_node(&node.id).filter(|other| holds_resources(other));
+        let mut lesser: Vec<_> = holding.filter(|other| !is_live(other) || may_stop(other)).cloned().collect();
+        free = lesser.iter().map(|other| reserved(other)).fold(free, |free, it| (free.0 + it.0, free.1 + it.1));
+        lesser.retain(|other| is_live(other));
         if !needs.fit_into(free.0, free.1) {
             return None;
         }

@@ -52,6 +52,8 @@ impl QuotaCheck {
     /// Creates the check for tasks with the same template as `task`.
     pub fn for_task(state: &State, task: &Task) -> Self {
         let quota = state.indexes.accounts.quotas().get(&task.spec.owner);
+        // A reservation already counts against the quota.
+        let quota = quota.filter(|_| task.reservation().is_none());
         Self(quota.map(|quota| QuotaState { quota: *quota, cost: Amounts::cost(&task.spec), slots: None }))
     }
 

@@ -215,6 +215,7 @@ fn has_capacity(
         && (needs.generic.is_empty() || needs.find_generic(NodeWithLoad::new(&draft.state, node)))
         && (!needs.has_ports() || Filter::HostPorts.passes(needs, NodeWithLoad::new(&draft.state, node)))
         && needs.volumes.claims_on(node).is_ok()
+        && needs.find_reserved(&draft.state, node)
         && (needs.affinity.is_empty()
             || Filter::Affinity.passes(needs, NodeWithLoad::new(&draft.state, node)))
 }

@@ -36,7 +36,9 @@ pub(super) fn place_successors(
 ) {
     let first = group.first(draft).filter(|task| !task.spec.handover.is_empty());
     let Some(first) = first.filter(|_| draft.blocked(service).is_none()) else { return };
-    let (needs, joining) = (Requirements::for_task(&draft.state, first), joining(draft, service, first));
+    let (mut needs, joining) = (Requirements::for_task(&draft.state, first), joining(draft, service, first));
+    // A successor uses the volumes of its predecessor.
+    needs.disk.clear();
     let mut allowance = QuotaCheck::for_task(&draft.state, first);
     let runs = |task: &&Arc<Task>| is_live(task) && task.status.state == TaskState::Running;
     let mut running: Vec<&Arc<Task>> = draft.state.tasks_of_service(service).filter(runs).collect();

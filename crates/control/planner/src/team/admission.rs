@@ -12,8 +12,10 @@ use crate::quota::Quota;
 use crate::state::State;
 use gantry_model::job::is_transient;
 use gantry_model::node::Node;
+use gantry_model::offer::reservation_of;
 use gantry_model::service::{Service, ServiceMode, ServiceSpec};
 use gantry_model::team::OWNER_LABEL;
+use gantry_resources::reservation::Reservation;
 
 /// Checks a spec against the quota of the owner in its template.
 pub fn admit(state: &State, wanted: &ServiceSpec, existing: Option<&Service>) -> Result<(), ValidationError> {
@@ -56,7 +58,9 @@ fn unbounded(
     wanted: &ServiceSpec,
     old: Option<&ServiceSpec>,
 ) -> Option<String> {
-    Resource::ALL.into_iter().find_map(|resource| {
+    // A persistent volume counts through its reservation, whether or not its size is enforced.
+    let is_exempt = |resource: &Resource| *resource == Resource::Storage && reservation_of(&wanted.labels).is_some();
+    Resource::ALL.into_iter().filter(|resource| !is_exempt(resource)).find_map(|resource| {
         let (limit, flag) = (quota.limit(resource)?, resource.missing_limit(&wanted.task_template)?);
         let is_as_before = |old: &ServiceSpec| {
             resource.missing_limit(&old.task_template).as_ref() == Some(&flag)
@@ -82,7 +86,7 @@ fn too_much(state: &State, quota: &Quota, wanted: &ServiceSpec, old: Option<&Ser
     let is_other =
         |spec: &&ServiceSpec| spec.task_template.owner == wanted.task_template.owner && spec.name != *name;
     let others = state.persistent_services().map(|service| &service.spec).filter(is_other);
-    let others: Amounts = others.map(|other| asked(state, other)).sum();
+    let others = others.map(|other| asked(state, other)).sum::<Amounts>() + reserved(state, &wanted.task_template.owner);
     let new = cost * tasks.into();
     let (resource, limit) =
         quota.exceeded(others, old.map(|old| asked(state, old)).unwrap_or_default(), new)?;
@@ -93,6 +97,12 @@ fn too_much(state: &State, quota: &Quota, wanted: &ServiceSpec, old: Option<&Ser
          {one})",
         resource.key()
     ))
+}
+
+/// Returns the quota usage of the reservations that schedulers have made for an owner.
+pub(super) fn reserved(state: &State, owner: &str) -> Amounts {
+    let own = state.resources().all::<Reservation>().filter(|it| it.spec.owner == owner);
+    own.map(|it| Amounts::of_reservation(&it.spec.resources)).sum()
 }
 
 /// Returns the quota usage of a service's steady-state tasks.

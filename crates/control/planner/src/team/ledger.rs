@@ -26,7 +26,7 @@ impl Ledger {
         let mut ledger =
             Self { corrections: HashMap::new(), capacity: open.map(|node| Amounts::of_node(node)).sum() };
         let away = state.indexes.silent.iter().flat_map(|node| state.tasks_of_node(node));
-        for task in away.filter(|task| holds_resources(task)) {
+        for task in away.filter(|task| holds_resources(task) && task.reservation().is_none()) {
             let (held, capacity) = ledger.corrections.entry(task.spec.owner.clone()).or_default();
             if is_live(task) {
                 *capacity = *capacity - Amounts::reserved(&task.spec);

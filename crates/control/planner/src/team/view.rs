@@ -1,7 +1,7 @@
 //! API representation of each owner's quota and usage.
 
 use super::Ledger;
-use super::admission::asked;
+use super::admission::{asked, reserved};
 use crate::amounts::{Amounts, Resource};
 use crate::quota::Quota;
 use crate::state::State;
@@ -25,7 +25,7 @@ pub fn quota_statuses(state: &State) -> Vec<QuotaStatus> {
     let names = accounts.all().map(|account| &account.owner).chain(accounts.quotas().keys());
     let mut all: BTreeMap<&str, (QuotaStatus, Amounts)> = names
         .filter(|name| !name.is_empty())
-        .map(|name| (name.as_str(), (status_from_indexes(state, &ledger, name), Amounts::default())))
+        .map(|name| (name.as_str(), (status_from_indexes(state, &ledger, name), reserved(state, name))))
         .collect();
     for quota in state.resources().all::<Quota>() {
         if let Some((standing, _)) = all.get_mut(quota.metadata.name.as_str()) {

@@ -3,7 +3,7 @@
 use super::ValidationError;
 use crate::state::State;
 use gantry_model::id::NodeId;
-use gantry_model::node::{Node, NodeRole, NodeSpec, NodeState};
+use gantry_model::node::{DISK_LABEL, Node, NodeRole, NodeSpec, NodeState};
 use gantry_model::service::Version;
 
 /// Returns `node` with a new spec. `read` is the version that the client last read.
@@ -11,7 +11,7 @@ use gantry_model::service::Version;
 /// # Errors
 ///
 /// Returns [`ValidationError::OutOfSequence`] if `read` is stale, and [`ValidationError::Precondition`] if
-/// the update would demote the last manager.
+/// the update would demote the last manager. Also fails if the disk size in a label is invalid.
 pub fn node_update(
     state: &State,
     node: &Node,
@@ -26,6 +26,9 @@ pub fn node_update(
         return Err(ValidationError::Precondition(
             "attempting to demote the last manager of the swarm".to_owned(),
         ));
+    }
+    if let Some(Err(error)) = wanted.labels.get(DISK_LABEL).map(|text| gantry_model::size::parse(text)) {
+        return super::spec(format!("label {DISK_LABEL}: {error}"));
     }
     let previous_spec =
         if wanted == node.spec { node.previous_spec.clone() } else { Some(Box::new(node.spec.clone())) };

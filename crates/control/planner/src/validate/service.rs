@@ -93,6 +93,7 @@ fn check_spec(
         check_ports_are_free(state, &endpoint.ports, existing)?;
     }
     check_mesh_reaches(&wanted)?;
+    crate::reservation::check_service(state, &wanted)?;
     update_strategy::check(state, &wanted, stable)?;
     existing.map_or(Ok(()), |existing| check_keeps_volume(state, &wanted, existing))?;
     team::admit(state, &wanted, existing)?;

@@ -88,7 +88,7 @@ pub struct Snapshot {
 pub(super) struct Image<'d>(pub &'d Path);
 
 impl Image<'_> {
-    fn file(&self) -> PathBuf {
+    pub fn file(&self) -> PathBuf {
         self.0.join("image")
     }
 

@@ -3,12 +3,14 @@
 //! Each ID is stored in `<data>/volumes/<name>/id`, next to the volume's data. If the volume's directory is
 //! lost, copied or restored, the same therefore happens to the ID.
 
-use super::{Volumes, local};
+use super::{Volumes, btrfs, local};
 use crate::context::{blocking, random_id};
 use crate::error::{Result, io};
 use crate::record::{Table, VolumeRecord};
-use gantry_model::task_volume::{Inventory, LocalVolume, inventory_key, is_node_bound};
+use gantry_model::task_volume::{Inventory, LocalVolume, VolumeSizes, inventory_key, is_node_bound, reserved_bytes};
+use std::collections::{BTreeMap, HashSet};
 use std::io::Write;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 pub(super) const ID_FILE: &str = "id";
@@ -59,6 +61,26 @@ impl Volumes {
         let data = self.path(name);
         blocking("writing a volume ID", move || read_id(&data).map_or_else(|| write_id(&data), Ok).map(drop))
             .await
+    }
+
+    /// Returns the disk space that each volume reserves.
+    pub async fn reserved_sizes(&self) -> VolumeSizes {
+        let sized = |it: &VolumeRecord| {
+            Some((it.name.clone(), reserved_bytes(&it.driver, &it.options, &it.labels)?))
+        };
+        let all: BTreeMap<String, i64> = self.inner.known.lock().values().filter_map(sized).collect();
+        if all.is_empty() {
+            return VolumeSizes::new();
+        }
+        let (this, mut images) = (self.clone(), HashSet::new());
+        // A clone's image is a hard link to that of its origin, and grows with it.
+        let measure = move |(name, bytes): (String, i64)| {
+            let image = std::fs::metadata(btrfs::Image(&this.dir(&name)).file());
+            let own = |it: std::fs::Metadata| if images.insert(it.ino()) { it.len().cast_signed() } else { 0 };
+            (inventory_key(&name), image.map_or(bytes, own))
+        };
+        let measured = blocking("measuring volumes", move || Ok(all.into_iter().map(measure).collect()));
+        measured.await.unwrap_or_default()
     }
 
     /// Returns the state of each named volume on this node. If a volume's directory is missing, the volume is

@@ -60,7 +60,7 @@ fn matches(filters: &Filters, node: &Node) -> bool {
 /// fields.
 fn shown(mut node: Node) -> Node {
     // Hide volume IDs, because knowing an ID is enough to claim possession of the volume.
-    node.volumes = None;
+    (node.volumes, node.volume_sizes) = (None, None);
     if node.status.message.is_empty() {
         let paths = node.paths.iter().map(|path| path.detail.clone());
         let down = node.data_path_down.then(|| "gets no new tasks because its data path is down".to_owned());
@@ -72,11 +72,13 @@ fn shown(mut node: Node) -> Node {
 }
 
 async fn inspect(daemon: Shared, principal: Principal, Path(id): Path<String>) -> Reply {
-    let node = shown(daemon.cluster.node(&id).await?);
+    let (node, state) = (daemon.cluster.node(&id).await?, daemon.cluster.state().await?);
+    let mut shown = json!(shown(node.clone()));
+    shown["GantryReserved"] = json!(gantry_planner::reservation::reserved(&state, &node));
+    shown["GantryDiskCapacity"] = json!(node.disk_bytes().unwrap_or(0));
     if node.description.resources.generic_resources.is_empty() {
-        return stream::json(&node);
+        return stream::json(&shown);
     }
-    let state = daemon.cluster.state().await?;
     let holds = |task: &&Arc<Task>| {
         task.node_id == node.id && !task.status.state.is_terminal() && sees_task(&principal, &state, task)
     };
@@ -85,7 +87,6 @@ async fn inspect(daemon: Shared, principal: Principal, Path(id): Path<String>) -
             json!({"Kind": one.kind(), "Value": one.value(), "TaskID": task.id, "Task": task.container_name()})
         })
     });
-    let mut shown = json!(node);
     shown["GantryHolders"] = holders.collect();
     stream::json(&shown)
 }

@@ -15,11 +15,18 @@ use gantry_endpoints::schedulers::{
 use gantry_http_server::{ApiError, JsonWithWarnings, Reply, RequestContext, stream};
 use gantry_model::job::JobAction;
 use gantry_planner::offer::{self, Launch, SubscribeRequest};
-use http::StatusCode;
+use axum::body::Body;
+use gantry_model::error::chain;
+use gantry_model::id::NodeId;
+use gantry_model::offer::OfferOperation;
+use http::{Request, StatusCode, header};
 use std::time::Duration;
 
 /// The default and maximum delay before declined resources are offered again.
 const DECLINE_DURATION_LIMITS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_hours(24));
+/// How long, and how often, a node is asked to remove a destroyed volume.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(15);
+const REMOVAL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -52,14 +59,52 @@ async fn accept(
     };
     let node = node
         .ok_or_else(|| ApiError::conflict(format!("offer {:?} was already used or rescinded", body.offer)))?;
-    let launched =
-        launch(&daemon, &call, Launch { scheduler, owner, node: Some(node), tasks: body.tasks }, ignored)
-            .await;
+    let Acceptance { offer, operations, tasks } = body;
+    let destroyed = operations.iter().filter_map(|operation| match operation {
+        OfferOperation::Destroy { name } => Some(name.clone()),
+        _ => None,
+    });
+    let destroyed: Vec<String> = destroyed.collect();
+    let launched = launch(&daemon, &call, Launch { scheduler, owner, node: Some(node.clone()), operations, tasks }).await;
     // Close the offer only now that the state reflects the remaining capacity. Back off after a failure, so
     // that a faulty scheduler cannot spin.
     let rest = if launched.is_ok() { Duration::ZERO } else { DECLINE_DURATION_LIMITS.0 };
-    session.lock().await.close(&body.offer, rest, daemon.cluster.now());
-    launched
+    session.lock().await.close(&offer, rest, daemon.cluster.now());
+    launched?;
+    // The data is removed even if the scheduler disconnects.
+    let removal = gantry_task::spawn(async move {
+        let removals = destroyed.iter().map(|name| remove_volume(&daemon, &node, name));
+        futures_util::future::join_all(removals).await
+    });
+    let left = removal.await.map_err(|error| ApiError::internal(format!("failed to remove volumes: {error}")))?;
+    let warnings = ignored.into_iter().chain(left.into_iter().flatten()).collect();
+    stream::with_status(StatusCode::CREATED, &Launched { warnings })
+}
+
+/// Removes the data of a destroyed volume from its node. Returns a warning if the data is still there.
+async fn remove_volume(daemon: &Daemon, node: &NodeId, name: &str) -> Option<String> {
+    let attempt = async || {
+        let connection = daemon.cluster.connect(node.as_str()).await.map_err(|error| error.to_string())?;
+        let request = Request::delete(format!("/volumes/{name}?force=1")).header(header::HOST, "gantry");
+        let request = request.body(Body::empty()).map_err(|error| error.to_string())?;
+        let response = gantry_http_client::send_over(connection, request).await.map_err(|error| chain(&error))?;
+        match response.status() {
+            StatusCode::NO_CONTENT | StatusCode::NOT_FOUND => Ok(()),
+            status => Err(format!("the node answered {status}")),
+        }
+    };
+    let mut reason = "the node did not answer".to_owned();
+    // The container of a task that was just acknowledged uses the volume for a moment longer.
+    let attempts = async {
+        while let Err(error) = attempt().await {
+            reason = error;
+            tokio::time::sleep(REMOVAL_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(REMOVAL_TIMEOUT, attempts).await.err()?;
+    Some(format!(
+        "the data of volume {name} is still on its node: {reason}. Run `gantry --node {node} volume rm {name}`"
+    ))
 }
 
 /// Queues an external scheduler's tasks without waiting for a resource offer. A full cluster makes no offers.
@@ -70,16 +115,15 @@ async fn queue(
     call: RequestContext,
     JsonWithWarnings(body, ignored): JsonWithWarnings<QueuedTasks>,
 ) -> Reply {
-    launch(&daemon, &call, Launch { scheduler, owner: body.owner, node: None, tasks: body.tasks }, ignored)
-        .await
+    launch(&daemon, &call, Launch { scheduler, owner: body.owner, tasks: body.tasks, ..Launch::default() }).await?;
+    stream::with_status(StatusCode::CREATED, &Launched { warnings: ignored })
 }
 
-async fn launch(daemon: &Daemon, call: &RequestContext, mut wanted: Launch, ignored: Vec<String>) -> Reply {
+async fn launch(daemon: &Daemon, call: &RequestContext, mut wanted: Launch) -> Result<(), ApiError> {
     for spec in &mut wanted.tasks {
         services::prepare(daemon, call, spec).await?;
     }
-    daemon.cluster.launch(wanted).await?;
-    stream::with_status(StatusCode::CREATED, &Launched { warnings: ignored })
+    Ok(daemon.cluster.launch(wanted).await?)
 }
 
 async fn decline(

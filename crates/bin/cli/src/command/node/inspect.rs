@@ -56,6 +56,10 @@ fn pretty(node: &Value) -> String {
     line("Resources", String::new());
     line(" CPUs", (node.int("Description.Resources.NanoCPUs") / 1_000_000_000).to_string());
     line(" Memory", units::bytes(node.int("Description.Resources.MemoryBytes")));
+    line(" Disk", units::bytes(node.int("GantryDiskCapacity")));
+    line(" Reserved CPUs", (node.int("GantryReserved.NanoCPUs") as f64 / 1e9).to_string());
+    line(" Reserved Memory", units::bytes(node.int("GantryReserved.MemoryBytes")));
+    line(" Reserved Disk", units::bytes(node.int("GantryReserved.DiskBytes")));
     for offer in node.list("Description.Resources.GenericResources") {
         match (offer.at("NamedResourceSpec"), offer.at("DiscreteResourceSpec")) {
             (Value::Null, counted) => {

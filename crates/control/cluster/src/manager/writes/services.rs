@@ -91,6 +91,7 @@ pub async fn remove(manager: &Manager, id: &ServiceId) -> Result<Reply> {
 /// Launches tasks on behalf of an external scheduler.
 pub async fn launch(manager: &Manager, wanted: &Launch) -> Result<Reply> {
     let seed = crate::identity::random().map_err(|e| Error::from_cause("generate IDs", &e))?;
+    let _capacity = if wanted.operations.is_empty() { None } else { Some(manager.capacity().await) };
     super::change(manager, |state| offer::launch(state, wanted, manager.store.now(), &mut Ids::new(seed)))
         .await
 }

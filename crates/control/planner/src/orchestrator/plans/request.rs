@@ -2,9 +2,11 @@
 
 use super::{build, cancel, end_step, fail, position};
 use crate::change::Change;
+use crate::eligibility::is_open;
 use crate::error::ValidationError;
 use crate::object::{Object, ObjectRef};
 use crate::plan_spec::{BACKUP, REPLACE, RESTORE};
+use crate::reservation::Disk;
 use crate::state::State;
 use crate::{find, member, scheduler, volume};
 use gantry_model::backup::BackupView;
@@ -51,6 +53,7 @@ pub fn apply(state: &State, service: &str, request: &PlanRequest, now: Timestamp
             };
             let node = node.as_deref().map(|node| find::node(state, node)).transpose()?;
             node.iter().try_for_each(|node| check_destination(state, &service, *slot, node))?;
+            check_disk(state, &service, *slot, node.as_deref())?;
             let steps = build::replace(&service, spec, *slot, node.map(|node| node.id.clone()));
             start(&mut service, REPLACE, steps, now)?;
         }
@@ -77,6 +80,25 @@ fn check_destination(state: &State, service: &Service, slot: u64, node: &Node) -
     match scheduler::why_not(state, &probe, node).filter(|_| !is_own) {
         Some(reason) => refuse(format!(
             "cannot replace member {} on node {}: {reason}",
+            member::name(service, slot),
+            node.description.hostname
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Rejects a replacement whose new volumes do not fit. Old data on the same node is set aside, and keeps its
+/// space.
+fn check_disk(state: &State, service: &Service, slot: u64, wanted: Option<&Node>) -> Result<()> {
+    let own = service.member(slot).and_then(|member| state.node(&member.node_id)).map(AsRef::as_ref);
+    let Some(node) = wanted.or(own.filter(|node| is_open(node))) else { return Ok(()) };
+    let mut sizes = Task { slot, ..volume::first_task(state, &service.spec) }.volume_sizes();
+    for (key, bytes) in &mut sizes {
+        *bytes = node.volume_sizes.as_ref().and_then(|has| has.get(key)).map_or(*bytes, |has| *has.max(bytes));
+    }
+    match Disk::new(state, node).shortage(sizes.into_values().fold(0, i64::saturating_add)) {
+        Some(reason) => refuse(format!(
+            "cannot replace member {} on node {}: {reason}. Remove volumes there, or choose another node",
             member::name(service, slot),
             node.description.hostname
         )),

@@ -79,6 +79,7 @@ export function NodePage({ id }: { id: string }) {
   const [whole, error] = usePolled<Json>((signal) => get("here", `/nodes/${encodeURIComponent(id)}`, signal), 5_000, id, node?.Availability, node?.Role);
   if (!node) return <Page title="Node"><p>This node no longer exists.</p></Page>;
   const tasks = (tasksByNode.value.get(id) ?? []).filter((task) => task.ServiceID);
+  const reserved = whole?.GantryReserved;
   const manager = node.Role === "manager" && `manager${node.Leader ? ", leader" : ""}${node.Reachability === "unreachable" ? ", unreachable" : ""}`;
   return (
     <Page kind="Node" title={node.Name} actions={actions(node)}>
@@ -86,7 +87,8 @@ export function NodePage({ id }: { id: string }) {
         ["State", <><NodeState node={node} /> {node.Message}</>],
         ["Role", manager || "worker"],
         ["Address", node.Addr],
-        ["Capacity", `${many(node.NanoCPUs / 1e9, "CPU")}, ${bytes(node.MemoryBytes)}`],
+        ["Capacity", `${many(node.NanoCPUs / 1e9, "CPU")}, ${bytes(node.MemoryBytes)}${whole?.GantryDiskCapacity ? `, ${bytes(whole.GantryDiskCapacity)} of disk` : ""}`],
+        ["Reserved", reserved && `${many(reserved.NanoCPUs / 1e9, "CPU")}, ${bytes(reserved.MemoryBytes)}, ${bytes(reserved.DiskBytes)} of disk`],
         ["Labels", labels(whole?.Spec.Labels)],
         ["Engine labels", labels(whole?.Description.Engine.Labels)],
       ]} />
