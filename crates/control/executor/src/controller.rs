@@ -4,7 +4,7 @@ use crate::container::{
     self, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, LABEL_TASK_ID, LABEL_TASK_NAME, SpecError,
 };
 use crate::failure::Failure;
-use crate::init_containers::InitContainers;
+use crate::init_containers::{self, InitContainers};
 use crate::pull::Puller;
 use crate::{OwnNetworks, RunLogs, cluster_volumes, find, functions, handover, hooks, tcp_sockets};
 use futures_util::StreamExt;
@@ -569,6 +569,9 @@ impl Controller {
         }
         cluster_volumes::bind(&self.engine, &self.context.task, &mut request)?;
         handover::complete(&mut request.spec, &self.context.task);
+        if self.context.task.plan_job().is_some() {
+            init_containers::remove_replica_labels(&mut request.spec.program.labels);
+        }
         Ok(request)
     }
 
@@ -678,7 +681,7 @@ impl Controller {
             self.identify_volumes(&view).await?;
         }
         let task = &self.context.task;
-        let is_job = task.work.is_some() || task.job_iteration.is_some();
+        let is_job = task.work.is_some() || task.job_iteration.is_some() || task.plan_job().is_some();
         if is_job && view.state.status != ContainerStatus::Created {
             // A previous daemon started the job. If it has just exited, starting it again would run it twice.
             return Ok(());
@@ -861,7 +864,14 @@ impl TaskController for Controller {
             () = self.abandoned(&id, &owners) => Err(Box::pin(self.abandon(&id)).await),
         };
         Box::pin(self.return_name()).await;
-        exit
+        match exit {
+            // The container of a plan's job is removed at once, and its log with it.
+            Ok(TaskExit { code }) if code != 0 && self.context.task.plan_job().is_some() => {
+                let output = Box::pin(init_containers::output(&self.engine, id.as_str())).await;
+                Err(Failure::JobExit { code, output }.into())
+            }
+            exit => exit,
+        }
     }
 
     async fn stop(&self) -> Result<(), TaskError> {

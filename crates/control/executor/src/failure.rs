@@ -57,6 +57,8 @@ pub(crate) enum Failure {
     InitExit { index: usize, code: i32, output: String },
     #[error("init container pre_start[{0}] was interrupted")]
     InitInterrupted(usize),
+    #[error("the job exited with code {code}{}", quoted(": ", .output))]
+    JobExit { code: i64, output: String },
     #[error("failed to start the handover")]
     BeginHandover(#[source] RootError),
     #[error("handover failed: {0}")]

@@ -20,6 +20,7 @@ use gantry_model::container::{
 use gantry_model::id::ContainerId;
 use gantry_model::service::InitContainer;
 use gantry_model::task::Task;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Follows the task ID in an init container's [`LABEL_TASK_ID`]. With that label, the engine uses the task's
@@ -96,20 +97,8 @@ impl<'a> InitContainers<'a> {
         }
         match exit.code {
             0 => Ok(()),
-            code => Err(Failure::InitExit { index, code, output: self.output(id).await }.into()),
+            code => Err(Failure::InitExit { index, code, output: output(self.engine, id).await }.into()),
         }
-    }
-
-    /// Returns the end of a container's log, or an empty string if the log driver cannot read it.
-    async fn output(self, id: &str) -> String {
-        let options = LogOptions { stdout: true, stderr: true, tail: Some(10), ..LogOptions::default() };
-        let Ok(mut lines) = self.engine.processes.logs(id, options).await else { return String::new() };
-        let mut tail = Vec::new();
-        while let Some(Ok(line)) = lines.next().await {
-            tail.extend_from_slice(&line.bytes);
-            tail.drain(..tail.len().saturating_sub(OUTPUT_TAIL_BYTES));
-        }
-        String::from_utf8_lossy(&tail).trim().to_owned()
     }
 
     /// Stops the containers within the task's grace period, and removes them.
@@ -162,15 +151,31 @@ impl<'a> InitContainers<'a> {
     }
 }
 
-fn program(init: &InitContainer, main: ProcessConfig) -> ProcessConfig {
-    let ProcessConfig { mut env, mut labels, stop_timeout, .. } = main;
-    env.retain(|old| init.env.iter().all(|new| new.split('=').next() != old.split('=').next()));
-    env.extend_from_slice(&init.env);
-    // These labels would identify the container as a replica. The others stay because RBAC depends on them.
+/// Returns the end of a container's log, or an empty string if the log driver cannot read it.
+pub(crate) async fn output(engine: &Engine, id: &str) -> String {
+    let options = LogOptions { stdout: true, stderr: true, tail: Some(10), ..LogOptions::default() };
+    let Ok(mut lines) = engine.processes.logs(id, options).await else { return String::new() };
+    let mut tail = Vec::new();
+    while let Some(Ok(line)) = lines.next().await {
+        tail.extend_from_slice(&line.bytes);
+        tail.drain(..tail.len().saturating_sub(OUTPUT_TAIL_BYTES));
+    }
+    String::from_utf8_lossy(&tail).trim().to_owned()
+}
+
+/// Removes the labels that identify a container as a replica. The others stay because RBAC depends on them.
+pub(crate) fn remove_replica_labels(labels: &mut BTreeMap<String, String>) {
     labels.retain(|key, _| {
         ![LABEL_SERVICE_NAME, LABEL_TASK_NAME, LABEL_RUN, LABEL_HASH].contains(&key.as_str())
             && !key.starts_with("gantry.task.")
     });
+}
+
+fn program(init: &InitContainer, main: ProcessConfig) -> ProcessConfig {
+    let ProcessConfig { mut env, mut labels, stop_timeout, .. } = main;
+    env.retain(|old| init.env.iter().all(|new| new.split('=').next() != old.split('=').next()));
+    env.extend_from_slice(&init.env);
+    remove_replica_labels(&mut labels);
     ProcessConfig {
         cmd: Some(init.command.clone()).filter(|words| !words.is_empty()),
         user: init.user.clone(),

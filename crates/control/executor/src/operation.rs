@@ -102,6 +102,8 @@ impl OperationController {
                 let (process, attachment) = self.exec(command, false).await?;
                 process.finish(attachment.output, None).await.map(drop)
             }
+            // A job has the controller of an ordinary task.
+            OperationKind::Job(_) => Err(StepError::NoContainer),
             OperationKind::ClearVolumes => {
                 for volume in self.volumes().await? {
                     log_replaced(&volume.name, self.engine.volumes.clear(&volume.name).await?);

@@ -3,13 +3,16 @@
 use crate::schedule::{ScheduleError, Timetable};
 use gantry_model::backup::{self, Retention};
 use gantry_model::http_ingress::all_labels;
-use gantry_model::plan::{LABEL_PREFIX, MemberHook};
+use gantry_model::plan::{JobStep, LABEL_PREFIX, MemberHook};
+use gantry_model::reference::Reference;
 use gantry_model::service::ServiceSpec;
 use gantry_model::{duration, member};
 use gantry_resources::backup_config::{BackupConfig, BackupStatus, DEFAULT_SCHEDULE};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use serde::Deserialize;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
@@ -206,6 +209,41 @@ pub enum StepSpec {
     Run(String),
     /// Runs a shell command in another replica.
     RunOnPeer(String),
+    /// Runs a separate container on the replica's node.
+    #[serde(deserialize_with = "job")]
+    Job(JobStep),
+}
+
+/// Parses a `job` step: a command, or its settings. Compose passes numbers and booleans as strings.
+fn job<'de, D: Deserializer<'de>>(from: D) -> Result<JobStep, D::Error> {
+    let settings = match Value::deserialize(from)? {
+        Value::Object(settings) => settings,
+        command => Map::from_iter([("command".to_owned(), command)]),
+    };
+    let mut job = JobStep::default();
+    for (key, value) in settings {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let invalid = |expected: &str| D::Error::custom(format!("job: {key}: expected {expected}"));
+        match (key.as_str(), value) {
+            ("command", Value::String(line)) => job.command = vec!["/bin/sh".into(), "-c".into(), line],
+            ("command", words) => {
+                job.command = serde_json::from_value(words).map_err(|_| invalid("a string or a list"))?;
+            }
+            ("image", Value::String(image)) if Reference::parse(&image).is_ok() => job.image = image,
+            ("image", _) => return Err(invalid("an image reference")),
+            ("volumes", _) => job.mounts_volumes = text.parse().map_err(|_| invalid("true or false"))?,
+            ("retries", _) => job.retries = text.parse().map_err(|_| invalid("a number"))?,
+            ("timeout", _) => {
+                let limit = timeout(&key, &text).map_err(|_| invalid("a duration, such as 30m"))?;
+                job.timeout_millis = u64::try_from(limit.as_millis().max(1)).unwrap_or(u64::MAX);
+            }
+            _ => return Err(invalid("one of the keys command, image, volumes, retries and timeout")),
+        }
+    }
+    if job.command.is_empty() && job.image.is_empty() {
+        return Err(D::Error::custom("job: expected a command or an image"));
+    }
+    Ok(job)
 }
 
 /// The JSON form of a `gantry.plan.NAME` label.
@@ -241,6 +279,18 @@ impl PlanSpecs {
             plans.insert(name.to_owned(), user_plan(key, value)?);
         }
         Ok((!plans.is_empty()).then_some(Self(plans)))
+    }
+
+    /// Returns the images that jobs use instead of the service's image.
+    pub fn images(&self) -> impl Iterator<Item = &String> {
+        let phases = self.0.values().flat_map(|plan| match &plan.work {
+            Work::Phases(phases) => phases.as_slice(),
+            Work::Backup(_) => &[],
+        });
+        phases.flat_map(|phase| &phase.steps).filter_map(|step| match step {
+            StepSpec::Job(job) if !job.image.is_empty() => Some(&job.image),
+            _ => None,
+        })
     }
 
     /// Returns the backup settings.
@@ -306,11 +356,14 @@ impl PhaseSpec {
         let mut is_stopped = false;
         for step in &self.steps {
             is_stopped = match (step, is_stopped) {
-                (StepSpec::Stop, false) | (StepSpec::RunOnPeer(_), true) => true,
+                (StepSpec::Stop, false) | (StepSpec::RunOnPeer(_) | StepSpec::Job(_), true) => true,
+                (StepSpec::Job(job), false) if job.mounts_volumes => {
+                    return Err(InvalidLabel::new(key, "a job with volumes must follow stop"));
+                }
                 (StepSpec::Start, true) => false,
                 (StepSpec::Start, false) => return Err(InvalidLabel::new(key, "start must follow stop")),
                 (_, true) => {
-                    return Err(InvalidLabel::new(key, "only run-on-peer and start can follow stop"));
+                    return Err(InvalidLabel::new(key, "only run-on-peer, job and start can follow stop"));
                 }
                 (_, false) => false,
             };

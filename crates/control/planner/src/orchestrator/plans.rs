@@ -1,13 +1,14 @@
 //! Runs the plans of a service ([`gantry_model::plan`]).
 //!
 //! - `build` creates the steps of each kind of plan.
-//! - `step` runs one step.
+//! - `step` runs one step, and `job` describes the container of a `job` step.
 //! - `request` applies the commands of users.
 //!
 //! A service's plans take turns. While one holds a replica or runs an operation, the others wait. A plan that
 //! only waits blocks no other, so that a member can be replaced while an update is waiting for it.
 
 mod build;
+mod job;
 mod request;
 mod step;
 

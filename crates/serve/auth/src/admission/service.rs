@@ -17,6 +17,7 @@ use gantry_model::service::{
 };
 use gantry_model::team::{SCHEDULER_LABEL, named_owner};
 use gantry_planner::autoscaler;
+use gantry_planner::plan_spec::PlanSpecs;
 use gantry_planner::validate::ValidationError;
 use gantry_planner::{State, find};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
@@ -298,6 +299,8 @@ pub fn template(
     spec: &mut ServiceSpec,
 ) -> Result<(), ApiError> {
     parts_of_host(authorizer, principal, spec)?;
+    let plans = PlanSpecs::from_spec(spec).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let job_images: Vec<&String> = plans.iter().flat_map(PlanSpecs::images).collect();
     let host = HostAdmission { authorizer, principal, labels: &spec.labels };
     for network in spec.task_template.networks.iter_mut().chain(spec.networks.iter_mut().flatten()) {
         join(host, state, network)?;
@@ -305,8 +308,8 @@ pub fn template(
     let Some(container) = &mut spec.task_template.container_spec else { return Ok(()) };
     container.labels.retain(|key, _| !key.starts_with(LABEL_SAME));
     container::check_labels(&container.labels)?;
-    add_label_guards(principal, container)?;
-    let images = container.init_images().chain([&container.image, &container.image_id]);
+    add_label_guards(principal, container, &job_images)?;
+    let images = container.init_images().chain(job_images).chain([&container.image, &container.image_id]);
     for name in images.filter(|name| !name.is_empty()) {
         image::require(authorizer, principal, Verb::Use, name)?;
     }
@@ -345,7 +348,7 @@ pub fn template(
 
 /// Adds labels that make the task's node reject other teams' images and containers. The check runs on the
 /// node because only the node can resolve image and container names.
-fn add_label_guards(principal: &Principal, container: &mut ContainerSpec) -> Result<(), ApiError> {
+fn add_label_guards(principal: &Principal, container: &mut ContainerSpec, job_images: &[&String]) -> Result<(), ApiError> {
     let keys: Vec<&str> = principal
         .permissions
         .deciding_keys()
@@ -358,6 +361,7 @@ fn add_label_guards(principal: &Principal, container: &mut ContainerSpec) -> Res
     let is_free = |name: &String| principal.may(&Operation::new(Verb::Use, Kind::Image, name, &foreign));
     let has_any_image = mounted
         .chain(container.init_images())
+        .chain(job_images.iter().copied())
         .chain([&container.image, &container.image_id])
         .filter(|name| !name.is_empty())
         .all(is_free);

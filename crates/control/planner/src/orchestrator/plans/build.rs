@@ -220,6 +220,7 @@ fn add_phase(state: &State, steps: &mut Steps<'_>, phase: &PhaseSpec) {
         StepSpec::Wait => vec![Action::Wait],
         StepSpec::Run(command) => vec![Action::Execute(OperationKind::Run(command.clone()))],
         StepSpec::RunOnPeer(command) => vec![Action::RunOnPeer(command.clone())],
+        StepSpec::Job(job) => vec![Action::Execute(OperationKind::Job(job.clone()))],
     };
     if slots.is_empty() {
         // No replica has slot 0, so this step fails. The plan must not succeed without having done anything.

@@ -1,6 +1,7 @@
 //! Runs one step of a plan. A step is called in every planning pass until it is done, so each call works from
 //! the stored state alone.
 
+use super::job;
 use crate::draft::Draft;
 use crate::eligibility::{is_lost, is_open};
 use crate::index::{holds_resources, is_live, is_placed, wanted};
@@ -14,7 +15,7 @@ use crate::status::answers;
 use gantry_model::duration;
 use gantry_model::id::NodeId;
 use gantry_model::member::{Member, Reservation, StartReason};
-use gantry_model::plan::{Action, MemberHook, Operation, OperationKind, Plan, Step};
+use gantry_model::plan::{Action, JobStep, MemberHook, Operation, OperationKind, Plan, Step};
 use gantry_model::service::Service;
 use gantry_model::task::{Task, TaskState, TaskStatus};
 use std::sync::Arc;
@@ -22,8 +23,8 @@ use std::time::Duration;
 
 /// How often a failed hook is repeated. Databases reject membership changes for a moment after the last one.
 const HOOK_RETRIES: u32 = 4;
-/// The delay before the first repetition of a hook. It doubles each time.
-const HOOK_BACKOFF: Duration = Duration::from_secs(1);
+/// The delay before a failed step is repeated. It doubles with each of the first [`HOOK_RETRIES`] failures.
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// Maximum length of a node's error message in a plan, in characters.
 const MAX_ERROR_LEN: usize = 800;
 
@@ -91,6 +92,7 @@ impl Runner<'_, '_> {
             Action::Wait => self.not_ready(slot),
             Action::Reassign(node) => self.reassign(slot, node),
             Action::Hook(hook) => self.hook(slot, hook),
+            Action::Execute(OperationKind::Job(job)) => self.job(slot, job),
             Action::Execute(kind) => self.execute(slot, kind, Host::Own),
             Action::RunOnPeer(command) => self.execute(slot, OperationKind::Run(command), Host::Peer),
         }
@@ -212,23 +214,46 @@ impl Runner<'_, '_> {
         let Some(command) = command.filter(|_| host == Host::Own || self.service.members.len() > 1) else {
             return Progress::Done;
         };
+        self.execute_with_retries(slot, OperationKind::Run(command), host, HOOK_RETRIES)
+    }
+
+    fn job(&mut self, slot: u64, job: JobStep) -> Progress {
+        let (state, id) = (&self.draft.state, &self.service.id);
+        if self.service.plans[self.index].task_id.is_none() {
+            // Admission control has checked only the images of the current spec against its template.
+            let mut images = state.labels(id).valid_plans().into_iter().flat_map(|plans| plans.images());
+            if !job.image.is_empty() && !images.any(|image| *image == job.image) {
+                return Progress::Failed(format!("the service's plans no longer use image {}", job.image));
+            }
+            let is_stopping = |task: &Arc<Task>| {
+                task.plan_job().is_some() && holds_resources(task) && answers(state, &task.node_id)
+            };
+            if state.tasks_and_calls(id).any(is_stopping) {
+                return Progress::Waiting("stopping the previous job".to_owned());
+            }
+        }
+        let retries = job.retries;
+        self.execute_with_retries(slot, OperationKind::Job(job), Host::Own, retries)
+    }
+
+    fn execute_with_retries(&mut self, slot: u64, kind: OperationKind, host: Host, retries: u32) -> Progress {
         let Plan { failures, step_started_at, .. } = *self.plan();
-        let delay = HOOK_BACKOFF * (1 << failures.min(HOOK_RETRIES));
-        if failures > 0 && self.plan().task_id.is_none() && !self.draft.passed(step_started_at, delay) {
+        let backoff = |failures: u32| RETRY_BACKOFF * (1 << failures.min(HOOK_RETRIES));
+        if failures > 0 && self.plan().task_id.is_none() && !self.draft.passed(step_started_at, backoff(failures)) {
             return Progress::Waiting(self.plan().message.clone());
         }
-        match self.execute(slot, OperationKind::Run(command), host) {
-            Progress::Failed(reason) if failures < HOOK_RETRIES => {
+        match self.execute(slot, kind, host) {
+            Progress::Failed(reason) if failures < retries => {
                 let now = self.draft.now;
                 (self.plan().failures, self.plan().step_started_at) = (failures + 1, Some(now));
-                self.draft.wake(now.after(delay * 2));
+                self.draft.wake(now.after(backoff(failures + 1)));
                 Progress::Waiting(format!("retrying after: {reason}"))
             }
             other => other,
         }
     }
 
-    /// Runs an operation on a node, through a task that has no container of its own.
+    /// Runs an operation on a node, through a task that is not a replica.
     fn execute(&mut self, slot: u64, kind: OperationKind, host: Host) -> Progress {
         if let Some(id) = self.plan().task_id.clone() {
             let task = self.draft.state.task(&id).cloned();
@@ -248,7 +273,7 @@ impl Runner<'_, '_> {
         let operation =
             Operation { host: host.id.clone(), kind, env: self.environment(slot), repository: None };
         let now = Some(self.draft.now);
-        let task = Task {
+        let mut task = Task {
             id: self.draft.ids.task(),
             created_at: now,
             updated_at: now,
@@ -261,6 +286,11 @@ impl Runner<'_, '_> {
             operation: Some(Box::new(operation)),
             ..Task::default()
         };
+        if let Some(step) = task.plan_job().cloned()
+            && let Err(reason) = job::complete(&self.draft.state, self.service, &host, &step, &mut task)
+        {
+            return Progress::Failed(reason.to_string());
+        }
         self.plan().task_id = Some(task.id.clone());
         let progress = self.watch(&task);
         self.draft.put_task(task);
@@ -269,7 +299,8 @@ impl Runner<'_, '_> {
 
     fn watch(&mut self, task: &Task) -> Progress {
         let node = self.draft.state.node(&task.node_id).map(|node| node.description.hostname.clone());
-        let (node, timeout) = (node.unwrap_or_else(|| task.node_id.to_string()), self.timeout());
+        let own = task.plan_job().map(|job| Duration::from_millis(job.timeout_millis)).filter(|it| !it.is_zero());
+        let (node, timeout) = (node.unwrap_or_else(|| task.node_id.to_string()), own.unwrap_or(self.timeout()));
         if task.status.state.is_terminal() {
             self.draft.delete(ObjectRef::Task(task.id.clone()));
             let error: String = task.status.err.chars().take(MAX_ERROR_LEN).collect();
@@ -313,6 +344,7 @@ impl Runner<'_, '_> {
             (_, Host::Peer) => task.slot != slot && runs(task) && task.status.condition.is_none(),
             (OperationKind::Prune(_) | OperationKind::CheckBackup(_), _) => true,
             _ if task.slot != slot => false,
+            (OperationKind::Job(job), _) if !job.mounts_volumes => true,
             (OperationKind::Run(_) | OperationKind::Preload | OperationKind::BackupSnapshot(_), _) => {
                 runs(task)
             }
@@ -321,7 +353,7 @@ impl Runner<'_, '_> {
             {
                 runs(task)
             }
-            (OperationKind::Backup(_) | OperationKind::Restore(_) | OperationKind::ClearVolumes, _) => {
+            (OperationKind::Backup(_) | OperationKind::Restore(_) | OperationKind::ClearVolumes | OperationKind::Job(_), _) => {
                 self.service.holder(slot).is_some() && is_held(task)
             }
         };
