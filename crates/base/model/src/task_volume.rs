@@ -347,7 +347,8 @@ impl Task {
     /// Returns the volume names and host paths to which the task can write data.
     pub fn writable_data(&self) -> BTreeSet<String> {
         // An invocation of a resident job has no mounts of its own.
-        let (replica, mounts) = (self.replica(), if self.call().is_some() { &[] } else { self.spec.mounts() });
+        let (replica, mounts) =
+            (self.replica(), if self.call().is_some() { &[] } else { self.spec.mounts() });
         let named: Vec<String> = mounts.iter().filter_map(|mount| replica.source(mount)).collect();
         let reported = self.reported_volumes().iter().filter(|volume| !volume.anonymous_path.is_empty());
         let anonymous = self.volumes.iter().filter(|volume| !named.contains(&volume.name)).chain(reported);

@@ -655,10 +655,14 @@ impl Controller {
                 let _creating = creating;
                 // Run both steps in a detached task: cancellation in between would leave the old container
                 // without its name.
-                if let Some(holder) = holder {
-                    free_name(&engine, &holder).await?;
+                let Some(holder) = holder else { return engine.containers.create(request).await };
+                free_name(&engine, &holder).await?;
+                let created = engine.containers.create(request).await;
+                if created.is_err() {
+                    // The holder keeps serving. If this fails, its task name still identifies it.
+                    drop(engine.containers.rename(holder.id.as_str(), &holder.name).await);
                 }
-                engine.containers.create(request).await
+                created
             };
             match gantry_task::spawn(create).await? {
                 Err(gantry_engine::Error::NameInUse { .. }) if tries < MAX_NAME_ATTEMPTS => {

@@ -292,7 +292,9 @@ impl Executor for NodeExecutor {
         if let Some(call) = task.task.call().cloned() {
             return Arc::new(resident_job::CallController::new(engine, run_logs, task.task, call));
         }
-        if let Some(operation) = task.task.operation.as_deref().filter(|_| task.task.plan_job().is_none()).cloned() {
+        if let Some(operation) =
+            task.task.operation.as_deref().filter(|_| task.task.plan_job().is_none()).cloned()
+        {
             return Arc::new(operation::OperationController { engine, slot: task.task.slot, operation });
         }
         let own = OwnNetworks { networks: Arc::clone(&self.networks), known: Arc::clone(&self.own_networks) };

@@ -179,6 +179,7 @@ impl Restic {
                 time: snapshot.time.into(),
                 snapshot: snapshot.id.clone(),
                 repository: self.0.url(),
+                complete: false,
             })
         };
         Ok(self.snapshots().await?.iter().filter_map(view).collect())

@@ -473,7 +473,8 @@ impl Indexes {
             && let Ok(Typed { metadata, spec, .. }) = stored.typed::<SchedulerReservation>()
         {
             self.accounts.reservation(spec, sign);
-            let node = self.by_node.entry(spec.node_id.as_str(), |key| NodeTasks { key, ..NodeTasks::default() });
+            let node =
+                self.by_node.entry(spec.node_id.as_str(), |key| NodeTasks { key, ..NodeTasks::default() });
             node.load.count_reservation(&spec.resources.held(), sign.into());
             node.load.reservations.remove(&metadata.name);
             node.load.reservations.extend((sign > 0).then(|| metadata.name.clone()));

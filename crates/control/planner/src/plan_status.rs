@@ -58,11 +58,21 @@ pub fn rollout(service: &Service) -> Rollout {
         Some(plan) if plan.state == PlanState::Paused => {
             Rollout::Running(format!("plan {} is paused", plan.name))
         }
-        Some(plan) if plan.message.is_empty() => Rollout::Running(describe(service, plan)),
-        Some(plan) => Rollout::Running(format!("{}: {}", describe(service, plan), plan.message)),
+        Some(plan) if plan.message.is_empty() => {
+            Rollout::Running(format!("plan {}: {}", plan.name, describe(service, plan)))
+        }
+        Some(plan) => {
+            Rollout::Running(format!("plan {}: {}: {}", plan.name, describe(service, plan), plan.message))
+        }
         None if service.members.len() as u64 != target(service).replicas => {
             Rollout::Running(if service.members.is_empty() { "starting" } else { "scaling" }.to_owned())
         }
         None => Rollout::Done,
     }
+}
+
+/// Returns the plan that keeps a replica stopped or runs an operation, as in `plan backup of service db`.
+pub fn busy_plan(service: &Service) -> Option<String> {
+    let plan = service.plans.iter().find(|plan| plan.is_busy())?;
+    Some(format!("plan {} of service {}", plan.name, service.spec.name))
 }

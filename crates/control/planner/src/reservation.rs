@@ -180,9 +180,14 @@ impl Claim {
         };
         let left = unused(state, found);
         let free = Amounts::new(left.nano_cpus, left.memory_bytes);
-        if let Some(short) = [Resource::Cpu, Resource::Memory].into_iter().find(|it| self.amounts[*it] > free[*it]) {
+        if let Some(short) =
+            [Resource::Cpu, Resource::Memory].into_iter().find(|it| self.amounts[*it] > free[*it])
+        {
             let [free, wanted] = [free, self.amounts].map(|amounts| short.show(amounts[short].max(0)));
-            return Some(format!("insufficient {} in reservation {name}: {free} unused, {wanted} requested", short.key()));
+            return Some(format!(
+                "insufficient {} in reservation {name}: {free} unused, {wanted} requested",
+                short.key()
+            ));
         }
         if let Some(port) = self.ports.difference(&left.ports).next() {
             return Some(format!("port {port} is not an unused port of reservation {name}"));

@@ -39,6 +39,7 @@ use crate::error::ValidationError;
 use crate::index::{holds_resources, wanted};
 use crate::object::ObjectRef;
 use crate::orchestrator::evict;
+use crate::plan_status::busy_plan;
 use crate::reservation::{self, Disk};
 use crate::resource::Typed;
 use crate::state::State;
@@ -186,7 +187,10 @@ fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
 fn moved_volume(state: &State, source: &Node, name: &str, move_id: &str) -> Result<MovedVolume> {
     let host = &source.description.hostname;
     if let Some(holder) = reservation::with_volume(state, name) {
-        return refuse(format!("volume {name} belongs to reservation {} on node {host}", holder.metadata.name));
+        return refuse(format!(
+            "volume {name} belongs to reservation {} on node {host}",
+            holder.metadata.name
+        ));
     }
     let expects_other = |id: &str| {
         crate::volume::records(state, name)
@@ -374,7 +378,13 @@ fn next_phase(draft: &mut Draft<'_>, item: Move<'_>) -> Option<Next> {
         _ if item.metadata.deleted_at.is_some() => "it was canceled".to_owned(),
         Some(node) => format!("node {} is down", hostname(state, node)),
         None if is_late => {
-            format!("the move made no progress for {} in phase {}", duration::format(timeout), status.phase)
+            let cause =
+                if status.message.is_empty() { String::new() } else { format!(" ({})", status.message) };
+            format!(
+                "the move made no progress for {} in phase {}{cause}",
+                duration::format(timeout),
+                status.phase
+            )
         }
         None if status.phase == MovePhase::Stopping => return stop_users(draft, status),
         None => return None,
@@ -388,22 +398,23 @@ fn has_unhealthy_task(state: &State, status: &VolumeMoveStatus) -> bool {
         .any(|task| task.is_unhealthy() && status.services.contains(&task.service_name))
 }
 
-/// Returns whether neither a plan nor the disruption budget of a stateful service needs the task.
-fn may_stop(state: &State, task: &Task) -> bool {
-    state.service(&task.service_id).is_none_or(|service| {
-        !service.plans.iter().any(|plan| plan.is_busy())
-            && (task.member.is_none() || crate::member::budget_obstacle(state, service, task.slot).is_none())
-    })
+/// Returns the plan or the disruption budget that needs a task to keep running.
+fn stop_obstacle(state: &State, task: &Task) -> Option<String> {
+    let service = state.service(&task.service_id)?;
+    let budget =
+        || task.member.as_ref().and_then(|_| crate::member::budget_obstacle(state, service, task.slot));
+    busy_plan(service).map(|plan| format!("waiting for {plan}")).or_else(budget)
 }
 
 fn stop_users(draft: &mut Draft<'_>, status: &VolumeMoveStatus) -> Option<Next> {
     let users = users(&draft.state, status);
     // Let running jobs finish first: their work cannot be resumed, and they may need the services.
-    let state = &draft.state;
+    let (state, mut obstacle) = (&draft.state, None);
     if !users.iter().any(|task| is_job(task) && wanted(task)) {
         for task in users.iter().filter(|task| wanted(task)) {
-            if may_stop(&draft.state, task) {
-                evict(draft, task);
+            match stop_obstacle(&draft.state, task) {
+                Some(reason) => obstacle = obstacle.or(Some(reason)),
+                None => evict(draft, task),
             }
         }
     } else if let Some(held) =
@@ -419,7 +430,9 @@ fn stop_users(draft: &mut Draft<'_>, status: &VolumeMoveStatus) -> Option<Next> 
             ),
         );
     }
-    users.is_empty().then(|| (MovePhase::Syncing, String::new()))
+    let phase = if users.is_empty() { MovePhase::Syncing } else { MovePhase::Stopping };
+    Some((phase, obstacle.unwrap_or_default()))
+        .filter(|next| (next.0, &next.1) != (status.phase, &status.message))
 }
 
 fn has_copy(state: &State, node: &NodeId, name: &str, id: &str) -> bool {

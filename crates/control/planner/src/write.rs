@@ -1,7 +1,10 @@
-//! Validates and writes services. Client requests, deployments and dry runs all use this code, so a dry run
-//! fails whenever the real write would fail.
+//! Validates, writes and removes services. Client requests, deployments and dry runs all use this code, so a
+//! dry run fails whenever the real write would fail.
 
+use crate::change::Change;
 use crate::error::ValidationError;
+use crate::object::ObjectRef;
+use crate::plan_spec::RESTORE;
 use crate::state::State;
 use crate::{edit, validate};
 use gantry_model::id::ServiceId;
@@ -44,4 +47,20 @@ pub fn service(
         Target::Existing(old, read) => edit::service_updated(old, read, spec, now),
         Target::Rollback(old) => edit::service_restored(old, spec, now),
     }
+}
+
+/// Returns the change that removes a service.
+///
+/// # Errors
+///
+/// Fails while a restore keeps replicas stopped, because some of them may be restored and others not.
+pub fn removal(service: &Service) -> Result<Change, ValidationError> {
+    if service.plan(RESTORE).is_some_and(|plan| plan.is_unfinished() && !plan.held.is_empty()) {
+        return Err(ValidationError::Precondition(format!(
+            "cannot remove service {0} while it is being restored, because only some of its volumes may have the \
+             restored data. Finish the restore, or run `gantry plan cancel {0} restore`",
+            service.spec.name
+        )));
+    }
+    Ok(Change::delete(ObjectRef::Service(service.id.clone())))
 }

@@ -130,13 +130,18 @@ impl Principal {
     ///
     /// # Errors
     ///
-    /// Returns 403 with the first missing permission.
+    /// Returns 403, naming the role that has all permissions.
     pub fn require_all(&self) -> Result<(), ApiError> {
         let each = Kind::ALL
             .iter()
             .rev()
             .flat_map(|kind| kind.verbs().iter().map(|verb| Operation::on_all(*verb, *kind)));
-        each.filter(|_| !self.permissions.are_roots()).try_for_each(|operation| self.require(&operation))
+        each.filter(|_| !self.permissions.are_roots()).try_for_each(|operation| {
+            // Granting the first missing permission would only reveal the next one.
+            let (deed, is_scope) =
+                ("do what only administrators may do", self.permissions.scope_refuses(&operation));
+            self.require(&operation).map_err(|_| self.lacks(deed, "administrator", is_scope))
+        })
     }
 
     /// Requires permission for a resource that is about to be created. If the matching grant applies only to

@@ -44,7 +44,7 @@ pub struct VolumeMoveStatus {
     pub copied_bytes: u64,
     /// Total bytes to process in the current copy pass.
     pub total_bytes: u64,
-    /// Failure reason, or any follow-up needed after a successful move.
+    /// What the move is waiting for, the failure reason, or any follow-up needed after a successful move.
     pub message: String,
 }
 

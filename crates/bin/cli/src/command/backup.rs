@@ -139,6 +139,7 @@ fn list(backups: Vec<BackupView>) -> List {
     let columns = [
         ("ID", "ID"),
         ("SOURCE", "Source"),
+        ("STATUS", "Status"),
         ("TIME", "Time"),
         ("SNAPSHOT", "Snapshot"),
         ("REPOSITORY", "Repository"),
@@ -148,6 +149,7 @@ fn list(backups: Vec<BackupView>) -> List {
         list.push([
             ("ID", backup.id),
             ("Source", backup.source),
+            ("Status", if backup.complete { "complete" } else { "incomplete" }.to_owned()),
             ("Time", format!("{:.0}", backup.time.timestamp())),
             ("Snapshot", backup.snapshot.chars().take(8).collect()),
             ("Repository", backup.repository),

@@ -524,7 +524,8 @@ impl Dispatcher for DispatcherService {
 
     async fn report_volumes(&self, request: Request<Payload>) -> Result<Response<Empty>, Status> {
         let subject = self.admit(&request)?;
-        let (volumes, sizes): (Inventory, VolumeSizes) = status::parse(&request.get_ref().data, "the node's volume inventory")?;
+        let (volumes, sizes): (Inventory, VolumeSizes) =
+            status::parse(&request.get_ref().data, "the node's volume inventory")?;
         if request.get_ref().data.len() > MAX_INVENTORY_BYTES {
             return Err(status(Error::precondition(format!(
                 "the node's volume inventory exceeds {MAX_INVENTORY_BYTES} bytes"

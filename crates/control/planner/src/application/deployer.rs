@@ -8,7 +8,7 @@ use crate::draft::Plan;
 use crate::edit;
 use crate::error::ValidationError;
 use crate::ids::Ids;
-use crate::object::{Object, ObjectRef};
+use crate::object::Object;
 use crate::resource::Typed;
 use crate::state::State;
 use crate::write::{self, Target};
@@ -131,7 +131,7 @@ impl Step<'_> {
                 return Ok(());
             }
             self.set_ports(&spec.port_moves.acquire)?;
-            self.remove(&spec.remove_first);
+            self.remove(&spec.remove_first)?;
             self.status.stage = Stage::Services;
         }
         // Unchanged services need no write, so their dependents can proceed in the same step.
@@ -202,7 +202,7 @@ impl Step<'_> {
         } else if status.changed.is_empty()
             || self.has_passed(*timers.settled.get_or_insert(self.now) + stable_period)
         {
-            self.remove(&spec.remove_last);
+            self.remove(&spec.remove_last)?;
             self.end(&rollout, DeploymentState::Succeeded);
         }
         Ok(())
@@ -276,7 +276,7 @@ impl Step<'_> {
                 self.update(&old, spec)?;
             }
             (Write::Replace(id), Some(old)) if old.id == *id => {
-                self.remove(std::slice::from_ref(id));
+                self.push(write::removal(&old)?)?;
                 self.create(spec)?;
             }
             (Write::Create | Write::Replace(_), None) => self.create(spec)?,
@@ -331,13 +331,13 @@ impl Step<'_> {
         Ok(())
     }
 
-    fn remove(&mut self, services: &[ServiceId]) {
+    fn remove(&mut self, services: &[ServiceId]) -> Result<(), Failure> {
         for id in services {
-            if self.state.service(id).is_some() {
-                // An unconditional delete cannot be rejected.
-                drop(self.push(Change::delete(ObjectRef::Service(id.clone()))));
-            }
+            let Some(old) = self.state.service(id).cloned() else { continue };
+            let removed = write::removal(&old).and_then(|change| self.push(change));
+            removed.map_err(|error| refusal(service_key(&old.spec), &error))?;
         }
+        Ok(())
     }
 
     fn push(&mut self, change: Change) -> Result<(), ValidationError> {

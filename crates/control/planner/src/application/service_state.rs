@@ -1,6 +1,6 @@
 //! Summarizes a service's running, completed and failed tasks for a deployment.
 
-use crate::plan_status::{Rollout, rollout};
+use crate::plan_status::{Rollout, busy_plan, rollout};
 use crate::staging::current_replicas;
 use crate::state::State;
 use crate::status::is_up_to_date;
@@ -58,6 +58,8 @@ pub struct ServiceState {
     awaits_promotion: bool,
     /// The progress of a stateful service's plan.
     rollout: Rollout,
+    /// Another plan that may keep the service from settling.
+    busy_plan: Option<String>,
     /// If the deployment has marked the service as failed, the reason for the failure.
     pub verdict: Option<&'static str>,
     /// The most recent task error.
@@ -174,6 +176,7 @@ impl ServiceState {
             update,
             awaits_promotion: service.awaits_promotion(),
             rollout: rollout(service),
+            busy_plan: busy_plan(service),
             verdict,
             error: erring.map(|task| task.status.err.clone()).unwrap_or_default(),
             task: erring.map(|task| task.id.clone()).unwrap_or_default(),
@@ -280,6 +283,9 @@ impl ServiceState {
             }
             _ if self.failure().is_some() => "failed".to_owned(),
             _ if let Rollout::Running(step) = &self.rollout => step.clone(),
+            _ if let Some(plan) = self.busy_plan.as_ref().filter(|_| !self.is_settled()) => {
+                format!("waiting for {plan}")
+            }
             _ if self.is_updating() => format!("updating{error}"),
             _ if self.awaits_promotion && self.is_settled() => "awaiting promotion".to_owned(),
             _ if wanted == 0 && self.stopping > 0 => "stopping".to_owned(),

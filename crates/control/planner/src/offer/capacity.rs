@@ -69,9 +69,13 @@ impl<'s> Capacity<'s> {
         let own = reservation::on_node(&self.state, &node.id)
             .filter(|it| it.spec.scheduler == scheduler && it.spec.owner == self.owner);
         Some(Free {
-            amounts: Amounts::by(|resource| if resource == Resource::Storage { disk } else { free[resource] }),
+            amounts: Amounts::by(
+                |resource| if resource == Resource::Storage { disk } else { free[resource] },
+            ),
             taken_ports: taken.ports.range(PORTS).chain(&self.meshed).copied().collect(),
-            reservations: own.map(|it| (it.metadata.name.clone(), reservation::unused(&self.state, it))).collect(),
+            reservations: own
+                .map(|it| (it.metadata.name.clone(), reservation::unused(&self.state, it)))
+                .collect(),
         })
     }
 
@@ -91,12 +95,14 @@ impl<'s> Capacity<'s> {
     /// Returns an error message if `wanted` exceeds what is `free` on a node, or `cost` exceeds the quota.
     pub fn shortage(&self, node: &Node, free: Amounts, wanted: Amounts, cost: Amounts) -> Option<String> {
         if let Some(resource) = Resource::ALL.into_iter().find(|&it| wanted[it] > free[it].max(0)) {
-            let [free, wanted] = [free[resource].max(0), wanted[resource]].map(|amount| resource.show(amount));
+            let [free, wanted] =
+                [free[resource].max(0), wanted[resource]].map(|amount| resource.show(amount));
             let (host, key) = (&node.description.hostname, resource.key());
             return Some(format!("insufficient {key} on {host}: {free} free, {wanted} requested"));
         }
         let (owner, used) = (self.owner, self.used);
-        let (resource, limit) = self.state.indexes.accounts.quota(owner).exceeded(used, Amounts::default(), cost)?;
+        let (resource, limit) =
+            self.state.indexes.accounts.quota(owner).exceeded(used, Amounts::default(), cost)?;
         let [limit, cost, used] = [limit, cost[resource], used[resource]].map(|amount| resource.show(amount));
         Some(format!(
             "quota of {owner} exceeded: {} limit is {limit}, with {cost} requested and {used} in use",

@@ -1,4 +1,5 @@
-//! Validates an external scheduler's operations and tasks against the current state and accepts them atomically.
+//! Validates an external scheduler's operations and tasks against the current state and accepts them
+//! atomically.
 
 use super::capacity::Capacity;
 use super::operation::Acceptor;
@@ -12,13 +13,13 @@ use crate::object::Object;
 use crate::reservation::Claim;
 use crate::state::State;
 use crate::{edit, find, job, scheduler, validate};
+use gantry_model::container::DriverConfig;
 use gantry_model::http_ingress::all_labels;
 use gantry_model::id::NodeId;
 use gantry_model::job::PREFIX;
 use gantry_model::node::Node;
-use gantry_model::service::{ServiceMode, ServiceSpec};
-use gantry_model::container::DriverConfig;
 use gantry_model::offer::{OfferOperation, RESERVATION_LABEL, ReservedResources};
+use gantry_model::service::{ServiceMode, ServiceSpec};
 use gantry_model::task::{Task, TaskState};
 use gantry_model::task_volume::{CACHE_LABEL, FILESYSTEM_OPTION, SIZE_LABEL, SIZE_OPTION};
 use gantry_model::team::{OWNER_LABEL, SCHEDULER_LABEL};
@@ -125,7 +126,10 @@ fn mount_volumes(spec: &mut ServiceSpec, reserved: &ReservedResources) -> Result
         options.labels.insert(SIZE_LABEL.to_owned(), size.clone());
         options.driver_config = (!volume.filesystem.is_empty()).then(|| {
             let options = [(FILESYSTEM_OPTION, volume.filesystem.clone()), (SIZE_OPTION, size)];
-            DriverConfig { name: "local".to_owned(), options: options.map(|(key, it)| (key.to_owned(), it)).into() }
+            DriverConfig {
+                name: "local".to_owned(),
+                options: options.map(|(key, it)| (key.to_owned(), it)).into(),
+            }
         });
     }
     Ok(())
@@ -136,8 +140,10 @@ impl Launch {
     fn obstacle(&self, state: &State, node: &Node, tasks: Vec<Task>, now: Timestamp) -> Option<String> {
         let has = Capacity::new(state, &self.owner, now.into());
         let unreserved = || tasks.iter().filter(|task| task.reservation().is_none()).map(|task| &*task.spec);
-        let (wanted, cost) = (unreserved().map(Amounts::reserved).sum(), unreserved().map(Amounts::cost).sum());
-        let shortage = has.on(node, &self.scheduler).and_then(|free| has.shortage(node, free.amounts, wanted, cost));
+        let (wanted, cost) =
+            (unreserved().map(Amounts::reserved).sum(), unreserved().map(Amounts::cost).sum());
+        let shortage =
+            has.on(node, &self.scheduler).and_then(|free| has.shortage(node, free.amounts, wanted, cost));
         if shortage.is_some() {
             return shortage;
         }
@@ -145,7 +151,10 @@ impl Launch {
         for (mut task, spec) in tasks.into_iter().zip(&self.tasks) {
             let claim = Claim::for_task(&task).and_then(|claim| claim.obstacle(&after, &node.id));
             if let Some(reason) = claim.or_else(|| scheduler::why_not(&after, &task, node)) {
-                return Some(format!("task {} cannot run on {}: {reason}", spec.name, node.description.hostname));
+                return Some(format!(
+                    "task {} cannot run on {}: {reason}",
+                    spec.name, node.description.hostname
+                ));
             }
             (task.node_id, task.status.state) = (node.id.clone(), TaskState::Assigned);
             after.insert(state.index(), Object::Task(Box::new(task)));

@@ -51,9 +51,11 @@ impl<'a> Acceptor<'a> {
                 Ok(vec![self.reserve(&name, wanted, ids)?])
             }
             OfferOperation::Unreserve { name } => Ok(vec![self.unreserve(&name)?]),
-            OfferOperation::Create { name, reservation, size_bytes, filesystem } => {
-                Ok(vec![self.create(self.own(&reservation)?, name, PersistentVolume { size_bytes, filesystem })?])
-            }
+            OfferOperation::Create { name, reservation, size_bytes, filesystem } => Ok(vec![self.create(
+                self.own(&reservation)?,
+                name,
+                PersistentVolume { size_bytes, filesystem },
+            )?]),
             OfferOperation::Destroy { name } => self.destroy(&name),
         }
     }
@@ -61,16 +63,21 @@ impl<'a> Acceptor<'a> {
     /// Returns the scheduler's reservation `name` on the node.
     pub fn own(&self, name: &str) -> Result<Typed<'a, Reservation>> {
         let is_own = |it: &Typed<'_, Reservation>| {
-            it.spec.scheduler == self.scheduler && it.spec.owner == self.owner && it.spec.node_id == self.node.id
+            it.spec.scheduler == self.scheduler
+                && it.spec.owner == self.owner
+                && it.spec.node_id == self.node.id
         };
         self.state.resources().get(name).filter(is_own).ok_or_else(|| {
             let (scheduler, host) = (self.scheduler, &self.node.description.hostname);
-            ValidationError::Precondition(format!("scheduler {scheduler} has no reservation {name} on {host}"))
+            ValidationError::Precondition(format!(
+                "scheduler {scheduler} has no reservation {name} on {host}"
+            ))
         })
     }
 
     fn reserve(&self, name: &str, mut wanted: ReservedResources, ids: &mut Ids) -> Result<Change> {
-        team::check_name(name).or_else(|reason| error::spec(format!("invalid reservation name: {reason}")))?;
+        team::check_name(name)
+            .or_else(|reason| error::spec(format!("invalid reservation name: {reason}")))?;
         let is_negative = wanted.nano_cpus.min(wanted.memory_bytes).min(wanted.disk_bytes) < 0;
         if is_negative || wanted == ReservedResources::default() || wanted.ports.len() > MAX_ITEMS {
             return error::spec(format!(
@@ -112,8 +119,10 @@ impl<'a> Acceptor<'a> {
         let spec = Reservation { scheduler, owner, node_id: self.node.id.clone(), resources };
         let mut raw = RawResource::new(Reservation::KIND, name, &spec);
         let labels = [(SCHEDULER_LABEL, spec.scheduler), (OWNER_LABEL, spec.owner)].into_iter();
-        raw.metadata.labels =
-            labels.filter(|(_, value)| !value.is_empty()).map(|(key, value)| (key.to_owned(), value)).collect();
+        raw.metadata.labels = labels
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(key, value)| (key.to_owned(), value))
+            .collect();
         raw.metadata.id = ids.resource();
         Change::force(raw.into())
     }
@@ -124,7 +133,9 @@ impl<'a> Acceptor<'a> {
             return refuse(format!("cannot unreserve {name}: job {job} runs on it. Kill the task first"));
         }
         match old.spec.resources.volumes.keys().next() {
-            Some(volume) => refuse(format!("cannot unreserve {name}: it has volume {volume}. Destroy it first")),
+            Some(volume) => {
+                refuse(format!("cannot unreserve {name}: it has volume {volume}. Destroy it first"))
+            }
             None => Ok(Change::delete(ObjectRef::Resource(old.raw.key()))),
         }
     }
@@ -134,7 +145,9 @@ impl<'a> Acceptor<'a> {
         check_volume_name(&name).or_else(error::spec)?;
         match (wanted.filesystem.as_str(), wanted.size_bytes) {
             ("", 1..) | ("btrfs", MIN_BTRFS_BYTES..) => {}
-            ("" | "btrfs", _) => return invalid("SizeBytes must be positive, and at least 256 MiB for btrfs"),
+            ("" | "btrfs", _) => {
+                return invalid("SizeBytes must be positive, and at least 256 MiB for btrfs");
+            }
             _ => return invalid("Filesystem must be btrfs or empty"),
         }
         let (state, mut resources) = (self.state, old.spec.resources.clone());
@@ -174,13 +187,19 @@ impl<'a> Acceptor<'a> {
         let changes = vec![rewritten(old, resources), Change::delete(record)];
         let after = self.state.preview(self.now, &changes)?;
         match usage::volumes(&after, &self.node.id, &[name.to_owned()].into(), Scope::Current).remove(name) {
-            Some(user) => refuse(format!("cannot destroy volume {name}: {user} mounts it. Acknowledge the task first")),
+            Some(user) => {
+                refuse(format!("cannot destroy volume {name}: {user} mounts it. Acknowledge the task first"))
+            }
             None => Ok(changes),
         }
     }
 }
 
 fn rewritten(old: Typed<'_, Reservation>, resources: ReservedResources) -> Change {
-    let new = RawResource::new(Reservation::KIND, &old.metadata.name, &Reservation { resources, ..old.spec.clone() });
+    let new = RawResource::new(
+        Reservation::KIND,
+        &old.metadata.name,
+        &Reservation { resources, ..old.spec.clone() },
+    );
     Change::force(RawResource { metadata: old.metadata.clone(), ..new }.into())
 }

@@ -177,7 +177,9 @@ impl Session {
             let offered = Amounts::by(|resource| amounts[resource as usize].into());
             let reason = match state.node(node).and_then(|node| capacity.on(node, &self.request.scheduler)) {
                 None => "the node is not accepting tasks",
-                Some(free) if !offered.fits(free.amounts) || !free.taken_ports.is_subset(&was.taken_ports) => {
+                Some(free)
+                    if !offered.fits(free.amounts) || !free.taken_ports.is_subset(&was.taken_ports) =>
+                {
                     "the capacity is no longer available"
                 }
                 Some(free) if free.reservations != was.reservations => "the reservations have changed",
@@ -210,7 +212,8 @@ impl Session {
         let least =
             Amounts::new(self.request.nano_cpus.max(MIN_OFFER.0), self.request.memory_bytes.max(MIN_OFFER.1));
         // Reservations are offered even when they have used up the quota.
-        let has_reservations = state.resources().all::<Reservation>().any(|it| it.spec.scheduler == self.request.scheduler);
+        let has_reservations =
+            state.resources().all::<Reservation>().any(|it| it.spec.scheduler == self.request.scheduler);
         if self.offers.len() >= MAX_OFFERS || !least.fits(allowed) && !has_reservations {
             return;
         }
@@ -246,7 +249,8 @@ impl Session {
     }
 
     /// Returns the nodes to offer, in this order: those with the scheduler's reservations, the owner's
-    /// dedicated nodes, other nodes, and reserve nodes. Within each group, the least recently offered node comes first.
+    /// dedicated nodes, other nodes, and reserve nodes. Within each group, the least recently offered node
+    /// comes first.
     fn candidates<'s>(
         &self,
         state: &'s State,
@@ -255,7 +259,8 @@ impl Session {
         now: Time,
     ) -> Vec<(&'s Node, Free)> {
         let scheduler = &self.request.scheduler;
-        let open = state.nodes().iter().filter_map(|node| Some((node.as_ref(), capacity.on(node, scheduler)?)));
+        let open =
+            state.nodes().iter().filter_map(|node| Some((node.as_ref(), capacity.on(node, scheduler)?)));
         let is_wanted = |(node, free): &(&Node, Free)| {
             let is_refused = |DeclineFilter { until, free: was }: &DeclineFilter| {
                 *until > now

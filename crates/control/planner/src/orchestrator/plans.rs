@@ -12,7 +12,7 @@ mod job;
 mod request;
 mod step;
 
-pub use request::{apply, check_removable, latest_complete_backup, reset};
+pub use request::{apply, mark_complete_backups, reset};
 
 use crate::draft::Draft;
 use crate::plan_spec::{BACKUP, PlanSpecs, REPLACE, RESTORE, timetable};

@@ -343,7 +343,9 @@ impl Filter {
                 let disk = (!needs.disk.is_empty()).then(|| Disk::new(seen.state, node));
                 disk.is_none_or(|disk| disk.shortage(disk.needed(&needs.disk)).is_none())
             }
-            Self::Reservation => needs.claim.as_ref().is_none_or(|it| it.obstacle(seen.state, &node.id).is_none()),
+            Self::Reservation => {
+                needs.claim.as_ref().is_none_or(|it| it.obstacle(seen.state, &node.id).is_none())
+            }
             Self::Plugins => needs.plugins_missing_on(node).next().is_none(),
             Self::Devices => needs
                 .kind

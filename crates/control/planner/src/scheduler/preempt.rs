@@ -28,7 +28,10 @@ pub struct Claims {
 
 /// Returns the CPU and memory that a task adds to its node's load.
 fn reserved(task: &Task) -> (i64, i64) {
-    task.spec.reserved().filter(|_| !task.is_on_reservation()).map_or((0, 0), |has| (has.nano_cpus, has.memory_bytes))
+    task.spec
+        .reserved()
+        .filter(|_| !task.is_on_reservation())
+        .map_or((0, 0), |has| (has.nano_cpus, has.memory_bytes))
 }
 
 /// Returns a task's priority. Service tasks outrank all jobs.
@@ -135,8 +138,10 @@ impl Claims {
         let without =
             |free: (i64, i64), other: &Task| (free.0 - reserved(other).0, free.1 - reserved(other).1);
         let holding = state.tasks_of_node(&node.id).filter(|other| holds_resources(other));
-        let mut lesser: Vec<_> = holding.filter(|other| !is_live(other) || may_stop(other)).cloned().collect();
-        free = lesser.iter().map(|other| reserved(other)).fold(free, |free, it| (free.0 + it.0, free.1 + it.1));
+        let mut lesser: Vec<_> =
+            holding.filter(|other| !is_live(other) || may_stop(other)).cloned().collect();
+        free =
+            lesser.iter().map(|other| reserved(other)).fold(free, |free, it| (free.0 + it.0, free.1 + it.1));
         lesser.retain(|other| is_live(other));
         if !needs.fit_into(free.0, free.1) {
             return None;

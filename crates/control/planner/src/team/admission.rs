@@ -59,7 +59,8 @@ fn unbounded(
     old: Option<&ServiceSpec>,
 ) -> Option<String> {
     // A persistent volume counts through its reservation, whether or not its size is enforced.
-    let is_exempt = |resource: &Resource| *resource == Resource::Storage && reservation_of(&wanted.labels).is_some();
+    let is_exempt =
+        |resource: &Resource| *resource == Resource::Storage && reservation_of(&wanted.labels).is_some();
     Resource::ALL.into_iter().filter(|resource| !is_exempt(resource)).find_map(|resource| {
         let (limit, flag) = (quota.limit(resource)?, resource.missing_limit(&wanted.task_template)?);
         let is_as_before = |old: &ServiceSpec| {
@@ -86,7 +87,8 @@ fn too_much(state: &State, quota: &Quota, wanted: &ServiceSpec, old: Option<&Ser
     let is_other =
         |spec: &&ServiceSpec| spec.task_template.owner == wanted.task_template.owner && spec.name != *name;
     let others = state.persistent_services().map(|service| &service.spec).filter(is_other);
-    let others = others.map(|other| asked(state, other)).sum::<Amounts>() + reserved(state, &wanted.task_template.owner);
+    let others = others.map(|other| asked(state, other)).sum::<Amounts>()
+        + reserved(state, &wanted.task_template.owner);
     let new = cost * tasks.into();
     let (resource, limit) =
         quota.exceeded(others, old.map(|old| asked(state, old)).unwrap_or_default(), new)?;

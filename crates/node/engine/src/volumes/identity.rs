@@ -7,7 +7,9 @@ use super::{Volumes, btrfs, local};
 use crate::context::{blocking, random_id};
 use crate::error::{Result, io};
 use crate::record::{Table, VolumeRecord};
-use gantry_model::task_volume::{Inventory, LocalVolume, VolumeSizes, inventory_key, is_node_bound, reserved_bytes};
+use gantry_model::task_volume::{
+    Inventory, LocalVolume, VolumeSizes, inventory_key, is_node_bound, reserved_bytes,
+};
 use std::collections::{BTreeMap, HashSet};
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
@@ -65,9 +67,8 @@ impl Volumes {
 
     /// Returns the disk space that each volume reserves.
     pub async fn reserved_sizes(&self) -> VolumeSizes {
-        let sized = |it: &VolumeRecord| {
-            Some((it.name.clone(), reserved_bytes(&it.driver, &it.options, &it.labels)?))
-        };
+        let sized =
+            |it: &VolumeRecord| Some((it.name.clone(), reserved_bytes(&it.driver, &it.options, &it.labels)?));
         let all: BTreeMap<String, i64> = self.inner.known.lock().values().filter_map(sized).collect();
         if all.is_empty() {
             return VolumeSizes::new();
@@ -76,7 +77,8 @@ impl Volumes {
         // A clone's image is a hard link to that of its origin, and grows with it.
         let measure = move |(name, bytes): (String, i64)| {
             let image = std::fs::metadata(btrfs::Image(&this.dir(&name)).file());
-            let own = |it: std::fs::Metadata| if images.insert(it.ino()) { it.len().cast_signed() } else { 0 };
+            let own =
+                |it: std::fs::Metadata| if images.insert(it.ino()) { it.len().cast_signed() } else { 0 };
             (inventory_key(&name), image.map_or(bytes, own))
         };
         let measured = blocking("measuring volumes", move || Ok(all.into_iter().map(measure).collect()));

@@ -99,7 +99,9 @@ async fn list_backups(state: &State, service: &Service) -> Result<Vec<BackupView
         ApiError::conflict(format!("service {} has no backups. Set x-gantry.backup", service.spec.name))
     })?;
     let restic = Restic(config.spec.service_repository(&service.spec));
-    within_timeout(&restic, restic.backups()).await
+    let mut backups = within_timeout(&restic, restic.backups()).await?;
+    plans::mark_complete_backups(state, service, &mut backups);
+    Ok(backups)
 }
 
 async fn restore(daemon: Shared, PinnedId(id): PinnedId, request: RestoreBackup) -> Result<(), ApiError> {
@@ -108,9 +110,8 @@ async fn restore(daemon: Shared, PinnedId(id): PinnedId, request: RestoreBackup)
         None => {
             let state = daemon.cluster.state().await?;
             let service = find::service(&state, &id).map_err(refused)?;
-            let latest =
-                plans::latest_complete_backup(&state, &service, &list_backups(&state, &service).await?);
-            latest.ok_or_else(|| {
+            let latest = list_backups(&state, &service).await?.into_iter().rfind(|backup| backup.complete);
+            latest.map(|backup| backup.id).ok_or_else(|| {
                 let name = &service.spec.name;
                 ApiError::not_found(format!(
                     "no backup has all replicas of service {name}. See `gantry backup ls {name}`"

@@ -7,18 +7,18 @@ use super::jobs::refused;
 use super::services;
 use crate::daemon::{Daemon, Shared};
 use crate::routing::{Input, Routes};
+use axum::body::Body;
 use axum::extract::Path;
 use gantry_endpoints::schedulers::{
     AcceptOffer, Acceptance, AcknowledgeTask, DeclineOffer, InspectSchedulerTask, KillTask, Launched,
     ListSchedulerTasks, QueueTasks, QueuedTasks, Subscribe, Subscription,
 };
 use gantry_http_server::{ApiError, JsonWithWarnings, Reply, RequestContext, stream};
-use gantry_model::job::JobAction;
-use gantry_planner::offer::{self, Launch, SubscribeRequest};
-use axum::body::Body;
 use gantry_model::error::chain;
 use gantry_model::id::NodeId;
+use gantry_model::job::JobAction;
 use gantry_model::offer::OfferOperation;
+use gantry_planner::offer::{self, Launch, SubscribeRequest};
 use http::{Request, StatusCode, header};
 use std::time::Duration;
 
@@ -65,7 +65,9 @@ async fn accept(
         _ => None,
     });
     let destroyed: Vec<String> = destroyed.collect();
-    let launched = launch(&daemon, &call, Launch { scheduler, owner, node: Some(node.clone()), operations, tasks }).await;
+    let launched =
+        launch(&daemon, &call, Launch { scheduler, owner, node: Some(node.clone()), operations, tasks })
+            .await;
     // Close the offer only now that the state reflects the remaining capacity. Back off after a failure, so
     // that a faulty scheduler cannot spin.
     let rest = if launched.is_ok() { Duration::ZERO } else { DECLINE_DURATION_LIMITS.0 };
@@ -76,7 +78,8 @@ async fn accept(
         let removals = destroyed.iter().map(|name| remove_volume(&daemon, &node, name));
         futures_util::future::join_all(removals).await
     });
-    let left = removal.await.map_err(|error| ApiError::internal(format!("failed to remove volumes: {error}")))?;
+    let left =
+        removal.await.map_err(|error| ApiError::internal(format!("failed to remove volumes: {error}")))?;
     let warnings = ignored.into_iter().chain(left.into_iter().flatten()).collect();
     stream::with_status(StatusCode::CREATED, &Launched { warnings })
 }
@@ -87,7 +90,8 @@ async fn remove_volume(daemon: &Daemon, node: &NodeId, name: &str) -> Option<Str
         let connection = daemon.cluster.connect(node.as_str()).await.map_err(|error| error.to_string())?;
         let request = Request::delete(format!("/volumes/{name}?force=1")).header(header::HOST, "gantry");
         let request = request.body(Body::empty()).map_err(|error| error.to_string())?;
-        let response = gantry_http_client::send_over(connection, request).await.map_err(|error| chain(&error))?;
+        let response =
+            gantry_http_client::send_over(connection, request).await.map_err(|error| chain(&error))?;
         match response.status() {
             StatusCode::NO_CONTENT | StatusCode::NOT_FOUND => Ok(()),
             status => Err(format!("the node answered {status}")),
@@ -115,7 +119,8 @@ async fn queue(
     call: RequestContext,
     JsonWithWarnings(body, ignored): JsonWithWarnings<QueuedTasks>,
 ) -> Reply {
-    launch(&daemon, &call, Launch { scheduler, owner: body.owner, tasks: body.tasks, ..Launch::default() }).await?;
+    launch(&daemon, &call, Launch { scheduler, owner: body.owner, tasks: body.tasks, ..Launch::default() })
+        .await?;
     stream::with_status(StatusCode::CREATED, &Launched { warnings: ignored })
 }
 

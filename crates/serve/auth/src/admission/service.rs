@@ -348,7 +348,11 @@ pub fn template(
 
 /// Adds labels that make the task's node reject other teams' images and containers. The check runs on the
 /// node because only the node can resolve image and container names.
-fn add_label_guards(principal: &Principal, container: &mut ContainerSpec, job_images: &[&String]) -> Result<(), ApiError> {
+fn add_label_guards(
+    principal: &Principal,
+    container: &mut ContainerSpec,
+    job_images: &[&String],
+) -> Result<(), ApiError> {
     let keys: Vec<&str> = principal
         .permissions
         .deciding_keys()

@@ -147,7 +147,13 @@ async fn follow(volume: &str, context: &Context) -> Result<()> {
     }
     let mut view = View::new(ProgressOutput::Stdout);
     loop {
-        view.step(volume, describe(status.phase), status.copied_bytes, status.total_bytes);
+        let text = match describe(status.phase) {
+            step if status.phase.is_active() && !status.message.is_empty() => {
+                format!("{step}: {}", status.message)
+            }
+            step => step.to_owned(),
+        };
+        view.step(volume, &text, status.copied_bytes, status.total_bytes);
         if !status.phase.is_active() {
             break;
         }

@@ -9,7 +9,7 @@ use gantry_model::job::{JobAction, is_job};
 use gantry_model::service::{ServiceSpec, Version};
 use gantry_planner::offer::{self, Launch};
 use gantry_planner::write::{self, Target};
-use gantry_planner::{Change, Ids, Object, ObjectRef, edit, find, job, validate};
+use gantry_planner::{Change, Ids, Object, edit, find, job, validate};
 
 /// Creates a service.
 pub async fn create(manager: &Manager, spec: ServiceSpec, trace: String) -> Result<Reply> {
@@ -82,8 +82,7 @@ pub async fn promote(manager: &Manager, id: &ServiceId) -> Result<Reply> {
 pub async fn remove(manager: &Manager, id: &ServiceId) -> Result<Reply> {
     commit(manager, |state| {
         let service = find::service(state, id.as_str())?;
-        gantry_planner::plans::check_removable(&service)?;
-        Ok((vec![Change::delete(ObjectRef::Service(service.id.clone()))], Reply::Done))
+        Ok((vec![write::removal(&service)?], Reply::Done))
     })
     .await
 }

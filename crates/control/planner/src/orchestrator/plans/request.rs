@@ -17,6 +17,7 @@ use gantry_model::service::{Service, UpdateState};
 use gantry_model::task::Task;
 use gantry_model::time::Time;
 use jiff::Timestamp;
+use std::collections::BTreeSet;
 
 type Result<T> = std::result::Result<T, ValidationError>;
 
@@ -94,7 +95,8 @@ fn check_disk(state: &State, service: &Service, slot: u64, wanted: Option<&Node>
     let Some(node) = wanted.or(own.filter(|node| is_open(node))) else { return Ok(()) };
     let mut sizes = Task { slot, ..volume::first_task(state, &service.spec) }.volume_sizes();
     for (key, bytes) in &mut sizes {
-        *bytes = node.volume_sizes.as_ref().and_then(|has| has.get(key)).map_or(*bytes, |has| *has.max(bytes));
+        *bytes =
+            node.volume_sizes.as_ref().and_then(|has| has.get(key)).map_or(*bytes, |has| *has.max(bytes));
     }
     match Disk::new(state, node).shortage(sizes.into_values().fold(0, i64::saturating_add)) {
         Some(reason) => refuse(format!(
@@ -121,29 +123,18 @@ fn check_nodes_available(state: &State, service: &Service) -> Result<()> {
     }
 }
 
-/// Returns the ID of the latest backup that has everything that a restore of `service` needs. A failed or
-/// canceled backup may lack some replicas. `backups` is sorted by time.
-pub fn latest_complete_backup(state: &State, service: &Service, backups: &[BackupView]) -> Option<String> {
-    let is_dump = state.labels(&service.id).valid_plans()?.backup()?.command.is_some();
-    let replicas = member::slots(state, service).into_iter().map(|slot| format!("replica-{slot}"));
-    let needed: Vec<String> = if is_dump { vec!["dump".to_owned()] } else { replicas.collect() };
-    let has = |id: &String, source: &String| backups.iter().any(|it| it.id == *id && it.source == *source);
-    backups.iter().map(|backup| &backup.id).rfind(|id| needed.iter().all(|source| has(id, source))).cloned()
-}
-
-/// Checks that removing a service does not leave some of its replicas restored and others not.
-///
-/// # Errors
-///
-/// Fails while a restore keeps replicas stopped.
-pub fn check_removable(service: &Service) -> Result<()> {
-    match service.plan(RESTORE).filter(|plan| plan.is_unfinished() && !plan.held.is_empty()) {
-        Some(_) => refuse(format!(
-            "cannot remove service {0} while it is being restored, because only some of its volumes may have the \
-             restored data. Finish the restore, or run `gantry plan cancel {0} restore`",
-            service.spec.name
-        )),
-        None => Ok(()),
+/// Marks the backups that have everything that a restore of `service` needs. A failed or canceled backup may
+/// lack some replicas.
+pub fn mark_complete_backups(state: &State, service: &Service, backups: &mut [BackupView]) {
+    let spec = state.labels(&service.id).valid_plans().and_then(|plans| plans.backup());
+    let needed: Vec<String> = match spec.is_some_and(|spec| spec.command.is_some()) {
+        true => vec!["dump".to_owned()],
+        false => member::slots(state, service).into_iter().map(|slot| format!("replica-{slot}")).collect(),
+    };
+    let parts: BTreeSet<(String, String)> =
+        backups.iter().map(|it| (it.id.clone(), it.source.clone())).collect();
+    for backup in backups {
+        backup.complete = needed.iter().all(|source| parts.contains(&(backup.id.clone(), source.clone())));
     }
 }
 

@@ -239,7 +239,10 @@ impl Runner<'_, '_> {
     fn execute_with_retries(&mut self, slot: u64, kind: OperationKind, host: Host, retries: u32) -> Progress {
         let Plan { failures, step_started_at, .. } = *self.plan();
         let backoff = |failures: u32| RETRY_BACKOFF * (1 << failures.min(HOOK_RETRIES));
-        if failures > 0 && self.plan().task_id.is_none() && !self.draft.passed(step_started_at, backoff(failures)) {
+        if failures > 0
+            && self.plan().task_id.is_none()
+            && !self.draft.passed(step_started_at, backoff(failures))
+        {
             return Progress::Waiting(self.plan().message.clone());
         }
         match self.execute(slot, kind, host) {
@@ -299,8 +302,10 @@ impl Runner<'_, '_> {
 
     fn watch(&mut self, task: &Task) -> Progress {
         let node = self.draft.state.node(&task.node_id).map(|node| node.description.hostname.clone());
-        let own = task.plan_job().map(|job| Duration::from_millis(job.timeout_millis)).filter(|it| !it.is_zero());
-        let (node, timeout) = (node.unwrap_or_else(|| task.node_id.to_string()), own.unwrap_or(self.timeout()));
+        let own =
+            task.plan_job().map(|job| Duration::from_millis(job.timeout_millis)).filter(|it| !it.is_zero());
+        let (node, timeout) =
+            (node.unwrap_or_else(|| task.node_id.to_string()), own.unwrap_or(self.timeout()));
         if task.status.state.is_terminal() {
             self.draft.delete(ObjectRef::Task(task.id.clone()));
             let error: String = task.status.err.chars().take(MAX_ERROR_LEN).collect();
@@ -353,9 +358,13 @@ impl Runner<'_, '_> {
             {
                 runs(task)
             }
-            (OperationKind::Backup(_) | OperationKind::Restore(_) | OperationKind::ClearVolumes | OperationKind::Job(_), _) => {
-                self.service.holder(slot).is_some() && is_held(task)
-            }
+            (
+                OperationKind::Backup(_)
+                | OperationKind::Restore(_)
+                | OperationKind::ClearVolumes
+                | OperationKind::Job(_),
+                _,
+            ) => self.service.holder(slot).is_some() && is_held(task),
         };
         usable.filter(suits).min_by_key(|task| (task.slot != slot, task.slot, task.created_at)).cloned()
     }

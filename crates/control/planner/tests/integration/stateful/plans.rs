@@ -206,7 +206,7 @@ fn a_restore_stops_nothing_until_the_backup_is_found_and_starts_nothing_half_res
     world.broken.insert(STEP.into());
     world.steps(60);
     assert_eq!((world.plan_of(&db, "restore").state, world.ready(&db)), (PlanState::Failed, vec![]));
-    assert!(plans::check_removable(&world.service(&db)).is_err());
+    assert!(gantry_planner::write::removal(&world.service(&db)).is_err());
     world.broken.clear();
     world.control("restore", PlanCommand::Retry);
     assert_eq!(world.operations(&db), ["restore 1 in 1 []", "restore 2 in 2 []"]);
@@ -224,16 +224,17 @@ fn an_incomplete_backup_is_neither_a_success_nor_the_latest() {
     world.await_plan(&db, "backup", PlanState::Failed);
     assert_eq!((world.plan_of(&db, "backup").succeeded_at, world.ready(&db)), (None, vec![1, 2]));
 
-    let backups =
+    let mut backups =
         [("old", "replica-2"), ("old", "replica-1"), ("new", "replica-2")].map(|(id, source)| BackupView {
             id: id.into(),
             source: source.into(),
             time: world.now.into(),
             snapshot: String::new(),
             repository: String::new(),
+            complete: false,
         });
-    let latest = |backups| plans::latest_complete_backup(&world.state, &world.service(&db), backups);
-    assert_eq!((latest(&backups), latest(&backups[2..])), (Some("old".into()), None));
+    plans::mark_complete_backups(&world.state, &world.service(&db), &mut backups);
+    assert_eq!(backups.map(|backup| backup.complete), [true, true, false]);
 }
 
 #[test]

@@ -17,7 +17,7 @@ use gantry_model::secret::{Config, DataSpec, Secret};
 use gantry_model::service::{PortConfig, PublishMode, Service, ServiceSpec};
 use gantry_planner::validate::ValidationError;
 use gantry_planner::write::{self, Target};
-use gantry_planner::{Change, ClusterNetwork, Object, ObjectRef, State, validate};
+use gantry_planner::{Change, ClusterNetwork, Object, State, validate};
 use gantry_rbac::{Kind, Verb};
 
 fn random() -> Result<[u8; 17], ApiError> {
@@ -57,19 +57,19 @@ impl<'a> DryRun<'a> {
         Self { daemon, principal, state: state.clone(), is_rollback: false, of_tasks }
     }
 
-    /// Checks that the caller may remove the service.
-    pub fn admit_removal(&self, service: &Service) -> Result<(), ApiError> {
+    /// Checks that the caller may remove the service now, and returns the change that does it.
+    pub fn admit_removal(&self, service: &Service) -> Result<Change, ApiError> {
         admission::resource(
             &self.daemon.authorizer,
             self.principal,
             Verb::Delete,
             &Resource::service(service),
-        )
+        )?;
+        write::removal(service).map_err(refused)
     }
 
     pub fn remove(&mut self, service: &Service) -> Result<(), ApiError> {
-        self.admit_removal(service)?;
-        self.apply(Change::delete(ObjectRef::Service(service.id.clone())))
+        self.apply(self.admit_removal(service)?)
     }
 
     /// Runs admission control on `spec`, and may modify the spec. `old` is the service before the deployment.

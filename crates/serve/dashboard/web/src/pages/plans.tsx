@@ -74,11 +74,11 @@ function Backups({ id, name }: { id: string; name: string }) {
   return (
     <Card title="Backups">
       <Trouble text={error} />
-      <List label="backups" none="No backups yet." head={["ID", "Source", "Taken", "Actions"]}
+      <List label="backups" none="No backups yet." head={["ID", "Source", "Status", "Taken", "Actions"]}
         rows={all && [...all].reverse().map((backup) => ({
           key: backup.Snapshot,
           text: `${backup.ID} ${backup.Source}`,
-          cells: [backup.ID, backup.Source, ago(backup.Time), <button type="button" class="small danger" onClick={() => restore(backup.ID)}>Restore</button>],
+          cells: [backup.ID, backup.Source, backup.Complete ? "complete" : "incomplete", ago(backup.Time), backup.Complete && <button type="button" class="small danger" onClick={() => restore(backup.ID)}>Restore</button>],
         }))} />
     </Card>
   );
