@@ -45,6 +45,7 @@ pub fn shared(source: &Source<'_>, work: &Tree) -> Result<Tree, String> {
     for (target, source) in [
         ("share/gantry/x-gantry.schema.json", "docs/reference/x-gantry.schema.json"),
         ("share/doc/gantry/examples/scheduler.py", "examples/scheduler.py"),
+        ("share/doc/gantry/examples/stateful_scheduler.py", "examples/stateful_scheduler.py"),
     ] {
         tree.write(target, tree::read(&root().join(source))?)?;
     }
