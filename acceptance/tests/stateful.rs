@@ -19,6 +19,8 @@ use std::time::Duration;
 const CASES: &[Case<Fixture>] = &[
     case("members keep their names, addresses and data, and can be replaced", members),
     full("a plan survives a change of leader, and a failed step can be retried", plans),
+    full("a job of a plan reaches the members, and repairs the volume of a stopped one", jobs),
+    full("a rejected update leaves the running container its name", rejected_update),
     full("members keep running and resolving each other without managers", without_managers),
     full("prune and down spare the data of members, and up finds it again", down_and_up),
 ];
@@ -233,4 +235,59 @@ fn down_and_up(fixture: &Fixture) {
     fixture.done(&["down", "--volumes"]);
     fixture.up(FILE);
     (1..=3).for_each(|slot| assert_eq!(db.sh(slot, "cat /data/starts"), "bootstrap"));
+}
+
+fn jobs(fixture: &Fixture) {
+    let file = r#"
+services:
+  db:
+    image: sample:1
+    volumes: [data:/data]
+    secrets: [token]
+    deploy: {replicas: 2}
+    x-gantry:
+      stateful: true
+      plans:
+        fix:
+          - steps:
+              - job: test ! -e /data/row && wget -q -O /dev/null http://db-1/ && wget -q -O /dev/null http://db-2/
+              - stop
+              - job:
+                  command: echo $$GANTRY_TARGET_MEMBER $$(cat /run/secrets/token) >> /data/row; test $$(wc -l < /data/row) = 3
+                  volumes: true
+                  retries: 1
+              - start
+        fail: [{members: any, steps: [job: echo no such table; exit 3]}]
+        hang: [{members: any, steps: [job: {command: [/sample-server], timeout: 2s}]}]
+volumes: {data: {}}
+secrets: {token: {file: ./token}}
+"#;
+    let (db, gantry) = (Members::new(&fixture.nodes, "app_db"), fixture.gantry());
+    fixture.write("token", "geheim");
+    fixture.up(file);
+    (1..=2).for_each(|slot| drop(db.sh(slot, "echo old > /data/row")));
+    gantry.ok("plan start app_db fix");
+    assert_eq!(db.sh(2, "cat /data/row"), "old\ndb-2 geheim\ndb-2 geheim");
+    for (plan, reason) in [("fail", "exited with code 3: no such table"), ("hang", "timed out after 2s")] {
+        let error = gantry.fails(&format!("plan start app_db {plan}")).err;
+        assert!(error.contains(reason), "{error}");
+    }
+    wait::until("only the members run", WAIT_TIMEOUT, || {
+        let running: Vec<String> = fixture.nodes.all().iter().map(|node| node.ok("ps -q")).collect();
+        wait::that(running.iter().flat_map(|ids| ids.lines()).count() == 2, running.join(" "))
+    });
+}
+
+fn rejected_update(fixture: &Fixture) {
+    let file = "services: {db: {image: 'sample:1', x-gantry: {stateful: true}, volumes: [data:/data]}}\nvolumes: {data: {}}";
+    let db = Members::new(&fixture.nodes, "app_db");
+    fixture.up(file);
+    let (node, id) = db.container(1);
+    // The node cannot create a volume with this option.
+    let broken = file
+        .replace("data:/data", "data:/data, 'bad:/bad'")
+        .replace("{data: {}}", "{data: {}, bad: {driver_opts: {filesystem: btrfs, size: 1m}}}");
+    let failed = fixture.try_up(&broken, &[]);
+    assert!(failed.code != 0 && format!("{failed:?}").contains("256"), "{failed:?}");
+    assert_eq!(fixture.nodes.docker(node).ok(&format!("inspect --format {{{{.Name}}}} {id}")), "/app-db-1");
 }

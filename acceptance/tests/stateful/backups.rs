@@ -14,7 +14,7 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a failed dump raises an alert and leaves no backup", dumps),
     full("backups follow their schedule and retention", schedule),
     full("an application and the cluster state are restored on an empty cluster", empty_cluster),
-    full("down refuses to interrupt a restore", interrupted),
+    full("down and up refuse to interrupt a restore", interrupted),
     full("backups go to S3", s3).requires(fixtures::micromamba),
 ];
 
@@ -155,6 +155,9 @@ fn interrupted(fixture: &Fixture) {
     assert!(gantry.fails("backup restore --force app_db").err.contains("it is mounted"));
     let down = fixture.compose(&["down"]);
     assert!(down.code != 0 && down.err.contains("while it is being restored"), "{down:?}");
+    let orphaned = fixture.try_up("services: {web: {image: 'sample:1'}}", &["--remove-orphans"]);
+    assert!(orphaned.code != 0 && orphaned.err.contains("while it is being restored"), "{orphaned:?}");
+    assert_eq!(gantry.ok("backup ls --format {{.Status}} app_db"), "complete");
     gantry.ok("rm -f reader");
     gantry.ok("plan retry app_db restore");
     assert_eq!(Members::new(&fixture.nodes, "app_db").sh(1, "echo $GANTRY_START_REASON"), "restore");

@@ -3,7 +3,9 @@
 use super::backups::Destination;
 use super::{Members, await_alert};
 use crate::applications::Fixture;
+use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::suite::{Case, case, full};
+use acceptance::wait;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -14,7 +16,10 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a volume's QoS class limits that volume only", class).serial(),
     full("a nearly full volume raises an alert", nearly_full),
 ];
-pub const CLUSTER_CASES: &[Case<Fixture>] = &[full("a member moves with its volume and address", moved)];
+pub const CLUSTER_CASES: &[Case<Fixture>] = &[
+    full("a member moves with its volume and address", moved),
+    full("volumes reserve disk space for as long as they exist", reserved),
+];
 
 const FILE: &str = "
 services:
@@ -181,4 +186,41 @@ fn moved(fixture: &Fixture) {
     );
     assert_eq!(db.container(1).0, target);
     nodes.cli(target).ok("volume snapshot create app_data-1");
+}
+
+fn reserved(fixture: &Fixture) {
+    let (db, gantry) = (Members::new(&fixture.nodes, "app_db"), fixture.gantry());
+    let (host, other) = (fixture.nodes.hostname(1), fixture.nodes.hostname(2));
+    let await_output = |line: &str, text: &str| {
+        wait::until(text, WAIT_TIMEOUT, || {
+            let output = gantry.ok(line).split_whitespace().collect::<Vec<_>>().join(" ");
+            wait::that(output.contains(text), output)
+        });
+    };
+    let inspect = format!("node inspect --pretty {host}");
+    assert!(
+        fixture.nodes.docker(1).get("nodes/self").expect("the node")["GantryDiskCapacity"].as_i64() > Some(0)
+    );
+    for (number, size) in [(1, "550m"), (2, "200m"), (3, "200m")] {
+        gantry.ok(&format!("node update --label-add gantry.disk={size} {}", fixture.nodes.hostname(number)));
+    }
+    fixture.up(FILE);
+    assert_eq!(db.container(1).0, 1);
+    gantry.ok("volume clone app_data-1 copy");
+    gantry.ok("volume resize app_data-1 400m");
+    await_output(&inspect, "Reserved Disk: 400MiB");
+    for line in [format!("volume move app_data-1 {other}"), "member replace --force app_db db-1".to_owned()] {
+        let error = gantry.fails(&line).err;
+        assert!(error.contains("need 400MiB of disk space"), "{error}");
+    }
+
+    fixture.done(&["down"]);
+    gantry.ok("service create -d --no-resolve-image --name next --mount src=next,dst=/data,volume-label=gantry.size=300m sample:1");
+    await_output("service ps --no-trunc next", "insufficient unreserved disk space for volumes on 3 nodes");
+    wait::until("the volumes are removed", WAIT_TIMEOUT, || {
+        let removed = gantry.try_run(["volume", "rm", "--force", "app_data-1", "copy"]);
+        wait::that(removed.code == 0, removed.err)
+    });
+    await_output("service ls", "1/1");
+    await_output(&inspect, "Reserved Disk: 300MiB");
 }

@@ -21,8 +21,10 @@ pub const CASES: &[Case<Nodes>] = &[
         "the example places a batch while another scheduler hoards offers, and while the leader dies",
         example,
     ),
+    full("reserved resources and volumes outlive tasks, their scheduler and the leader", reservations),
 ];
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/scheduler.py");
+const STATEFUL_EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/stateful_scheduler.py");
 
 /// The events of a subscription.
 struct Events(BufReader<UnixStream>);
@@ -118,12 +120,16 @@ impl Drop for SchedulerProcess {
     }
 }
 
-fn example(nodes: &Nodes) {
-    assert!(std::fs::read_to_string(EXAMPLE).expect("the example").lines().count() <= 100);
+fn leader(nodes: &Nodes) -> usize {
     let leads = |number: &usize| {
         nodes.docker(*number).get("nodes/self").is_ok_and(|own| own["ManagerStatus"]["Leader"] == true)
     };
-    let leader = wait::until("a node leads", WAIT_TIMEOUT, || (1..=3).find(leads).ok_or_else(String::new));
+    wait::until("a node leads", WAIT_TIMEOUT, || (1..=3).find(leads).ok_or_else(String::new))
+}
+
+fn example(nodes: &Nodes) {
+    assert!(std::fs::read_to_string(EXAMPLE).expect("the example").lines().count() <= 100);
+    let leader = leader(nodes);
     let other = leader % 3 + 1;
     // Keep tasks off the leader, whose daemon will be down and unable to report their exits.
     nodes.docker(1).ok(&format!("node update --availability pause node{leader}"));
@@ -164,4 +170,72 @@ fn example(nodes: &Nodes) {
     has(&said, &["part 0 is finished", "6 of 6 parts have finished"]);
     assert!(output.status.success(), "{said}");
     assert_eq!(nodes.docker(other).list("gantry/schedulers/batch/tasks"), Ok(Vec::new()));
+}
+
+fn reservations(nodes: &Nodes) {
+    let leader = leader(nodes);
+    let (home, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let (docker, gantry) = (nodes.docker(home), nodes.cli(other));
+    for number in 1..=3 {
+        let disk = if number == home { "600m" } else { "100m" };
+        docker.ok(&format!("node update --label-add gantry.disk={disk} node{number}"));
+    }
+    gantry.ok("quota create lab --storage 1g");
+    let start = |arguments: &[&str]| {
+        let mut command = Command::new("/usr/bin/python3");
+        command.arg(STATEFUL_EXAMPLE).arg("--socket").arg(nodes.docker(other).socket());
+        SchedulerProcess(command.args(["--owner", "lab"]).args(arguments).spawn().expect("python3"))
+    };
+    let serve = ["--filesystem", "btrfs", IMAGE, "sh", "-c", "echo start >> /data/log; exec /sample-server"];
+    let await_starts = |count: usize| {
+        wait::until(&format!("the server has started {count} times"), WAIT_TIMEOUT * 2, || {
+            let container = docker.ok("ps -q");
+            let log = docker.try_run(["exec", &container, "cat", "/data/log"]).out;
+            wait::that(log.lines().count() == count, log).map(|()| container)
+        })
+    };
+    let reserved = || docker.get("nodes/self").expect("the node")["GantryReserved"].clone();
+    let all =
+        json!({"NanoCPUs": 250_000_000, "MemoryBytes": 64 << 20, "DiskBytes": 512 << 20, "Ports": [20000]});
+
+    let scheduler = start(&serve);
+    let container = await_starts(1);
+    has(&docker.ok(&format!("port {container}")), &[":20000"]);
+    has(&gantry.fails("resource rm reservation store-1").err, &["store_store-1"]);
+    docker.ok(&format!("kill {container}"));
+    let container = await_starts(2);
+    drop(scheduler);
+    docker.ok(&format!("kill {container}"));
+    wait::until("the task is acknowledged", WAIT_TIMEOUT, || {
+        let path = "/gantry/schedulers/store/tasks/store-1";
+        let answer = http::request(docker.socket(), "DELETE", path, "");
+        wait::that(answer.status == 404 && docker.ok("ps -aq").is_empty(), answer.body)
+    });
+    nodes.kill_daemon(leader);
+    wait::until("another node leads", WAIT_TIMEOUT, || {
+        let pruned = docker.try_run(["volume", "prune", "--all", "--force"]);
+        wait::that(pruned.code == 0, pruned.err)
+    });
+    nodes.start_daemon(leader);
+    has(&docker.fails("volume rm --force store-1").err, &["in use by reservation store-1"]);
+    assert_eq!(reserved(), all);
+    has(&gantry.ok("quota ls"), &["512MiB / 1GiB"]);
+    let host = json!({"Type": "offer", "Hostname": format!("node{home}")});
+    let offer = Events::subscribe(nodes, other, "other", &json!({})).next(host);
+    assert_eq!(
+        json!([offer["DiskBytes"], offer["Ports"], offer["Reservations"]]),
+        json!([88 << 20, [[20001, 29999]], {}])
+    );
+
+    let scheduler = start(&serve);
+    await_starts(3);
+    drop(scheduler);
+    let mut remover = start(&["--remove"]);
+    wait::until("the server is removed", WAIT_TIMEOUT * 2, || {
+        wait::that(remover.0.try_wait().is_ok_and(|it| it.is_some_and(|it| it.success())), "it goes on")
+    });
+    assert_eq!((docker.ok("volume ls -q"), gantry.ok("resource ls -q reservation")), Default::default());
+    wait::until("the space is free", WAIT_TIMEOUT, || {
+        wait::that(reserved()["DiskBytes"] == 0, reserved().to_string())
+    });
 }

@@ -231,7 +231,8 @@ pub(crate) fn check_service(state: &State, wanted: &ServiceSpec) -> Result<(), V
     for mount in wanted.task_template.mounts().iter().filter(|mount| mount.is_volume()) {
         if with_volume(state, &mount.source).is_some_and(|it| own != Some(it.metadata.name.as_str())) {
             return error::spec(format!(
-                "volume {} belongs to a scheduler's reservation, and only tasks on that reservation can mount it",
+                "volume {} belongs to a scheduler's reservation, and only tasks on that reservation can \
+                 mount it",
                 mount.source
             ));
         }

@@ -57,8 +57,8 @@ pub fn service(
 pub fn removal(service: &Service) -> Result<Change, ValidationError> {
     if service.plan(RESTORE).is_some_and(|plan| plan.is_unfinished() && !plan.held.is_empty()) {
         return Err(ValidationError::Precondition(format!(
-            "cannot remove service {0} while it is being restored, because only some of its volumes may have the \
-             restored data. Finish the restore, or run `gantry plan cancel {0} restore`",
+            "cannot remove service {0} while it is being restored, because only some of its volumes may \
+             have the restored data. Finish the restore, or run `gantry plan cancel {0} restore`",
             service.spec.name
         )));
     }

@@ -117,7 +117,8 @@ fn mount_volumes(spec: &mut ServiceSpec, reserved: &ReservedResources) -> Result
                 continue;
             }
             return error::spec(format!(
-                "the volume at {} has a size, but is not a volume of the task's reservation. Create it there first",
+                "the volume at {} has a size, but is not a volume of the task's reservation. Create it \
+                 there first",
                 mount.target
             ));
         };

@@ -164,8 +164,8 @@ impl<'a> Acceptor<'a> {
         }
         if wanted.size_bytes > resources.spare_disk_bytes() || resources.volumes.len() >= MAX_ITEMS {
             return refuse(format!(
-                "cannot create volume {name}: reservation {} has {} bytes of disk space left, and {} of at most \
-                 {MAX_ITEMS} volumes",
+                "cannot create volume {name}: reservation {} has {} bytes of disk space left, and {} of at \
+                 most {MAX_ITEMS} volumes",
                 old.metadata.name,
                 resources.spare_disk_bytes(),
                 resources.volumes.len()

@@ -7,6 +7,7 @@ mod certificates;
 mod cluster_volumes;
 mod compat;
 mod controllers;
+mod disk;
 mod failure_detector;
 mod handover;
 mod job_chaos;

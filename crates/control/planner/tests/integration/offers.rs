@@ -1,5 +1,7 @@
 //! Tests for resource offers and tasks launched by external schedulers.
 
+mod reservations;
+
 use crate::teams::{CPU, owned};
 use crate::world::{World, node, replicated, set_image};
 use gantry_model::job::JobAction;
@@ -26,7 +28,13 @@ pub fn launch(
     number: Option<usize>,
     tasks: Vec<ServiceSpec>,
 ) -> Result<(), String> {
-    let wanted = Launch { scheduler: owner.into(), owner: owner.into(), node: number.map(node), tasks };
+    let wanted = Launch {
+        scheduler: owner.into(),
+        owner: owner.into(),
+        node: number.map(node),
+        tasks,
+        ..Launch::default()
+    };
     let changes = offer::launch(&world.state, &wanted, world.now, &mut world.ids)
         .map_err(|reason| reason.to_string())?;
     world.apply(&changes);

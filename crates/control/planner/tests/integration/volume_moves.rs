@@ -315,6 +315,17 @@ fn the_chosen_target_has_room_for_all_services_together() {
 }
 
 #[test]
+fn a_move_needs_and_reserves_the_actual_size_on_the_target() {
+    let (mut cluster, _) = Cluster::with_database();
+    cluster.world.report_sizes(1, &[("data", 20)]);
+    cluster.world.set_disk(2, 15);
+    cluster.world.set_disk(3, 25);
+    assert!(cluster.refusal("data", 2).contains("need 20GiB of disk space, but only 15GiB is unreserved"));
+    cluster.start("data", NodeId::default()).expect("a move");
+    assert_eq!([1, 2, 3].map(|number| cluster.world.reserved_disk(number)), [20, 0, 20]);
+}
+
+#[test]
 fn neither_copy_can_be_removed_or_bound_during_a_move() {
     let (mut cluster, db) = Cluster::with_database();
     cluster.world.remove(&db);

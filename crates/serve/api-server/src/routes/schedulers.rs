@@ -87,27 +87,27 @@ async fn accept(
 /// Removes the data of a destroyed volume from its node. Returns a warning if the data is still there.
 async fn remove_volume(daemon: &Daemon, node: &NodeId, name: &str) -> Option<String> {
     let attempt = async || {
-        let connection = daemon.cluster.connect(node.as_str()).await.map_err(|error| error.to_string())?;
+        let connection = daemon.cluster.connect(node.as_str()).await?;
         let request = Request::delete(format!("/volumes/{name}?force=1")).header(header::HOST, "gantry");
-        let request = request.body(Body::empty()).map_err(|error| error.to_string())?;
-        let response =
-            gantry_http_client::send_over(connection, request).await.map_err(|error| chain(&error))?;
-        match response.status() {
+        let request = request.body(Body::empty()).map_err(|error| ApiError::internal(chain(&error)))?;
+        let response = gantry_http_client::send_over(connection, request).await;
+        match response.map_err(|error| ApiError::unavailable(chain(&error)))?.status() {
             StatusCode::NO_CONTENT | StatusCode::NOT_FOUND => Ok(()),
-            status => Err(format!("the node answered {status}")),
+            status => Err(ApiError::unavailable(format!("the node answered {status}"))),
         }
     };
     let mut reason = "the node did not answer".to_owned();
     // The container of a task that was just acknowledged uses the volume for a moment longer.
     let attempts = async {
         while let Err(error) = attempt().await {
-            reason = error;
+            reason = error.message;
             tokio::time::sleep(REMOVAL_INTERVAL).await;
         }
     };
     tokio::time::timeout(REMOVAL_TIMEOUT, attempts).await.err()?;
     Some(format!(
-        "the data of volume {name} is still on its node: {reason}. Run `gantry --node {node} volume rm {name}`"
+        "the data of volume {name} is still on its node: {reason}. Run `gantry --node {node} volume rm \
+         {name}`"
     ))
 }
 

@@ -54,6 +54,8 @@ fn container(service: &Service, mut spec: ContainerSpec, job: &JobStep) -> Conta
         spec.pull_policy =
             spec.pull_policy.filter(|it| *it == PullPolicy::Never).or(Some(PullPolicy::Missing));
     }
+    // Only the scheduler can give a task a cluster volume.
+    spec.mounts.retain(|mount| !mount.is_cluster());
     if job.mounts_volumes {
         // Another image may not declare the same volumes.
         for path in &service.anonymous_volumes {

@@ -1,15 +1,18 @@
 //! Tests of plans: scaling, replacing, user-defined plans, backups and restores.
 
 use super::{STEP, cluster, database};
+use crate::disk::sized;
 use crate::world::{World, node, set_image};
 use gantry_model::backup::BackupView;
 use gantry_model::id::{ServiceId, TaskId};
 use gantry_model::member::StartReason;
 use gantry_model::plan::{Action, OperationKind, Plan, PlanCommand, PlanRequest, PlanState};
 use gantry_model::service::ServiceMode;
-use gantry_planner::{Planner, kinds, plans};
+use gantry_model::task::Task;
+use gantry_planner::{Planner, kinds, plans, validate};
 use gantry_resources::backup_config::{BackupConfig, NAME};
 use gantry_resources::volume::Volume;
+use gantry_resources::volume_move::VolumeMove;
 use gantry_resources::{RawResource, Resource};
 use jiff::SignedDuration;
 use std::collections::BTreeSet;
@@ -268,5 +271,113 @@ fn only_the_node_that_runs_a_backup_gets_its_password() {
     assert_eq!([1, 2].map(has_repository), [1, 2].map(|number| number == world.node_of(&db, 1)));
     assert!(
         world.state.tasks().iter().filter_map(|it| it.operation.as_ref()).all(|it| it.repository.is_none())
+    );
+}
+
+#[test]
+fn a_member_is_replaced_only_where_its_new_volumes_fit() {
+    let mut world = cluster(2);
+    world.set_disk(1, 15);
+    world.set_disk(2, 5);
+    let db = world.deploy_members(sized(database(1, &[]), 10));
+    world.report_sizes(1, &[("data-1", 10)]);
+    for (target, reason) in [(None, "only 5GiB is unreserved"), (Some("host2"), "unreserved disk space")] {
+        let request = PlanRequest::Replace(1, target.map(str::to_owned));
+        let refusal = plans::apply(&world.state, "db", &request, world.now).expect_err(reason).to_string();
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+    world.set_disk(2, 10);
+    world.request(&PlanRequest::Replace(1, Some("host2".into())));
+    world.converge(&db);
+    assert_eq!([1, 2].map(|number| world.reserved_disk(number)), [10, 10]);
+}
+
+impl World {
+    fn plan_job(&self) -> Option<&Task> {
+        self.state.tasks().iter().map(AsRef::as_ref).find(|task| task.plan_job().is_some())
+    }
+}
+
+#[test]
+fn a_job_has_its_own_address_and_gets_the_volumes_only_of_a_stopped_member() {
+    let steps = r#"[{"job": "check"}, "stop", {"job": {"image": "tool", "volumes": "true"}}, "start"]"#;
+    let mut world = cluster(1);
+    let mut spec = database(1, &[("plan.fix", &format!(r#"{{"phases": [{{"steps": {steps}}}]}}"#))]);
+    set_image(&mut spec, "db");
+    let db = world.deploy_members(spec);
+    let address = world.running(&db)[0].networks_attachments[0].addresses.clone();
+    world.control("fix", PlanCommand::Start);
+    world.steps(8);
+    let job = world.plan_job().expect("a job").clone();
+    let container = job.spec.container_spec.as_ref().expect("a container");
+    assert_eq!((container.image.as_str(), container.command[2].as_str()), ("db", "check"));
+    assert!(container.mounts.is_empty() && !job.keeps_anonymous_volumes());
+    assert_ne!(job.networks_attachments[0].addresses, address);
+    assert_eq!(world.ready(&db), [1]);
+
+    world.control("fix", PlanCommand::Skip);
+    world.until("the next job runs", |world| world.plan_job().is_some_and(|next| next.id != job.id));
+    let job = world.plan_job().expect("a job");
+    assert_eq!((job.writable_data(), world.ready(&db)), (["data-1".to_owned()].into(), vec![]));
+    world.short.insert("tool".into());
+    world.await_plan(&db, "fix", PlanState::Complete);
+    assert_eq!((world.plan_job(), world.ready(&db)), (None, vec![1]));
+}
+
+#[test]
+fn a_job_times_out_and_is_retried_after_it_has_stopped() {
+    let plan = r#"{"phases": [{"steps": [{"job": {"image": "endless", "retries": 2, "timeout": "10s"}}]}]}"#;
+    let mut world = cluster(1);
+    let db = world.deploy_members(database(1, &[("plan.fix", plan)]));
+    world.control("fix", PlanCommand::Start);
+    assert_eq!(world.operations(&db), ["job 1 in 1 [1]"; 3]);
+    assert_eq!(world.plan_of(&db, "fix").message, "job db-1: timed out after 10s on node host1");
+
+    // The stored step must not run an image that admission control no longer sees.
+    world.update(&db, |spec| drop(spec.labels.insert("gantry.plan.fix".into(), "true".into())));
+    world.control("fix", PlanCommand::Retry);
+    world.await_plan(&db, "fix", PlanState::Failed);
+    assert!(world.plan_of(&db, "fix").message.contains("no longer use image endless"));
+}
+
+#[test]
+fn an_invalid_job_is_rejected() {
+    for (job, reason) in [
+        (r#"{"command": "x", "volumes": true}"#, "a job with volumes must follow stop"),
+        ("{}", "expected a command or an image"),
+        (r#"{"command": "x", "privileged": true}"#, "privileged: expected one of the keys"),
+        (r#"{"command": "x", "retries": -1}"#, "retries: expected a number"),
+    ] {
+        let spec =
+            database(1, &[("plan.fix", &format!(r#"{{"phases": [{{"steps": [{{"job": {job}}}]}}]}}"#))]);
+        let refusal = validate::service_spec(&cluster(1).state, spec, None).expect_err(reason).to_string();
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+}
+
+#[test]
+fn a_move_names_the_plan_that_it_waits_for() {
+    use gantry_model::volume_move::MovePhase;
+    use gantry_resources::volume_move::VolumeMoveStatus;
+    let mut world = cluster(2);
+    let db = world.deploy_members(database(1, &[("plan.repair", "forever")]));
+    world.short.clear();
+    world.control("repair", PlanCommand::Start);
+    world.steps(2);
+    let home = world.node_of(&db, 1);
+    let status = VolumeMoveStatus {
+        phase: MovePhase::Stopping,
+        source: node(home),
+        target: node(3 - home),
+        records: vec!["data-1".into()],
+        ..VolumeMoveStatus::default()
+    };
+    let stored = RawResource::new(VolumeMove::KIND, "data-1", &VolumeMove::default()).with_status(&status);
+    world.apply(&[gantry_planner::Change::force(stored.into())]);
+    world.steps(3);
+    let status = world.state.resources().get::<VolumeMove>("data-1").expect("the move").status;
+    assert_eq!(
+        (status.message.as_str(), world.ready(&db)),
+        ("waiting for plan repair of service db", vec![1])
     );
 }
