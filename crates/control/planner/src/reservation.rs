@@ -4,7 +4,8 @@
 //! index sums in the node's load. A task that runs on a reservation adds nothing to that load.
 //!
 //! Disk space belongs to volumes, for as long as their node reports them. Until it does, the task, move or
-//! reservation that will create a volume holds the space under the volume's name, so it is counted once.
+//! reservation that will create a volume holds the space under the volume's name, so it is counted once. A
+//! standby copy holds the size of its volume in the same way.
 
 use crate::amounts::{Amounts, Resource};
 use crate::error::{self, ValidationError};
@@ -18,7 +19,9 @@ use gantry_model::service::{PublishMode, ServiceSpec};
 use gantry_model::task::Task;
 use gantry_model::task_volume::{VolumeSizes, inventory_key};
 use gantry_resources::reservation::Reservation;
+use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
+use gantry_resources::volume_standby::VolumeStandby;
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -68,6 +71,10 @@ impl Disk {
             let Some(source) = state.node(&status.source) else { continue };
             disk.add(reported_sizes(source, status.volumes.iter().map(|volume| volume.name.as_str())));
         }
+        for copy in state.resources().all::<VolumeStandby>().filter(|it| it.status.node_id == node.id) {
+            let Some(source) = state.node(&copy.status.source.node_id) else { continue };
+            disk.add(reported_sizes(source, [Volume::name_of(&copy.metadata.name)].into_iter()));
+        }
         for Reservation { resources, .. } in on_node(state, &node.id).map(|it| it.spec) {
             disk.add(resources.volumes.iter().map(|(name, it)| (inventory_key(name), it.size_bytes)));
             disk.spare = disk.spare.saturating_add(resources.spare_disk_bytes());
@@ -111,8 +118,21 @@ impl Disk {
     }
 }
 
+/// Checks that `target` has room for copies of the named volumes, which may have grown beyond the sizes in
+/// their mounts.
+pub(crate) fn check_copies<'n>(
+    state: &State,
+    source: &Node,
+    target: &Node,
+    names: impl Iterator<Item = &'n str>,
+) -> Result<(), ValidationError> {
+    let (disk, host) = (Disk::new(state, target), &target.description.hostname);
+    let shortage = disk.shortage(disk.needed(&reported_sizes(source, names)));
+    shortage.map_or(Ok(()), |reason| Err(ValidationError::Precondition(format!("on node {host}, {reason}"))))
+}
+
 /// Returns the sizes that a node reports for the named volumes. Clones are omitted.
-pub(crate) fn reported_sizes<'n>(node: &Node, names: impl Iterator<Item = &'n str>) -> VolumeSizes {
+fn reported_sizes<'n>(node: &Node, names: impl Iterator<Item = &'n str>) -> VolumeSizes {
     let sized = |key: String| {
         let bytes = *node.volume_sizes.as_ref()?.get(&key)?;
         (bytes > 0).then_some((key, bytes))

@@ -40,7 +40,7 @@ use crate::index::{holds_resources, wanted};
 use crate::object::ObjectRef;
 use crate::orchestrator::evict;
 use crate::plan_status::busy_plan;
-use crate::reservation::{self, Disk};
+use crate::reservation;
 use crate::resource::Typed;
 use crate::state::State;
 use crate::status::{answers, latest_tasks};
@@ -151,12 +151,7 @@ fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
     let volumes = volumes.collect::<Result<Vec<_>>>()?;
     let check = |target: &Node| {
         check_vacant(state, target, &volumes)?;
-        // A volume may have grown beyond the size in its mounts.
-        let disk = Disk::new(state, target);
-        let sizes = reservation::reported_sizes(source, volumes.iter().map(|it| it.name.as_str()));
-        if let Some(reason) = disk.shortage(disk.needed(&sizes)) {
-            return refuse(format!("on node {}, {reason}", target.description.hostname));
-        }
+        reservation::check_copies(state, source, target, volumes.iter().map(|it| it.name.as_str()))?;
         group.check_target(state, &group.records, target)
     };
     let target = if item.spec.node_id.is_empty() {

@@ -228,7 +228,8 @@ fn choose(state: &State, name: &str, source: &Node, wanted: Option<&NodeId>) -> 
                 node.description.hostname
             ))
         } else {
-            group.check_placement(state, &group.records, node)
+            crate::reservation::check_copies(state, source, node, [Volume::name_of(name)].into_iter())
+                .and_then(|()| group.check_placement(state, &group.records, node))
         };
         match checked {
             Ok(()) => return Ok(node.id.clone()),

@@ -147,3 +147,14 @@ fn a_copy_respects_the_constraints_of_the_service() {
         put(&mut world, VolumeStandby::KIND, &VolumeStandby { interval_seconds: 60, node_id: node(2) });
     assert!(refused.unwrap_err().contains("service db would not be able to run on node host2"));
 }
+
+#[test]
+fn a_copy_needs_and_reserves_the_size_of_its_volume() {
+    let (mut world, _) = cluster();
+    world.report_sizes(1, &[("data", 20)]);
+    assert_eq!([2, 3].map(|number| world.reserved_disk(number)), [0, 20]);
+    world.set_disk(2, 15);
+    let refused =
+        put(&mut world, VolumeStandby::KIND, &VolumeStandby { interval_seconds: 60, node_id: node(2) });
+    assert!(refused.unwrap_err().contains("only 15GiB is unreserved"));
+}
