@@ -258,6 +258,7 @@ services:
                   retries: 1
               - start
         fail: [{members: any, steps: [job: echo no such table; exit 3]}]
+        slow: [{members: any, steps: [job: "until test -e /go; do sleep 0.1; done"]}]
         hang: [{members: any, steps: [job: {command: [/sample-server], timeout: 2s}]}]
 volumes: {data: {}}
 secrets: {token: {file: ./token}}
@@ -272,6 +273,20 @@ secrets: {token: {file: ./token}}
         let error = gantry.fails(&format!("plan start app_db {plan}")).err;
         assert!(error.contains(reason), "{error}");
     }
+    gantry.ok("plan start --detach app_db slow");
+    let (node, _) = db.container(1);
+    let job = wait::until("the job runs", WAIT_TIMEOUT, || {
+        let all = fixture.nodes.docker(node).ok("ps --no-trunc --format {{.ID}}={{.Command}}");
+        all.lines().find(|it| it.contains("/go")).map(|it| it[..12].to_owned()).ok_or(all.clone())
+    });
+    fixture.nodes.kill_daemon(node);
+    fixture.nodes.start_daemon(node);
+    // The container may exit before the exec returns.
+    fixture.nodes.docker(node).try_run(["exec", &job, "touch", "/go"]);
+    wait::until("the job has outlived the daemon", WAIT_TIMEOUT, || {
+        let plans = gantry.try_run(["plan", "ls"]).out;
+        wait::that(plans.lines().any(|it| it.contains(" slow ") && it.contains(" complete ")), plans)
+    });
     wait::until("only the members run", WAIT_TIMEOUT, || {
         let running: Vec<String> = fixture.nodes.all().iter().map(|node| node.ok("ps -q")).collect();
         wait::that(running.iter().flat_map(|ids| ids.lines()).count() == 2, running.join(" "))
@@ -279,15 +294,18 @@ secrets: {token: {file: ./token}}
 }
 
 fn rejected_update(fixture: &Fixture) {
-    let file = "services: {db: {image: 'sample:1', x-gantry: {stateful: true}, volumes: [data:/data]}}\nvolumes: {data: {}}";
     let db = Members::new(&fixture.nodes, "app_db");
-    fixture.up(file);
+    fixture.up("services: {db: {image: 'sample:1', x-gantry: {stateful: true}}}");
     let (node, id) = db.container(1);
-    // The node cannot create a volume with this option.
-    let broken = file
-        .replace("data:/data", "data:/data, 'bad:/bad'")
-        .replace("{data: {}}", "{data: {}, bad: {driver_opts: {filesystem: btrfs, size: 1m}}}");
-    let failed = fixture.try_up(&broken, &[]);
-    assert!(failed.code != 0 && format!("{failed:?}").contains("256"), "{failed:?}");
-    assert_eq!(fixture.nodes.docker(node).ok(&format!("inspect --format {{{{.Name}}}} {id}")), "/app-db-1");
+    // Only the node notices that the path is missing, after it has freed the name for the new container.
+    let update = "service update -d --no-resolve-image --mount-add type=bind,src=/missing,dst=/bad app_db";
+    fixture.gantry().ok(update);
+    wait::until("the new task is rejected", WAIT_TIMEOUT, || {
+        let tasks = fixture.gantry().ok("service ps app_db");
+        wait::that(tasks.contains("Rejected"), tasks)
+    });
+    wait::until("the old container has its name", WAIT_TIMEOUT, || {
+        let name = fixture.nodes.docker(node).ok(&format!("inspect --format {{{{.Name}}}} {id}"));
+        wait::that(name == "/app-db-1", name)
+    });
 }

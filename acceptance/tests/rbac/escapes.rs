@@ -65,6 +65,8 @@ fn backups(site: &Fixture) {
     site.docker(1).ok("service update -d --label-add gantry.backup=true db");
     team.ok("service update -d --label-add gantry.backup.keep-last=1 db");
     named.ok(&create("c_db", "-l gantry.backup=true"));
+    let restore = team.call("POST", "gantry/services/db/restore", &json!({}));
+    has(&restore.unwrap_err(), &["the permission administrator is missing"]);
 }
 
 fn volume_names(site: &Fixture) {
@@ -349,6 +351,11 @@ fn later(site: &Fixture) {
     for name in ["link", "image", "mount", "init", "companion"] {
         shows(&a, &format!("service ps --no-trunc {name}"), "belongs to another owner");
     }
+    let plan = r#"gantry.plan.steal={"phases":[{"steps":[{"job":{"image":"theirs:1"}}]}]}"#;
+    a.ok(&format!("{SERVICE} --name job --constraint node.hostname==node2 -l {plan} {IMAGE}"));
+    running(site, 1, "job", 1);
+    let error = site.cli(1).at(a.socket()).fails("plan start job steal").err;
+    has(&error, &["belongs to another owner"]);
 }
 
 fn init_container_limits(site: &Fixture) {
