@@ -104,7 +104,8 @@ fn choose(
         .filter(|other| other.slot == task.slot && holds_resources(other) && other.node_id != node.id);
     for other in elsewhere.cloned().collect::<Vec<_>>() {
         if !is_lost(draft, &other.node_id) {
-            return Err(Obstacle { reason: String::new(), cause: None });
+            let host = crate::volume_move::hostname(&draft.state, &other.node_id);
+            return Err(no_data(format!("member {name} waits for its previous task on node {host} to stop")));
         }
     }
     Ok((node, needs))
