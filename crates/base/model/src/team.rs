@@ -12,6 +12,10 @@ use std::collections::BTreeMap;
 pub const OWNER_LABEL: &str = "gantry.owner";
 /// Label on jobs that run an external scheduler's tasks. Its value names the scheduler.
 pub const SCHEDULER_LABEL: &str = "gantry.scheduler";
+/// Label that lists the keys of a request's ownership labels, separated by commas. Every volume and container
+/// that the request references must have matching values for those labels. A volume keeps this label from the
+/// request that created it.
+pub const LABEL_SAME: &str = "gantry.same";
 /// Maximum length of the name of an owner or maintenance window. These resources are stored as swarm configs
 /// under a prefixed name, and the prefixed name must not exceed the length limit for configs.
 const MAX_NAME_LEN: usize = 40;
@@ -20,6 +24,19 @@ const MAX_NAME_LEN: usize = 40;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("label {OWNER_LABEL}: {0}")]
 pub struct InvalidOwnerLabel(InvalidName);
+
+/// If a label-restricted user has created the volume with the labels `volume`, returns an ownership label of
+/// that user that none of the label sets in `own` has, as `KEY=VALUE`.
+///
+/// Such a user can create a volume under any name, including one that another team's service is going to use.
+pub fn missing_creator_label(
+    volume: &BTreeMap<String, String>,
+    own: &[&BTreeMap<String, String>],
+) -> Option<String> {
+    let mut labels = volume.get(LABEL_SAME)?.split(',').filter_map(|key| volume.get_key_value(key));
+    let (key, value) = labels.find(|(key, value)| own.iter().all(|own| own.get(*key) != Some(value)))?;
+    Some(format!("{key}={value}"))
+}
 
 /// Validates the name of an owner or maintenance window.
 ///

@@ -5,16 +5,11 @@
 //! resolves the name. If a user's access is restricted by labels, the user's request lists the label keys
 //! that identify the owner. The node accepts a referenced object only if the object and the request have the
 //! same value for each of those keys.
-//!
-//! A volume keeps that list, because the check is also needed in the other direction: such a user can create
-//! a volume under any name, including one that someone else's service is going to use.
 
 use crate::error::{Conflict, Error, Result};
+pub use gantry_model::team::LABEL_SAME;
 use std::collections::BTreeMap;
 
-/// Label that lists the keys of a request's ownership labels, separated by commas. Every volume and container
-/// that the request references must have matching values for those labels.
-pub const LABEL_SAME: &str = "gantry.same";
 /// Like [`LABEL_SAME`], but for a container's images. Images without the listed labels are also accepted.
 pub const LABEL_SAME_IMAGE: &str = "gantry.same.image";
 
@@ -34,19 +29,6 @@ pub(crate) fn check(kind: &'static str, name: &str, other: &Labels, own: &Labels
     keys(own, LABEL_SAME)
         .find(|key| other.get(*key) != own.get(*key))
         .map_or(Ok(()), |key| Err(mismatch_error(kind, name, key, own)))
-}
-
-/// Rejects a volume that a label-restricted user has created, unless one of the label sets in `own` has that
-/// user's ownership labels.
-pub(crate) fn check_creator(name: &str, volume: &Labels, own: [&Labels; 2]) -> Result<()> {
-    let mut labels = keys(volume, LABEL_SAME).filter_map(|key| volume.get_key_value(key));
-    labels.find(|(key, value)| own.iter().all(|own| own.get(*key) != Some(value))).map_or(
-        Ok(()),
-        |(key, value)| {
-            Err(Conflict::VolumeOfOtherOwner { name: name.to_owned(), label: format!("{key}={value}") }
-                .into())
-        },
-    )
 }
 
 /// Rejects an image labeled with a different owner.

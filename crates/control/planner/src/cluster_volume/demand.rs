@@ -9,6 +9,7 @@ use gantry_model::cluster_volume::{
 use gantry_model::id::NodeId;
 use gantry_model::node::Node;
 use gantry_model::task::Task;
+use gantry_model::team::missing_creator_label;
 use std::sync::Arc;
 
 /// For each cluster mount of a task, the volumes that it could use, or the reason why there are none.
@@ -89,6 +90,12 @@ fn candidate(
 ) -> Result<Candidate, String> {
     let (name, spec) = (&volume.metadata.name, &volume.spec.spec);
     let refuse = |reason: &str| Err(format!("cluster volume {name} {reason}"));
+    let own = Vec::from_iter(task.spec.container_spec.as_ref().map(|container| &container.labels));
+    if let Some(label) = missing_creator_label(&volume.metadata.labels, &own) {
+        return refuse(&format!(
+            "was created by a user who is restricted to the label {label}, which this service's containers lack"
+        ));
+    }
     let Some(info) = &volume.status.info else {
         let problem = super::problem(state, volume).map(|problem| format!(": {problem}"));
         return refuse(&format!("is not created yet{}", problem.unwrap_or_default()));

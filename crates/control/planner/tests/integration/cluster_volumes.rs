@@ -192,6 +192,24 @@ fn a_volume_moves_only_after_its_writer_is_fenced_and_the_old_node_cleans_up_lat
 }
 
 #[test]
+fn a_service_does_not_get_a_volume_that_another_team_has_created_under_its_name() {
+    let mut site = Site::new(&["a"]);
+    let volume = ClusterVolume { driver: "disks".into(), ..ClusterVolume::default() };
+    let mut raw = RawResource::new(ClusterVolume::KIND, "data-1", &volume);
+    raw.metadata.id = ResourceId::parse("id").expect("an id");
+    raw.metadata.labels = [("gantry.same".into(), "team".into()), ("team".into(), "b".into())].into();
+    site.world.apply(&kinds::put(&site.world.state, &raw, PutMode::Apply, site.world.now).expect("a volume"));
+    let db = site.world.create(mounting("db", 1, "data-{{.Task.Slot}}", false));
+    site.steps(12);
+    assert!(site.pending(&db).contains("restricted to the label team=b"), "{}", site.pending(&db));
+    let mut own = mounting("own", 1, "data-1", false);
+    own.task_template.container_spec.as_mut().expect("a container").labels.insert("team".into(), "b".into());
+    site.world.create(own);
+    site.steps(12);
+    assert_eq!(Vec::from_iter(site.holders().iter().map(|task| task.service_name.clone())), ["own"]);
+}
+
+#[test]
 fn updates_and_drains_hand_over_an_exclusive_volume() {
     // A reader does not make the update stop its old task first.
     for read_only in [false, true] {

@@ -3,9 +3,10 @@
 use super::Containers;
 use super::endpoints::TASK_LABEL;
 use crate::error::{Conflict, Result, rejected};
-use crate::label_guard::{LABEL_SAME, check, check_creator, check_image};
+use crate::label_guard::{LABEL_SAME, check, check_image};
 use crate::record::Record;
 use gantry_model::container::{IpcMode, MountSource, NetworkMode, PidMode, Spec};
+use gantry_model::team::missing_creator_label;
 
 impl Containers {
     /// Checks that a task does not write its data into a volume that another team has created. Call it once
@@ -13,8 +14,10 @@ impl Containers {
     pub(super) fn check_volume_creators(&self, record: &Record) -> Result<()> {
         let own = &record.spec.program.labels;
         for mount in record.mounts.iter().filter(|_| own.contains_key(TASK_LABEL)) {
-            if let MountSource::Volume { name, labels, .. } = &mount.source {
-                check_creator(name, &self.volumes.get(name)?.labels, [own, labels])?;
+            if let MountSource::Volume { name, labels, .. } = &mount.source
+                && let Some(label) = missing_creator_label(&self.volumes.get(name)?.labels, &[own, labels])
+            {
+                return Err(Conflict::VolumeOfOtherOwner { name: name.clone(), label }.into());
             }
         }
         Ok(())

@@ -61,6 +61,12 @@ pub fn create_in_cluster(
     }
     check_labels(&request.labels)?;
     HostAdmission { authorizer, principal, labels: &request.labels }.part(Kind::Plugin, &request.driver)?;
+    add_label_guard(
+        principal,
+        Verb::Create,
+        request.name.as_deref().unwrap_or_default(),
+        &mut request.labels,
+    );
     if !spec.group.is_empty() {
         // A volume in another team's group would receive that team's data.
         principal.require(&Operation::on_all(Verb::Use, Kind::Volume))?;

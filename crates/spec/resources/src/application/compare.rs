@@ -3,6 +3,7 @@
 use super::{LABEL_NEEDS, LABEL_SCALE};
 use gantry_model::job::{JobSpec, ResidentTrigger};
 use gantry_model::service::{ServiceSpec, TaskResources, TaskSpec};
+use gantry_model::team::LABEL_SAME;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns whether the two specs use different service modes, such as replicated and global. Changing the
@@ -49,7 +50,6 @@ fn network_aliases(
 /// Returns a copy of the stored spec without the labels that admission control added. Admission control adds
 /// labels so that a service matches the RBAC grants of the user who deploys it.
 pub fn without_added_labels(stored: &ServiceSpec, wanted: &ServiceSpec) -> ServiceSpec {
-    const LABEL_SAME: &str = "gantry.same";
     type Labels = BTreeMap<String, String>;
     let strip = |labels: &mut Labels, asked: &Labels, also: &Labels| {
         let named = labels.get(LABEL_SAME).cloned().unwrap_or_default();
