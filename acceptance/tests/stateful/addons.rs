@@ -2,6 +2,7 @@
 
 use super::Members;
 use super::backups::Destination;
+use super::btrfs::volume_dir;
 use crate::applications::Fixture;
 use crate::builds::proxy::Proxy;
 use acceptance::cluster::WAIT_TIMEOUT;
@@ -284,7 +285,9 @@ fn faults(fixture: &Fixture, addon: &Addon) {
         nodes.sh(*node, &format!("python3 -c \"import fcntl, os, struct; {call}\""));
     }
     (1..=4).for_each(|number| nodes.playground().kill_node(number).expect("kill the node"));
-    volumes.iter().for_each(|(node, path, _)| drop(nodes.sh(*node, &format!("umount $(dirname {path})/fs"))));
+    for (node, path, _) in &volumes {
+        nodes.sh(*node, &format!("umount {}/fs", volume_dir(path)));
+    }
     for number in 1..=4 {
         nodes.playground().set_link(number, true).expect("restore the link");
         nodes.start_daemon(number);

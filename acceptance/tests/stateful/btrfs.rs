@@ -6,7 +6,6 @@ use crate::applications::Fixture;
 use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 pub const CASES: &[Case<Fixture>] = &[
@@ -71,21 +70,27 @@ fn snapshots(fixture: &Fixture) {
     assert!(gantry.fails("volume snapshot create app_data-1").err.contains("\"/nested\" in the volume"));
     fixture.done(&["down", "--volumes"]);
     assert_eq!([read("old"), read("new")], ["one", "two"]);
-    let device =
-        fixture.nodes.sh(1, &format!("findmnt -no SOURCE {}", data.replace("app_data-1/_data", "old/fs")));
+    let device = fixture
+        .nodes
+        .sh(1, &format!("findmnt -no SOURCE {}", volume_dir(&data).replace("app_data-1", "old/fs")));
     assert_eq!(fixture.nodes.sh(1, &format!("losetup -nO AUTOCLEAR {device}")).trim(), "1");
     gantry.ok("volume rm old new");
     assert_eq!(fixture.nodes.sh(1, "grep -c '/\\(volumes\\|leaving\\)/.* btrfs ' /proc/mounts || true"), "0");
+}
+
+/// Returns the directory of the btrfs volume that has this `Mountpoint`.
+pub fn volume_dir(mountpoint: &str) -> &str {
+    mountpoint.split_once("/fs/").expect("the mount point is not a symbolic link").0
 }
 
 fn reboot(fixture: &Fixture) {
     let (nodes, db) = (&fixture.nodes, Members::new(&fixture.nodes, "app_db"));
     fixture.up(FILE);
     db.sh(1, "echo one > /data/row");
-    let data = PathBuf::from(fixture.gantry().ok("volume inspect --format {{.Mountpoint}} app_data-1"));
+    let data = fixture.gantry().ok("volume inspect --format {{.Mountpoint}} app_data-1");
     let reboot = |script: &str| {
         nodes.kill_daemon(1);
-        nodes.sh(1, &format!("cd {}; {script}", data.with_file_name("").display()));
+        nodes.sh(1, &format!("cd {}; {script}", volume_dir(&data)));
         nodes.start_daemon(1);
     };
     fixture.done(&["stop"]);

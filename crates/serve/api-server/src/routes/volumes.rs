@@ -63,6 +63,7 @@ async fn create(daemon: Shared, principal: Principal, Json(body): Json<VolumeCre
         return stream::with_status(StatusCode::CREATED, &made);
     }
     admission::volume::create(&daemon.authorizer, &principal, &mut request)?;
+    cluster_volumes::check_not_hidden(&daemon, request.name.as_deref().unwrap_or_default())?;
     let made = daemon.engine.volumes.create(request).await?;
     daemon.cluster.report_volumes().await;
     stream::with_status(StatusCode::CREATED, &info(&made))
@@ -225,12 +226,16 @@ pub(super) fn info(volume: &VolumeView) -> VolumeInfo {
     if volume.anonymous {
         labels.get_or_insert_default().insert("com.docker.volume.anonymous".to_owned(), String::new());
     }
+    // The path of a btrfs volume is a symbolic link, and backup tools would save only the link.
+    let link = (volume.driver == "local").then(|| std::fs::read_link(&volume.mountpoint).ok()).flatten();
+    let mountpoint = link
+        .map_or_else(|| volume.mountpoint.clone(), |link| volume.mountpoint.with_file_name("").join(link));
     VolumeInfo {
         cluster_volume: None,
         created_at: gantry_api::time::format(jiff_seconds(volume.created)),
         driver: volume.driver.clone(),
         labels,
-        mountpoint: volume.mountpoint.to_string_lossy().into_owned(),
+        mountpoint: mountpoint.to_string_lossy().into_owned(),
         name: volume.name.clone(),
         options: some(&volume.options),
         scope: if volume.is_global { "global" } else { "local" }.to_owned(),
