@@ -117,6 +117,8 @@ fn life_cycle(_: &()) {
     let second = if first == nodes.hostname(2) { nodes.hostname(3) } else { nodes.hostname(2) };
     site.await_output("service exec db cat /data/starts", &format!("{first}\n{second}\n"));
 
+    assert!(docker.fails("volume create my.data").err.contains("it is a cluster volume"));
+    assert!(docker.fails("create -v my.data:/data any").err.contains("it is a cluster volume"));
     assert!(docker.fails("volume rm -f my.data").err.contains("must be drained first"));
     assert!(docker.fails("secret rm key").err.contains("in use by cluster volume my.data"));
     docker.ok("volume update --availability drain my.data");

@@ -30,7 +30,10 @@ enum StepError {
     NoVolumes,
     #[error("container {container} is writing to volume {volume}. Stop it, or set backup.command")]
     Written { volume: String, container: String },
-    #[error("no backup {id} of {subject} exists in {url}. See `gantry backup ls`")]
+    #[error(
+        "no backup {id} of {subject} exists in {url}. See `gantry backup ls`. To restore a dump, the service \
+         needs backup.command, and to restore volumes, it must not have it"
+    )]
     NoBackup { id: String, subject: String, url: String },
     #[error("the backup has no volume for {0}")]
     NoVolumeInBackup(String),

@@ -31,6 +31,7 @@ use gantry_model::cluster_volume::{
     ClusterVolume, ClusterVolumeStatus, CsiDriverInfo, PublishState, VolumeAvailability, VolumePublication,
     VolumeScope, VolumeSharing,
 };
+use gantry_model::container::Mount;
 use gantry_model::id::{NodeId, ResourceId};
 use gantry_model::node::Node;
 use gantry_model::secret::Secret;
@@ -76,7 +77,17 @@ pub(crate) fn admit(
     if let Some(missing) = spec.secrets.iter().find(|used| secret(state, &used.secret).is_none()) {
         return error::spec(format!("invalid cluster volume {name}: secret {} not found", missing.secret));
     }
-    let Some(mut allowed) = old.cloned() else { return Ok(()) };
+    let Some(mut allowed) = old.cloned() else {
+        let mut services = state.services().iter();
+        return match services
+            .any(|it| it.spec.task_template.mounts().iter().any(|mount| is_local(mount, name)))
+        {
+            true => error::spec(format!(
+                "cannot create cluster volume {name}: a service mounts a local volume with this name"
+            )),
+            false => Ok(()),
+        };
+    };
     (allowed.spec.availability, allowed.spec.secrets) = (spec.availability, spec.secrets.clone());
     if allowed != *new.spec {
         return error::spec(format!(
@@ -86,13 +97,38 @@ pub(crate) fn admit(
     Ok(())
 }
 
-/// Returns the services that name the volume in a mount, or have a task that claims it.
+fn is_local(mount: &Mount, name: &str) -> bool {
+    mount.source == name && (mount.r#type.is_empty() || mount.r#type.eq_ignore_ascii_case("volume"))
+}
+
+/// Rejects the name of a cluster volume for a local volume, which would be empty and hide the other.
+///
+/// # Errors
+///
+/// Fails if a cluster volume is called `name`.
+pub fn check_local_name(state: &State, name: &str) -> Result<(), ValidationError> {
+    match state.resources().get::<ClusterVolume>(name) {
+        Some(_) => error::spec(format!(
+            "cannot use {name} as a local volume: it is a cluster volume. Mount it in a service with type=cluster"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Applies [`check_local_name`] to a service's mount.
+pub(crate) fn check_local_mount(state: &State, mount: &Mount) -> Result<(), ValidationError> {
+    if is_local(mount, &mount.source) { check_local_name(state, &mount.source) } else { Ok(()) }
+}
+
+/// Returns the services that name the volume in a mount, or have a task that claims it. Tasks that are
+/// stopping do not count, because the driver deletes a volume only after it is unmounted.
 pub fn users(state: &State, name: &str) -> Vec<String> {
     let naming = state.services().iter().filter(|service| {
         service.spec.task_template.mounts().iter().any(|mount| mount.is_cluster() && mount.source == name)
     });
     let waiting = state.unplaced().filter(|task| task.cluster_sources().any(|(source, _)| source == name));
-    let claiming = claimants(state).filter(|task| task.cluster_volumes.iter().any(|it| it.name == name));
+    let claiming = claimants(state)
+        .filter(|task| is_live(task) && task.cluster_volumes.iter().any(|it| it.name == name));
     let of_tasks = waiting.chain(claiming).map(|task| task.service_name.clone());
     let names: BTreeSet<String> = naming.map(|service| service.spec.name.clone()).chain(of_tasks).collect();
     names.into_iter().collect()

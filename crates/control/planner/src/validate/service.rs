@@ -263,6 +263,7 @@ fn check_template(state: &State, template: &mut TaskSpec) -> Result<(), Validati
     check_container(container)?;
     upgrade::check_container(state, container)?;
     container.mounts.iter().filter(|it| it.is_cluster()).try_for_each(|it| check_cluster_mount(state, it))?;
+    container.mounts.iter().try_for_each(|it| crate::cluster_volume::check_local_mount(state, it))?;
     check_secrets(state, container)?;
     check_configs(state, container)?;
     check_resources(template.resources.limits.as_ref())?;

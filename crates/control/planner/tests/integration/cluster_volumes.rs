@@ -210,6 +210,21 @@ fn a_service_does_not_get_a_volume_that_another_team_has_created_under_its_name(
 }
 
 #[test]
+fn a_local_volume_and_a_cluster_volume_cannot_have_the_same_name() {
+    let local = |name: &str| {
+        let mut spec = mounting(name, 1, name, false);
+        spec.task_template.container_spec.as_mut().expect("a container").mounts[0].r#type = "volume".into();
+        spec
+    };
+    let mut site = Site::new(&["a"]);
+    site.world.create(local("first"));
+    assert!(site.try_put("first", |_| {}).unwrap_err().contains("mounts a local volume"));
+    site.put("second", |_| {});
+    let refused = validate::service_spec(&site.world.state, local("second"), None);
+    assert!(refused.unwrap_err().to_string().contains("type=cluster"));
+}
+
+#[test]
 fn updates_and_drains_hand_over_an_exclusive_volume() {
     // A reader does not make the update stop its old task first.
     for read_only in [false, true] {
@@ -340,9 +355,9 @@ fn a_volume_is_deleted_only_when_nothing_uses_it_and_its_record_outlives_the_sto
     assert!(site.remove("data").unwrap_err().contains("in use by the following services: db"));
     site.failing = Some(CsiAction::Unmount);
     site.world.remove(&db);
-    site.steps(5);
+    site.world.step();
     site.remove("data").expect("no users");
-    site.steps(5);
+    site.steps(10);
     assert_eq!(site.problem("data"), "cannot unmount it on node host1: out of order");
     site.failing = Some(CsiAction::Delete);
     site.steps(5);

@@ -36,6 +36,13 @@ pub(super) fn inspect(daemon: &Daemon, reference: &str) -> Option<VolumeInfo> {
     cluster_volume::find(&state, reference).map(|volume| info(&state, volume))
 }
 
+/// Rejects a request that would create a local volume with the name of a cluster volume.
+pub(super) fn check_not_hidden(daemon: &Daemon, name: &str) -> Result<(), ApiError> {
+    let state = daemon.cluster.known_state().filter(|_| daemon.engine.volumes.get(name).is_err());
+    let checked = state.map_or(Ok(()), |state| cluster_volume::check_local_name(&state, name));
+    Ok(checked.map_err(gantry_cluster::Error::from)?)
+}
+
 pub(super) async fn create(
     daemon: &Daemon,
     principal: &Principal,

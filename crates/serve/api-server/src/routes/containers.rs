@@ -179,6 +179,11 @@ async fn create(
         networks: endpoints.map(read).collect::<Result<_, Invalid>>()?,
         files: Vec::new(),
     };
+    for mount in &request.spec.mounts {
+        if let MountSource::Volume { name, .. } = &mount.source {
+            super::cluster_volumes::check_not_hidden(&daemon, name)?;
+        }
+    }
     warnings.extend(volumes_elsewhere(&daemon, &principal, &request));
     warnings.extend(super::diagnostics::blocked_container_ports(&daemon, &request.spec));
     let created = admission::container::create(&daemon.authorizer, &principal, request).await?;

@@ -131,6 +131,7 @@ fn duplicates(state: &State) -> Vec<Alert> {
             if records.is_copy(node, name)
                 && !is_used_by_global_task(state, node, name)
                 && volume_move::active(state, name).is_none()
+                && !will_set_aside(state, node, name)
             {
                 copies.entry(name).or_default().push(&node.description.hostname);
             }
@@ -143,6 +144,12 @@ fn duplicates(state: &State) -> Vec<Alert> {
             .after(PENDING_SECS)
     };
     copies.into_iter().map(alert).collect()
+}
+
+/// Returns whether the node is going to set its volume aside, because a standby copy has been promoted.
+fn will_set_aside(state: &State, node: &Node, name: &str) -> bool {
+    let standby = state.resources().get::<VolumeStandby>(name);
+    standby.is_some_and(|it| it.status.outdated.iter().any(|old| old.node_id == node.id))
 }
 
 fn is_used_by_global_task(state: &State, node: &Node, name: &str) -> bool {

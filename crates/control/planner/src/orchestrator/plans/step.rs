@@ -61,7 +61,8 @@ impl Runner<'_, '_> {
     pub fn run(&mut self, step: usize) -> Progress {
         let Step { slot, action, .. } = self.plan().steps[step].clone();
         if slot == 0 {
-            return Progress::Failed("no replica matches the phase".to_owned());
+            let phase = &self.plan().steps[step].phase;
+            return Progress::Failed(format!("no replica matches the phase ({phase})"));
         }
         let is_new = matches!(action, Action::Add(_));
         if !is_new
