@@ -120,8 +120,8 @@ pub trait Executor: Send + Sync + 'static {
     /// assigned. The agent skips the call for an assignment loaded from disk.
     fn follow_standbys(&self, _standbys: &[StandbyAssignment], _client: &MoveClient) {}
 
-    /// Ends all work on standby copies, and sets the copies aside. Called when the node leaves the cluster.
-    async fn abandon_standbys(&self) {}
+    /// Sets standby copies aside, and unmounts cluster volumes. Called when the node leaves the cluster.
+    async fn abandon_volumes(&self) {}
 
     /// Carries out an operation on a cluster volume. Calls for the same volume never overlap.
     async fn call_csi_driver(

@@ -195,6 +195,28 @@ async fn unmount(
     Ok(())
 }
 
+/// Unmounts all volumes of a node that has left its cluster, so that other nodes can use them safely. The
+/// drivers are not called, because only the managers know the arguments.
+pub(crate) async fn abandon(engine: &Engine) {
+    let (root, plugins) = (engine.config().run_dir.join("csi"), &engine.config().plugins);
+    let managed = plugins.csi_drivers().into_iter().filter_map(|name| {
+        Some(plugins.csi_driver(&name).ok()?.plugin().as_managed()?.propagated.as_ref()?.1.clone())
+    });
+    for directory in Vec::from_iter(managed.chain([root.join("published"), root.join("staged")])) {
+        let unmounted = on_path(directory, |directory| {
+            for entry in std::fs::read_dir(directory).into_iter().flatten() {
+                // This fails once nothing is mounted there.
+                let path = entry?.path();
+                while gantry_linux::mount::unmount(&path).is_ok() {}
+            }
+            Ok(())
+        });
+        if let Err(error) = unmounted.await {
+            tracing::warn!(error = chain(&error), "failed to unmount cluster volumes");
+        }
+    }
+}
+
 /// Creates the mount points of a task's volumes, which must exist when its container is created.
 pub(crate) async fn create_mount_points(engine: &Engine, task: &Task) -> Result<(), Error> {
     for claim in &task.cluster_volumes {

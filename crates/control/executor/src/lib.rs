@@ -330,8 +330,9 @@ impl Executor for NodeExecutor {
         self.standbys.follow(standbys, client);
     }
 
-    async fn abandon_standbys(&self) {
+    async fn abandon_volumes(&self) {
         self.standbys.abandon().await;
+        cluster_volumes::abandon(&self.engine).await;
     }
 
     async fn follow_volume_moves(

@@ -86,7 +86,7 @@ pub async fn clear(config: &AgentConfig) {
     if let Err(error) = config.executor.follow_volume_moves(&[], &client).await {
         tracing::warn!(%error, "failed to cancel volume moves");
     }
-    config.executor.abandon_standbys().await;
+    config.executor.abandon_volumes().await;
     config.executor.learn_networks(&[]).await;
     config.executor.learn_http_ingress(HttpIngressUpdate::default()).await;
     let nothing = OverlayState {
