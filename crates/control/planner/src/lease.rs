@@ -11,6 +11,7 @@
 //! Both sides measure only durations, so their clocks do not have to agree.
 
 use crate::change::Change;
+use crate::index::holds_resources;
 use crate::object::Object;
 use crate::state::State;
 use gantry_model::id::NodeId;
@@ -62,6 +63,33 @@ pub fn fence(state: &State, node: &NodeId, now: Timestamp) -> Vec<Change> {
         changes.push(Change::replace(Object::Node(Box::new(Node::clone(node)))));
     }
     changes
+}
+
+/// Returns the tasks to write into a restored state, so that singletons and the users of cluster volumes
+/// still wait for each other. A task that the backup does not know is kept until it has stopped. A task that
+/// has ended since the backup is not started again, because only its replacement would wait.
+pub(crate) fn after_restore(restored: &State, present: &State) -> Vec<Task> {
+    let holds =
+        |task: &Task| holds_resources(task) && (task.needs_lease() || !task.cluster_volumes.is_empty());
+    let only_in = |one: &State, other: &State| -> Vec<Task> {
+        let is_in_other = |task: &Task| other.task(&task.id).is_some_and(|it| holds(it));
+        one.tasks()
+            .iter()
+            .filter(|task| holds(task) && !is_in_other(task))
+            .map(|it| Task::clone(it))
+            .collect()
+    };
+    let (mut ended, mut started) = (only_in(restored, present), only_in(present, restored));
+    for task in &mut ended {
+        (task.status.state, task.status.message) = (TaskState::Orphaned, "orphaned".to_owned());
+        "the task ended after the backup that was restored".clone_into(&mut task.status.err);
+    }
+    for task in &mut started {
+        task.desired_state = TaskState::Remove;
+        // The restored state may lack these networks, or have given the addresses to other tasks.
+        task.networks_attachments.clear();
+    }
+    ended.into_iter().chain(started).collect()
 }
 
 /// If an old task with the same service name may still be running, returns a message explaining why the

@@ -7,6 +7,7 @@
 
 use crate::acme::StoredCertificate;
 use crate::change::Change;
+use crate::cluster_volume;
 use crate::object::{ClusterNetwork, Object, ObjectRef};
 use crate::resource::Typed;
 use crate::state::State;
@@ -23,6 +24,7 @@ use gantry_model::time::Time;
 use gantry_resources::Resource as _;
 use gantry_resources::application::LABEL_STACK;
 use gantry_resources::release::Release;
+use gantry_resources::reservation::Reservation;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
 use gantry_resources::volume_standby::VolumeStandby;
@@ -443,8 +445,12 @@ fn has_recorded_data(node: &Node, name: &str, bound: &Volume) -> bool {
     !bound.id.is_empty() && data_id(node, name) == Some(bound.id.as_str())
 }
 
-/// Returns the changes that copy the current volume records, moves and standbys into a state restored from a
-/// backup.
+/// The kinds of resources that describe where data is. A restore keeps their current values.
+pub const KEPT_KINDS: [&str; 5] =
+    [Volume::KIND, VolumeMove::KIND, VolumeStandby::KIND, ClusterVolume::KIND, Reservation::KIND];
+
+/// Returns the changes that copy the current resources of the [`KEPT_KINDS`], and the tasks that others have
+/// to wait for, into a state restored from a backup.
 ///
 /// Restoring a backup does not move volume data, so a record from the backup could point a service to a stale
 /// copy.
@@ -452,8 +458,7 @@ fn has_recorded_data(node: &Node, name: &str, bound: &Volume) -> bool {
 /// If a volume was removed after the backup was taken, the backup's record is kept only if a restored service
 /// uses the volume. The record makes that service wait instead of starting with an empty volume.
 pub fn keep_records(restored: &State, present: &State) -> Vec<Change> {
-    let kinds = [Volume::KIND, VolumeMove::KIND, VolumeStandby::KIND, ClusterVolume::KIND]
-        .map(|kind| present.resources().of_kind(kind));
+    let kinds = KEPT_KINDS.map(|kind| present.resources().of_kind(kind));
     let records = kinds.into_iter().flat_map(|table| table.iter()).map(|stored| &stored.raw);
     let changed = records.filter(|record| restored.resources().raw(&record.key()) != Some(*record));
     let changes = changed.flat_map(|record| {
@@ -463,11 +468,18 @@ pub fn keep_records(restored: &State, present: &State) -> Vec<Change> {
         present.resources().raw(&record.raw.key()).is_none()
             && volume_record(restored, &record.metadata.name).is_empty()
     });
-    let standbys = restored.resources().all::<VolumeStandby>().map(|item| item.raw.key());
-    let standbys = standbys.filter(|key| present.resources().raw(key).is_none());
-    let removals = removed.map(|record| record.raw.key()).chain(standbys);
+    let others = [VolumeStandby::KIND, ClusterVolume::KIND, Reservation::KIND];
+    let others = others.into_iter().flat_map(|kind| restored.resources().of_kind(kind).iter());
+    let others = others.map(|item| item.raw.key()).filter(|key| present.resources().raw(key).is_none());
+    let removals = removed.map(|record| record.raw.key()).chain(others);
     let removals = removals.map(|key| Change::delete(ObjectRef::Resource(key)));
+    let secrets = present.secrets().iter().filter(|secret| {
+        cluster_volume::secret_user(present, secret).is_some()
+            && cluster_volume::secret(restored, &secret.spec.name).is_none()
+    });
+    let secrets = secrets.map(|secret| Change::force(Object::Secret(Box::new(Secret::clone(secret)))));
     let tasks = restored.tasks().iter().filter_map(|task| with_present_ids(restored, present, task));
+    let tasks = tasks.chain(crate::lease::after_restore(restored, present));
     let tasks = tasks.map(|task| Change::force(Object::Task(Box::new(task))));
-    crate::upgrade::encode(restored, changes.chain(removals).chain(tasks).collect())
+    crate::upgrade::encode(restored, changes.chain(removals).chain(secrets).chain(tasks).collect())
 }

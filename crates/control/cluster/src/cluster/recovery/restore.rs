@@ -11,18 +11,17 @@ use crate::identity::files::NodeIdentity;
 use crate::manager::identity::new_node;
 use crate::node::Node;
 use crate::store::store_dir::Description;
-use gantry_model::cluster_volume::ClusterVolume;
 use gantry_model::id::NodeId;
 use gantry_model::node::{self, Availability, NodeRole};
 use gantry_model::store::RestoreRequest;
 use gantry_planner::kinds::KINDS;
 use gantry_planner::table::{Keyed, Table};
+use gantry_planner::usage::KEPT_KINDS;
 use gantry_planner::{Change, ClusterRecord, Object, ObjectRef, State};
 use gantry_rbac::Policy;
 use gantry_resources::Resource as _;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
-use gantry_resources::volume_standby::VolumeStandby;
 use jiff::Timestamp;
 
 /// Maximum number of names listed in one message.
@@ -271,9 +270,7 @@ fn differences(old: &State, present: &State) -> Vec<String> {
         .extend(compare("Networks", old.networks(), present.networks(), |it| (&it.network.spec.name, ())));
     sentences.extend(compare("Secrets", old.secrets(), present.secrets(), |it| (&it.spec.name, ())));
     sentences.extend(compare("Configs", old.configs(), present.configs(), |it| (&it.spec.name, ())));
-    for kind in KINDS.iter().filter(|kind| {
-        ![Volume::KIND, VolumeMove::KIND, VolumeStandby::KIND, ClusterVolume::KIND].contains(&kind.name)
-    }) {
+    for kind in KINDS.iter().filter(|kind| !KEPT_KINDS.contains(&kind.name)) {
         let [old, present] = [old, present].map(|state| state.resources().of_kind(kind.name));
         let title = format!("Resources of kind {}", kind.name);
         sentences
