@@ -14,6 +14,7 @@ use std::process::Command;
 pub const CASES: &[Case<()>] = &[
     case("a cluster volume follows its service, and is deleted only on request", life_cycle),
     full("a driver that hangs, fails or mounts nothing blocks only its own service, and says so", faults),
+    full("a team uses its cluster volume, and a node that leaves unmounts it", teams),
     full("a managed CSI plugin gives each member of an application its own volume", managed),
     full("PostgreSQL on GlusterFS moves only after its writer is fenced, and loses no commit", gluster),
 ];
@@ -92,6 +93,38 @@ impl Site {
     fn calls(&self) -> String {
         fs::read_to_string(self.store.join("calls")).expect("read the driver's log")
     }
+}
+
+fn teams(_: &()) {
+    let mut site = Site::new(1);
+    site.start_driver(1, "a");
+    let nodes = &site.nodes;
+    let [shop, other] = ["shop", "other"].map(|team| {
+        let grants = format!("--only deployer,label=team={team} --only use,kind=plugin,name=disks");
+        nodes.docker(1).at(Path::new(&nodes.cli(1).ok(&format!("socket create {team} {grants}"))))
+    });
+    shop.ok(&format!("{CREATE} data"));
+    let create = format!(
+        "service create -d --no-resolve-image --name db --mount type=cluster,src=data,dst=/d {IMAGE}"
+    );
+    assert!(other.fails(&create).err.contains("permission denied"));
+    assert!(other.fails("volume create --label gantry.size=9000t big").err.contains("only administrators"));
+    shop.ok(&create);
+    shop.ok("service update -d --force db");
+    wait::until("the team writes to its volume", WAIT_TIMEOUT, || {
+        let output = shop.try_run(["exec", &nodes.try_container_of("db")?.1, "busybox", "touch", "/d/file"]);
+        wait::that(output.code == 0, output.err)
+    });
+
+    other.ok(&format!("{CREATE} future-1"));
+    site.create_service("members", "future-{{.Task.Slot}}", "", LOG_START);
+    site.await_output("service ps --no-trunc members", "restricted to the label team=other");
+
+    running(nodes, 1, "db", 1);
+    let is_mounted = || nodes.sh(1, "cat /proc/mounts").contains("/csi/published/");
+    wait::until("the volume is mounted", WAIT_TIMEOUT, || wait::that(is_mounted(), "it is not"));
+    nodes.docker(1).ok("swarm leave --force");
+    assert!(!nodes.sh(1, "cat /proc/mounts").contains(&format!("{}/csi/", nodes.run_dir(1).display())));
 }
 
 fn life_cycle(_: &()) {

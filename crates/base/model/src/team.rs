@@ -25,8 +25,8 @@ const MAX_NAME_LEN: usize = 40;
 #[error("label {OWNER_LABEL}: {0}")]
 pub struct InvalidOwnerLabel(InvalidName);
 
-/// If a label-restricted user has created the volume with the labels `volume`, returns an ownership label of
-/// that user that none of the label sets in `own` has, as `KEY=VALUE`.
+/// If a label-restricted user has created the volume or mount with the labels `volume`, returns an ownership
+/// label of that user that none of the label sets in `own` has, as `KEY=VALUE`.
 ///
 /// Such a user can create a volume under any name, including one that another team's service is going to use.
 pub fn missing_creator_label(

@@ -98,7 +98,7 @@ pub(crate) fn admit(
 }
 
 fn is_local(mount: &Mount, name: &str) -> bool {
-    mount.source == name && (mount.r#type.is_empty() || mount.r#type.eq_ignore_ascii_case("volume"))
+    mount.is_volume() && mount.source == name
 }
 
 /// Rejects the name of a cluster volume for a local volume, which would be empty and hide the other.
@@ -113,11 +113,6 @@ pub fn check_local_name(state: &State, name: &str) -> Result<(), ValidationError
         )),
         None => Ok(()),
     }
-}
-
-/// Applies [`check_local_name`] to a service's mount.
-pub(crate) fn check_local_mount(state: &State, mount: &Mount) -> Result<(), ValidationError> {
-    if is_local(mount, &mount.source) { check_local_name(state, &mount.source) } else { Ok(()) }
 }
 
 /// Returns the services that name the volume in a mount, or have a task that claims it. Tasks that are

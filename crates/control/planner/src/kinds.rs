@@ -163,7 +163,7 @@ impl Admission for Volume {
         {
             Some((task, node)) => Err(ValidationError::Precondition(format!(
                 "cannot bind volume {name} because service {} still uses the volume on node {}. Either \
-                 stop the service first, or use `gantry volume move` to move the data. If the node has just \
+                 stop the service and its plans first, or use `gantry volume move` to move the data. If the node has just \
                  failed, wait until `gantry node ls` shows it as down",
                 task.service_name, node.description.hostname
             ))),

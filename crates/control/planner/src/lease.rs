@@ -11,7 +11,7 @@
 //! Both sides measure only durations, so their clocks do not have to agree.
 
 use crate::change::Change;
-use crate::index::holds_resources;
+use crate::index::{holds_resources, is_live};
 use crate::object::Object;
 use crate::state::State;
 use gantry_model::id::NodeId;
@@ -65,12 +65,17 @@ pub fn fence(state: &State, node: &NodeId, now: Timestamp) -> Vec<Change> {
     changes
 }
 
-/// Returns the tasks to write into a restored state, so that singletons and the users of cluster volumes
-/// still wait for each other. A task that the backup does not know is kept until it has stopped. A task that
-/// has ended since the backup is not started again, because only its replacement would wait.
+/// Returns the tasks to write into a restored state, so that singletons, members and the users of cluster
+/// volumes still wait for each other. A task that the backup does not know is kept until it has stopped. A
+/// task that has ended since the backup is not started again, because only its replacement would wait.
 pub(crate) fn after_restore(restored: &State, present: &State) -> Vec<Task> {
-    let holds =
-        |task: &Task| holds_resources(task) && (task.needs_lease() || !task.cluster_volumes.is_empty());
+    let is_exclusive = |task: &Task| {
+        let service = restored.service(&task.service_id).filter(|_| task.operation.is_none());
+        task.needs_lease()
+            || !task.cluster_volumes.is_empty()
+            || service.is_some_and(|it| it.spec.task_template.singleton || !it.members.is_empty())
+    };
+    let holds = |task: &Task| holds_resources(task) && is_exclusive(task);
     let only_in = |one: &State, other: &State| -> Vec<Task> {
         let is_in_other = |task: &Task| other.task(&task.id).is_some_and(|it| holds(it));
         one.tasks()
@@ -89,7 +94,11 @@ pub(crate) fn after_restore(restored: &State, present: &State) -> Vec<Task> {
         // The restored state may lack these networks, or have given the addresses to other tasks.
         task.networks_attachments.clear();
     }
-    ended.into_iter().chain(started).collect()
+    // These were allowed to start when their slot was empty, which it may no longer be.
+    let pending =
+        restored.unplaced().filter(|task| task.spec.singleton && task.work.is_none() && is_live(task));
+    let pending = pending.map(|task| Task { desired_state: TaskState::Ready, ..Task::clone(task) });
+    pending.chain(ended).chain(started).collect()
 }
 
 /// If an old task with the same service name may still be running, returns a message explaining why the

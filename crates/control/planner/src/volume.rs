@@ -69,7 +69,7 @@ pub enum Unavailable {
     #[error(
         "volume {volume} is on node {node}, which is no longer in the cluster. To continue on another \
          node, run `gantry volume bind {volume} NODE`. Unless you restore a copy on that node first, the \
-         volume will be empty"
+         volume will be empty. If it has a standby copy, run `gantry volume promote {volume}` instead"
     )]
     NodeRemoved {
         /// The name of the record.
@@ -523,7 +523,8 @@ pub(crate) fn writer<'s>(state: &'s State, record: &str, node: &NodeId) -> Optio
     let uses = |task: &&Arc<Task>| {
         holds_resources(task)
             && task.status.state >= TaskState::Starting
-            && needs(state, task).iter().any(|need| need.record == record)
+            // A step of a plan works on its replica's volumes.
+            && needs(state, &Task { operation: None, ..Task::clone(task) }).iter().any(|need| need.record == record)
     };
     Some((&**state.tasks_of_node(&node.id).find(uses)?, &**node))
 }

@@ -6,6 +6,7 @@ use crate::state::State;
 use gantry_model::cluster_volume::{
     ClusterVolume, GROUP_PREFIX, Topology, VolumeAvailability, VolumeClaim, VolumeSharing,
 };
+use gantry_model::container::Mount;
 use gantry_model::id::NodeId;
 use gantry_model::node::Node;
 use gantry_model::task::Task;
@@ -33,7 +34,7 @@ impl Demand {
         }
         let claims = claims(state);
         let claimants = |volume: &Stored<'_>| claims.get(&volume.metadata.id).map_or(&[][..], Vec::as_slice);
-        let candidates = |(source, read_only): (String, bool)| {
+        let candidates = |((source, read_only), mount): ((String, bool), &Mount)| {
             let mut volumes: Vec<Stored<'_>> = match source.strip_prefix(GROUP_PREFIX) {
                 Some(group) => state
                     .resources()
@@ -49,7 +50,10 @@ impl Demand {
                 last.is_some_and(|old| old.cluster_volumes.iter().any(|own| own.id == it.metadata.id))
             };
             volumes.sort_by_key(|it| (!was_used(it), claimants(it).len(), &it.metadata.name));
-            let all = volumes.iter().map(|it| candidate(state, task, *it, claimants(it), read_only));
+            let all = volumes.iter().map(|it| {
+                check_owner(task, mount, *it)?;
+                candidate(state, task, *it, claimants(it), read_only)
+            });
             let (usable, refused): (Vec<_>, Vec<_>) = all.partition(Result::is_ok);
             if usable.is_empty() {
                 let reason = refused.into_iter().find_map(Result::err);
@@ -57,7 +61,8 @@ impl Demand {
             }
             Ok(usable.into_iter().flatten().collect())
         };
-        Self(sources.into_iter().map(candidates).collect())
+        let mounts = task.spec.mounts().iter().filter(|mount| mount.is_cluster());
+        Self(sources.into_iter().zip(mounts).map(candidates).collect())
     }
 
     /// Returns whether the task has no cluster mounts.
@@ -81,6 +86,24 @@ impl Demand {
     }
 }
 
+/// Checks that the mount and the volume belong to the same team. The name may have been reused since the
+/// mount was admitted.
+fn check_owner(task: &Task, mount: &Mount, volume: Stored<'_>) -> Result<(), String> {
+    let (name, labels) = (&volume.metadata.name, &volume.metadata.labels);
+    let wanted = mount.volume_options.as_ref().map(|options| &options.labels);
+    if let Some(label) = wanted.and_then(|wanted| missing_creator_label(wanted, &[labels])) {
+        return Err(format!("cluster volume {name} belongs to another owner (it lacks the label {label})"));
+    }
+    let own =
+        Vec::from_iter(task.spec.container_spec.iter().map(|container| &container.labels).chain(wanted));
+    missing_creator_label(labels, &own).map_or(Ok(()), |label| {
+        Err(format!(
+            "cluster volume {name} was created by a user who is restricted to the label {label}, which this \
+             service's containers lack"
+        ))
+    })
+}
+
 fn candidate(
     state: &State,
     task: &Task,
@@ -90,12 +113,6 @@ fn candidate(
 ) -> Result<Candidate, String> {
     let (name, spec) = (&volume.metadata.name, &volume.spec.spec);
     let refuse = |reason: &str| Err(format!("cluster volume {name} {reason}"));
-    let own = Vec::from_iter(task.spec.container_spec.as_ref().map(|container| &container.labels));
-    if let Some(label) = missing_creator_label(&volume.metadata.labels, &own) {
-        return refuse(&format!(
-            "was created by a user who is restricted to the label {label}, which this service's containers lack"
-        ));
-    }
     let Some(info) = &volume.status.info else {
         let problem = super::problem(state, volume).map(|problem| format!(": {problem}"));
         return refuse(&format!("is not created yet{}", problem.unwrap_or_default()));

@@ -8,7 +8,7 @@ use crate::state::{State, upgrade};
 use crate::volume;
 use crate::{find, team};
 use gantry_model::cluster_volume::GROUP_PREFIX;
-use gantry_model::container::Mount;
+use gantry_model::container::{Mount, VolumeOptions};
 use gantry_model::function::Function;
 use gantry_model::reference::Reference;
 use gantry_model::service::UpdateOrder;
@@ -18,6 +18,7 @@ use gantry_model::service::{
 };
 use gantry_model::service::{LIFECYCLE_LABEL, Lifecycle, ResourceRequirements};
 use gantry_model::task_template;
+use gantry_model::task_volume::SIZE_LABEL;
 use gantry_model::team::named_owner;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
@@ -141,13 +142,17 @@ fn check_keeps_volume(
 fn check_cluster_mount(state: &State, mount: &Mount) -> Result<(), ValidationError> {
     upgrade::require_current(state, "cluster volumes are")?;
     let Mount { source, target, .. } = mount;
+    // Admission control uses the labels to record whose volume the mount is for.
+    let has_more_than_labels =
+        |it: &VolumeOptions| *it != VolumeOptions { labels: it.labels.clone(), ..VolumeOptions::default() };
     let problem = if source.is_empty() || source == GROUP_PREFIX {
         "needs the name of a volume or group:NAME as its source"
     } else if [".Node.", ".Task.ID", ".Task.Name"].iter().any(|field| source.contains(field)) {
         "cannot have a source that depends on the node or the task. Use {{.Task.Slot}}"
     } else if !target.starts_with('/') {
         "needs an absolute path as its target"
-    } else if mount.volume_options.is_some() || mount.bind_options.is_some() {
+    } else if mount.bind_options.is_some() || mount.volume_options.as_ref().is_some_and(has_more_than_labels)
+    {
         "takes no volume or bind options"
     } else {
         return Ok(());
@@ -263,7 +268,9 @@ fn check_template(state: &State, template: &mut TaskSpec) -> Result<(), Validati
     check_container(container)?;
     upgrade::check_container(state, container)?;
     container.mounts.iter().filter(|it| it.is_cluster()).try_for_each(|it| check_cluster_mount(state, it))?;
-    container.mounts.iter().try_for_each(|it| crate::cluster_volume::check_local_mount(state, it))?;
+    for mount in container.mounts.iter().filter(|it| it.is_volume()) {
+        crate::cluster_volume::check_local_name(state, &mount.source)?;
+    }
     check_secrets(state, container)?;
     check_configs(state, container)?;
     check_resources(template.resources.limits.as_ref())?;
@@ -293,6 +300,13 @@ fn check_container(container: &ContainerSpec) -> Result<(), ValidationError> {
             return spec(format!(
                 "ContainerSpec: the mount at {} has the unsupported type {:?}. Use volume, bind, tmpfs, image or cluster",
                 mount.target, mount.r#type
+            ));
+        }
+        let size = mount.volume_options.as_ref().and_then(|options| options.labels.get(SIZE_LABEL));
+        if let Some(Err(error)) = size.map(|text| gantry_model::size::parse(text)) {
+            return spec(format!(
+                "ContainerSpec: label {SIZE_LABEL} of the volume at {}: {error}",
+                mount.target
             ));
         }
         if !targets.insert(mount.target.as_str()) {

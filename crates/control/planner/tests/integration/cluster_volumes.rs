@@ -9,10 +9,11 @@ use gantry_model::cluster_volume::{
 use gantry_model::container::Mount;
 use gantry_model::id::{NodeId, ResourceId, ServiceId};
 use gantry_model::node::{Availability, NodeState};
+use gantry_model::plan::PlanRequest;
 use gantry_model::service::ServiceSpec;
 use gantry_model::task::{Task, TaskState};
 use gantry_planner::kinds::{self, PutMode};
-use gantry_planner::{cluster_volume, lease, validate};
+use gantry_planner::{cluster_volume, lease, plans, validate};
 use gantry_resources::{RawResource, Resource as _, ResourceKey};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -143,6 +144,15 @@ impl Site {
         }
     }
 
+    fn replace_member(&mut self, service: &ServiceId, number: usize) {
+        // The steps of a plan have no image, and finish at once.
+        self.world.short.insert(String::new());
+        let request = PlanRequest::Replace(1, Some(node(number).to_string()));
+        self.world.apply(
+            &plans::apply(&self.world.state, service.as_str(), &request, self.world.now).expect("a plan"),
+        );
+    }
+
     fn fence(&mut self, node: &NodeId) {
         let World { state, agents, .. } = &mut self.world;
         let containers = &mut agents.get_mut(node).expect("the agent").containers;
@@ -222,6 +232,88 @@ fn a_local_volume_and_a_cluster_volume_cannot_have_the_same_name() {
     site.put("second", |_| {});
     let refused = validate::service_spec(&site.world.state, local("second"), None);
     assert!(refused.unwrap_err().to_string().contains("type=cluster"));
+}
+
+#[test]
+fn a_mount_that_was_admitted_by_label_does_not_get_another_volume_with_the_same_name() {
+    let mut site = Site::new(&["a"]);
+    site.put("data", |_| {});
+    let mut spec = mounting("db", 1, "data", false);
+    let mount = &mut spec.task_template.container_spec.as_mut().expect("a container").mounts[0];
+    mount.volume_options.get_or_insert_default().labels =
+        [("gantry.same".into(), "team".into()), ("team".into(), "b".into())].into();
+    let db = site.world.create(spec);
+    site.steps(12);
+    assert!(site.pending(&db).contains("it lacks the label team=b"), "{}", site.pending(&db));
+}
+
+#[test]
+fn after_a_restore_a_writer_waits_for_the_one_that_the_backup_does_not_know() {
+    for case in ["volume", "singleton", "pending singleton", "former singleton", "member"] {
+        let mut site = Site::new(&["a", "a"]);
+        site.add("data", VolumeScope::Multi, VolumeSharing::None);
+        let mut spec = if case == "volume" { mounting("db", 1, "data", false) } else { replicated("db", 1) };
+        spec.labels.insert("gantry.singleton".into(), case.contains("singleton").to_string());
+        spec.labels.extend((case == "member").then(|| ("gantry.stateful".into(), "true".into())));
+        let set =
+            |site: &mut Site, number, to| site.world.change_node(number, |node| node.spec.availability = to);
+        set(&mut site, 2, Availability::Pause);
+        if case == "pending singleton" {
+            set(&mut site, 1, Availability::Pause);
+        }
+        let db = site.world.create(spec);
+        site.steps(12);
+        let backup = site.world.state.clone();
+        if case == "pending singleton" {
+            site.world.update(&db, |spec| set_image(spec, "app:2"));
+            site.steps(5);
+        }
+        set(&mut site, 2, Availability::Active);
+        if case == "member" {
+            site.replace_member(&db, 2);
+        } else {
+            set(&mut site, 1, Availability::Drain);
+        }
+        if case == "former singleton" {
+            site.world.update(&db, |spec| drop(spec.labels.remove("gantry.singleton")));
+        }
+        site.steps(40);
+        let current = site.world.running(&db).remove(0);
+        assert_eq!(current.node_id, node(2), "{case}");
+        site.put("later", |_| {});
+
+        site.world.restore(backup);
+        set(&mut site, 1, Availability::Active);
+        // The node stays ready, but its task does not stop.
+        site.world.agents.get_mut(&node(2)).expect("an agent").cut_off = true;
+        let writers = |site: &Site| {
+            let mut tasks = site.world.running(&db);
+            tasks.retain(|task| task.id != current.id && (case != "volume" || site.mount(task).is_ok()));
+            tasks.len()
+        };
+        for _ in 0..40 {
+            site.steps(1);
+            assert_eq!(writers(&site), 0, "{case}");
+        }
+        site.world.regain(2);
+        site.steps(40);
+        assert_eq!(writers(&site), 1, "{case}: {}", site.world.table());
+        assert!(cluster_volume::find(&site.world.state, "later").is_some());
+    }
+}
+
+#[test]
+fn a_member_is_replaced_on_another_node_with_its_cluster_volume() {
+    let mut site = Site::new(&["a", "a"]);
+    site.put("data-1", |_| {});
+    let mut spec = mounting("db", 1, "data-{{.Task.Slot}}", false);
+    spec.labels.insert("gantry.stateful".into(), "true".into());
+    let db = site.world.create(spec);
+    site.steps(20);
+    let other = 3 - site.number_of(&site.holders()[0].node_id);
+    site.replace_member(&db, other);
+    site.steps(40);
+    assert_eq!(site.holders()[0].node_id, node(other));
 }
 
 #[test]

@@ -355,6 +355,16 @@ impl World {
         self.change_node(number, |node| node.status.state = NodeState::Down);
     }
 
+    /// Restores an earlier state in place, as `gantry swarm restore` does.
+    pub fn restore(&mut self, backup: State) {
+        let present = std::mem::replace(&mut self.state, backup);
+        let nodes = present.nodes().iter().map(|it| Change::force(Object::Node(Box::new(Node::clone(it)))));
+        self.state.apply(present.index() + 1, self.now, &Vec::from_iter(nodes)).expect("the present nodes");
+        (self.planner, self.assigner, self.seen, self.sent) = Default::default();
+        self.apply(&gantry_planner::plans::reset(&self.state));
+        self.apply(&gantry_planner::usage::keep_records(&self.state, &present));
+    }
+
     /// Reconnects a node and marks it ready.
     pub fn regain(&mut self, number: usize) {
         self.agents.get_mut(&node(number)).expect("the agent").cut_off = false;

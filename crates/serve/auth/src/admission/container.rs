@@ -55,6 +55,7 @@ async fn admit(
         match &mut mount.source {
             MountSource::Volume { name, driver, options, labels, .. } => {
                 volume::driver(host, driver, options)?;
+                volume::check_no_reservation(labels)?;
                 volume::mount(authorizer, principal, name, labels)?;
             }
             MountSource::Image { name, .. } => {
@@ -153,7 +154,12 @@ pub fn enter(
         refusal
     };
     host.confinement(&view.spec).map_err(inherits)?;
-    for mount in view.mounts.iter().filter(|mount| mount.r#type == "bind") {
+    // A cluster volume is a bind mount of the path at which its driver has published it.
+    let is_cluster = |target: &str| {
+        view.spec.written.mounts.iter().any(|it| it.is_cluster() && it.target.trim_end_matches('/') == target)
+    };
+    for mount in view.mounts.iter().filter(|mount| mount.r#type == "bind" && !is_cluster(&mount.destination))
+    {
         host.path(&mount.source, mount.rw).map_err(inherits)?;
     }
     if let NetworkMode::Container(other) = &view.spec.network

@@ -315,7 +315,7 @@ pub fn template(
     }
     for mount in &mut container.mounts {
         if mount.is_cluster() {
-            volume::mount_from_cluster(principal, state, &mount.source)?;
+            volume::mount_from_cluster(principal, state, mount)?;
             continue;
         }
         match gantry_executor::outline_of_mount(mount)?.source {

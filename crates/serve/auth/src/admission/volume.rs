@@ -10,6 +10,8 @@ use crate::resource::Resource;
 use gantry_engine::{LABEL_SAME, VolumeRequest};
 use gantry_http_server::ApiError;
 use gantry_model::cluster_volume::{ClusterVolume, ClusterVolumeSpec, GROUP_PREFIX};
+use gantry_model::container::Mount;
+use gantry_model::task_volume::SIZE_LABEL;
 use gantry_planner::{State, cluster_volume};
 use gantry_rbac::{Kind, Labels, Operation, Verb};
 
@@ -30,6 +32,7 @@ pub fn create(
         return Ok(());
     }
     check_labels(&request.labels)?;
+    check_no_reservation(&request.labels)?;
     driver(
         HostAdmission { authorizer, principal, labels: &request.labels },
         &request.driver,
@@ -40,6 +43,21 @@ pub fn create(
     }
     add_label_guard(principal, Verb::Create, name, &mut request.labels);
     Ok(())
+}
+
+/// Rejects a reservation of disk space outside a service, where neither a quota nor the node's capacity would
+/// limit it.
+///
+/// # Errors
+///
+/// Returns 403 if `labels` reserve disk space.
+pub fn check_no_reservation(labels: &Labels) -> Result<(), ApiError> {
+    match labels.contains_key(SIZE_LABEL) {
+        true => Err(ApiError::denied(format!(
+            "only administrators may set the label {SIZE_LABEL} here. Set it in a service's mount instead"
+        ))),
+        false => Ok(()),
+    }
 }
 
 /// Admits the creation of a cluster volume.
@@ -85,7 +103,11 @@ pub fn create_in_cluster(
 /// # Errors
 ///
 /// Returns 403 if the principal may not use every volume that the source can stand for.
-pub fn mount_from_cluster(principal: &Principal, state: &State, source: &str) -> Result<(), ApiError> {
+pub fn mount_from_cluster(principal: &Principal, state: &State, mount: &mut Mount) -> Result<(), ApiError> {
+    let source = &mount.source.clone();
+    if let Some(options) = &mut mount.volume_options {
+        options.labels.clear();
+    }
     // A template could complete the prefix of a group.
     let fixed = source.split("{{").next().unwrap_or_default();
     if source.starts_with(GROUP_PREFIX) || fixed != source && GROUP_PREFIX.starts_with(fixed) {
@@ -93,7 +115,15 @@ pub fn mount_from_cluster(principal: &Principal, state: &State, source: &str) ->
     }
     match state.resources().get::<ClusterVolume>(source) {
         Some(volume) => {
-            principal.require(&Operation::new(Verb::Use, Kind::Volume, source, &volume.metadata.labels))
+            principal.require(&Operation::new(Verb::Use, Kind::Volume, source, &volume.metadata.labels))?;
+            // The scheduler checks these labels, because another team may reuse the name later.
+            let (mut labels, keys) = (volume.metadata.labels.clone(), principal.permissions.deciding_keys());
+            labels.retain(|key, _| keys.contains(key.as_str()));
+            add_label_guard(principal, Verb::Use, source, &mut labels);
+            if !labels.is_empty() {
+                mount.volume_options.get_or_insert_default().labels = labels;
+            }
+            Ok(())
         }
         None => principal.require(&Operation::named(Verb::Use, Kind::Volume, source)),
     }
