@@ -19,7 +19,7 @@ mod demand;
 mod operation;
 
 pub(crate) use demand::Demand;
-pub use operation::{begin, operations, problem, report};
+pub use operation::{NotPermitted, begin, operations, problem, report};
 
 use crate::draft::Draft;
 use crate::eligibility::is_lost;

@@ -9,6 +9,7 @@ use crate::error::{Error, Result};
 use crate::proto::dispatcher_client::DispatcherClient;
 use gantry_model::cluster_volume::{CsiAction, CsiArguments, CsiOperation, CsiOutcome};
 use gantry_model::task::Task;
+use gantry_planner::cluster_volume::NotPermitted;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
@@ -150,8 +151,8 @@ impl ClusterVolumes {
     /// Asks the leader for permission, calls the driver and reports the outcome.
     async fn attempt(&self, operation: &CsiOperation, on_overdue: impl Fn(String)) -> Result<(), Setback> {
         let _turn = self.lock(&operation.volume).lock_owned().await;
-        let permission = self.begin(operation).await.unwrap_or_else(|error| Err(error.message));
-        let arguments = permission.map_err(Setback::Waiting)?;
+        let permission = self.begin(operation).await.map_err(|error| Setback::Waiting(error.message))?;
+        let arguments = permission.map_err(|reason| Setback::Waiting(reason.to_string()))?;
         let driver = arguments.volume.driver.clone();
         let overdue = async {
             tokio::time::sleep(OVERDUE_AFTER).await;
@@ -173,7 +174,7 @@ impl ClusterVolumes {
         }
     }
 
-    async fn begin(&self, operation: &CsiOperation) -> Result<Result<CsiArguments, String>> {
+    async fn begin(&self, operation: &CsiOperation) -> Result<Result<CsiArguments, NotPermitted>> {
         let request = payload(operation)?;
         let reply = in_time(self.agent.calls().call(|channel| {
             let request = request.clone();

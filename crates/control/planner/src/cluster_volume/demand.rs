@@ -13,9 +13,14 @@ use gantry_model::task::Task;
 use gantry_model::team::missing_creator_label;
 use std::sync::Arc;
 
+/// Why a task cannot have a cluster volume. The text becomes part of the pending task's status.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{0}")]
+pub struct Unusable(String);
+
 /// For each cluster mount of a task, the volumes that it could use, or the reason why there are none.
 #[derive(Debug, Clone, Default)]
-pub struct Demand(Vec<Result<Vec<Candidate>, String>>);
+pub struct Demand(Vec<Result<Vec<Candidate>, Unusable>>);
 
 #[derive(Debug, Clone)]
 struct Candidate {
@@ -57,7 +62,9 @@ impl Demand {
             let (usable, refused): (Vec<_>, Vec<_>) = all.partition(Result::is_ok);
             if usable.is_empty() {
                 let reason = refused.into_iter().find_map(Result::err);
-                return Err(reason.unwrap_or_else(|| format!("cluster volume {source} does not exist")));
+                return Err(
+                    reason.unwrap_or_else(|| Unusable(format!("cluster volume {source} does not exist")))
+                );
             }
             Ok(usable.into_iter().flatten().collect())
         };
@@ -71,7 +78,7 @@ impl Demand {
     }
 
     /// Chooses a volume for each mount, or returns why the task cannot run on `node`.
-    pub fn claims_on(&self, node: &Node) -> Result<Vec<VolumeClaim>, String> {
+    pub fn claims_on(&self, node: &Node) -> Result<Vec<VolumeClaim>, Unusable> {
         let mut claims: Vec<VolumeClaim> = Vec::new();
         for candidates in &self.0 {
             let candidates = candidates.as_ref().map_err(Clone::clone)?;
@@ -79,7 +86,11 @@ impl Demand {
             // Two mounts of a group get different volumes if possible.
             match usable.min_by_key(|it| claims.iter().any(|claim| claim.id == it.claim.id)) {
                 Some(chosen) => claims.push(chosen.claim.clone()),
-                None => return Err(candidates.iter().find_map(|it| it.obstacle(node)).unwrap_or_default()),
+                None => {
+                    return Err(Unusable(
+                        candidates.iter().find_map(|it| it.obstacle(node)).unwrap_or_default(),
+                    ));
+                }
             }
         }
         Ok(claims)
@@ -88,19 +99,21 @@ impl Demand {
 
 /// Checks that the mount and the volume belong to the same team. The name may have been reused since the
 /// mount was admitted.
-fn check_owner(task: &Task, mount: &Mount, volume: Stored<'_>) -> Result<(), String> {
+fn check_owner(task: &Task, mount: &Mount, volume: Stored<'_>) -> Result<(), Unusable> {
     let (name, labels) = (&volume.metadata.name, &volume.metadata.labels);
     let wanted = mount.volume_options.as_ref().map(|options| &options.labels);
     if let Some(label) = wanted.and_then(|wanted| missing_creator_label(wanted, &[labels])) {
-        return Err(format!("cluster volume {name} belongs to another owner (it lacks the label {label})"));
+        return Err(Unusable(format!(
+            "cluster volume {name} belongs to another owner (it lacks the label {label})"
+        )));
     }
     let own =
         Vec::from_iter(task.spec.container_spec.iter().map(|container| &container.labels).chain(wanted));
     missing_creator_label(labels, &own).map_or(Ok(()), |label| {
-        Err(format!(
+        Err(Unusable(format!(
             "cluster volume {name} was created by a user who is restricted to the label {label}, which this \
              service's containers lack"
-        ))
+        )))
     })
 }
 
@@ -110,9 +123,9 @@ fn candidate(
     volume: Stored<'_>,
     claimants: &[&Arc<Task>],
     read_only: bool,
-) -> Result<Candidate, String> {
+) -> Result<Candidate, Unusable> {
     let (name, spec) = (&volume.metadata.name, &volume.spec.spec);
-    let refuse = |reason: &str| Err(format!("cluster volume {name} {reason}"));
+    let refuse = |reason: &str| Err(Unusable(format!("cluster volume {name} {reason}")));
     let Some(info) = &volume.status.info else {
         let problem = super::problem(state, volume).map(|problem| format!(": {problem}"));
         return refuse(&format!("is not created yet{}", problem.unwrap_or_default()));

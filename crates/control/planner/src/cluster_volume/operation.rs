@@ -8,10 +8,16 @@ use gantry_model::cluster_volume::{
 };
 use gantry_model::id::NodeId;
 use gantry_model::node::{Node, NodeRole, NodeState};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Limits what a node can store in a volume's status.
 const MAX_MESSAGE_CHARS: usize = 2000;
+
+/// Why a node must not call a volume's driver now. The leader sends it to the node.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[error("{0}")]
+pub struct NotPermitted(String);
 
 /// Returns the operations that are due, by the node that must carry them out. Mounts are not included,
 /// because a node asks for them when it starts a task.
@@ -111,15 +117,25 @@ pub fn problem(state: &State, volume: Stored<'_>) -> Option<String> {
 }
 
 /// Returns the volume if `node` may carry out `operation` now, and otherwise what the operation waits for.
-fn permitted<'s>(state: &'s State, node: &NodeId, operation: &CsiOperation) -> Result<Stored<'s>, String> {
+fn permitted<'s>(
+    state: &'s State,
+    node: &NodeId,
+    operation: &CsiOperation,
+) -> Result<Stored<'s>, NotPermitted> {
     let volume = state.resources().get::<ClusterVolume>(&operation.volume);
-    let volume = volume.filter(|it| it.metadata.id == operation.id).ok_or("it was removed")?;
+    let volume = volume
+        .filter(|it| it.metadata.id == operation.id)
+        .ok_or_else(|| NotPermitted("it was removed".to_owned()))?;
     let task = operation.task_id.as_ref().and_then(|id| state.task(id));
     let is_mount = operation.action == CsiAction::Mount && operation.node_id == *node;
     let Some(task) = task.filter(|task| is_mount && task.node_id == *node) else {
         let is_due =
             due(volume).contains(operation) && caller(state, volume, operation).as_ref() == Some(node);
-        return if is_due { Ok(volume) } else { Err("the operation is no longer due".to_owned()) };
+        return if is_due {
+            Ok(volume)
+        } else {
+            Err(NotPermitted("the operation is no longer due".to_owned()))
+        };
     };
     let publication = volume.status.publications.iter().find(|it| it.tasks.contains(&task.id));
     let reason = match publication.map(|it| it.state) {
@@ -130,14 +146,14 @@ fn permitted<'s>(state: &'s State, node: &NodeId, operation: &CsiOperation) -> R
             {
                 (Some(rival), _) => {
                     let (rival, host) = (rival.container_name(), hostname(state, &rival.node_id));
-                    return Err(format!("task {rival} on node {host} may still be using it"));
+                    return Err(NotPermitted(format!("task {rival} on node {host} may still be using it")));
                 }
                 (None, Some(other)) => format!("node {} is releasing it", hostname(state, other)),
                 (None, None) => "it is not published on this node yet".to_owned(),
             }
         }
     };
-    Err(problem(state, volume).unwrap_or(reason))
+    Err(NotPermitted(problem(state, volume).unwrap_or(reason)))
 }
 
 /// Returns the arguments for an operation that `node` is about to attempt.
@@ -145,7 +161,7 @@ fn permitted<'s>(state: &'s State, node: &NodeId, operation: &CsiOperation) -> R
 /// # Errors
 ///
 /// If the node must not call the driver now, returns the reason.
-pub fn begin(state: &State, node: &NodeId, operation: &CsiOperation) -> Result<CsiArguments, String> {
+pub fn begin(state: &State, node: &NodeId, operation: &CsiOperation) -> Result<CsiArguments, NotPermitted> {
     let volume = permitted(state, node, operation)?;
     let secrets = volume.spec.spec.secrets.iter().filter(|_| operation.action != CsiAction::Unmount);
     let secrets =

@@ -425,7 +425,7 @@ impl Failures {
         if filter == Filter::Plugins {
             self.plugins.extend(needs.plugins_missing_on(node).cloned());
         } else if filter == Filter::ClusterVolumes {
-            self.volumes.extend(needs.volumes.claims_on(node).err());
+            self.volumes.extend(needs.volumes.claims_on(node).err().map(|reason| reason.to_string()));
         }
     }
 

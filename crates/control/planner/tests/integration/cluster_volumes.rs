@@ -87,7 +87,9 @@ impl Site {
             node_id: task.node_id.clone(),
             task_id: Some(task.id.clone()),
         };
-        cluster_volume::begin(&self.world.state, &task.node_id, &operation).map(drop)
+        cluster_volume::begin(&self.world.state, &task.node_id, &operation)
+            .map(drop)
+            .map_err(|it| it.to_string())
     }
 
     /// Returns the tasks that may mount their volume.
