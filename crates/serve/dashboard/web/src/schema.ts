@@ -44,6 +44,8 @@ export const PATHS = {
   InspectBackupConfigResource: "/gantry/resources/backup-config/{name}",
   ListCertificateResources: "/gantry/resources/certificate",
   InspectCertificateResource: "/gantry/resources/certificate/{name}",
+  ListClusterVolumeResources: "/gantry/resources/cluster-volume",
+  InspectClusterVolumeResource: "/gantry/resources/cluster-volume/{name}",
   ListFaultResources: "/gantry/resources/fault",
   InspectFaultResource: "/gantry/resources/fault/{name}",
   ListIngressConfigResources: "/gantry/resources/ingress-config",
@@ -56,6 +58,8 @@ export const PATHS = {
   InspectQuotaResource: "/gantry/resources/quota/{name}",
   ListReleaseResources: "/gantry/resources/release",
   InspectReleaseResource: "/gantry/resources/release/{name}",
+  ListReservationResources: "/gantry/resources/reservation",
+  InspectReservationResource: "/gantry/resources/reservation/{name}",
   ListSilenceResources: "/gantry/resources/silence",
   InspectSilenceResource: "/gantry/resources/silence/{name}",
   ListVolumeResources: "/gantry/resources/volume",
@@ -128,6 +132,8 @@ export interface Operations {
   InspectBackupConfigResource: { parameters: { name: string; }; response: BackupConfigResource };
   ListCertificateResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<CertificateResource> };
   InspectCertificateResource: { parameters: { name: string; }; response: CertificateResource };
+  ListClusterVolumeResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ClusterVolumeResource> };
+  InspectClusterVolumeResource: { parameters: { name: string; }; response: ClusterVolumeResource };
   ListFaultResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<FaultResource> };
   InspectFaultResource: { parameters: { name: string; }; response: FaultResource };
   ListIngressConfigResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<IngressConfigResource> };
@@ -140,6 +146,8 @@ export interface Operations {
   InspectQuotaResource: { parameters: { name: string; }; response: QuotaResource };
   ListReleaseResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ReleaseResource> };
   InspectReleaseResource: { parameters: { name: string; }; response: ReleaseResource };
+  ListReservationResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ReservationResource> };
+  InspectReservationResource: { parameters: { name: string; }; response: ReservationResource };
   ListSilenceResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<SilenceResource> };
   InspectSilenceResource: { parameters: { name: string; }; response: SilenceResource };
   ListVolumeResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<VolumeResource> };
@@ -197,6 +205,7 @@ export type BindOptionsInput = { CreateMountpoint?: boolean; NonRecursive?: bool
 export type BlobUsage = { Blobs: number; Size: number; };
 export type BoundVolume = { Name: string; NodeID: string; Services: Array<string>; WaitingReason: string; };
 export type BuilderInfo = { Platforms: Array<string>; Version: string; };
+export type CapacityRangeInput = { LimitBytes?: number; RequiredBytes?: number; };
 export type Cause = "schedule" | "dependency" | "request";
 export type CertificateInput = { HasDnsProvider?: boolean; Server: string; };
 export type CertificateResource = { Kind: "certificate"; Metadata: Metadata; Spec: CertificateInput; Status: CertificateStatus | null; };
@@ -204,6 +213,10 @@ export type CertificateStatus = { AdmittedAt: string | null; ChallengeRecords: A
 export type ChallengeRecord = { CreatedAt: string; Name: string; Value: string; };
 export type Charts = { CPU: Array<number>; Memory: Array<number>; Processes: Array<number>; Read: Array<number>; Received: Array<number>; Sent: Array<number>; Size?: Array<number>; Times: Array<number>; Written: Array<number>; };
 export type ClusterSummary = { CompleteServices: number; Nodes: number; ReadyNodes: number; Services: number; StoppedServices: number; };
+export type ClusterVolumeInput = { Driver?: string; DriverOpts?: Record<string, string>; Spec?: ClusterVolumeSpecInput; };
+export type ClusterVolumeResource = { Kind: "cluster-volume"; Metadata: Metadata; Spec: ClusterVolumeInput; Status: ClusterVolumeStatus | null; };
+export type ClusterVolumeSpecInput = { AccessMode?: VolumeAccessModeInput; AccessibilityRequirements?: TopologyRequirementInput; Availability?: VolumeAvailabilityInput; CapacityRange?: CapacityRangeInput; Group?: string; Secrets?: Array<VolumeSecretInput>; };
+export type ClusterVolumeStatus = { Failure?: CsiFailure | null; Info?: CsiVolume | null; IsAbandoned?: boolean; Publications?: Array<VolumePublication>; StaleMounts?: Array<string>; };
 export type ComponentInput = { DependsOn?: Record<string, DependencyInput>; Recreate?: RecreateInput; Spec?: ServiceSpecInput; Write?: WriteInput; };
 export type Condition = "success" | "failure" | "always";
 export type ConditionInput = "started" | "healthy" | "completed";
@@ -215,6 +228,10 @@ export type ContainerSpec = { Args?: Array<string>; CapabilityAdd?: Array<string
 export type ContainerSpecInput = { Args?: Array<string>; CapabilityAdd?: Array<string>; CapabilityDrop?: Array<string>; Command?: Array<string>; Configs?: Array<ConfigReferenceInput>; DNSConfig?: DnsConfigInput | null; Dir?: string; Env?: Array<string>; GantryContainerName?: string; GantryHooks?: HooksInput | null; GantryHostConfig?: HostOptionsInput | null; GantryImageID?: string; GantryPullAuth?: PullAuthInput | null; GantryPullPolicy?: PullPolicyInput | ""; GantryReadyPorts?: Array<number>; Groups?: Array<string>; Healthcheck?: HealthConfigInput | null; Hostname?: string; Hosts?: Array<string>; Image?: string; Init?: boolean | null; Isolation?: string; Labels?: Record<string, string>; Mounts?: Array<MountInput>; OomScoreAdj?: number; OpenStdin?: boolean; Privileges?: PrivilegesInput | null; ReadOnly?: boolean; Secrets?: Array<SecretReferenceInput>; StopGracePeriod?: number | null; StopSignal?: string; Sysctls?: Record<string, string>; TTY?: boolean; Ulimits?: Array<UlimitInput>; User?: string; };
 export type CredentialSpec = { Config: string; File: string; Registry: string; };
 export type CredentialSpecInput = { Config?: string; File?: string; Registry?: string; };
+export type CsiAction = "create" | "attach" | "mount" | "unmount" | "detach" | "delete";
+export type CsiFailure = { Message: string; Operation: CsiOperation; };
+export type CsiOperation = { Action: CsiAction; ID: string; NodeID: string; TaskID?: string | null; Volume: string; };
+export type CsiVolume = { AccessibleTopology: Array<Topology>; CapacityBytes: number; GantryAttachRequired: boolean; VolumeContext: Record<string, string>; VolumeID: string; };
 export type DependencyInput = { Condition?: ConditionInput; Optional?: boolean; Restart?: boolean; };
 export type DeploymentState = "running" | "succeeded" | "failed" | "cancelled";
 export type DeploymentStatus = { Applied: Array<string>; Changed: Array<string>; DownNodes: Array<string>; Error: string; Failures: Array<Failure>; Generation: number; NotStarted: Array<string>; NotUpdated: Array<string>; Progress: Record<string, Progress>; Release: number | null; Stage: Stage; StartedAt: string; State: DeploymentState; User: string; };
@@ -304,6 +321,7 @@ export type MigrationStatus = { Containers: number; DataRoot: string; Phase: Mig
 export type Missed = "all" | "last" | "drop";
 export type Mount = { BindOptions?: BindOptions | null; Consistency?: string; ImageOptions?: ImageOptions | null; ReadOnly?: boolean; Source?: string; Target: string; TmpfsOptions?: TmpfsOptions | null; Type: string; VolumeOptions?: VolumeOptions | null; };
 export type MountInput = { BindOptions?: BindOptionsInput | null; Consistency?: string; ImageOptions?: ImageOptionsInput | null; ReadOnly?: boolean; Source?: string; Target?: string; TmpfsOptions?: TmpfsOptionsInput | null; Type?: string; VolumeOptions?: VolumeOptionsInput | null; };
+export type MountVolumeInput = { FsType?: string; MountFlags?: Array<string>; };
 export type MovePhase = "new" | "copying" | "stopping" | "syncing" | "publishing" | "starting" | "cleaning" | "succeeded" | "failed";
 export type MovedVolume = { Name: string; SourceID: string; TargetID: string; };
 export type NamedResource = { Kind?: string; Value?: string; };
@@ -320,6 +338,7 @@ export type OperationKind = { Run: string; } | { Job: JobStep; } | "ClearVolumes
 export type Origin = { Claims: Array<string>; Provider: string; Subject: string; };
 export type OverallStatus = "ok" | "warning" | "critical" | "unknown";
 export type Overlap = "allow" | "skip" | "queue" | "replace";
+export type PersistentVolumeInput = { Filesystem?: string; SizeBytes?: number; };
 export type Placement = { Constraints?: Array<string>; MaxReplicas?: number; Platforms?: Array<NodePlatform>; Preferences?: Array<PlacementPreference>; };
 export type PlacementInput = { Constraints?: Array<string>; MaxReplicas?: number; Platforms?: Array<NodePlatformInput>; Preferences?: Array<PlacementPreferenceInput>; };
 export type PlacementPreference = { Spread?: SpreadOver | null; };
@@ -341,6 +360,7 @@ export type Progress = { Done: boolean; Message: string; };
 export type ProviderView = { CACertificate: string; ClientID: string; ClientSecret?: string; CreatedAt?: string | null; GroupsClaim: string; HasPassword?: boolean | null; Issuer: string; Members?: Array<string> | null; Name: string; NameClaim: string; Path?: string | null; Scopes: Array<string>; Version: number; };
 export type PublishMode = "ingress" | "host";
 export type PublishModeInput = "ingress" | "host";
+export type PublishState = "pending-publish" | "published" | "pending-node-unpublish" | "pending-controller-unpublish";
 export type PullAuth = string;
 export type PullAuthInput = string;
 export type PullPolicy = "always" | "missing" | "never";
@@ -364,6 +384,9 @@ export type ReplicatedJobInput = { MaxConcurrent?: number | null; TotalCompletio
 export type Repository = { Name: string; Tags: Array<string>; };
 export type RequestCounts = { Count: number; Failed: number; Seconds: number; Slowest: number; };
 export type RequestRow = { InRounds: RequestCounts; Otherwise: RequestCounts; Subject: string; };
+export type ReservationInput = { NodeID: string; Owner?: string; Resources: ReservedResourcesInput; Scheduler: string; };
+export type ReservationResource = { Kind: "reservation"; Metadata: Metadata; Spec: ReservationInput; Status: null; };
+export type ReservedResourcesInput = { DiskBytes?: number; MemoryBytes?: number; NanoCPUs?: number; Ports?: Array<number>; Volumes?: Record<string, PersistentVolumeInput>; };
 export type ResidentTrigger = "stdin" | { http: ResidentTriggerHttp; };
 export type ResidentTriggerHttp = { Path: string; Port: number; };
 export type ResourceKey = { Kind: string; Name: string; };
@@ -411,13 +434,16 @@ export type TaskRestartPolicy = { Condition: RestartCondition | ""; Delay?: numb
 export type TaskRestartPolicyInput = { Condition?: RestartConditionInput | ""; Delay?: number | null; MaxAttempts?: number | null; Window?: number | null; };
 export type TaskRuntime = "container" | "attachment";
 export type TaskRuntimeInput = "container" | "attachment";
-export type TaskSpec = { ContainerSpec?: ContainerSpec | null; ForceUpdate: number; GantryCalls?: number; GantryClass?: QosClass | null; GantryHandover?: Handover; GantryLifecycle?: Lifecycle; GantryOwner?: string; GantrySingleton?: boolean; LogDriver?: LogDriver | null; NetworkAttachmentSpec?: NetworkAttachmentSpec | null; Networks?: Array<NetworkAttachmentConfig>; Placement: Placement; Resources: ResourceRequirements; RestartPolicy?: TaskRestartPolicy | null; Runtime?: TaskRuntime | ""; };
-export type TaskSpecInput = { ContainerSpec?: ContainerSpecInput | null; ForceUpdate?: number; GantryCalls?: number; GantryClass?: QosClassInput | null; GantryHandover?: HandoverInput; GantryLifecycle?: LifecycleInput; GantryOwner?: string; GantrySingleton?: boolean; LogDriver?: LogDriverInput | null; NetworkAttachmentSpec?: NetworkAttachmentSpecInput | null; Networks?: Array<NetworkAttachmentConfigInput>; Placement?: PlacementInput; Resources?: ResourceRequirementsInput; RestartPolicy?: TaskRestartPolicyInput | null; Runtime?: TaskRuntimeInput | ""; };
+export type TaskSpec = { ContainerSpec?: ContainerSpec | null; ForceUpdate: number; GantryCalls?: number; GantryClass?: QosClass | null; GantryHandover?: Handover; GantryLifecycle?: Lifecycle; GantryOwner?: string; GantrySingleton?: boolean; GantryVolumeClasses?: Record<string, QosClass>; LogDriver?: LogDriver | null; NetworkAttachmentSpec?: NetworkAttachmentSpec | null; Networks?: Array<NetworkAttachmentConfig>; Placement: Placement; Resources: ResourceRequirements; RestartPolicy?: TaskRestartPolicy | null; Runtime?: TaskRuntime | ""; };
+export type TaskSpecInput = { ContainerSpec?: ContainerSpecInput | null; ForceUpdate?: number; GantryCalls?: number; GantryClass?: QosClassInput | null; GantryHandover?: HandoverInput; GantryLifecycle?: LifecycleInput; GantryOwner?: string; GantrySingleton?: boolean; GantryVolumeClasses?: Record<string, QosClassInput>; LogDriver?: LogDriverInput | null; NetworkAttachmentSpec?: NetworkAttachmentSpecInput | null; Networks?: Array<NetworkAttachmentConfigInput>; Placement?: PlacementInput; Resources?: ResourceRequirementsInput; RestartPolicy?: TaskRestartPolicyInput | null; Runtime?: TaskRuntimeInput | ""; };
 export type ThrottleDevice = { Path: string; Rate: number; };
 export type ThrottleDeviceInput = { Path?: string; Rate?: number; };
 export type TmpfsOptions = { Mode?: number; Options?: Array<Array<string>>; SizeBytes?: number; };
 export type TmpfsOptionsInput = { Mode?: number; Options?: Array<Array<string>>; SizeBytes?: number; };
 export type TokenView = { CreatedAt?: string | null; Description: string; ExpiresAt: string; HasPassword?: boolean | null; Hash?: string; ID: string; Members?: Array<string> | null; Only: Array<Grant>; Path?: string | null; Session: boolean; User: string; Version: number; };
+export type Topology = { Segments: Record<string, string>; };
+export type TopologyInput = { Segments?: Record<string, string>; };
+export type TopologyRequirementInput = { Preferred?: Array<TopologyInput>; Requisite?: Array<TopologyInput>; };
 export type Transfer = { Ask: HandoverTrigger; Start: number; Timeout: number; };
 export type TransferInput = { Ask: HandoverTriggerInput; Start: number; Timeout: number; };
 export type Transport = "tcp" | "udp" | "sctp";
@@ -434,6 +460,8 @@ export type UserView = { CreatedAt?: string | null; Disabled: boolean; Grants: A
 export type VerifiedImage = { Digest: string; Rule: string; Signatures: Array<Signature>; };
 export type Version = { Index: number; };
 export type Victim = { Container: string | null; Name: string; };
+export type VolumeAccessModeInput = { BlockVolume?: unknown; MountVolume?: MountVolumeInput | null; Scope?: VolumeScopeInput; Sharing?: VolumeSharingInput; };
+export type VolumeAvailabilityInput = "active" | "pause" | "drain";
 export type VolumeInput = { ID?: string; NodeID: string; Provisional?: boolean; };
 export type VolumeInstance = { ID: string; NodeID: string; };
 export type VolumeMoveInput = { NodeID?: string; };
@@ -441,11 +469,15 @@ export type VolumeMoveResource = { Kind: "volume-move"; Metadata: Metadata; Spec
 export type VolumeMoveStatus = { CopiedBytes: number; ID: string; Message: string; Phase: MovePhase; Records: Array<string>; Services: Array<string>; Source: string; Target: string; TotalBytes: number; Volumes: Array<MovedVolume>; };
 export type VolumeOptions = { DriverConfig?: DriverConfig | null; Labels?: Record<string, string>; NoCopy?: boolean; Subpath?: string; };
 export type VolumeOptionsInput = { DriverConfig?: DriverConfigInput | null; Labels?: Record<string, string>; NoCopy?: boolean; Subpath?: string; };
+export type VolumePublication = { GantryDriverNodeID: string; GantryTasks?: Array<string>; NodeID: string; PublishContext?: Record<string, string>; State: PublishState; };
 export type VolumeResource = { Kind: "volume"; Metadata: Metadata; Spec: VolumeInput; Status: null; };
+export type VolumeScopeInput = "single" | "multi";
+export type VolumeSecretInput = { Key?: string; Secret?: string; };
+export type VolumeSharingInput = "none" | "readonly" | "onewriter" | "all";
+export type VolumeSnapshot = { CreatedAt: string; Name: string; Path: string; };
 export type VolumeStandbyInput = { IntervalSeconds: number; NodeID?: string; };
 export type VolumeStandbyResource = { Kind: "volume-standby"; Metadata: Metadata; Spec: VolumeStandbyInput; Status: VolumeStandbyStatus | null; };
 export type VolumeStandbyStatus = { CopiedAt?: string | null; ID: string; Message: string; NodeID: string; Outdated: Array<VolumeInstance>; Promoting: boolean; Source: VolumeInstance; };
-export type VolumeSnapshot = { CreatedAt: string; Name: string; Path: string; };
 export type WeightDevice = { Path: string; Weight: number; };
 export type WeightDeviceInput = { Path?: string; Weight?: number; };
 export type Whoami = { By: string; ExpiresAt?: string | null; Grants: Array<Grant>; Groups: Array<string>; HasUsers: boolean; Name: string; Only: Array<Grant>; TokenID?: string; };
