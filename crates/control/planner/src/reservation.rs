@@ -12,12 +12,12 @@ use crate::error::{self, ValidationError};
 use crate::index::{holds_resources, is_live};
 use crate::resource::Typed;
 use crate::state::State;
-use gantry_model::id::NodeId;
+use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::Node;
 use gantry_model::offer::{ReservedResources, reservation_of};
 use gantry_model::service::{PublishMode, ServiceSpec};
 use gantry_model::task::Task;
-use gantry_model::task_volume::{VolumeSizes, inventory_key};
+use gantry_model::task_volume::{Replica, VolumeSizes, inventory_key};
 use gantry_resources::reservation::Reservation;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
@@ -248,13 +248,21 @@ pub(crate) fn covers_users(state: &State, reservation: Typed<'_, Reservation>) -
 /// Rejects a service that would take a reservation's volume, or publish a reserved port on every node.
 pub(crate) fn check_service(state: &State, wanted: &ServiceSpec) -> Result<(), ValidationError> {
     let own = reservation_of(&wanted.labels);
-    for mount in wanted.task_template.mounts().iter().filter(|mount| mount.is_volume()) {
-        if with_volume(state, &mount.source).is_some_and(|it| own != Some(it.metadata.name.as_str())) {
-            return error::spec(format!(
-                "volume {} belongs to a scheduler's reservation, and only tasks on that reservation can \
-                 mount it",
-                mount.source
-            ));
+    let no_id = ServiceId::default();
+    let replica = Replica { service_id: &no_id, service_name: &wanted.name, labels: &wanted.labels, slot: 1 };
+    for other in state.resources().all::<Reservation>().filter(|it| own != Some(it.metadata.name.as_str())) {
+        let node = &other.spec.node_id;
+        let hostname = state.node(node).map_or("", |node| &node.description.hostname);
+        let names: BTreeSet<String> = other.spec.resources.volumes.keys().cloned().collect();
+        for mount in wanted.task_template.mounts().iter().filter(|mount| mount.is_volume()) {
+            let pattern = replica.pattern(mount, node.as_str(), hostname);
+            let matched = pattern.and_then(|it| it.matches(&names).first().map(|(name, _)| *name));
+            if let Some(name) = names.get(&mount.source).or(matched) {
+                return error::spec(format!(
+                    "volume {name} belongs to a scheduler's reservation, and only tasks on that reservation \
+                     can mount it"
+                ));
+            }
         }
     }
     let meshed = wanted.ports().iter().filter(|port| port.publish_mode == PublishMode::Ingress);

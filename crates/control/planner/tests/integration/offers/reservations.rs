@@ -78,6 +78,7 @@ fn reserved_resources_are_offered_only_to_their_scheduler_and_kept_from_services
 
     for (spec, reason) in [
         (with_volumes("thief", 1, &["data"]), "belongs to a scheduler's reservation"),
+        (with_volumes("data", 1, &["{{.Service.Name}}"]), "belongs to a scheduler's reservation"),
         (on_reservation("forger", 1, &["data"]), "belongs to a scheduler's reservation"),
         (publishing(replicated("mesh", 1), "ingress", 20000), "has reserved port 20000"),
     ] {
