@@ -140,9 +140,13 @@ fn candidate(
         return refuse("can only be mounted read-only");
     }
     // Tasks that are on their way out only delay the mount.
-    let mut staying = claimants
-        .iter()
-        .filter(|other| other.id != task.id && is_live(other) && !replaces(state, task, other));
+    let is_member = state.service(&task.service_id).is_some_and(|service| !service.members.is_empty());
+    let makes_way = |other: &Task| {
+        replaces(state, task, other)
+            || is_member && (&other.service_id, other.slot) == (&task.service_id, task.slot)
+    };
+    let mut staying =
+        claimants.iter().filter(|other| other.id != task.id && is_live(other) && !makes_way(other));
     if let Some(holder) = staying.clone().find(|other| excludes(volume, other, !read_only)) {
         return refuse(&format!("is in use by service {}", holder.service_name));
     }
