@@ -101,6 +101,21 @@ fn create_objects(nodes: &Nodes) {
 }
 
 fn reads(nodes: &Nodes) {
+    let backups = nodes.path("backups");
+    fs::create_dir(&backups).expect("create a directory");
+    for line in [
+        &format!("backup init --password-file {0}.password {0}", backups.display()),
+        "volume create -o filesystem=btrfs -o size=256m disk",
+        "volume snapshot create disk",
+        "volume create --driver disks --type mount shared",
+        &format!(
+            "service create -q --no-resolve-image --name db -l gantry.stateful=true -l gantry.backup=true \
+             --mount src=disk,dst=/data {IMAGE}"
+        ),
+        "backup create db",
+    ] {
+        nodes.cli(1).ok(line);
+    }
     let parameters = r#"
         [parameters]
         "path.name" = "sample"
@@ -119,8 +134,20 @@ fn reads(nodes: &Nodes) {
         parameters = { name = "sample.release-1" }
 
         [[operations]]
-        include-operation-id = "InspectIngressConfigResource"
+        include-operation-id = ["InspectIngressConfigResource", "InspectBackupConfigResource"]
         parameters = { name = "default" }
+
+        [[operations]]
+        include-operation-id = "InspectClusterVolumeResource"
+        parameters = { "path.name" = "shared" }
+
+        [[operations]]
+        include-operation-id = "ListSnapshots"
+        parameters = { "path.name" = "disk" }
+
+        [[operations]]
+        include-operation-id = ["ListMembers", "ListBackups"]
+        parameters = { "path.id" = "db" }
     "#;
     let succeeded = schemathesis(nodes, parameters, &["--include-method=GET", "--mode=positive"]);
 
@@ -137,6 +164,7 @@ fn reads(nodes: &Nodes) {
     let expected = [
         "InspectProvider",
         "InspectCertificateResource",
+        "InspectReservationResource",
         "InspectVolumeMoveResource",
         "InspectVolumeStandbyResource",
         "InspectSchedulerTask",
