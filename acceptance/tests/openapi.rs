@@ -110,7 +110,7 @@ fn reads(nodes: &Nodes) {
         "volume create --driver disks --type mount shared",
         &format!(
             "service create -q --no-resolve-image --name db -l gantry.stateful=true -l gantry.backup=true \
-             --mount src=disk,dst=/data {IMAGE}"
+             --mount src=db-{{{{.Task.Slot}}}},dst=/data {IMAGE}"
         ),
         "backup create db",
     ] {
