@@ -1,5 +1,7 @@
 //! Manages one task's container. Every method is idempotent, including across daemon restarts.
 
+mod volumes;
+
 use crate::container::{
     self, LABEL_SERVICE_ID, LABEL_SERVICE_NAME, LABEL_TASK_ID, LABEL_TASK_NAME, SpecError,
 };
@@ -14,7 +16,7 @@ use gantry_cluster::executor::{
 };
 use gantry_compose::application::LABEL_PROJECT;
 use gantry_engine::{
-    ContainerView, CreateRequest, Engine, ErrorKind, HealthStatus, MountPoint, RemoveOptions, WaitCondition,
+    ContainerView, CreateRequest, Engine, ErrorKind, HealthStatus, RemoveOptions, WaitCondition,
 };
 use gantry_model::container::MountSource;
 use gantry_model::container::{ContainerStatus, IpcMode, NetworkMode, PidMode, Port};
@@ -24,7 +26,7 @@ use gantry_model::function::Function;
 use gantry_model::id::ContainerId;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{ContainerSpec, Hooks, Lifecycle, PullPolicy, RestartCondition};
-use gantry_model::task::{TaskCondition, TaskContainerStatus, TaskVolume};
+use gantry_model::task::{TaskCondition, TaskContainerStatus};
 use gantry_router::HttpIngress;
 use gantry_telemetry::span::{self, SpanContext, step};
 use jiff::Timestamp;
@@ -573,47 +575,6 @@ impl Controller {
             init_containers::remove_replica_labels(&mut request.spec.program.labels);
         }
         Ok(request)
-    }
-
-    /// Checks that each volume the task expects exists on this node and has the expected ID. A volume may
-    /// have been removed or replaced since this node last reported its volumes to the managers.
-    async fn check_volumes(&self) -> Result<(), TaskError> {
-        for expected in self.context.task.volumes.iter().filter(|volume| !volume.id.is_empty()) {
-            if self.engine.volumes.id(&expected.name).await.as_ref() != Some(&expected.id) {
-                return Err(Failure::VolumeMissing(expected.name.clone()).into());
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the volume mounts of a replica's container.
-    fn volume_mounts<'v>(&self, view: &'v ContainerView) -> impl Iterator<Item = &'v MountPoint> + use<'v> {
-        let is_replica = self.context.task.slot != 0;
-        view.mounts.iter().filter(move |mount| is_replica && mount.r#type == "volume")
-    }
-
-    /// Assigns volume IDs before the container can write to the volumes.
-    async fn identify_volumes(&self, view: &ContainerView) -> Result<(), TaskError> {
-        let (task, names) = (&self.context.task, self.context.task.replica().anonymous_volumes());
-        let named: Vec<String> =
-            task.spec.mounts().iter().filter_map(|mount| task.replica().bound_volume(mount)).collect();
-        for mount in self.volume_mounts(view) {
-            if named.contains(&mount.name) || mount.name == names.name(&mount.destination) {
-                self.engine.volumes.ensure_id(&mount.name).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn volumes(&self, view: &ContainerView) -> Vec<TaskVolume> {
-        let mut volumes = Vec::new();
-        for MountPoint { name, destination, .. } in self.volume_mounts(view) {
-            let Some(id) = self.engine.volumes.id(name).await else { continue };
-            let is_anonymous = *name == self.context.task.replica().anonymous_volumes().name(destination);
-            let anonymous_path = if is_anonymous { destination.clone() } else { String::new() };
-            volumes.push(TaskVolume { name: name.clone(), id, anonymous_path });
-        }
-        volumes
     }
 
     /// Prepares images, networks and volumes, and creates the container.
