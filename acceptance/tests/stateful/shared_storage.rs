@@ -3,6 +3,7 @@
 use super::await_alert;
 use acceptance::children::ChildGuard;
 use acceptance::cluster::{WAIT_TIMEOUT, running};
+use acceptance::docker::Docker;
 use acceptance::nodes::{IMAGE, Nodes, Setup};
 use acceptance::suite::{Case, case, full};
 use acceptance::{plugin, wait};
@@ -131,6 +132,7 @@ fn life_cycle(_: &()) {
     let mut site = Site::new(3);
     [(1, "a"), (2, "b"), (3, "b")].into_iter().for_each(|(number, zone)| site.start_driver(number, zone));
     let (nodes, docker) = (&site.nodes, site.nodes.docker(1));
+    docker.ok(&format!("node demote {}", nodes.hostname(3)));
     assert!(docker.fails("volume create --driver disks --scope single raw").err.contains("--type mount"));
     docker.with_input("secret create key -", b"right");
     for number in 1..=3 {
@@ -150,8 +152,15 @@ fn life_cycle(_: &()) {
     let second = if first == nodes.hostname(2) { nodes.hostname(3) } else { nodes.hostname(2) };
     site.await_output("service exec db cat /data/starts", &format!("{first}\n{second}\n"));
 
-    assert!(docker.fails("volume create my.data").err.contains("it is a cluster volume"));
-    assert!(docker.fails("create -v my.data:/data any").err.contains("it is a cluster volume"));
+    let (worker, is_refused) = (nodes.docker(3), |node: &Docker, line: &str| {
+        let error = node.fails(line).err;
+        assert!(error.contains("it is a cluster volume"), "{line}: {error}");
+    });
+    for node in [docker, worker] {
+        is_refused(node, "volume create my.data");
+        is_refused(node, "create -v my.data:/data any");
+    }
+    is_refused(&nodes.cli(3), "volume clone other my.data");
     assert!(docker.fails("volume rm -f my.data").err.contains("must be drained first"));
     assert!(docker.fails("secret rm key").err.contains("in use by cluster volume my.data"));
     docker.ok("volume update --availability drain my.data");
@@ -167,6 +176,20 @@ fn life_cycle(_: &()) {
     let methods = Vec::from_iter(calls.lines().filter_map(|line| line.split(' ').nth(1)));
     let on_node = ["NodeStageVolume", "NodePublishVolume", "NodeUnpublishVolume", "NodeUnstageVolume"];
     assert_eq!(methods, [&["CreateVolume"][..], &on_node, &on_node, &["DeleteVolume"]].concat());
+
+    // The worker has to ask for a volume that it does not use. Without managers, it knows its own.
+    docker.ok(&format!("{CREATE} --scope multi --sharing all --topology-required zone=b shared"));
+    is_refused(worker, "volume create shared");
+    site.create_service(
+        "web",
+        "shared",
+        &format!("--constraint node.hostname=={}", nodes.hostname(3)),
+        LOG_START,
+    );
+    running(nodes, 1, "web", 1);
+    (1..=2).for_each(|number| nodes.kill_daemon(number));
+    is_refused(worker, "create -v shared:/data any");
+    worker.ok(&format!("run --rm -v own:/data {IMAGE} sh -c :"));
 }
 
 fn faults(_: &()) {

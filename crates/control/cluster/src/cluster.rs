@@ -17,8 +17,8 @@ use crate::manager::Manager;
 use crate::manager::events::ClusterEvent;
 use crate::node::{ClusterConfig, Layout, Node, Settings};
 use gantry_model::node::NodeRole;
-use gantry_planner::State;
 use gantry_planner::usage::{self, Descriptions, Scope};
+use gantry_planner::{State, cluster_volume};
 use parking_lot::RwLock;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -142,6 +142,21 @@ impl Cluster {
             return Ok(Descriptions::new());
         }
         self.inside()?.agent().release_volumes(names, scope).await
+    }
+
+    /// Rejects the names of cluster volumes for new local volumes. Works on both managers and workers, and
+    /// waits at most one second, so that containers can be created without managers.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a cluster volume is known to have one of `names`.
+    pub async fn check_local_volume_names(&self, names: &[String]) -> Result<()> {
+        let taken = match (self.known_state(), self.inside()) {
+            (Some(state), _) => cluster_volume::first_taken(&state, names),
+            (None, Ok(node)) if !names.is_empty() => node.agent().find_cluster_volume(names).await,
+            (None, _) => None,
+        };
+        taken.map_or(Ok(()), |name| Err(cluster_volume::local_name_error(&name).into()))
     }
 
     /// Reports this node's volumes to the managers immediately, so that a new volume is known before a

@@ -108,11 +108,21 @@ fn is_local(mount: &Mount, name: &str) -> bool {
 /// Fails if a cluster volume is called `name`.
 pub fn check_local_name(state: &State, name: &str) -> Result<(), ValidationError> {
     match state.resources().get::<ClusterVolume>(name) {
-        Some(_) => error::spec(format!(
-            "cannot use {name} as a local volume: it is a cluster volume. Mount it in a service with type=cluster"
-        )),
+        Some(_) => Err(local_name_error(name)),
         None => Ok(()),
     }
+}
+
+/// Returns the error for a local volume that would have the name of a cluster volume.
+pub fn local_name_error(name: &str) -> ValidationError {
+    ValidationError::Spec(format!(
+        "cannot use {name} as a local volume: it is a cluster volume. Mount it in a service with type=cluster"
+    ))
+}
+
+/// Returns the first of `names` that a cluster volume has.
+pub fn first_taken(state: &State, names: &[String]) -> Option<String> {
+    names.iter().find(|name| state.resources().get::<ClusterVolume>(name).is_some()).cloned()
 }
 
 /// Returns the services that name the volume in a mount, or have a task that claims it. Tasks that are

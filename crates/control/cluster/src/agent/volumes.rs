@@ -1,7 +1,7 @@
 //! Reports this node's volume inventory to the managers, and asks the managers whether a volume or image is
 //! safe to remove.
 
-use super::Agent;
+use super::{Agent, ConnectionState};
 use crate::error::{Error, Result};
 use crate::proto::Payload;
 use crate::proto::dispatcher_client::DispatcherClient;
@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// Timeout for requests to the managers.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the creation of a local volume waits for the leader to check its name.
+const NAME_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval for checking whether the volume inventory has changed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -89,6 +91,27 @@ impl Agent {
             }
         });
         users(in_time(reply).await?.get_ref())
+    }
+
+    /// Returns the first of `names` that a cluster volume has. If the leader does not answer at once, only
+    /// the volumes in this node's assignment are known.
+    pub(crate) async fn find_cluster_volume(&self, names: &[String]) -> Option<String> {
+        let ask = async {
+            let request = payload(&names).ok()?;
+            let reply = self.calls().call(|channel| {
+                let request = request.clone();
+                async move { DispatcherClient::new(channel).find_cluster_volume(request).await }
+            });
+            crate::json::from_slice::<Option<String>>(&reply.await.ok()?.get_ref().data).ok()
+        };
+        let is_connected = *self.shared.link.borrow() == ConnectionState::Up;
+        if is_connected && let Ok(Some(answer)) = tokio::time::timeout(NAME_TIMEOUT, ask).await {
+            return answer;
+        }
+        let received = self.shared.assignment.borrow().clone()?;
+        let claims = received.assignment.tasks.iter().flat_map(|task| &task.cluster_volumes);
+        let due = received.assignment.csi_operations.iter().map(|operation| &operation.volume);
+        claims.map(|claim| &claim.name).chain(due).find(|name| names.contains(*name)).cloned()
     }
 
     pub(crate) async fn users(&self, names: &BTreeSet<String>) -> Result<Descriptions> {

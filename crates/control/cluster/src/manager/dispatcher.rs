@@ -596,6 +596,13 @@ impl Dispatcher for DispatcherService {
         written.map(|()| Response::new(Empty {})).map_err(status)
     }
 
+    async fn find_cluster_volume(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
+        self.admit(&request)?;
+        let names: Vec<String> = status::parse(&request.get_ref().data, "the volume names")?;
+        let taken = cluster_volume::first_taken(&self.manager.store.read(), &names);
+        Ok(Response::new(Payload { data: status::json(&taken, "the response")? }))
+    }
+
     async fn leave(&self, request: Request<Empty>) -> Result<Response<Empty>, Status> {
         let subject = self.admit(&request)?;
         self.manager.sessions.dismiss(&subject.node_id);

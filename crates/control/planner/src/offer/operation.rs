@@ -9,7 +9,7 @@ use crate::object::ObjectRef;
 use crate::resource::Typed;
 use crate::state::{State, upgrade};
 use crate::usage::{self, Scope};
-use crate::{reservation, volume};
+use crate::{cluster_volume, reservation, volume};
 use gantry_model::container::check_volume_name;
 use gantry_model::node::Node;
 use gantry_model::offer::{OfferOperation, PORTS, PersistentVolume, ReservedResources};
@@ -157,6 +157,7 @@ impl<'a> Acceptor<'a> {
         // A task would otherwise be given another volume's data, or be sent to its node.
         let is_taken = volume::bound_node(state, &name).is_some()
             || reservation::with_volume(state, &name).is_some()
+            || cluster_volume::check_local_name(state, &name).is_err()
             || state.nodes().iter().any(|node| volume::reported(node, &name).is_some())
             || !usage::volumes(state, &self.node.id, &[name.clone()].into(), Scope::All).is_empty();
         if is_taken {

@@ -37,10 +37,9 @@ pub(super) fn inspect(daemon: &Daemon, reference: &str) -> Option<VolumeInfo> {
 }
 
 /// Rejects a request that would create a local volume with the name of a cluster volume.
-pub(super) fn check_not_hidden(daemon: &Daemon, name: &str) -> Result<(), ApiError> {
-    let state = daemon.cluster.known_state().filter(|_| daemon.engine.volumes.get(name).is_err());
-    let checked = state.map_or(Ok(()), |state| cluster_volume::check_local_name(&state, name));
-    Ok(checked.map_err(gantry_cluster::Error::from)?)
+pub(super) async fn check_not_hidden(daemon: &Daemon, mut names: Vec<String>) -> Result<(), ApiError> {
+    names.retain(|name| !name.is_empty() && daemon.engine.volumes.get(name).is_err());
+    Ok(daemon.cluster.check_local_volume_names(&names).await?)
 }
 
 pub(super) async fn create(

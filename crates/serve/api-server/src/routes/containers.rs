@@ -179,11 +179,8 @@ async fn create(
         networks: endpoints.map(read).collect::<Result<_, Invalid>>()?,
         files: Vec::new(),
     };
-    for mount in &request.spec.mounts {
-        if let MountSource::Volume { name, .. } = &mount.source {
-            super::cluster_volumes::check_not_hidden(&daemon, name)?;
-        }
-    }
+    let volumes = volume_names(&request).cloned().collect();
+    super::cluster_volumes::check_not_hidden(&daemon, volumes).await?;
     warnings.extend(volumes_elsewhere(&daemon, &principal, &request));
     warnings.extend(super::diagnostics::blocked_container_ports(&daemon, &request.spec));
     let created = admission::container::create(&daemon.authorizer, &principal, request).await?;
@@ -196,10 +193,6 @@ async fn create(
 /// same name on this node would be empty, so a backup script, for example, would silently archive nothing.
 /// Only managers have the information needed for this check.
 fn volumes_elsewhere(daemon: &Daemon, principal: &Principal, request: &CreateRequest) -> Vec<String> {
-    let names = request.spec.mounts.iter().filter_map(|mount| match &mount.source {
-        MountSource::Volume { name, .. } => Some(name),
-        _ => None,
-    });
     let warning = |name: &String| {
         let state = daemon.cluster.known_state().filter(|_| principal.is_unlimited())?;
         let bound = state.resources().get::<Volume>(name).filter(|record| !record.spec.provisional)?;
@@ -211,7 +204,14 @@ fn volumes_elsewhere(daemon: &Daemon, principal: &Principal, request: &CreateReq
              `gantry --node {host}`"
         ))
     };
-    names.filter_map(warning).collect()
+    volume_names(request).filter_map(warning).collect()
+}
+
+fn volume_names(request: &CreateRequest) -> impl Iterator<Item = &String> {
+    request.spec.mounts.iter().filter_map(|mount| match &mount.source {
+        MountSource::Volume { name, .. } => Some(name),
+        _ => None,
+    })
 }
 
 /// If the request uses the default network mode and has no links, sets the network mode to the first network

@@ -63,7 +63,7 @@ async fn create(daemon: Shared, principal: Principal, Json(body): Json<VolumeCre
         return stream::with_status(StatusCode::CREATED, &made);
     }
     admission::volume::create(&daemon.authorizer, &principal, &mut request)?;
-    cluster_volumes::check_not_hidden(&daemon, request.name.as_deref().unwrap_or_default())?;
+    cluster_volumes::check_not_hidden(&daemon, Vec::from_iter(request.name.clone())).await?;
     let made = daemon.engine.volumes.create(request).await?;
     daemon.cluster.report_volumes().await;
     stream::with_status(StatusCode::CREATED, &info(&made))
@@ -178,6 +178,7 @@ async fn restore_snapshot(daemon: Shared, request: RestoreSnapshot) -> Result<Vo
 async fn clone(daemon: Shared, principal: Principal, request: CloneVolume) -> Result<VolumeInfo, ApiError> {
     let mut new = VolumeRequest { name: Some(request.to), ..VolumeRequest::default() };
     admission::volume::create(&daemon.authorizer, &principal, &mut new)?;
+    cluster_volumes::check_not_hidden(&daemon, Vec::from_iter(new.name.clone())).await?;
     let made = daemon.engine.volumes.create_clone(&request.name, request.snapshot, new).await?;
     daemon.cluster.report_volumes().await;
     Ok(info(&made))
@@ -190,6 +191,7 @@ async fn resize(daemon: Shared, request: ResizeVolume) -> Result<(), ApiError> {
 async fn restore(daemon: Shared, Params(request): Params<RestoreVolume>, backup: Body) -> Reply {
     let occupied = if request.force { OverwritePolicy::Replace } else { OverwritePolicy::Refuse };
     let (volumes, name) = (&daemon.engine.volumes, &request.name);
+    cluster_volumes::check_not_hidden(&daemon, vec![name.clone()]).await?;
     if request.check {
         volumes.check_restore(name, occupied)?;
         return stream::empty(StatusCode::NO_CONTENT);

@@ -5,13 +5,14 @@ use crate::disk::{GIB, sized};
 use crate::teams::{CPU, owned};
 use crate::volumes::with_volumes;
 use crate::world::{World, node, replicated};
+use gantry_model::cluster_volume::ClusterVolume;
 use gantry_model::job::JobAction;
 use gantry_model::offer::RESERVATION_LABEL;
 use gantry_model::service::ServiceSpec;
 use gantry_planner::offer::{self, Event, Launch, Offer, Progress};
 use gantry_planner::usage::{self, Scope};
 use gantry_planner::{Planner, State, job, kinds, reservation, upgrade, validate};
-use gantry_resources::ResourceKey;
+use gantry_resources::{RawResource, Resource as _, ResourceKey};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -137,6 +138,9 @@ fn a_reservation_counts_once_and_outlives_its_tasks_and_the_leader() {
 fn an_acceptance_that_exceeds_a_reservation_or_takes_anothers_is_rejected() {
     let mut world = reserved();
     world.quota("b", "storage=10g");
+    let mut shared = RawResource::new(ClusterVolume::KIND, "shared", &json!({"Driver": "disks"}));
+    shared.metadata.id = world.ids.resource();
+    world.apply(&kinds::put(&world.state, &shared, kinds::PutMode::Create, world.now).unwrap());
     // No plan has been made yet.
     accept(&mut world, "a", json!([]), vec![on_reservation("first", 2, &["data"])]).unwrap();
     let (destroy, unreserve) =
@@ -155,6 +159,7 @@ fn an_acceptance_that_exceeds_a_reservation_or_takes_anothers_is_rejected() {
         ("a", json!([]), vec![sized(on_reservation("t", 1, &["new"]), 1)], "Create it there first"),
         ("a", json!([create("more", 21)]), vec![], "cannot create volume more"),
         ("a", json!([create("data", 10)]), vec![], "already exists"),
+        ("a", json!([create("shared", 10)]), vec![], "already exists"),
         ("a", json!([reserve("db", 1, 60, &[])]), vec![], "cannot shrink"),
         ("a", json!([reserve("db", 3, 30, &[])]), vec![], "cannot shrink"),
         ("a", json!([reserve("x", -1, 1, &[])]), vec![], "expected positive amounts"),
