@@ -102,12 +102,22 @@ fn promoted(fixture: &Fixture) {
     await_copy(nodes, 3, "two");
     await_output(nodes, 3, "grep -o 'is_incremental.:true' standby/*/standby.json | wc -l", "1");
     await_output(nodes, 3, "findmnt -no OPTIONS standby/*/fs | grep -o nodev", "nodev");
-    assert!(gantry.fails(&promote).err.contains("still uses the volume"));
+    let unconfirmed = format!("volume promote {VOLUME}");
+    for line in [&promote, &unconfirmed, &format!("volume bind {VOLUME} {}", nodes.hostname(3))] {
+        let refused = gantry.fails(line);
+        assert!(
+            refused.err.contains("still uses the volume") && refused.out.trim().is_empty(),
+            "{refused:?}"
+        );
+    }
 
     let old = format!("{}/volumes/{VOLUME}/_data/row", data_dir(nodes, 2));
     lose(nodes, 2);
     nodes.sh(2, &format!("echo late > {old}"));
     await_listed(nodes, "{{.Message}}", "lost the connection");
+    assert!(gantry.fails(&unconfirmed).out.contains("has all writes up to"));
+    let record = nodes.docker(1).get(&format!("gantry/resources/volume/{VOLUME}")).expect("the record");
+    assert_eq!(record["Spec"]["NodeID"], nodes.docker(1).inspect(&nodes.hostname(2))["ID"]);
     assert!(gantry.ok(&promote).contains("has all writes up to"));
     db.await_ready(1, WAIT_TIMEOUT * 2);
     assert_eq!(db.container(1).0, 3);

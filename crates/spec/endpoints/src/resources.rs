@@ -43,6 +43,8 @@ endpoints! {
         kind: String,
         /// The resource name.
         name: String,
+        /// If set, only checks that the resource can be written, and responds as the write would.
+        dry_run as "dryRun": bool,
     } body(RawResource) -> 201 Empty, or 204;
 
     /// Removes a resource that is not in use.

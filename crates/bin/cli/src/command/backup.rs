@@ -130,7 +130,10 @@ async fn init(Init { password_file, schedule, destination }: Init, context: &Con
     ensure_cluster(context).await?;
     let body = RawResource::new(BackupConfig::KIND, NAME, &config);
     context.client.call(InitBackups { body: config.clone() }).await?;
-    context.client.call(PutResource { kind: BackupConfig::KIND.into(), name: NAME.into(), body }).await?;
+    context
+        .client
+        .call(PutResource { kind: BackupConfig::KIND.into(), name: NAME.into(), dry_run: false, body })
+        .await?;
     table::line(&config.root);
     Ok(())
 }

@@ -176,7 +176,12 @@ async fn store(metadata: Metadata, config: &IngressConfig, context: &Context) ->
     let body = RawResource { metadata, ..RawResource::new(IngressConfig::KIND, DEFAULT_NAME, config) };
     context
         .client
-        .call(PutResource { kind: IngressConfig::KIND.into(), name: DEFAULT_NAME.into(), body })
+        .call(PutResource {
+            kind: IngressConfig::KIND.into(),
+            name: DEFAULT_NAME.into(),
+            dry_run: false,
+            body,
+        })
         .await?;
     Ok(())
 }

@@ -134,7 +134,7 @@ fn find<'s>(
 async fn put(
     daemon: Shared,
     principal: Principal,
-    Input(PutResource { kind, name, body: mut resource }): Input<PutResource>,
+    Input(PutResource { kind, name, dry_run, body: mut resource }): Input<PutResource>,
 ) -> Reply {
     let kind = kinds::find(&kind).map_err(refused)?;
     for (field, given, wanted) in
@@ -149,7 +149,8 @@ async fn put(
     }
     let key = ResourceKey::new(kind.name, &name);
     (resource.kind, resource.metadata.name) = (kind.name.to_owned(), name);
-    let (verb, mode, status) = match daemon.cluster.state().await?.resources().raw(&key) {
+    let state = daemon.cluster.state().await?;
+    let (verb, mode, status) = match state.resources().raw(&key) {
         Some(_) => (Verb::Update, PutMode::Update, StatusCode::NO_CONTENT),
         None => (Verb::Create, PutMode::Create, StatusCode::CREATED),
     };
@@ -162,7 +163,13 @@ async fn put(
     {
         spec.insert("CreatedBy".to_owned(), principal.name().into());
     }
-    daemon.cluster.put_resource(resource, mode).await.map_err(|error| match error.kind {
+    let written = match dry_run {
+        true => kinds::put(&state, &resource, mode, daemon.cluster.now())
+            .map(drop)
+            .map_err(gantry_cluster::Error::from),
+        false => daemon.cluster.put_resource(resource, mode).await,
+    };
+    written.map_err(|error| match error.kind {
         ErrorKind::OutOfSequence => ApiError::conflict(format!(
             "cannot write {key} because the resource has changed since the version given in \
              Metadata.Version. Read the resource again and retry"

@@ -80,7 +80,10 @@ async fn create(silence: &Silence, context: &Context) -> Result<()> {
     let name = format!("{:012x}", random >> 16);
     let body = RawResource::new(Silence::KIND, &name, silence);
     ensure_cluster(context).await?;
-    context.client.call(PutResource { kind: Silence::KIND.to_owned(), name: name.clone(), body }).await?;
+    context
+        .client
+        .call(PutResource { kind: Silence::KIND.to_owned(), name: name.clone(), dry_run: false, body })
+        .await?;
     table::line(&name);
     // A silence may be created before its alert fires, so only warn about a possible typo.
     if let Ok(report) = context.client.call(GetStatus {}).await

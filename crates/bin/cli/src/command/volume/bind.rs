@@ -29,6 +29,11 @@ pub struct Arguments {
 pub async fn run(Arguments { force, volume, node }: Arguments, context: &Context) -> Result<()> {
     let found = object(Kind::Node, &node, false, context).await?;
     let (id, name) = (found.text("ID"), Volume::name_of(&volume));
+    let request = |dry_run| {
+        let body = RawResource::new(Volume::KIND, &volume, &json!({"NodeID": id}));
+        PutResource { kind: Volume::KIND.into(), name: volume.clone(), dry_run, body }
+    };
+    context.client.call(request(true)).await?;
     let content = match Volume::host_path(&volume) {
         Some(host) => {
             format!(
@@ -49,8 +54,7 @@ pub async fn run(Arguments { force, volume, node }: Arguments, context: &Context
              use --force"
         )));
     }
-    let body = RawResource::new(Volume::KIND, &volume, &json!({"NodeID": id}));
-    context.client.call(PutResource { kind: Volume::KIND.into(), name: volume.clone(), body }).await?;
+    context.client.call(request(false)).await?;
     table::line(&volume);
     Ok(())
 }

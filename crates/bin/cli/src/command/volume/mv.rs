@@ -107,7 +107,10 @@ async fn inspect(name: &str, context: &Context) -> Result<VolumeMoveStatus> {
 
 async fn start(volume: &str, target: &str, context: &Context) -> Result<()> {
     let body = RawResource::new(VolumeMove::KIND, volume, &json!({"NodeID": target}));
-    context.client.call(PutResource { kind: VolumeMove::KIND.into(), name: volume.to_owned(), body }).await?;
+    context
+        .client
+        .call(PutResource { kind: VolumeMove::KIND.into(), name: volume.to_owned(), dry_run: false, body })
+        .await?;
     Ok(())
 }
 

@@ -76,7 +76,7 @@ impl Standby {
                 }
                 check_btrfs(&volume, context).await?;
                 let body = RawResource::new(VolumeStandby::KIND, &volume, &spec);
-                context.client.call(PutResource { kind, name: volume.clone(), body }).await?;
+                context.client.call(PutResource { kind, name: volume.clone(), dry_run: false, body }).await?;
                 table::line(&volume);
             }
             Self::Ls { listing } => list(context).await?.print(&listing.shape())?,
@@ -159,6 +159,12 @@ pub async fn promote(PromoteArguments { force, volume }: PromoteArguments, conte
             "cannot promote volume {volume}: it has no complete standby copy; see `gantry volume standby ls`"
         )));
     };
+    let request = |dry_run| {
+        let body =
+            RawResource::new(Volume::KIND, &volume, &json!({"NodeID": status.node_id, "ID": status.id}));
+        PutResource { kind: Volume::KIND.into(), name: volume.clone(), dry_run, body }
+    };
+    context.client.call(request(true)).await?;
     let (old, new) = (
         hostname(status.source.node_id.as_str(), context).await,
         hostname(status.node_id.as_str(), context).await,
@@ -183,8 +189,7 @@ pub async fn promote(PromoteArguments { force, volume }: PromoteArguments, conte
             "the standby copy of volume {volume} has changed; run the command again"
         )));
     }
-    let body = RawResource::new(Volume::KIND, &volume, &json!({"NodeID": status.node_id, "ID": status.id}));
-    context.client.call(PutResource { kind: Volume::KIND.into(), name: volume.clone(), body }).await?;
+    context.client.call(request(false)).await?;
     let begun = Instant::now();
     loop {
         let now = inspect(&volume, context).await?;
