@@ -12,7 +12,7 @@ use crate::qos_class::{self, Class};
 use crate::quota::Quota;
 use crate::resource::{StoredResource, Typed};
 use crate::state::{State, upgrade};
-use crate::{cluster_volume, edit, usage, validate, volume, volume_move, volume_standby};
+use crate::{cluster_volume, edit, reservation, usage, validate, volume, volume_move, volume_standby};
 use gantry_model::cluster_volume::ClusterVolume;
 use gantry_model::ingress_config::IngressConfig;
 use gantry_model::volume_move::MovePhase;
@@ -151,6 +151,17 @@ impl Admission for Volume {
                 "invalid volume {name}: NodeID: no node with ID {node:?}",
                 node = node.as_str()
             ));
+        }
+        // Binding it to the reservation's own node is the way to go on after its data was lost.
+        if let Some(holder) = reservation::with_volume(state, Self::name_of(name))
+            && holder.spec.node_id != *node
+        {
+            return Err(ValidationError::Precondition(format!(
+                "cannot bind volume {name} to another node because it belongs to reservation {0} of an \
+                 external scheduler. To take it from the scheduler, run `gantry resource rm reservation {0}` \
+                 first",
+                holder.metadata.name
+            )));
         }
         if volume_move::active(state, name).is_some() {
             return Err(ValidationError::Precondition(format!(

@@ -201,3 +201,21 @@ fn no_job_is_preempted_for_capacity_that_is_reserved() {
     world.steps(8);
     assert_eq!((before.len(), running(&world)), (1, before));
 }
+
+#[test]
+fn a_volume_of_a_reservation_cannot_be_bound_to_another_node() {
+    let mut world = World::new(2);
+    world.apply(&upgrade::raise(&world.state).expect("no old node"));
+    world.set_disk(1, 100);
+    accept(&mut world, "a", json!([reserve("db", 3, 60, &[]), create("data", 40)]), vec![]).unwrap();
+    let bind = |world: &World, name: &str, number: usize| {
+        let record = RawResource::new("volume", name, &json!({"NodeID": node(number)}));
+        kinds::put(&world.state, &record, kinds::PutMode::Apply, world.now).map_err(|it| it.to_string())
+    };
+    for name in ["data", "data@2"] {
+        assert!(bind(&world, name, 2).unwrap_err().contains("belongs to reservation db"));
+    }
+    bind(&world, "data", 1).unwrap();
+    world.apply(&kinds::remove(&world.state, &ResourceKey::new("reservation", "db"), world.now).unwrap());
+    bind(&world, "data", 2).unwrap();
+}
