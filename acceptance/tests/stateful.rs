@@ -259,6 +259,7 @@ services:
               - start
         fail: [{members: any, steps: [job: echo no such table; exit 3]}]
         slow: [{members: any, steps: [job: "until test -e /go; do sleep 0.1; done"]}]
+        linger: [{members: any, steps: [job: "trap 'sleep 3; exit' TERM; touch /trapped; while sleep 0.1; do :; done"]}]
         hang: [{members: any, steps: [job: {command: [/sample-server], timeout: 2s}]}]
 volumes: {data: {}}
 secrets: {token: {file: ./token}}
@@ -275,10 +276,13 @@ secrets: {token: {file: ./token}}
     }
     gantry.ok("plan start --detach app_db slow");
     let (node, _) = db.container(1);
-    let job = wait::until("the job runs", WAIT_TIMEOUT, || {
-        let all = fixture.nodes.docker(node).ok("ps --no-trunc --format {{.ID}}={{.Command}}");
-        all.lines().find(|it| it.contains("/go")).map(|it| it[..12].to_owned()).ok_or(all.clone())
-    });
+    let await_job = |text: &str| {
+        wait::until("the job runs", WAIT_TIMEOUT, || {
+            let all = fixture.nodes.docker(node).ok("ps --no-trunc --format {{.ID}}={{.Command}}");
+            all.lines().find(|it| it.contains(text)).map(|it| it[..12].to_owned()).ok_or(all.clone())
+        })
+    };
+    let job = await_job("/go");
     fixture.nodes.kill_daemon(node);
     fixture.nodes.start_daemon(node);
     // The container may exit before the exec returns.
@@ -291,6 +295,22 @@ secrets: {token: {file: ./token}}
         let running: Vec<String> = fixture.nodes.all().iter().map(|node| node.ok("ps -q")).collect();
         wait::that(running.iter().flat_map(|ids| ids.lines()).count() == 2, running.join(" "))
     });
+
+    // `down` waits for a job that is slow to stop, whichever node it is connected to.
+    for client in [node % 3 + 1, node] {
+        fixture.up(file);
+        gantry.ok("plan start --detach app_db linger");
+        let job = await_job("/trapped");
+        fixture.nodes.docker(node).ok_args(&[
+            "exec",
+            &job,
+            "sh",
+            "-c",
+            "until test -e /trapped; do sleep 0.1; done",
+        ]);
+        fixture.nodes.cli(client).ok("compose -p app down");
+        assert_eq!(fixture.nodes.docker(node).ok("ps -aq"), "", "through node {client}");
+    }
 }
 
 fn rejected_update(fixture: &Fixture) {

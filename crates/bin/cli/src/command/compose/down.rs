@@ -27,7 +27,7 @@ pub const LABEL_SERVICE_ID: &str = "com.docker.swarm.service.id";
 /// Polling interval while waiting for containers to be removed.
 const POLL_INTERVAL: Duration = Duration::from_millis(60);
 
-/// Maximum number of nodes queried concurrently for one-off containers.
+/// Maximum number of nodes queried concurrently for remaining containers.
 const NODE_CONCURRENCY: usize = 16;
 
 /// Arguments of `gantry down`.
@@ -117,9 +117,12 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         Operation::Remove.report(Status::Working, "Service", project::key(service));
     }
     remove_singles(&name, context).await?;
-    if info.int("Swarm.Nodes") > 1 {
-        remove_singles_elsewhere(&name, context).await;
-    }
+    let gone = async {
+        if info.int("Swarm.Nodes") > 1 {
+            clear_nodes(&name, context).await;
+        }
+        wait_gone(&name, &[], context).await
+    };
     // A queued `gantry up` may redeploy now. Stop in that case: the wait would never finish, and the new
     // deployment needs the secrets.
     let redeployed = async {
@@ -129,7 +132,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         }
     };
     tokio::select! {
-        gone = wait_gone(&name, &[], context) => gone?,
+        gone = gone => gone?,
         error = redeployed => return error,
     }
     for service in &services {
@@ -226,19 +229,18 @@ async fn remove_singles(name: &str, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Removes the application's one-off containers from every ready node. If removal fails on a node, prints a
-/// warning.
-///
-/// A one-off container may have run on whichever node holds its service's data, so checking only the
-/// connected node is not enough.
-async fn remove_singles_elsewhere(name: &str, context: &Context) {
+/// Removes the application's one-off containers from every ready node, and waits until the containers of its
+/// tasks are gone there. If that fails on a node, prints a warning.
+async fn clear_nodes(name: &str, context: &Context) {
     let nodes = Nodes::all(context).await.unwrap_or_default();
-    let remove = |node: Context| async move {
+    let clear = |node: Context| async move {
         if let Err(error) = remove_singles(name, &node).await {
             message!("WARNING: failed to remove the one-off containers of {name}: {}", error.sentence());
+        } else if let Err(error) = wait_gone(name, &[], &node).await {
+            message!("WARNING: containers of {name} may still be running: {}", error.sentence());
         }
     };
-    stream::iter(nodes).for_each_concurrent(NODE_CONCURRENCY, remove).await;
+    stream::iter(nodes).for_each_concurrent(NODE_CONCURRENCY, clear).await;
 }
 
 /// Waits until `node` has removed the containers of the application's tasks, so that those containers no
