@@ -10,7 +10,8 @@ creation is repeated, deletes volumes that are in use, accepts any number of wri
 methods that it does not advertise.
 
 The parameter `fault=NAME` makes a volume's calls depend on the file STORE/NAME.METHOD: they hang while it
-contains `hang`, do nothing if it contains `skip`, and otherwise fail.
+contains `hang`, do nothing if it contains `skip`, and otherwise fail. The parameter `zone=NAME` overrides the
+zone of a new volume. With the ZONE `none`, the driver does not support topology.
 """
 
 import concurrent.futures
@@ -76,6 +77,10 @@ def capabilities(*numbers):
     return lambda _: b"".join(field(1, field(1, field(1, number))) for number in numbers)
 
 
+def topology(number, name):
+    return b"" if name == "none" else field(number, field(1, {"zone": name}))
+
+
 def is_mounted(path):
     return f" {path} " in pathlib.Path("/proc/self/mountinfo").read_text()
 
@@ -100,7 +105,7 @@ def create(request):
     directory(name).mkdir(parents=True)
     directory(name).chmod(0o777)
     context = {"path": f"/{name}", **parameters}
-    return field(1, field(2, f"name={name}&v=1") + field(3, context) + field(5, field(1, {"zone": zone})))
+    return field(1, field(2, f"name={name}&v=1") + field(3, context) + topology(5, parameters.get("zone", zone)))
 
 
 def attach(request):
@@ -131,10 +136,10 @@ def publish(request):
 
 
 QUERIES = {
-    "GetPluginCapabilities": capabilities(1, 2),
+    "GetPluginCapabilities": capabilities(1) if zone == "none" else capabilities(1, 2),
     "ControllerGetCapabilities": capabilities(1, 2) if gluster else capabilities(1),
     "NodeGetCapabilities": capabilities(1),
-    "NodeGetInfo": lambda _: field(1, node) + field(3, field(1, {"zone": zone})),
+    "NodeGetInfo": lambda _: field(1, node) + topology(3, zone),
 }
 OPERATIONS = {
     "CreateVolume": create,

@@ -205,6 +205,17 @@ fn faults(_: &()) {
     assert!(!nodes.daemon_log(1).contains("hunter2"));
     docker.ok("volume rm denied");
 
+    docker.ok(&format!("{CREATE} -o zone=b --topology-required zone=a astray"));
+    let reason = "created it in zone=b, outside the required topology zone=a";
+    site.await_output("volume ls --cluster", reason);
+    site.create_service("misled", "astray", "", LOG_START);
+    site.await_output("service ps --no-trunc misled", reason);
+    docker.ok("service rm misled");
+    docker.ok("volume update --availability drain astray");
+    // No node is in that zone to delete it.
+    site.await_output("volume rm astray", "cannot delete it");
+    docker.ok("volume rm -f astray");
+
     inject("NodeStageVolume", "hang");
     docker.ok(&format!("{CREATE} -o fault=bad slow"));
     site.create_service("stuck", "slow", "", LOG_START);
@@ -241,7 +252,8 @@ fn faults(_: &()) {
 fn managed(_: &()) {
     let site = Site::new(1);
     let (nodes, docker) = (&site.nodes, site.nodes.docker(1));
-    let command = ["/usr/bin/python3", "-B", "/driver.py", "/run/docker/plugins/p.sock", "n1", "a", "/store"];
+    let command =
+        ["/usr/bin/python3", "-B", "/driver.py", "/run/docker/plugins/p.sock", "n1", "none", "/store"];
     let mut config = plugin::config("csinode", &command);
     config["interface"]["types"] = json!(["docker.csicontroller/1.0", "docker.csinode/1.0"]);
     config["propagatedMount"] = "/data/published".into();
@@ -251,6 +263,9 @@ fn managed(_: &()) {
     config["mounts"].as_array_mut().expect("mounts").extend(mounts);
     docker.ok(&format!("plugin create disks {}", plugin::write(&nodes.path("plugin"), &config)));
     docker.ok("plugin enable disks");
+    site.await_output(&format!("node inspect {}", nodes.hostname(1)), "CSIInfo");
+    let error = docker.fails(&format!("{CREATE} --topology-required zone=a zoned")).err;
+    assert!(error.contains("does not support topology constraints"), "{error}");
     for slot in 1..=2 {
         docker.ok(&format!("{CREATE} --label com.docker.compose.project=app data-{slot}"));
     }

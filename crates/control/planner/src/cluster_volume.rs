@@ -17,6 +17,7 @@
 
 mod demand;
 mod operation;
+mod topology;
 
 pub(crate) use demand::Demand;
 pub use operation::{NotPermitted, begin, operations, problem, report};
@@ -78,6 +79,9 @@ pub(crate) fn admit(
         return error::spec(format!("invalid cluster volume {name}: secret {} not found", missing.secret));
     }
     let Some(mut allowed) = old.cloned() else {
+        if let Some(reason) = topology::unsupported(state, new.spec) {
+            return error::spec(format!("cannot create cluster volume {name}: {reason}"));
+        }
         let mut services = state.services().iter();
         return match services
             .any(|it| it.spec.task_template.mounts().iter().any(|mount| is_local(mount, name)))

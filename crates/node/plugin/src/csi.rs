@@ -101,9 +101,10 @@ impl Driver {
         };
         let has_topology = *wanted != Default::default() && self.can(ACCESSIBILITY_CONSTRAINTS).await?;
         if !has_topology && !wanted.requisite.is_empty() {
-            return Err(self
-                .plugin
-                .failed(METHOD, Failure::Refused("the driver has no topology".to_owned())));
+            return Err(self.plugin.failed(
+                METHOD,
+                Failure::Refused("the driver does not support topology constraints".to_owned()),
+            ));
         }
         let attach_required = self.can(PUBLISH_UNPUBLISH).await?;
         let request = messages::CreateVolumeRequest {

@@ -136,6 +136,9 @@ fn candidate(
         VolumeAvailability::Drain => return refuse("is drained"),
         VolumeAvailability::Active => {}
     }
+    if let Some(reason) = super::topology::violation(volume) {
+        return refuse(&format!("cannot be used: {reason}"));
+    }
     if spec.access_mode.sharing == VolumeSharing::ReadOnly && !read_only {
         return refuse("can only be mounted read-only");
     }

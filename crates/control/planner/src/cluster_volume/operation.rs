@@ -1,6 +1,6 @@
 //! The work that drivers must do, the nodes that call them, and the effects of their results.
 
-use super::{Stored, attaches, claimants, driver_on, hostname, releasing, rivals, secret};
+use super::{Stored, attaches, claimants, driver_on, hostname, releasing, rivals, secret, topology};
 use crate::change::Change;
 use crate::state::State;
 use gantry_model::cluster_volume::{
@@ -103,6 +103,13 @@ pub fn problem(state: &State, volume: Stored<'_>) -> Option<String> {
         }
     }
     let is_removed = volume.metadata.deleted_at.is_some();
+    let unmet = match volume.status.info {
+        None => topology::unsupported(state, volume.spec).map(|reason| format!("cannot create it: {reason}")),
+        Some(_) => topology::violation(volume).filter(|_| !is_removed),
+    };
+    if unmet.is_some() {
+        return unmet;
+    }
     due.iter().filter(|it| caller(state, volume, it).is_none()).find_map(|it| match it.action {
         CsiAction::Unmount if is_removed => Some(format!(
             "cannot delete it until node {} returns and unmounts it, or is removed",

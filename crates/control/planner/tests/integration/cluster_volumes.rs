@@ -376,6 +376,59 @@ fn a_controller_outside_the_topology_is_used_only_if_the_driver_runs_there_witho
 }
 
 #[test]
+fn a_volume_that_was_created_outside_its_required_topology_is_not_used_and_can_be_removed() {
+    let rack = Topology { segments: [("rack".to_owned(), "1".to_owned())].into() };
+    for (actual, is_outside) in
+        [(vec![zone("a")], true), (vec![zone("a"), zone("b")], false), (vec![rack], false), (vec![], false)]
+    {
+        let mut site = Site::new(&["a", "b"]);
+        site.put("data", |it| it.spec.accessibility_requirements.requisite = vec![zone("b")]);
+        site.world.step();
+        let create = cluster_volume::operations(&site.world.state)[&node(2)][0].clone();
+        let info =
+            CsiVolume { volume_id: "data".into(), accessible_topology: actual, ..CsiVolume::default() };
+        site.world.apply(&cluster_volume::report(
+            &site.world.state,
+            &node(2),
+            &create,
+            &CsiOutcome::Created(info),
+        ));
+        if !is_outside {
+            assert_eq!(site.problem("data"), "");
+            continue;
+        }
+        let reason = "created it in zone=a, outside the required topology zone=b";
+        let db = site.world.create(mounting("db", 1, "data", false));
+        site.steps(4);
+        assert!(site.problem("data").contains(reason) && site.pending(&db).contains(reason));
+        site.world.remove(&db);
+        site.steps(4);
+        site.remove("data").expect("no user");
+        site.steps(4);
+        assert_eq!(site.calls, [(CsiAction::Delete, "data".to_owned(), node(1))]);
+    }
+}
+
+#[test]
+fn a_required_topology_is_refused_if_the_driver_has_none() {
+    let require = |it: &mut ClusterVolume| it.spec.accessibility_requirements.requisite = vec![zone("b")];
+    let mut site = Site::new(&[""]);
+    site.put("early", require);
+    let driver = CsiDriverInfo {
+        plugin_name: "disks".into(),
+        node_id: "host1".into(),
+        has_controller: true,
+        ..CsiDriverInfo::default()
+    };
+    site.world.change_node(1, |node| node.description.csi_info = vec![driver]);
+    site.steps(2);
+    for reason in [site.try_put("late", require).unwrap_err(), site.problem("early")] {
+        assert!(reason.contains("does not support topology constraints"), "{reason}");
+    }
+    site.put("anywhere", |it| it.spec.accessibility_requirements.preferred = vec![zone("b")]);
+}
+
+#[test]
 fn access_modes_limit_the_tasks_and_their_nodes() {
     use {VolumeScope::*, VolumeSharing::*};
     // Three writers and then three readers ask for the volume.

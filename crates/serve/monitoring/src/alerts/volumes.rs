@@ -59,7 +59,7 @@ fn driver_problems(state: &State) -> impl Iterator<Item = Alert> {
         let alert = Alert::new("ClusterVolumeFails", Severity::Warning, name)
             .summary(format!("Cluster volume {name}: {problem}."))
             .advice(format!(
-                "Check the log of CSI driver {} and its storage. Gantry keeps retrying",
+                "Check the log of CSI driver {} and its storage. Gantry retries failed calls",
                 volume.spec.driver
             ));
         Some(alert.after(PENDING_SECS))
