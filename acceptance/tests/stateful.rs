@@ -260,6 +260,7 @@ services:
         fail: [{members: any, steps: [job: echo no such table; exit 3]}]
         slow: [{members: any, steps: [job: "until test -e /go; do sleep 0.1; done"]}]
         linger: [{members: any, steps: [job: "trap 'sleep 3; exit' TERM; touch /trapped; while sleep 0.1; do :; done"]}]
+        lead: [{members: primary, steps: [restart]}]
         hang: [{members: any, steps: [job: {command: [/sample-server], timeout: 2s}]}]
 volumes: {data: {}}
 secrets: {token: {file: ./token}}
@@ -270,9 +271,13 @@ secrets: {token: {file: ./token}}
     (1..=2).for_each(|slot| drop(db.sh(slot, "echo old > /data/row")));
     gantry.ok("plan start app_db fix");
     assert_eq!(db.sh(2, "cat /data/row"), "old\ndb-2 geheim\ndb-2 geheim");
-    for (plan, reason) in [("fail", "exited with code 3: no such table"), ("hang", "timed out after 2s")] {
+    for (plan, reason) in [
+        ("fail", "exited with code 3: no such table"),
+        ("hang", "timed out after 2s"),
+        ("lead", "select primary: no replica matches"),
+    ] {
         let error = gantry.fails(&format!("plan start app_db {plan}")).err;
-        assert!(error.contains(reason), "{error}");
+        assert!(error.contains(reason) && !error.contains("db-0"), "{error}");
     }
     gantry.ok("plan start --detach app_db slow");
     let (node, _) = db.container(1);

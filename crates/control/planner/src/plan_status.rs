@@ -1,7 +1,7 @@
 //! Describes how far the plans of a service have come.
 
 use crate::member;
-use gantry_model::plan::{Action, Plan, PlanState, Target};
+use gantry_model::plan::{Action, Plan, PlanState, Step, Target};
 use gantry_model::service::Service;
 
 /// Returns the version of a service that its members must reach.
@@ -24,7 +24,12 @@ pub fn is_interruptible(plan: &Plan) -> bool {
 /// Describes a plan's current step, such as `stop db-2`. Returns an empty string if the plan has ended.
 pub fn describe(service: &Service, plan: &Plan) -> String {
     let step = plan.current().filter(|_| plan.is_unfinished()).map(|index| &plan.steps[index]);
-    step.map(|step| format!("{} {}", step.action, member::name(service, step.slot))).unwrap_or_default()
+    let text = |step: &Step| match step.slot {
+        // The phase has selected no replica.
+        0 => step.phase.clone(),
+        slot => format!("{} {}", step.action, member::name(service, slot)),
+    };
+    step.map(text).unwrap_or_default()
 }
 
 /// The progress of a stateful service toward its spec.

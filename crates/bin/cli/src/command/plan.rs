@@ -205,7 +205,8 @@ fn details(PlanView { service, plan, .. }: &PlanView) -> String {
             StepState::Pending if Some(index) == current => plan.state.to_string(),
             state => state.to_string(),
         };
-        rows.push(vec![step.phase.clone(), step.action.to_string(), step.slot.to_string(), state]);
+        let replica = if step.slot == 0 { "none".to_owned() } else { step.slot.to_string() };
+        rows.push(vec![step.phase.clone(), step.action.to_string(), replica, state]);
     }
     let message = if plan.message.is_empty() { String::new() } else { format!(": {}", plan.message) };
     format!("Plan {} of service {service} is {}{message}\n\n{}", plan.name, plan.state, table::align(&rows))

@@ -61,8 +61,7 @@ impl Runner<'_, '_> {
     pub fn run(&mut self, step: usize) -> Progress {
         let Step { slot, action, .. } = self.plan().steps[step].clone();
         if slot == 0 {
-            let phase = &self.plan().steps[step].phase;
-            return Progress::Failed(format!("no replica matches the phase ({phase})"));
+            return Progress::Failed("no replica matches".to_owned());
         }
         let is_new = matches!(action, Action::Add(_));
         if !is_new
