@@ -14,6 +14,7 @@ use acceptance::nodes::Nodes;
 use acceptance::suite::{Case, Suite, case, full};
 use acceptance::wait;
 use gantry_model::member::MemberView;
+use std::path::Path;
 use std::time::Duration;
 
 const CASES: &[Case<Fixture>] = &[
@@ -235,6 +236,24 @@ fn down_and_up(fixture: &Fixture) {
     fixture.done(&["down", "--volumes"]);
     fixture.up(FILE);
     (1..=3).for_each(|slot| assert_eq!(db.sh(slot, "cat /data/starts"), "bootstrap"));
+
+    // Another team takes the name of the next member's volume.
+    let (gantry, docker) = (fixture.gantry(), fixture.nodes.docker(1));
+    let team = docker.at(Path::new(&gantry.ok("socket create other --only deployer,label=team=other")));
+    team.ok("volume create app_data-4");
+    gantry.ok("service scale -d app_db=4");
+    wait::until("the member is blocked", WAIT_TIMEOUT, || {
+        let tasks = gantry.ok("service ps --no-trunc app_db");
+        wait::that(tasks.contains("restricted to the label team=other"), tasks)
+    });
+    docker.ok("volume prune -af");
+    wait::until("the volume is removed", WAIT_TIMEOUT, || {
+        // Each attempt to start the member uses the volume for a moment.
+        let removed = docker.try_run(["volume", "rm", "app_data-4"]);
+        wait::that(removed.code == 0, removed.err)
+    });
+    db.await_ready(4, WAIT_TIMEOUT * 2);
+    gantry.ok("socket rm other");
 }
 
 fn jobs(fixture: &Fixture) {

@@ -11,7 +11,7 @@ use crate::cluster_volume;
 use crate::object::{ClusterNetwork, Object, ObjectRef};
 use crate::resource::Typed;
 use crate::state::State;
-use crate::volume::{RecordIndex, data_id, pin, with_present_ids};
+use crate::volume::{RecordIndex, data_id, pin, reported, with_present_ids};
 use gantry_model::cluster_volume::ClusterVolume;
 use gantry_model::http_ingress::is_scaled;
 use gantry_model::id::{NodeId, ServiceId};
@@ -19,7 +19,7 @@ use gantry_model::node::Node;
 use gantry_model::reference::Reference;
 use gantry_model::secret::{Config, Secret};
 use gantry_model::service::{ContainerSpec, NetworkAttachmentConfig, Service, ServiceMode, ServiceSpec};
-use gantry_model::task_volume::Replica;
+use gantry_model::task_volume::{LocalVolume, Replica};
 use gantry_model::time::Time;
 use gantry_resources::Resource as _;
 use gantry_resources::application::LABEL_STACK;
@@ -309,8 +309,11 @@ pub enum Scope {
     /// All users, including rollback specs, scaled-down replicas, and services that use another node's
     /// volume.
     All,
-    /// Counts only the services and jobs whose current spec mounts this node's volume. Stopped services and
-    /// jobs count too.
+    /// Like `All`, but without members that have never had the volume. It is for volumes that a user has named,
+    /// because such a volume may be another owner's, and keep the member from starting.
+    Named,
+    /// Like `Named`, but counts only the services and jobs whose current spec mounts this node's volume. Stopped
+    /// services and jobs count too.
     Current,
 }
 
@@ -319,7 +322,9 @@ pub fn volumes(state: &State, node: &NodeId, names: &BTreeSet<String>, scope: Sc
     let hostname = state.node(node).map_or("", |node| &node.description.hostname);
     let records = (scope == Scope::Current).then(|| RecordIndex::new(state));
     let (mut found, no_id) = (Users::new(), ServiceId::default());
-    for referrer in referrers(state).filter(|referrer| scope == Scope::All || referrer.service().is_some()) {
+    for referrer in
+        referrers(state).filter(|referrer| scope != Scope::Current || referrer.service().is_some())
+    {
         let spec = referrer.spec;
         let anonymous = referrer.service().map_or(&[][..], |service| &service.anonymous_volumes);
         if spec.task_template.mounts().is_empty() && anonymous.is_empty() {
@@ -328,13 +333,14 @@ pub fn volumes(state: &State, node: &NodeId, names: &BTreeSet<String>, scope: Sc
         let service_id = state.service_named(&spec.name).map_or(&no_id, |service| &service.id);
         let slot = u64::from(!spec.mode.is_by_node());
         let replica = Replica { service_id, service_name: &spec.name, labels: &spec.labels, slot };
-        let named = spec
-            .task_template
-            .mounts()
-            .iter()
-            .filter_map(|mount| replica.pattern(mount, node.as_str(), hostname));
-        let patterns = named.chain(anonymous.iter().map(|path| replica.anonymous_volumes().pattern(path)));
-        for (name, slot) in patterns.flat_map(|pattern| pattern.matches(names)) {
+        let named = spec.task_template.mounts().iter().filter_map(|mount| {
+            let gets_id = scope != Scope::All && spec.is_stateful() && replica.bound_volume(mount).is_some();
+            let mut matches = replica.pattern(mount, node.as_str(), hostname)?.matches(names);
+            matches.retain(|(name, _)| !(gets_id && is_unclaimed(state, node, name)));
+            Some(matches)
+        });
+        let anonymous = anonymous.iter().map(|path| replica.anonymous_volumes().pattern(path).matches(names));
+        for (name, slot) in named.chain(anonymous).flatten() {
             let is_current = |records: &RecordIndex<'_>| {
                 let is_copy = || state.node(node).is_some_and(|node| records.is_copy(node, name));
                 !is_scaled_away(state, referrer, slot.max(owning_slot(records, node, name)))
@@ -356,6 +362,17 @@ pub fn volumes(state: &State, node: &NodeId, names: &BTreeSet<String>, scope: Sc
         }
     }
     found
+}
+
+/// Returns whether no replica has had a node's volume, and no user has bound it. A volume gets its ID before
+/// a replica's container starts.
+fn is_unclaimed(state: &State, node: &NodeId, name: &str) -> bool {
+    let has_no_id = match state.node(node).and_then(|node| reported(node, name)) {
+        Some(LocalVolume::Empty) => true,
+        Some(LocalVolume::Data(id)) => id.is_empty(),
+        Some(LocalVolume::Portable) | None => false,
+    };
+    has_no_id && crate::volume::records(state, name).all(|it| it.spec.provisional || it.spec.node_id != *node)
 }
 
 /// If the volume `name` on `node` belongs to a single replica slot, returns the slot number from the volume's

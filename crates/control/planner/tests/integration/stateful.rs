@@ -11,7 +11,11 @@ use gantry_model::network::NetworkSpec;
 use gantry_model::node::Availability;
 use gantry_model::service::{NetworkAttachmentConfig, ServiceMode, ServiceSpec};
 use gantry_model::task::{TaskContainerStatus, TaskStatus};
+use gantry_model::task_volume::{LocalVolume, inventory_key};
+use gantry_planner::usage::{self, Scope};
 use gantry_planner::{Change, member, upgrade, validate};
+use gantry_resources::volume::Volume;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// The image of a task that runs a step, which has no container spec.
@@ -282,4 +286,26 @@ fn specs_that_would_lose_data_are_rejected() {
     let plain = world.create(with_volumes("db", 1, &["data-{{.Task.Slot}}"]));
     let error = validate::service_spec(&world.state, database(1, &[]), Some(&world.service(&plain)));
     assert!(error.expect_err("an error").to_string().contains("cannot be added to or removed from"));
+}
+
+#[test]
+fn a_user_can_remove_a_volume_with_a_members_name_until_the_member_has_had_it() {
+    let mut world = cluster(1);
+    world.create(database(1, &[]));
+    let keeps = |world: &mut World, name: &str, found: LocalVolume| {
+        world.change_node(1, |node| {
+            node.volumes = Some(BTreeMap::from([(inventory_key(name), found)]).into())
+        });
+        let is_used =
+            |scope| !usage::volumes(&world.state, &node(1), &[name.to_owned()].into(), scope).is_empty();
+        [Scope::All, Scope::Named, Scope::Current].map(is_used)
+    };
+    let unidentified = || LocalVolume::Data(String::new());
+    assert_eq!(keeps(&mut world, "data-1", LocalVolume::Empty), [true, false, false]);
+    assert_eq!(keeps(&mut world, "data-1", unidentified()), [true, false, false]);
+    assert_eq!(keeps(&mut world, "data-1", LocalVolume::Data("id".into())), [true; 3]);
+    // A portable volume never gets an ID.
+    assert_eq!(keeps(&mut world, "data-1", LocalVolume::Portable), [true; 3]);
+    crate::volumes::bind(&mut world, "data-1", &Volume { node_id: node(1), ..Volume::default() });
+    assert_eq!(keeps(&mut world, "data-1", unidentified()), [true; 3]);
 }

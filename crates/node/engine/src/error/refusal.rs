@@ -49,7 +49,7 @@ pub enum Conflict {
     /// A task would mount a volume that a user of another team has created.
     #[error(
         "volume {name} was created by a user who is restricted to the label {label}, which this service lacks. \
-         Use another volume name, or share it by adding the label to the mount's volume labels"
+         Remove the volume, use another name, or share it by adding the label to the mount's volume labels"
     )]
     VolumeOfOtherOwner {
         /// Volume name.

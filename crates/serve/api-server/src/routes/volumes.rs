@@ -99,7 +99,7 @@ async fn remove(
     volumes.check_unused(&name)?;
     // As in Docker, `force` does not remove a volume that is in use. It only overrides potential uses, such
     // as a rollback.
-    let scope = if force { Scope::Current } else { Scope::All };
+    let scope = if force { Scope::Current } else { Scope::Named };
     if volumes.inspect(&name).await.is_ok() {
         match daemon
             .cluster
