@@ -138,6 +138,10 @@ fn life_cycle(_: &()) {
     for number in 1..=3 {
         site.await_output(&format!("node inspect {}", nodes.hostname(number)), "CSIInfo");
     }
+    for line in ["volume create --driver disks x", &format!("create --volume-driver disks -v x:/x {IMAGE}")] {
+        let error = docker.fails(line).err;
+        assert!(error.contains("it is a CSI driver") && error.contains("--type mount"), "{error}");
+    }
     docker.ok(&format!(
         "{CREATE} --group g --secret password=key --topology-required zone=b --required-bytes 1G my.data"
     ));
@@ -266,6 +270,7 @@ fn managed(_: &()) {
     site.await_output(&format!("node inspect {}", nodes.hostname(1)), "CSIInfo");
     let error = docker.fails(&format!("{CREATE} --topology-required zone=a zoned")).err;
     assert!(error.contains("does not support topology constraints"), "{error}");
+    assert!(docker.fails("volume create --driver disks x").err.contains("--type mount"));
     for slot in 1..=2 {
         docker.ok(&format!("{CREATE} --label com.docker.compose.project=app data-{slot}"));
     }

@@ -171,8 +171,16 @@ impl Volumes {
     /// Validates a request and expands its plugin name to the full form.
     fn check(&self, request: &mut VolumeRequest) -> Result<()> {
         let Some(driver) = self.built_in(&request.driver) else {
+            let plugins = &self.inner.context.config.plugins;
+            if plugins.is_csi_only(&request.driver) {
+                return Err(rejected(format!(
+                    "cannot create a local volume with {}: it is a CSI driver. Create a cluster volume with \
+                     `volume create --type mount`, and mount it in a service with type=cluster",
+                    request.driver
+                )));
+            }
             // Plugins validate names and options themselves.
-            let known = self.inner.context.config.plugins.known_as(&request.driver);
+            let known = plugins.known_as(&request.driver);
             request.driver = known.ok_or_else(|| Error::NoSuchVolumeDriver(request.driver.clone()))?;
             return Ok(());
         };

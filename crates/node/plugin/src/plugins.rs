@@ -185,6 +185,15 @@ impl Plugins {
         managed.map(|plugin| plugin.name).chain(discovery::names(&self.csi_dirs())).collect()
     }
 
+    /// Returns whether `name` is a CSI driver and not also a volume plugin.
+    pub fn is_csi_only(&self, name: &str) -> bool {
+        let Some(known) = self.known_as(name) else { return self.csi_drivers().contains(name) };
+        self.inner.managed.borrow().get(&known).is_some_and(|it| {
+            !it.kinds.contains(&Kind::Volume)
+                && [Kind::CsiController, Kind::CsiNode].iter().any(|kind| it.kinds.contains(kind))
+        })
+    }
+
     /// Looks up a CSI driver without contacting it. As in [`Plugins::known_as`], the host's drivers come
     /// first.
     ///
