@@ -293,6 +293,15 @@ fn managed(_: &()) {
         starts.sort();
         wait::that(starts == ["db-1\ndb-1\n", "db-2\ndb-2\n"], format!("{starts:?}"))
     });
+
+    // A plugin that is also a volume driver has other mounts in its propagated directory.
+    let mounts = nodes.sh(1, "cut -d' ' -f2 /proc/mounts");
+    let (propagated, _) =
+        mounts.lines().find_map(|path| path.split_once("/.csi/")).expect("a published volume");
+    nodes.sh(1, &format!("mkdir {propagated}/plain; mount -t tmpfs plain {propagated}/plain"));
+    docker.ok("swarm leave --force");
+    let mounts = nodes.sh(1, "cat /proc/mounts");
+    assert!(mounts.contains(&format!("{propagated}/plain")) && !mounts.contains("/.csi/"), "{mounts}");
 }
 
 /// Starts a GlusterFS volume with a replica on each of three nodes, and the drivers on top of it.

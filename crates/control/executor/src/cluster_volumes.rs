@@ -20,6 +20,9 @@ use std::time::Duration;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Where Docker stages volumes inside a managed plugin.
 const MANAGED_STAGING: &str = "/data/staged";
+/// The directory in a managed plugin's propagated mount where volumes are published. The rest of that mount
+/// belongs to the plugin, which may also be a volume driver. No volume name starts with a dot.
+const MANAGED_PUBLISHED: &str = ".csi";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -93,8 +96,8 @@ impl Paths {
             managed.propagated.as_ref().ok_or_else(|| Error::NotPropagated(managed.name.clone()))?;
         Ok(Self {
             staging: Path::new(MANAGED_STAGING).join(id),
-            target: inside.join(id),
-            host: host.join(id),
+            target: inside.join(MANAGED_PUBLISHED).join(id),
+            host: host.join(MANAGED_PUBLISHED).join(id),
         })
     }
 
@@ -199,8 +202,14 @@ async fn unmount(
 /// drivers are not called, because only the managers know the arguments.
 pub(crate) async fn abandon(engine: &Engine) {
     let (root, plugins) = (engine.config().run_dir.join("csi"), &engine.config().plugins);
-    let managed = plugins.csi_drivers().into_iter().filter_map(|name| {
-        Some(plugins.csi_driver(&name).ok()?.plugin().as_managed()?.propagated.as_ref()?.1.clone())
+    let managed = plugins
+        .csi_drivers()
+        .into_iter()
+        .filter_map(|name| plugins.csi_driver(&name).ok()?.plugin().as_managed()?.propagated.clone());
+    let managed = managed.flat_map(|(inside, host)| {
+        // The host sees staged volumes only if the propagated mount contains them.
+        let staged = Path::new(MANAGED_STAGING).strip_prefix(inside).ok().map(|path| host.join(path));
+        [host.join(MANAGED_PUBLISHED)].into_iter().chain(staged)
     });
     for directory in Vec::from_iter(managed.chain([root.join("published"), root.join("staged")])) {
         let unmounted = on_path(directory, |directory| {
