@@ -139,7 +139,7 @@ impl Admission for Reservation {
     const IS_MANAGED: bool = true;
 
     fn users(state: &State, name: &str) -> Vec<String> {
-        crate::reservation::users(state, name)
+        reservation::users(state, name)
     }
 }
 

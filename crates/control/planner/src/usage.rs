@@ -309,11 +309,11 @@ pub enum Scope {
     /// All users, including rollback specs, scaled-down replicas, and services that use another node's
     /// volume.
     All,
-    /// Like `All`, but without members that have never had the volume. It is for volumes that a user has named,
-    /// because such a volume may be another owner's, and keep the member from starting.
+    /// Like `All`, but without members that have never had the volume. It is for volumes that a user has
+    /// named, because such a volume may be another owner's, and keep the member from starting.
     Named,
-    /// Like `Named`, but counts only the services and jobs whose current spec mounts this node's volume. Stopped
-    /// services and jobs count too.
+    /// Like `Named`, but counts only the services and jobs whose current spec mounts this node's volume.
+    /// Stopped services and jobs count too.
     Current,
 }
 
