@@ -164,10 +164,6 @@ fn driver_on<'n>(node: &'n Node, driver: &str) -> Option<&'n CsiDriverInfo> {
     drivers.find(|it| it.plugin_name == driver || it.plugin_name.strip_suffix(":latest") == Some(driver))
 }
 
-fn hostname<'s>(state: &'s State, node: &'s NodeId) -> &'s str {
-    state.node(node).map_or(node.as_str(), |node| &node.description.hostname)
-}
-
 fn writes(task: &Task, volume: Stored<'_>) -> bool {
     task.cluster_volumes.iter().any(|claim| claim.id == volume.metadata.id && !claim.read_only)
 }

@@ -252,7 +252,7 @@ pub(crate) fn check_service(state: &State, wanted: &ServiceSpec) -> Result<(), V
     let replica = Replica { service_id: &no_id, service_name: &wanted.name, labels: &wanted.labels, slot: 1 };
     for other in state.resources().all::<Reservation>().filter(|it| own != Some(it.metadata.name.as_str())) {
         let node = &other.spec.node_id;
-        let hostname = state.node(node).map_or("", |node| &node.description.hostname);
+        let hostname = state.hostname(node);
         let names: BTreeSet<String> = other.spec.resources.volumes.keys().cloned().collect();
         for mount in wanted.task_template.mounts().iter().filter(|mount| mount.is_volume()) {
             let pattern = replica.pattern(mount, node.as_str(), hostname);

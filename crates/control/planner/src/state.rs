@@ -82,6 +82,11 @@ impl State {
         self.nodes.get(id.as_str())
     }
 
+    /// Returns the hostname of a node, or its ID if the node was removed.
+    pub fn hostname<'s>(&'s self, id: &'s NodeId) -> &'s str {
+        self.node(id).map_or(id.as_str(), |node| &node.description.hostname)
+    }
+
     /// Looks up a service by ID.
     pub fn service(&self, id: &ServiceId) -> Option<&Arc<Service>> {
         self.services.get(id.as_str())

@@ -319,7 +319,7 @@ pub enum Scope {
 
 /// Returns the users of a node's volumes.
 pub fn volumes(state: &State, node: &NodeId, names: &BTreeSet<String>, scope: Scope) -> Users {
-    let hostname = state.node(node).map_or("", |node| &node.description.hostname);
+    let hostname = state.hostname(node);
     let records = (scope == Scope::Current).then(|| RecordIndex::new(state));
     let (mut found, no_id) = (Users::new(), ServiceId::default());
     for referrer in

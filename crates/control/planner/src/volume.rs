@@ -231,12 +231,17 @@ pub(crate) fn has_bound_volumes(service: &Service) -> bool {
 }
 
 fn needs(state: &State, task: &Task) -> Vec<Need> {
+    if task.borrows_container() { Vec::new() } else { mounted(state, task) }
+}
+
+/// Returns the volumes that a task works on. A step of a plan works on those of its replica.
+fn mounted(state: &State, task: &Task) -> Vec<Need> {
     // A task without a service ID is a placeholder for a service that does not exist yet.
     let service = state.service(&task.service_id);
     let is_orphan = service.is_none() && !task.service_id.is_empty();
     let has_mounts =
         !task.spec.mounts().is_empty() || service.is_some_and(|it| !it.anonymous_volumes.is_empty());
-    if task.slot == 0 || task.borrows_container() || is_orphan || !has_mounts {
+    if task.slot == 0 || is_orphan || !has_mounts {
         return Vec::new();
     }
     let replica = task.replica();
@@ -523,8 +528,8 @@ pub(crate) fn writer<'s>(state: &'s State, record: &str, node: &NodeId) -> Optio
     let uses = |task: &&Arc<Task>| {
         holds_resources(task)
             && task.status.state >= TaskState::Starting
-            // A step of a plan works on its replica's volumes.
-            && needs(state, &Task { operation: None, ..Task::clone(task) }).iter().any(|need| need.record == record)
+            && task.call().is_none()
+            && mounted(state, task).iter().any(|need| need.record == record)
     };
     Some((&**state.tasks_of_node(&node.id).find(uses)?, &**node))
 }

@@ -86,10 +86,6 @@ fn refuse<T>(reason: impl Into<String>) -> Result<T> {
     Err(ValidationError::Precondition(reason.into()))
 }
 
-pub(crate) fn hostname<'s>(state: &'s State, id: &'s NodeId) -> &'s str {
-    state.node(id).map_or(id.as_str(), |node| &node.description.hostname)
-}
-
 /// Makes a node's error message safe to store and display.
 pub(crate) fn sanitize(message: &str) -> String {
     message.chars().filter(|c| !c.is_control()).take(MAX_REASON_LEN).collect()
@@ -133,7 +129,7 @@ fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
         return refuse(format!(
             "the volume's node, {}, is down. If possible, bring the node back online. If the node is lost, \
              run `gantry volume promote {name}`, or run `gantry volume bind {name} NODE` and restore a backup",
-            hostname(state, &record.spec.node_id)
+            state.hostname(&record.spec.node_id)
         ));
     };
     let group = Group::collect(state, source, std::slice::from_ref(name));
@@ -141,7 +137,7 @@ fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
         return refuse(format!(
             "the volume is already moving to node {}. Wait for that move to finish, or run `gantry volume \
              move --cancel {}`",
-            hostname(state, &other.status.target),
+            state.hostname(&other.status.target),
             other.metadata.name
         ));
     }
@@ -285,7 +281,7 @@ pub fn report(state: &State, node: &NodeId, report: &MoveReport) -> Vec<Change> 
         (MoveEvent::Synced, MovePhase::Syncing) => advance(MovePhase::Publishing),
         (MoveEvent::Failed(reason), phase) if phase < MovePhase::Starting => {
             let reason = sanitize(reason);
-            abort(state, item.status, &format!("target node {} reported: {reason}", hostname(state, node)))
+            abort(state, item.status, &format!("target node {} reported: {reason}", state.hostname(node)))
         }
         _ => None,
     };
@@ -371,7 +367,7 @@ fn next_phase(draft: &mut Draft<'_>, item: Move<'_>) -> Option<Next> {
     let lost = [&status.target, &status.source].into_iter().find(|node| !answers(state, node));
     let reason = match lost {
         _ if item.metadata.deleted_at.is_some() => "it was canceled".to_owned(),
-        Some(node) => format!("node {} is down", hostname(state, node)),
+        Some(node) => format!("node {} is down", state.hostname(node)),
         None if is_late => {
             let cause =
                 if status.message.is_empty() { String::new() } else { format!(" ({})", status.message) };
@@ -447,7 +443,7 @@ fn abort(state: &State, status: &VolumeMoveStatus, reason: &str) -> Option<Next>
         && status.volumes.iter().all(|it| has_copy(state, &status.source, &it.name, &it.source_id));
     let can_return =
         status.phase < MovePhase::Publishing || is_intact || state.node(&status.target).is_none();
-    let (reason, source) = (reason.trim_end_matches('.'), hostname(state, &status.source));
+    let (reason, source) = (reason.trim_end_matches('.'), state.hostname(&status.source));
     can_return.then(|| (MovePhase::Failed, format!("{reason}. The data stays on node {source}")))
 }
 
@@ -464,7 +460,7 @@ fn after_start(state: &State, item: Move<'_>, is_late: bool) -> Option<Next> {
             && (mounts(state, task, &status.records) || follows(task, &status.services))
     };
     let services = status.services.iter().filter_map(|name| state.service_named(name));
-    let target = hostname(state, &status.target);
+    let target = state.hostname(&status.target);
     let waiting: Vec<&Task> =
         services.flat_map(|service| latest_tasks(state, service)).filter(is_waiting).collect();
     // Fail early, because an active move blocks rebinding the volume or moving it back.
@@ -479,7 +475,7 @@ fn after_start(state: &State, item: Move<'_>, is_late: bool) -> Option<Next> {
             format!("service {0} failed to start; see `gantry service ps --no-trunc {0}`", task.service_name)
         }
     };
-    let source = hostname(state, &status.source);
+    let source = state.hostname(&status.source);
     Some((
         MovePhase::Failed,
         format!(
@@ -494,7 +490,7 @@ fn after_cleanup(state: &State, status: &VolumeMoveStatus, is_late: bool) -> Opt
     if left.is_empty() {
         return Some((MovePhase::Succeeded, String::new()));
     }
-    let (source, left) = (hostname(state, &status.source), left.join(" "));
+    let (source, left) = (state.hostname(&status.source), left.join(" "));
     let message = format!(
         "node {source} has not removed its old copy of the data. To remove the old copy, run `gantry \
          --node {source} volume rm --force {left}`"

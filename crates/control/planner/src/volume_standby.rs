@@ -18,7 +18,7 @@ use crate::error::ValidationError;
 use crate::resource::Typed;
 use crate::state::{State, upgrade};
 use crate::volume::{self, data_id};
-use crate::volume_move::{self, Group, hostname};
+use crate::volume_move::{self, Group};
 use gantry_model::id::NodeId;
 use gantry_model::node::{Availability, Node, NodeState};
 use gantry_model::task_volume::inventory_key;
@@ -86,7 +86,7 @@ pub(crate) fn admit_promotion(state: &State, name: &str, record: &Volume) -> Res
     let Some(item) = state.resources().get::<VolumeStandby>(name).filter(is_meant) else {
         return Ok(Vec::new());
     };
-    let host = hostname(state, &record.node_id);
+    let host = state.hostname(&record.node_id);
     let reason = if item.status.copied_at.is_none() || item.metadata.deleted_at.is_some() {
         format!("node {host} has no complete copy")
     } else if !is_ready(state, &record.node_id) {
@@ -196,7 +196,7 @@ fn place(state: &State, item: Standby<'_>, status: &mut VolumeStandbyStatus) -> 
     let Some(source) = state.node(&status.source.node_id).filter(|_| is_available) else {
         return refuse(format!(
             "the volume is not available on node {}",
-            hostname(state, &status.source.node_id)
+            state.hostname(&status.source.node_id)
         ));
     };
     let node_id = choose(state, name, source, wanted.map(|node| &node.id))?;

@@ -1,6 +1,6 @@
 //! The work that drivers must do, the nodes that call them, and the effects of their results.
 
-use super::{Stored, attaches, claimants, driver_on, hostname, releasing, rivals, secret, topology};
+use super::{Stored, attaches, claimants, driver_on, releasing, rivals, secret, topology};
 use crate::change::Change;
 use crate::state::State;
 use gantry_model::cluster_volume::{
@@ -98,7 +98,7 @@ pub fn problem(state: &State, volume: Stored<'_>) -> Option<String> {
             && claimants(state).any(|task| task.cluster_volumes.iter().any(|it| it.id == operation.id));
         if is_wanted || due.contains(operation) {
             let node = Some(&operation.node_id).filter(|node| !node.is_empty());
-            let place = node.map(|node| format!(" on node {}", hostname(state, node))).unwrap_or_default();
+            let place = node.map(|node| format!(" on node {}", state.hostname(node))).unwrap_or_default();
             return Some(format!("cannot {} it{place}: {message}", operation.action));
         }
     }
@@ -113,7 +113,7 @@ pub fn problem(state: &State, volume: Stored<'_>) -> Option<String> {
     due.iter().filter(|it| caller(state, volume, it).is_none()).find_map(|it| match it.action {
         CsiAction::Unmount if is_removed => Some(format!(
             "cannot delete it until node {} returns and unmounts it, or is removed",
-            hostname(state, &it.node_id)
+            state.hostname(&it.node_id)
         )),
         CsiAction::Unmount => None,
         action => Some(format!(
@@ -152,10 +152,10 @@ fn permitted<'s>(
             match (rivals(state, volume, volume.status, task).first(), releasing(volume, volume.status, node))
             {
                 (Some(rival), _) => {
-                    let (rival, host) = (rival.container_name(), hostname(state, &rival.node_id));
+                    let (rival, host) = (rival.container_name(), state.hostname(&rival.node_id));
                     return Err(NotPermitted(format!("task {rival} on node {host} may still be using it")));
                 }
-                (None, Some(other)) => format!("node {} is releasing it", hostname(state, other)),
+                (None, Some(other)) => format!("node {} is releasing it", state.hostname(other)),
                 (None, None) => "it is not published on this node yet".to_owned(),
             }
         }

@@ -362,9 +362,7 @@ pub(super) fn attempt(state: &State, task: &Task) -> Attempt {
     let started_at = task.running_at.or(task.ended_at.filter(|_| exit_code.is_some()));
     Attempt {
         task_id: task.id.clone(),
-        node: state
-            .node(&node_id)
-            .map_or_else(|| node_id.to_string(), |node| node.description.hostname.clone()),
+        node: state.hostname(&node_id).to_owned(),
         node_id,
         state: outcome,
         started_at: started_at.map(Time::timestamp),

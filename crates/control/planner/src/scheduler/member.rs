@@ -104,7 +104,7 @@ fn choose(
         .filter(|other| other.slot == task.slot && holds_resources(other) && other.node_id != node.id);
     for other in elsewhere.cloned().collect::<Vec<_>>() {
         if !is_lost(draft, &other.node_id) {
-            let host = draft.state.node(&other.node_id).map_or("", |node| &node.description.hostname);
+            let host = draft.state.hostname(&other.node_id);
             return Err(no_data(format!("member {name} waits for its previous task on node {host} to stop")));
         }
     }

@@ -125,10 +125,6 @@ fn refuse<T>(reason: String) -> Result<T, ValidationError> {
     Err(ValidationError::Precondition(reason))
 }
 
-fn hostname<'s>(state: &'s State, node: &'s NodeId) -> &'s str {
-    state.node(node).map_or(node.as_str(), |node| node.description.hostname.as_str())
-}
-
 fn pin_to(draft: &mut Draft<'_>, name: &str, node: &NodeId) {
     put(draft, name, &Volume { node_id: node.clone(), ..Volume::default() });
 }
@@ -223,7 +219,7 @@ impl Pinner<'_> {
                  using the data on that node, run `gantry up` on that node, or {ADD_CONSTRAINT}. If you no \
                  longer need the data on that node, run `gantry resource rm volume {}`",
                 Volume::describe(&old.metadata.name),
-                hostname(state, &old.spec.node_id),
+                state.hostname(&old.spec.node_id),
                 old.metadata.name
             )),
             None => Ok(origin.clone()),
@@ -265,7 +261,7 @@ impl Pinner<'_> {
                 "{} is now pinned to node {}. Nothing was copied from node {}",
                 Volume::describe(name),
                 to.description.hostname,
-                hostname(state, from)
+                state.hostname(from)
             ));
         }
         for name in moving.iter().map(String::as_str).chain([name]) {
