@@ -13,17 +13,75 @@ use gantry_model::plan::PlanRequest;
 use gantry_model::service::ServiceSpec;
 use gantry_model::task::{Task, TaskState};
 use gantry_planner::kinds::{self, PutMode};
-use gantry_planner::{cluster_volume, lease, plans, validate};
+use gantry_planner::{State, cluster_volume, lease, plans, validate};
 use gantry_resources::{RawResource, Resource as _, ResourceKey};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A cluster with a driver that does whatever it is told, and remembers where its volumes are attached.
+/// A CSI driver that does whatever it is told, and remembers where its volumes are attached.
+#[derive(Default)]
+pub struct Driver {
+    pub attached: BTreeSet<(String, NodeId)>,
+    calls: Vec<(CsiAction, String, NodeId)>,
+    pub failing: Option<CsiAction>,
+}
+
+impl Driver {
+    pub fn install(world: &mut World, number: usize, zone_name: &str) {
+        let driver = CsiDriverInfo {
+            plugin_name: "disks:latest".into(),
+            node_id: format!("host{number}"),
+            accessible_topology: zone(zone_name),
+            has_controller: true,
+        };
+        world.change_node(number, |node| node.description.csi_info = vec![driver]);
+    }
+
+    pub fn perform(&mut self, world: &mut World, caller: &NodeId, operation: &CsiOperation) {
+        let Ok(arguments) = cluster_volume::begin(&world.state, caller, operation) else { return };
+        let (name, place) = (&operation.volume, (operation.volume.clone(), operation.node_id.clone()));
+        let is_attached = self.attached.iter().any(|(volume, on)| volume == name && *on != operation.node_id);
+        let outcome = match operation.action {
+            action if self.failing == Some(action) => CsiOutcome::Failed("out of order".into()),
+            CsiAction::Create => CsiOutcome::Created(CsiVolume {
+                volume_id: name.clone(),
+                accessible_topology: arguments.volume.spec.accessibility_requirements.requisite,
+                attach_required: true,
+                ..CsiVolume::default()
+            }),
+            CsiAction::Attach => {
+                assert!(!is_attached || arguments.volume.spec.access_mode.scope == VolumeScope::Multi);
+                self.attached.insert(place);
+                CsiOutcome::Attached(Default::default())
+            }
+            action => {
+                assert!(!is_attached || action != CsiAction::Delete, "{name} is deleted while attached");
+                self.attached.retain(|it| action != CsiAction::Detach || *it != place);
+                CsiOutcome::Done
+            }
+        };
+        self.calls.push((operation.action, name.clone(), caller.clone()));
+        world.apply(&cluster_volume::report(&world.state, caller, operation, &outcome));
+    }
+}
+
+/// Returns whether the task's node may mount its first volume, or why not.
+pub fn mount(state: &State, task: &Task) -> Result<(), String> {
+    let claim = task.cluster_volumes.first().ok_or("no claim")?;
+    let operation = CsiOperation {
+        id: claim.id.clone(),
+        volume: claim.name.clone(),
+        action: CsiAction::Mount,
+        node_id: task.node_id.clone(),
+        task_id: Some(task.id.clone()),
+    };
+    cluster_volume::begin(state, &task.node_id, &operation).map(drop).map_err(|it| it.to_string())
+}
+
+/// A cluster with a CSI driver.
 struct Site {
     world: World,
-    attached: BTreeSet<(String, NodeId)>,
-    calls: Vec<(CsiAction, String, NodeId)>,
-    failing: Option<CsiAction>,
+    driver: Driver,
 }
 
 fn zone(name: &str) -> Topology {
@@ -35,15 +93,9 @@ impl Site {
     fn new(zones: &[&str]) -> Self {
         let mut world = World::new(zones.len());
         for (number, name) in (1..).zip(zones).filter(|(_, name)| !name.is_empty()) {
-            let driver = CsiDriverInfo {
-                plugin_name: "disks:latest".into(),
-                node_id: format!("host{number}"),
-                accessible_topology: zone(name),
-                has_controller: true,
-            };
-            world.change_node(number, |node| node.description.csi_info = vec![driver]);
+            Driver::install(&mut world, number, name);
         }
-        Self { world, attached: BTreeSet::new(), calls: Vec::new(), failing: None }
+        Self { world, driver: Driver::default() }
     }
 
     fn try_put(&mut self, name: &str, change: impl FnOnce(&mut ClusterVolume)) -> Result<(), String> {
@@ -77,19 +129,8 @@ impl Site {
         cluster_volume::problem(&self.world.state, volume).unwrap_or_default()
     }
 
-    /// Returns whether the task's node may mount its first volume, or why not.
     fn mount(&self, task: &Task) -> Result<(), String> {
-        let claim = task.cluster_volumes.first().ok_or("no claim")?;
-        let operation = CsiOperation {
-            id: claim.id.clone(),
-            volume: claim.name.clone(),
-            action: CsiAction::Mount,
-            node_id: task.node_id.clone(),
-            task_id: Some(task.id.clone()),
-        };
-        cluster_volume::begin(&self.world.state, &task.node_id, &operation)
-            .map(drop)
-            .map_err(|it| it.to_string())
+        mount(&self.world.state, task)
     }
 
     /// Returns the tasks that may mount their volume.
@@ -98,38 +139,13 @@ impl Site {
         tasks.filter(|task| self.mount(task).is_ok()).cloned().collect()
     }
 
-    fn perform(&mut self, caller: &NodeId, operation: &CsiOperation) {
-        let Ok(arguments) = cluster_volume::begin(&self.world.state, caller, operation) else { return };
-        let (name, place) = (&operation.volume, (operation.volume.clone(), operation.node_id.clone()));
-        let is_attached = self.attached.iter().any(|(volume, on)| volume == name && *on != operation.node_id);
-        let outcome = match operation.action {
-            action if self.failing == Some(action) => CsiOutcome::Failed("out of order".into()),
-            CsiAction::Create => CsiOutcome::Created(CsiVolume {
-                volume_id: name.clone(),
-                accessible_topology: arguments.volume.spec.accessibility_requirements.requisite,
-                attach_required: true,
-                ..CsiVolume::default()
-            }),
-            CsiAction::Attach => {
-                assert!(!is_attached || arguments.volume.spec.access_mode.scope == VolumeScope::Multi);
-                self.attached.insert(place);
-                CsiOutcome::Attached(Default::default())
-            }
-            action => {
-                assert!(!is_attached || action != CsiAction::Delete, "{name} is deleted while attached");
-                self.attached.retain(|it| action != CsiAction::Detach || *it != place);
-                CsiOutcome::Done
-            }
-        };
-        self.calls.push((operation.action, name.clone(), caller.clone()));
-        self.world.apply(&cluster_volume::report(&self.world.state, caller, operation, &outcome));
-    }
-
     fn steps(&mut self, count: usize) {
         for _ in 0..count {
             self.world.step();
             for (caller, operations) in cluster_volume::operations(&self.world.state) {
-                operations.iter().for_each(|operation| self.perform(&caller, operation));
+                operations
+                    .iter()
+                    .for_each(|operation| self.driver.perform(&mut self.world, &caller, operation));
             }
             self.world.apply(&kinds::collect_garbage(&self.world.state, self.world.now));
             let holders = self.holders();
@@ -172,7 +188,7 @@ impl Site {
     }
 }
 
-fn mounting(name: &str, replicas: u64, source: &str, read_only: bool) -> ServiceSpec {
+pub fn mounting(name: &str, replicas: u64, source: &str, read_only: bool) -> ServiceSpec {
     let mut spec = replicated(name, replicas);
     let (r#type, target) = ("cluster".into(), "/data".into());
     let mount = Mount { r#type, source: source.into(), target, read_only, ..Mount::default() };
@@ -197,10 +213,10 @@ fn a_volume_moves_only_after_its_writer_is_fenced_and_the_old_node_cleans_up_lat
     site.fence(&old.node_id);
     site.steps(5);
     assert_eq!(site.mount(&new), Ok(()));
-    site.calls.clear();
+    site.driver.calls.clear();
     site.world.regain(lost);
     site.steps(5);
-    assert_eq!(site.calls, [(CsiAction::Unmount, "data".to_owned(), old.node_id.clone())]);
+    assert_eq!(site.driver.calls, [(CsiAction::Unmount, "data".to_owned(), old.node_id.clone())]);
 }
 
 #[test]
@@ -343,13 +359,13 @@ fn tasks_run_where_the_driver_and_the_topology_allow_and_otherwise_say_why() {
     let db = site.world.create(mounting("db", 2, "data", false));
     site.steps(1);
     assert!(site.pending(&db).contains("cluster volume data does not exist"));
-    site.failing = Some(CsiAction::Create);
+    site.driver.failing = Some(CsiAction::Create);
     site.put("data", |it| it.spec.accessibility_requirements.requisite = vec![zone("b")]);
     site.steps(2);
     assert!(site.pending(&db).contains("is not created yet: cannot create it: out of order"));
-    site.failing = None;
+    site.driver.failing = None;
     site.steps(12);
-    assert!(site.calls.iter().all(|(.., caller)| *caller == node(3)), "{:?}", site.calls);
+    assert!(site.driver.calls.iter().all(|(.., caller)| *caller == node(3)), "{:?}", site.driver.calls);
     assert_eq!((site.world.spread(&db), site.problem("data")), (vec![0, 0, 1], String::new()));
     assert!(site.pending(&db).contains("is in use by service db"));
     site.world.change_node(3, |node| node.spec.availability = Availability::Drain);
@@ -367,12 +383,12 @@ fn a_controller_outside_the_topology_is_used_only_if_the_driver_runs_there_witho
     let mut site = Site::new(&["a", ""]);
     site.put("data", |it| it.spec.accessibility_requirements.requisite = vec![zone("b")]);
     site.steps(2);
-    assert_eq!(site.calls, [], "the second node may not have found its driver yet");
+    assert_eq!(site.driver.calls, [], "the second node may not have found its driver yet");
     let driver =
         CsiDriverInfo { plugin_name: "disks".into(), accessible_topology: zone("b"), ..Default::default() };
     site.world.change_node(2, |node| node.description.csi_info = vec![driver]);
     site.steps(1);
-    assert_eq!(site.calls, [(CsiAction::Create, "data".to_owned(), node(1))]);
+    assert_eq!(site.driver.calls, [(CsiAction::Create, "data".to_owned(), node(1))]);
 }
 
 #[test]
@@ -405,7 +421,7 @@ fn a_volume_that_was_created_outside_its_required_topology_is_not_used_and_can_b
         site.steps(4);
         site.remove("data").expect("no user");
         site.steps(4);
-        assert_eq!(site.calls, [(CsiAction::Delete, "data".to_owned(), node(1))]);
+        assert_eq!(site.driver.calls, [(CsiAction::Delete, "data".to_owned(), node(1))]);
     }
 }
 
@@ -487,7 +503,7 @@ fn a_paused_volume_keeps_its_tasks_and_a_drained_one_stops_them() {
     assert!(site.holders().len() == 1 && site.pending(&db).contains("is paused"));
     site.put("data", |it| it.spec.availability = VolumeAvailability::Drain);
     site.steps(12);
-    assert!(site.world.running(&db).is_empty() && site.attached.is_empty());
+    assert!(site.world.running(&db).is_empty() && site.driver.attached.is_empty());
     site.put("data", |it| it.spec.availability = VolumeAvailability::Active);
     site.steps(15);
     assert_eq!(site.holders().len(), 2);
@@ -500,19 +516,19 @@ fn a_volume_is_deleted_only_when_nothing_uses_it_and_its_record_outlives_the_sto
     let db = site.world.create(mounting("db", 1, "data", false));
     site.steps(10);
     assert!(site.remove("data").unwrap_err().contains("in use by the following services: db"));
-    site.failing = Some(CsiAction::Unmount);
+    site.driver.failing = Some(CsiAction::Unmount);
     site.world.remove(&db);
     site.world.step();
     site.remove("data").expect("no users");
     site.steps(10);
     assert_eq!(site.problem("data"), "cannot unmount it on node host1: out of order");
-    site.failing = Some(CsiAction::Delete);
+    site.driver.failing = Some(CsiAction::Delete);
     site.steps(5);
     assert_eq!(site.problem("data"), "cannot delete it: out of order");
-    site.failing = None;
+    site.driver.failing = None;
     site.steps(2);
     assert!(cluster_volume::find(&site.world.state, "data").is_none());
-    assert_eq!(site.calls.iter().filter(|(action, ..)| *action == CsiAction::Create).count(), 1);
+    assert_eq!(site.driver.calls.iter().filter(|(action, ..)| *action == CsiAction::Create).count(), 1);
 
     site.put("typo", |it| it.driver = "dsks".into());
     site.steps(1);
@@ -589,7 +605,7 @@ fn random_faults_never_break_an_access_mode_and_all_tasks_get_their_volumes_afte
                 1 => site.world.regain(number),
                 2 if is_down => site.fence(&node(number)),
                 3 => site.world.update(&services[which], |spec| set_image(spec, &format!("app:{round}"))),
-                4 => site.failing = CsiAction::ALL.get(rng.roll(12) as usize).copied(),
+                4 => site.driver.failing = CsiAction::ALL.get(rng.roll(12) as usize).copied(),
                 5 => {
                     let availability = [Availability::Active, Availability::Drain][rng.roll(2) as usize];
                     site.world.change_node(number, |node| node.spec.availability = availability);
@@ -601,7 +617,7 @@ fn random_faults_never_break_an_access_mode_and_all_tasks_get_their_volumes_afte
             }
             site.steps(rng.roll(6) as usize);
         }
-        site.failing = None;
+        site.driver.failing = None;
         for number in 1..=3 {
             site.world.regain(number);
             site.world.change_node(number, |node| node.spec.availability = Availability::Active);

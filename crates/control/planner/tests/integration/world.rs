@@ -12,6 +12,7 @@ use gantry_planner::{
     AffectedNodes, Assigner, Assignment, Change, ClusterNetwork, ClusterRecord, Ids, Object, ObjectRef,
     Planner, Revision, State, edit, init, validate,
 };
+use gantry_resources::volume_move::VolumeMove;
 use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -358,8 +359,11 @@ impl World {
     /// Restores an earlier state in place, as `gantry swarm restore` does.
     pub fn restore(&mut self, backup: State) {
         let present = std::mem::replace(&mut self.state, backup);
+        let moves = self.state.resources().all::<VolumeMove>();
+        let moves = moves.map(|it| Change::delete(ObjectRef::Resource(it.raw.key())));
         let nodes = present.nodes().iter().map(|it| Change::force(Object::Node(Box::new(Node::clone(it)))));
-        self.state.apply(present.index() + 1, self.now, &Vec::from_iter(nodes)).expect("the present nodes");
+        let changes = Vec::from_iter(moves.chain(nodes));
+        self.state.apply(present.index() + 1, self.now, &changes).expect("the present nodes");
         (self.planner, self.assigner, self.seen, self.sent) = Default::default();
         self.apply(&gantry_planner::plans::reset(&self.state));
         self.apply(&gantry_planner::usage::keep_records(&self.state, &present));

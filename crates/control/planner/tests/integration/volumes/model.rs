@@ -3,19 +3,23 @@
 //! Every running container appends a row to each of its volumes once a second. The test checks that
 //!
 //! - a container finds all rows that its slot has written, or after a promotion, those of the copy,
-//! - two containers never write to one volume,
+//! - two containers never write to one volume, and a cluster volume is attached to the node of its writer,
 //! - an old version writes after a newer one only if a user has asked for it,
 //! - a container that a user has stopped gets no successor,
 //! - no backup or restore works on a volume that a container writes to,
+//! - a scheduler can always use what it has reserved,
 //! - a service that waits says why, and all run once the faults are repaired.
 //!
 //! A feature that can affect data adds an [`Operation`]. `GANTRY_SEQUENCES=10000` runs more sequences.
 
+mod cluster_volume;
 mod machine;
 mod operations;
 mod plans;
+mod reservation;
 mod standby;
 
+use crate::cluster_volumes::Driver;
 use crate::simulation::Rng;
 use crate::world::{World, node};
 use gantry_model::id::NodeId;
@@ -40,12 +44,14 @@ const BIND_MOUNT: usize = 1;
 const PER_SLOT: usize = 2;
 const IMAGE_VOLUME: usize = 3;
 const STATELESS: usize = 4;
+const CLUSTER_VOLUME: usize = 5;
 
 struct Model {
     world: World,
     deployer: Deployer,
     rng: Rng,
     machines: BTreeMap<NodeId, Machine>,
+    driver: Driver,
     /// The rows that were acknowledged, by volume or host path.
     acknowledged: BTreeMap<String, u64>,
     /// The rows in the latest backup of each volume.
@@ -53,11 +59,11 @@ struct Model {
     /// Whether the service with a volume per slot is stateful.
     has_members: bool,
     /// The current names of the services.
-    names: [String; 5],
+    names: [String; 6],
     /// The specs of each `up` since the last `down`.
     releases: Vec<[ServiceSpec; 2]>,
     /// A backup of the store, with the names and releases of that time.
-    backup: Option<(State, [String; 5], Vec<[ServiceSpec; 2]>)>,
+    backup: Option<(State, [String; 6], Vec<[ServiceSpec; 2]>)>,
     /// Highest version that a user has explicitly rolled back from.
     reverted: u64,
     /// The services that must not run, because a user has stopped their container.
@@ -74,10 +80,11 @@ impl Model {
             deployer: Deployer::default(),
             rng: Rng(seed),
             machines: (1..=NODES).map(|number| (node(number), Machine::default())).collect(),
+            driver: Driver::default(),
             acknowledged: BTreeMap::new(),
             saved: BTreeMap::new(),
             has_members: seed % 2 == 1,
-            names: ["db", "files", "slots", "image", "web"].map(str::to_owned),
+            names: ["db", "files", "slots", "image", "web", "shared"].map(str::to_owned),
             releases: Vec::new(),
             backup: None,
             reverted: 0,
@@ -126,12 +133,15 @@ impl Model {
                     self.run_steps(&node(number));
                     self.follow_moves(&node(number));
                     self.follow_standbys(&node(number));
+                    self.call_driver(&node(number));
                     // An inventory may arrive after the task that needed it.
                     if self.rng.roll(2) == 0 {
                         self.report_inventory(number);
                     }
                 }
+                self.expire_lease(&node(number));
                 self.write(&node(number));
+                self.check_cluster_volume();
             }
             self.world.now += SignedDuration::from_secs(1);
         }
@@ -170,6 +180,12 @@ impl Model {
             node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
         });
         let is_silent = |task: &Arc<Task>| {
+            if task.service_name == reservation::COMPETITOR || task.reservation().is_some() {
+                return task.status.err.is_empty();
+            }
+            if task.service_name == self.names[CLUSTER_VOLUME] {
+                return !task.status.err.contains("cluster volume");
+            }
             task.status.pending_cause != Some(PendingCause::Volume)
                 || task.service_name == self.names[STATELESS]
         };
@@ -198,12 +214,12 @@ impl Model {
         self.repair_all();
         // A task that was killed during its restart delay has a successor with another delay, each of up to a
         // minute.
-        let mut serving = [0; 5];
+        let mut serving = [0; 6];
         for _ in 0..15 {
             self.seconds(12);
             serving = std::array::from_fn(|index| self.serving_slots(index));
-            if serving == [1, 1, 3, 3, 3] {
-                return;
+            if serving == [1, 1, 3, 3, 3, 1] {
+                return self.check_reservation();
             }
         }
         self.fail(&format!("only {serving:?} tasks run in a healthy cluster"));

@@ -1,6 +1,7 @@
 //! A simulated node: its disk, and what its agent and executor do with an assignment.
 
 use super::Model;
+use crate::cluster_volumes::mount;
 use crate::world::node;
 use gantry_model::id::{NodeId, TaskId};
 use gantry_model::task::{Goal, Task, TaskCondition, TaskContainerStatus, TaskState, TaskStatus, TaskVolume};
@@ -10,6 +11,7 @@ use gantry_planner::{Change, volume_move};
 use gantry_resources::volume_move::VolumeMove;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Image behavior that declares `VOLUME /image`. Images have the form `BEHAVIOR:VERSION`.
 pub const WITH_VOLUME: &str = "store";
@@ -52,6 +54,8 @@ pub struct Machine {
     pub standbys: BTreeMap<String, Directory>,
     pub containers: BTreeMap<TaskId, Container>,
     pub is_cut_off: bool,
+    /// Time since the last heartbeat.
+    pub since_heartbeat: Duration,
 }
 
 fn image(task: &Task) -> (&str, &str) {
@@ -123,6 +127,8 @@ impl Machine {
             container.age += 1;
             if image(task).0 == CRASHES && container.age == 2 {
                 container.state = TaskState::Failed;
+            } else if task.plan_job().is_some() && container.age == 6 {
+                container.state = TaskState::Complete;
             }
         }
         writes
@@ -151,7 +157,9 @@ impl Model {
     pub(super) fn follow_assignment(&mut self, node: &NodeId) {
         let state = &self.world.state;
         let Machine { containers, volumes, .. } = self.machines.get_mut(node).expect("a machine");
-        let has_container = |task: &&Arc<Task>| !task.status.state.is_terminal() && task.operation.is_none();
+        let has_container = |task: &&Arc<Task>| {
+            !task.status.state.is_terminal() && (task.operation.is_none() || task.plan_job().is_some())
+        };
         for task in state.tasks_of_node(node).filter(has_container) {
             // A restore of the store brings back tasks whose containers are gone.
             let state = if task.status.state >= TaskState::Starting {
@@ -205,6 +213,9 @@ impl Model {
                 }
                 (TaskState::Ready, Goal::Prepare) => TaskState::Ready,
                 (TaskState::Ready, _) if stopping.iter().any(|other| task.waits_for(other)) => {
+                    TaskState::Ready
+                }
+                (TaskState::Ready, _) if !task.cluster_volumes.is_empty() && mount(state, task).is_err() => {
                     TaskState::Ready
                 }
                 (TaskState::Ready, _) if image(task).0 == UNSTARTABLE => {

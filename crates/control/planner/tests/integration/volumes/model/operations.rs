@@ -1,11 +1,12 @@
 //! User operations and faults for the model-based test.
 
 use super::machine::{CRASHES, Machine, UNSTARTABLE, WITH_VOLUME};
-use super::{BIND_MOUNT, DATABASE, IMAGE_VOLUME, Model, NODES, PER_SLOT, STATELESS};
+use super::{BIND_MOUNT, CLUSTER_VOLUME, DATABASE, IMAGE_VOLUME, Model, NODES, PER_SLOT, STATELESS};
 use crate::volumes::{start_first, with_volumes};
 use crate::world::{node, replicated, set_image};
+use gantry_model::cluster_volume::{CsiAction, VolumeAvailability};
 use gantry_model::container::{BindOptions, Mount};
-use gantry_model::node::{Availability, Node, NodeState};
+use gantry_model::node::{Availability, NodeState};
 use gantry_model::plan::{PlanCommand, PlanRequest, PlanState};
 use gantry_model::service::{
     FailureAction, LIFECYCLE_LABEL, Scale, Service, ServiceMode, ServiceSpec, UpdateConfig,
@@ -14,7 +15,7 @@ use gantry_model::task::{Goal, Task, TaskCondition, TaskState, TaskVolume};
 use gantry_planner::application::{self, Deployer, Submission};
 use gantry_planner::usage::{self, Scope};
 use gantry_planner::volume::pin::Origin;
-use gantry_planner::{Change, Object, ObjectRef, Planner, kinds, plans, upgrade};
+use gantry_planner::{Change, Object, ObjectRef, Planner, kinds, upgrade};
 use gantry_resources::application::{Application, Component, LABEL_DIR, LABEL_SERVICE, LABEL_STACK, Write};
 use gantry_resources::release::Release;
 use gantry_resources::volume::Volume;
@@ -65,9 +66,19 @@ operations![
     Backup,
     Restore,
     RestartPlan,
+    JobPlan,
+    SkipStep,
     BackUpVolumes,
     RestoreVolumes,
     ReplaceMember,
+    SetVolumeAvailability,
+    RemoveClusterVolume,
+    BreakDriver,
+    Reserve,
+    Launch,
+    KillLaunched,
+    Unreserve,
+    Compete,
     Partition,
     Kill,
     PowerLoss,
@@ -91,6 +102,8 @@ impl Model {
         }
         self.world.create(per_slot);
         self.world.create(replicated(&self.names[STATELESS], 2));
+        self.create_cluster_volume();
+        self.create_reservation();
         self.up(self.file("app"), 1);
     }
 
@@ -114,7 +127,7 @@ impl Model {
                 self.names[index] = format!("renamed{}", self.counter);
                 self.up(self.file("app"), number);
             }
-            Operation::Rename if index == PER_SLOT => {
+            Operation::Rename if matches!(index, PER_SLOT | CLUSTER_VOLUME) => {
                 let old = service.expect("the service");
                 self.names[index] = format!("renamed{}", self.counter);
                 self.world.remove(&old.id);
@@ -155,9 +168,21 @@ impl Model {
             }
             Operation::Restore => self.restore(),
             Operation::RestartPlan => self.control("restart", PlanCommand::Start),
+            Operation::JobPlan => self.control("repair", PlanCommand::Start),
+            Operation::SkipStep => self.control("repair", PlanCommand::Skip),
             Operation::BackUpVolumes => self.control("backup", PlanCommand::Start),
             Operation::RestoreVolumes => self.request(&PlanRequest::Restore("latest".into())),
             Operation::ReplaceMember => self.replace_member(index as u64 % 3 + 1, number),
+            Operation::SetVolumeAvailability => {
+                self.set_volume_availability(VolumeAvailability::ALL[number - 1])
+            }
+            Operation::RemoveClusterVolume => self.remove_cluster_volume(),
+            Operation::BreakDriver => self.driver.failing = CsiAction::ALL.get(index).copied(),
+            Operation::Reserve => self.reserve(number),
+            Operation::Launch => self.launch(),
+            Operation::KillLaunched => self.kill_launched(),
+            Operation::Unreserve => self.unreserve(),
+            Operation::Compete => self.toggle_competitor(),
             Operation::Partition => self.set_link(number, false),
             Operation::Kill => self.machine(number).kill_containers(),
             Operation::PowerLoss => {
@@ -181,7 +206,7 @@ impl Model {
         (1..=NODES).for_each(|number| self.repair(number));
         self.counter += 1;
         self.up(self.file("app"), 1);
-        for index in [PER_SLOT, IMAGE_VOLUME, STATELESS] {
+        for index in [PER_SLOT, IMAGE_VOLUME, STATELESS, CLUSTER_VOLUME] {
             self.set_idle(index, false);
             self.scale(index, 3);
         }
@@ -403,16 +428,8 @@ impl Model {
     /// Runs `gantry swarm restore` in the running cluster.
     fn restore(&mut self) {
         let Some((state, names, releases)) = self.backup.clone() else { return };
-        let present = std::mem::replace(&mut self.world.state, state);
-        let moves = self.world.state.resources().all::<VolumeMove>();
-        let moves = moves.map(|it| Change::delete(ObjectRef::Resource(it.raw.key())));
-        let nodes =
-            present.nodes().iter().map(|node| Change::force(Object::Node(Box::new(Node::clone(node)))));
-        let changes: Vec<Change> = moves.chain(nodes).collect();
-        self.world.state.apply(present.index() + 1, self.world.now, &changes).expect("the present nodes");
-        self.world.apply(&usage::keep_records(&self.world.state, &present));
-        self.world.apply(&plans::reset(&self.world.state));
-        (self.world.planner, self.deployer) = (Planner::default(), Deployer::default());
+        self.world.restore(state);
+        self.deployer = Deployer::default();
         (self.names, self.releases, self.reverted) = (names, releases, self.counter);
         self.stopped_by_user.clear();
     }
@@ -445,6 +462,8 @@ impl Model {
         }
         self.set_link(number, true);
         self.world.change_node(number, |node| node.spec.availability = Availability::Active);
+        self.driver.failing = None;
+        self.set_volume_availability(VolumeAvailability::Active);
         // A failed plan keeps its members stopped until a user decides.
         let plans = self.service(PER_SLOT).map(|service| service.plans.clone()).unwrap_or_default();
         for plan in plans.iter().filter(|plan| plan.state == PlanState::Failed) {

@@ -10,10 +10,14 @@ use gantry_planner::{Change, plans};
 use std::sync::Arc;
 
 /// The labels that make the service stateful.
-pub const LABELS: [(&str, &str); 3] = [
+pub const LABELS: [(&str, &str); 4] = [
     ("gantry.stateful", "true"),
     ("gantry.backup.schedule", ""),
     ("gantry.plan.restart", r#"{"phases": [{"steps": ["restart"]}]}"#),
+    (
+        "gantry.plan.repair",
+        r#"{"phases": [{"steps": [{"job": "check"}, "stop", {"job": {"command": "fix", "volumes": true}}, "start"]}]}"#,
+    ),
 ];
 
 impl Model {
@@ -42,11 +46,13 @@ impl Model {
         self.fail("the member was not replaced");
     }
 
-    /// Runs the steps that are assigned to a node.
+    /// Runs the steps that are assigned to a node, except jobs, which have a container.
     pub(super) fn run_steps(&mut self, node: &NodeId) {
         let tasks = self.world.state.tasks_of_node(node).filter(|task| !task.status.state.is_terminal());
         for task in tasks.map(Arc::clone).collect::<Vec<Arc<Task>>>() {
-            let Some(operation) = &task.operation else { continue };
+            let Some(operation) = task.operation.as_ref().filter(|_| task.plan_job().is_none()) else {
+                continue;
+            };
             let is_done =
                 task.desired_state == TaskState::Complete && self.run_step(node, task.slot, &operation.kind);
             let state = if is_done { TaskState::Complete } else { TaskState::Failed };

@@ -12,7 +12,7 @@ use gantry_resources::{RawResource, Resource};
 
 impl Model {
     /// Writes a resource, and returns whether the managers have accepted it.
-    fn put(&mut self, mut wanted: RawResource) -> bool {
+    pub(super) fn put(&mut self, mut wanted: RawResource) -> bool {
         wanted.metadata.id = self.world.ids.resource();
         let changes = kinds::put(&self.world.state, &wanted, kinds::PutMode::Apply, self.world.now);
         changes.map(|changes| self.world.apply(&changes)).is_ok()
