@@ -87,8 +87,8 @@ export function NodePage({ id }: { id: string }) {
         ["State", <><NodeState node={node} /> {node.Message}</>],
         ["Role", manager || "worker"],
         ["Address", node.Addr],
-        ["Capacity", `${many(node.NanoCPUs / 1e9, "CPU")}, ${bytes(node.MemoryBytes)}${whole?.GantryDiskCapacity ? `, ${bytes(whole.GantryDiskCapacity)} of disk` : ""}`],
-        ["Reserved", reserved && `${many(reserved.NanoCPUs / 1e9, "CPU")}, ${bytes(reserved.MemoryBytes)}, ${bytes(reserved.DiskBytes)} of disk`],
+        ["Capacity", `${many(node.NanoCPUs / 1e9, "CPU")}, ${bytes(node.MemoryBytes)} of memory${whole?.GantryDiskCapacity ? `, ${bytes(whole.GantryDiskCapacity)} of disk` : ""}`],
+        ["Reserved", reserved && `${many(reserved.NanoCPUs / 1e9, "CPU")}, ${bytes(reserved.MemoryBytes)} of memory, ${bytes(reserved.DiskBytes)} of disk`],
         ["Labels", labels(whole?.Spec.Labels)],
         ["Engine labels", labels(whole?.Description.Engine.Labels)],
       ]} />

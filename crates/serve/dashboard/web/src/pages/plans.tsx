@@ -18,7 +18,7 @@ export function Members({ service: { ID: id, Name: name } }: { service: Service 
   return (
     <Card title="Members">
       <Trouble text={error} />
-      <List label="members" none="No members yet." head={["Name", "State", "Role", "Node", "Address", "Reason", "Actions"]}
+      <List label="members" none="No members yet." head={["Name", "State", "Role", "Node", "Address", "Message", "Actions"]}
         rows={all?.map((member) => ({
           key: member.Name,
           text: `${member.Name} ${member.Role} ${member.Node}`,
@@ -50,22 +50,27 @@ export function Plans({ service: { ID: id, Name: name } }: { service: Service })
     text: `${plan} ${state}`,
     cells: [plan, <State state={state} as={MOODS[state as keyof typeof MOODS]} />, `${steps.filter((one) => one.State !== "pending").length} of ${steps.length}`,
       succeeded && ago(succeeded), state === "failed" ? message : [step, message].filter(Boolean).join(": "),
-      <>{commands(plan, state, Boolean(step), Boolean(target)).map((verb) => <button type="button" class="small" onClick={() => control(plan, verb)}>{verb}</button>)}</>],
+      commands(plan, state, Boolean(step), Boolean(target)).map((verb) => <span key={verb} class="item"><button type="button" class="small" onClick={() => control(plan, verb)}>{verb}</button></span>)],
   }));
+  const backup = all?.find((view) => view.Plan.Name === "backup")?.Plan;
   return (
     <>
       <Card title="Plans">
         <Trouble text={error} />
         <List label="plans" none="No plans." head={["Name", "State", "Steps", "Last success", "Message", "Actions"]} rows={rows} />
       </Card>
-      {all?.some((view) => view.Plan.Name === "backup") && <Backups id={id} name={name} />}
+      {backup && <Backups id={id} name={name} latest={backup.SucceededAt} />}
     </>
   );
 }
 
-function Backups({ id, name }: { id: string; name: string }) {
+/** Lists the backups, and reloads them when the time of the `latest` one changes. */
+function Backups({ id, name, latest }: { id: string; name: string; latest?: string | null }) {
   // Poll infrequently: each request opens the restic repository.
-  const [all, error] = usePolled((signal) => read("here", "ListBackups", { id }, signal), 30_000, id);
+  const [all, error] = usePolled((signal) => read("here", "ListBackups", { id }, signal), 30_000, id, latest);
+  // A backup has one snapshot for each replica, and is restored as a whole.
+  const backups = all && [...new Map(all.map((snapshot) => [snapshot.ID, snapshot])).values()].reverse();
+  const sources = (backup: string) => all?.filter((one) => one.ID === backup).map((one) => one.Source).sort().join(", ");
   const restore = (backup: string) => ask({
     title: `Restore ${name}`, verb: "Restore", isDangerous: true, text: `The data of all replicas will be replaced with backup ${backup}.`,
     command: () => `gantry backup restore ${name} ${backup}`,
@@ -74,11 +79,11 @@ function Backups({ id, name }: { id: string; name: string }) {
   return (
     <Card title="Backups">
       <Trouble text={error} />
-      <List label="backups" none="No backups yet." head={["ID", "Source", "Status", "Taken", "Actions"]}
-        rows={all && [...all].reverse().map((backup) => ({
-          key: backup.Snapshot,
-          text: `${backup.ID} ${backup.Source}`,
-          cells: [backup.ID, backup.Source, backup.Complete ? "complete" : "incomplete", ago(backup.Time), backup.Complete && <button type="button" class="small danger" onClick={() => restore(backup.ID)}>Restore</button>],
+      <List label="backups" none="No backups yet." head={["ID", "State", "Sources", "Taken", "Actions"]}
+        rows={backups?.map((backup) => ({
+          key: backup.ID,
+          cells: [backup.ID, backup.Complete ? <State state="complete" /> : <State state="incomplete" as="bad" />, sources(backup.ID), ago(backup.Time),
+            backup.Complete && <button type="button" class="small danger" onClick={() => restore(backup.ID)}>Restore</button>],
         }))} />
     </Card>
   );

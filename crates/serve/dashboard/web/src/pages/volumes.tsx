@@ -6,7 +6,7 @@ import { ContainerLink, NodeLink, Remove, useEverywhere } from "../everywhere";
 import { lost, nodes } from "../live";
 import { to } from "../route";
 import { Fixed, settings } from "../specification";
-import { ask, Card, Facts, List, Page, State, Trouble, usePolled } from "../ui";
+import { ask, Card, Facts, List, Page, State, Trouble, usePolled, type Row } from "../ui";
 import { ago, bytes, many } from "../words";
 import { Happened, isAbout } from "./events";
 import { NodeState } from "./overview";
@@ -76,13 +76,14 @@ function ClusterVolumes() {
   const rows = answer?.Volumes?.filter((one: Json) => one.ClusterVolume).map(({ Name, Driver, Status, ClusterVolume: { Spec, PublishStatus } }: Json) => ({
     key: Name,
     text: `${Name} ${Driver} ${Spec.Group ?? ""}`,
-    cells: [Name, Driver, `${Spec.AccessMode.Scope}, ${Spec.AccessMode.Sharing}`, Spec.Availability,
-      <>{PublishStatus?.map((one: Json) => <div key={one.NodeID}><NodeLink id={one.NodeID} /></div>)}</>, Status.State, Status.Error ?? ""],
-  }));
+    cells: [Name, <State state={Status.State} as={Status.Error ? "bad" : Status.State.startsWith("in use") ? "good" : undefined} />,
+      Driver, Spec.AccessMode.Scope, Spec.AccessMode.Sharing, Spec.Availability,
+      PublishStatus?.length ? PublishStatus.map((one: Json) => <span key={one.NodeID} class="item"><NodeLink id={one.NodeID} /></span>) : "", Status.Error ?? ""],
+  })).sort((a: Row, b: Row) => a.key.localeCompare(b.key));
   if (!rows?.length) return null;
   return (
     <Card title="Cluster volumes">
-      <List label="cluster volumes" none="No cluster volumes." head={["Name", "Driver", "Access mode", "Availability", "Nodes", "Status", "Error"]} rows={rows} />
+      <List label="cluster volumes" none="No cluster volumes." head={["Name", "State", "Driver", "Scope", "Sharing", "Availability", "Nodes", "Message"]} rows={rows} />
     </Card>
   );
 }
