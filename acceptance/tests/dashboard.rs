@@ -107,12 +107,16 @@ impl Fixture {
     }
 
     fn browse(&self, case: &str, address: &str) {
-        let address = address.replace("NODE1", &self.nodes.address(1).to_string());
-        let output = wait::output(&mut browser(case, &address)).expect("run node");
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{told}");
-        print!("{}", String::from_utf8_lossy(&output.stdout));
+        browse(case, &address.replace("NODE1", &self.nodes.address(1).to_string()));
     }
+}
+
+/// Runs the named browser scenario.
+pub fn browse(case: &str, address: &str) {
+    let output = wait::output(&mut browser(case, address)).expect("run node");
+    let told = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{told}");
+    print!("{}", String::from_utf8_lossy(&output.stdout));
 }
 
 fn promotion(bench: &Fixture) {

@@ -1,12 +1,13 @@
 //! Cluster volumes with the stock Docker CLI, on the driver in `csi_driver.py` and on GlusterFS.
 
 use super::await_alert;
+use crate::dashboard::{Dashboard, browse};
 use acceptance::children::ChildGuard;
 use acceptance::cluster::{WAIT_TIMEOUT, running};
 use acceptance::docker::Docker;
 use acceptance::nodes::{IMAGE, Nodes, Setup};
 use acceptance::suite::{Case, case, full};
-use acceptance::{plugin, wait};
+use acceptance::{fixtures, plugin, wait};
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,7 @@ pub const CASES: &[Case<()>] = &[
     full("a team uses its cluster volume, and a node that leaves unmounts it", teams),
     full("a managed CSI plugin gives each member of an application its own volume", managed),
     full("PostgreSQL on GlusterFS moves only after its writer is fenced, and loses no commit", gluster),
+    full("the dashboard shows cluster volumes, standby copies, reservations and backups", dashboard),
 ];
 
 const DRIVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stateful/csi_driver.py");
@@ -94,6 +96,38 @@ impl Site {
     fn calls(&self) -> String {
         fs::read_to_string(self.store.join("calls")).expect("read the driver's log")
     }
+}
+
+fn dashboard(_: &()) {
+    const FILE: &str = "
+services:
+  db:
+    image: sample:1
+    volumes: [data:/data]
+    deploy: {replicas: 2}
+    healthcheck: {test: echo role=replica, interval: 1s}
+    x-gantry: {stateful: true, backup: true}
+volumes:
+  data:
+    driver_opts: {filesystem: btrfs, size: 256m}
+";
+    // Chromium aborts its requests when another test adds a network interface.
+    fixtures::isolate_network();
+    let mut site = Site::new(2);
+    (1..=2).for_each(|number| site.start_driver(number, "a"));
+    let (nodes, gantry) = (&site.nodes, site.nodes.cli(1));
+    gantry.ok(&format!("node update --label-add gantry.disk=2g {}", nodes.hostname(1)));
+    fs::create_dir(nodes.path("backups")).expect("create the destination");
+    gantry.ok(&format!("backup init --password-file {0}/password {0}/backups", nodes.path("").display()));
+    let deployed = gantry.with_input("up --quiet --project-name app --file -", FILE.as_bytes());
+    assert_eq!(deployed.code, 0, "{}", deployed.err);
+    gantry.ok("backup create app_db");
+    gantry.ok("volume standby create --interval 5s app_data-1");
+    gantry.ok(&format!("{CREATE} --required-bytes 1G shared"));
+    site.create_service("writer", "shared", "", LOG_START);
+    gantry.with_input("secret create key -", b"hunter2");
+    gantry.ok(&format!("{CREATE} --secret password=key denied"));
+    browse("storage", &Dashboard::open(nodes, "").address);
 }
 
 fn teams(_: &()) {

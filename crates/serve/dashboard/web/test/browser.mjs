@@ -21,6 +21,12 @@ function check(holds, otherwise) {
 const see = (page, text, timeout = LONG) => page.getByText(text).first().waitFor({ timeout });
 const press = (page, name) => page.getByRole("button", { name, exact: true }).first().click();
 
+/** Presses a button, then the named button of its dialog. */
+async function pressAndConfirm(page, button, name) {
+  await press(page, button);
+  await page.getByRole("dialog").getByRole("button", { name }).click();
+}
+
 /** Opens a page from the menu. */
 async function open(page, name) {
   await page.getByRole("navigation").getByRole("link", { name }).first().click();
@@ -319,27 +325,55 @@ const CASES = {
   },
 
   async members(page) {
-    const confirm = async (button, name) => {
-      await press(page, button);
-      await page.getByRole("dialog").getByRole("button", { name }).click();
-    };
     await open(page, "Services");
     await follow(page, "ring");
     await tab(page, "Members");
     await cell(page, "members", "primary");
     await inspect(page, "Members");
-    await confirm("Replace", "Replace");
+    await pressAndConfirm(page, "Replace", "Replace");
     await tab(page, "Plans");
     await cell(page, "plans", "replace");
-    await confirm("Start", "Start plan");
+    await pressAndConfirm(page, "Start", "Start plan");
     await see(page, "exited with code 3");
     await inspect(page, "Plans");
-    await confirm("Skip", "Skip step");
+    await pressAndConfirm(page, "Skip", "Skip step");
     await page.getByRole("row").filter({ hasText: "repair" }).getByText("complete").waitFor({ timeout: LONG });
     await open(page, "Volumes");
     await follow(page, "sized");
-    await confirm("Take snapshot", "Take snapshot");
+    await pressAndConfirm(page, "Take snapshot", "Take snapshot");
     await cell(page, "snapshots", /\d{8}T\d{6}Z/);
+  },
+
+  async storage(page) {
+    const rows = (list, hasText) => page.getByRole("region", { name: list, exact: true }).locator("tbody tr").filter({ hasText });
+    const row = (list, text) => rows(list, text).waitFor({ timeout: LONG });
+    await open(page, "Volumes");
+    await row("standby copies", /app_data-1.*(node1.*node2|node2.*node1).*5 s.*(ago|just now)/);
+    await row("cluster volumes", /shared.*in use.*disks.*node\d/);
+    await row("cluster volumes", /denied.*pending creation.*\[redacted\]/);
+    const lines = await rows("cluster volumes", "denied").getByRole("cell").first().evaluate((name) => {
+      const range = document.createRange();
+      range.selectNodeContents(name);
+      return range.getClientRects().length;
+    });
+    check(lines === 1, "a long message breaks the volume's name");
+    await inspect(page, "Volumes");
+    await open(page, "Nodes");
+    await follow(page, "node1");
+    await see(page, /of memory, 2\.15 GB of disk/);
+    // One member's volume, and perhaps the standby copy of the other.
+    await see(page, /0 B of memory, (268|537) MB of disk/);
+    await open(page, "Services");
+    await page.getByRole("link", { name: "app_db" }).click();
+    await tab(page, "Members");
+    await row("members", /db-2.*● ready.*replica.*node\d.*10\./);
+    await tab(page, "Plans");
+    await row("backups", /● complete.*replica-1, replica-2/);
+    await pressAndConfirm(page, "Start", "Start plan");
+    await rows("backups", /● complete/).nth(1).waitFor({ timeout: LONG });
+    await pressAndConfirm(page, "Restore", "Restore");
+    await row("plans", /^restore.*● complete/);
+    await inspect(page, "Backups");
   },
 
   async work(page) {
