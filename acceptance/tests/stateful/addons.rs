@@ -1,5 +1,7 @@
 //! The add-on templates with the real databases, under a writing client and through faults.
 
+mod role_changes;
+
 use super::Members;
 use super::backups::Destination;
 use super::btrfs::volume_dir;
@@ -25,13 +27,15 @@ pub const CASES: &[Case<Fixture>] = &[
     full("a single RabbitMQ is restored from a backup", |fixture| restore(fixture, &RABBITMQ)),
     full("a Valkey cluster, which stores addresses, survives a restart of all members", valkey_cluster),
     full("a Valkey cluster takes its seeds from another Gantry cluster", two_clusters),
-    full("the name of PostgreSQL's primary follows a switchover and a failover", role_changes).serial(),
+    full("a switchover and a failover take little longer than without Gantry", role_changes::compare)
+        .serial(),
 ];
 
 const BUILD_TIMEOUT: Duration = Duration::from_mins(20);
 const RECOVERY_TIMEOUT: Duration = Duration::from_mins(4);
 /// The node of the client. It gets a member only when one is replaced.
 const SPARE: usize = 4;
+const CLIENT_PACKAGES: &str = "postgresql-client,etcd-client,redis-tools,python3-pika";
 
 /// How an ordinary client uses an add-on through `$URL`.
 struct Addon {
@@ -110,7 +114,7 @@ fn create(fixture: &Fixture, addon: &Addon, flags: &str) {
     nodes.docker(1).ok(&format!("node update --availability pause {spare}"));
     build(fixture, &format!("addon create {flags} {} main", addon.kind));
     nodes.docker(1).ok(&format!("node update --availability active {spare}"));
-    let image = fixtures::debian("postgresql-client,etcd-client,redis-tools,python3-pika");
+    let image = fixtures::debian(CLIENT_PACKAGES);
     nodes.docker(1).ok(&format!("import {} client", image.display()));
     fixture.up(&format!(
         "
@@ -381,64 +385,4 @@ volumes: {data: {}}
         wait::that(answer.trim() == "OK", answer)
     });
     assert_eq!(first.sh(1, "valkey-cli get key"), "value");
-}
-
-/// Measures the time to the first write on a new primary. The reference is a client that polls each member's
-/// address, so it depends only on Patroni. Both watch the same event, because Patroni's own time varies by
-/// seconds with the phase of its loop.
-fn role_changes(fixture: &Fixture) {
-    const WATCH: &str = r#"
-address() { getent hosts $1 | cut -d ' ' -f 1; }
-old=$(address $1); cd $(mktemp -d); touch first
-for host in main-primary $(address $2) $(address $3); do
-    until PGCONNECT_TIMEOUT=2 /usr/lib/postgresql/15/bin/psql -Atqc "INSERT INTO log SELECT 'x' WHERE inet_server_addr() <> '$old' RETURNING id" "${URL%@*}@$host/app" 2> /dev/null | grep -q x
-    do grep -q primary first && test $(wc -l < first) = 2 && exit; sleep 0.1; done && echo $host $(date +%s%N) >> first &
-done
-wait; cat first"#;
-    let (nodes, db) = (&fixture.nodes, Members::new(&fixture.nodes, "main_postgres"));
-    create(fixture, &POSTGRES, "--ha");
-    wait::until("the client writes", RECOVERY_TIMEOUT, || client(fixture, POSTGRES.write, "first"));
-    let id = nodes.docker(SPARE).ok("ps -q --filter label=com.docker.swarm.service.name=app_client");
-    let measure = |is_planned: bool| {
-        let (members, standby) = wait::until("a standby is synchronous", RECOVERY_TIMEOUT, || {
-            let members = db.await_ready(3, RECOVERY_TIMEOUT);
-            let state = db.try_sh(1, "curl -s localhost:8008/cluster").out;
-            let state: serde_json::Value = serde_json::from_str(&state).map_err(|error| error.to_string())?;
-            let all = || state["members"].as_array().into_iter().flatten();
-            let standby = all().find(|it| it["role"] == "sync_standby").and_then(|it| it["name"].as_str());
-            let is_settled = all().filter(|it| it["state"] == "streaming").count() == 2
-                && members.iter().filter(|it| it.role == "replica").count() == 2;
-            standby.filter(|_| is_settled).map(|name| (members, name.to_owned())).ok_or(state.to_string())
-        });
-        let (old, others): (Vec<_>, Vec<_>) = members.iter().partition(|it| it.role == "primary");
-        let watch = ["exec", &id, "sh", "-c", WATCH, "sh", &old[0].name, &others[0].name, &others[1].name];
-        let mut watch = nodes.docker(SPARE).command(watch);
-        let (container, node) = (db.container(old[0].slot), db.node_of(old[0]));
-        let (start, times) = std::thread::scope(|scope| {
-            let times = scope.spawn(|| wait::stdout_within(&mut watch, RECOVERY_TIMEOUT));
-            let start = jiff::Timestamp::now().as_nanosecond();
-            if is_planned {
-                let request = json!({"leader": old[0].name, "candidate": standby});
-                let curl =
-                    format!("curl -su patroni:$INTERNAL_PASSWORD localhost:8008/switchover -d '{request}'");
-                nodes.docker(node).ok_args(&["exec", &container.1, "sh", "-c", &curl]);
-            } else {
-                nodes.playground().set_link(node, false).expect("cut the link");
-            }
-            (start, times.join().expect("the clients"))
-        });
-        nodes.playground().set_link(node, true).expect("restore the link");
-        [true, false].map(|by_name| {
-            let mut lines = times.lines().filter_map(|line| line.split_once(' '));
-            let (_, time) = lines.find(|(host, _)| (*host == "main-primary") == by_name).expect("a write");
-            (time.parse::<i128>().expect("a time") - start) as f64 / 1e9
-        })
-    };
-    for (name, is_planned, rounds) in [("switchover", true, 5), ("failover", false, 3)] {
-        let times: Vec<[f64; 2]> = (0..rounds).map(|_| measure(is_planned)).collect();
-        let [by_name, direct] = [0, 1].map(|side| times.iter().map(|pair| pair[side]).sum::<f64>());
-        println!("{name}: ratio {:.2}; seconds by name and by address: {times:.2?}", by_name / direct);
-        // Twice libpq's connection timeout. The ratio itself depends too much on the machine's load.
-        assert!(times.iter().all(|[by_name, direct]| by_name - direct < 4.0), "{name}: {times:?}");
-    }
 }

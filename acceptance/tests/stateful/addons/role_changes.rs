@@ -1,0 +1,203 @@
+//! The duration of PostgreSQL's switchover and failover, against the same Patroni without Gantry.
+
+use super::{POSTGRES, RECOVERY_TIMEOUT, SPARE, create};
+use crate::applications::Fixture;
+use crate::stateful::Members;
+use acceptance::bench::{median_ms, table};
+use acceptance::children::ChildGuard;
+use acceptance::{fixtures, wait};
+use gantry_model::member::MemberView;
+use serde_json::{Value, json};
+use std::process::Command;
+use std::time::{Duration, SystemTime};
+
+const PLAIN_PATRONI: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stateful/addons/plain_patroni.sh");
+const MEMBERS: [&str; 3] = ["postgres-1", "postgres-2", "postgres-3"];
+
+/// Connects to the hosts `$1` until a member other than `$2` has committed a write, and prints the time.
+const WRITE: &str = r#"
+old=$(getent hosts $2 | cut -d ' ' -f 1)
+until PGCONNECT_TIMEOUT=2 /usr/lib/postgresql/15/bin/psql -Atq "${URL%@*}@$1/app?target_session_attrs=read-write" \
+    -c "CREATE TABLE IF NOT EXISTS log (id text);
+        INSERT INTO log SELECT 'x' WHERE host(inet_server_addr()) <> '$old' RETURNING id" 2> /dev/null | grep -q x
+do sleep 0.1; done
+date +%s%N"#;
+
+#[derive(Clone, Copy)]
+enum Change {
+    Switchover,
+    /// The primary's host, which also has a member of etcd, loses its network.
+    Failover,
+}
+
+/// Three members under Patroni, and a client.
+trait Deployment {
+    /// Returns a command that runs a shell script in a member, or in `client`.
+    fn sh(&self, name: &str, script: &str) -> Command;
+    /// Returns libpq's list of hosts for finding the successor of `primary`.
+    fn hosts(&self, primary: &str) -> String;
+    fn set_link(&self, member: &str, is_up: bool);
+}
+
+struct OnGantry<'n>(Members<'n>);
+
+impl OnGantry<'_> {
+    fn member(&self, name: &str) -> MemberView {
+        let all = wait::until("the members are listed", RECOVERY_TIMEOUT, || self.0.list());
+        all.into_iter().find(|it| it.name == name).expect("a member")
+    }
+}
+
+impl Deployment for OnGantry<'_> {
+    fn sh(&self, name: &str, script: &str) -> Command {
+        let (node, id) = if name == "client" {
+            (
+                SPARE,
+                self.0
+                    .nodes
+                    .docker(SPARE)
+                    .ok("ps -q --filter label=com.docker.swarm.service.name=app_client"),
+            )
+        } else {
+            self.0.container(self.member(name).slot)
+        };
+        self.0.nodes.docker(node).command(["exec", &id, "sh", "-c", script, "sh"])
+    }
+
+    fn hosts(&self, _: &str) -> String {
+        self.0.await_ready(3, RECOVERY_TIMEOUT);
+        "main-primary".to_owned()
+    }
+
+    fn set_link(&self, member: &str, is_up: bool) {
+        // The manager that lists the members may be the one that is cut off.
+        let nodes = self.0.nodes;
+        let has_member = |number: &usize| {
+            nodes.docker(*number).ok("ps -a --format {{.Names}}").lines().any(|name| name.ends_with(member))
+        };
+        let node = (1..SPARE).find(has_member).expect("the member's node");
+        nodes.playground().set_link(node, is_up).expect("set the link");
+    }
+}
+
+/// The add-on's images as plain processes, which end with this value.
+struct Plain(ChildGuard);
+
+impl Plain {
+    fn start(directory: &std::path::Path) -> Self {
+        let mut command = Command::new("unshare");
+        command.args(["--net", "--ipc", "--pid", "--mount-proc", "--kill-child", "sh", PLAIN_PATRONI]);
+        Self(ChildGuard(vec![command.current_dir(directory).spawn().expect("start Patroni")]))
+    }
+
+    fn enter(&self) -> Command {
+        let (pid, mut command) = (self.0.0[0].id(), Command::new("nsenter"));
+        command.args([format!("--target={pid}"), format!("--pid=/proc/{pid}/ns/pid_for_children")]);
+        command.args(["--net", "--mount", "--wd"]);
+        command
+    }
+}
+
+impl Deployment for Plain {
+    fn sh(&self, name: &str, script: &str) -> Command {
+        let mut command = self.enter();
+        command.args(["sh", "enter", name, "sh", "-c", script, "sh"]);
+        command
+    }
+
+    /// The primary comes last, so that the client does not wait for it once there is a successor.
+    fn hosts(&self, primary: &str) -> String {
+        let mut members = MEMBERS;
+        members.sort_by_key(|name| *name == primary);
+        members.join(",")
+    }
+
+    fn set_link(&self, member: &str, is_up: bool) {
+        wait::stdout(self.enter().args(["ip", "link", "set", member, if is_up { "up" } else { "down" }]));
+    }
+}
+
+/// Waits until both replicas follow a primary other than `former`. Returns it and its synchronous standby.
+fn settle(deployment: &dyn Deployment, former: &str) -> (String, String) {
+    wait::until("both replicas follow the primary", RECOVERY_TIMEOUT, || {
+        let output = wait::output(&mut deployment.sh(MEMBERS[0], "curl -sm 5 localhost:8008/cluster"));
+        let output = output.expect("run curl");
+        let state: Value = serde_json::from_slice(&output.stdout).map_err(|_| format!("{output:?}"))?;
+        let all = || state["members"].as_array().into_iter().flatten();
+        let name = |role: &str| Some(all().find(|it| it["role"] == role)?["name"].as_str()?.to_owned());
+        let is_settled = all().filter(|it| it["state"] == "streaming").count() == 2
+            && all().all(|it| it["timeline"] == state["members"][0]["timeline"]);
+        let primary = name("leader").filter(|name| is_settled && name != former);
+        primary.zip(name("sync_standby")).ok_or(state.to_string())
+    })
+}
+
+/// Returns the median milliseconds from a switchover and from a failover to the first write.
+fn measure(deployment: &dyn Deployment) -> [f64; 2] {
+    let parse = |output: String| Duration::from_nanos(output.parse().expect("a time"));
+    let mut former = String::new();
+    // The phase of Patroni's loop adds up to 2 seconds, which matters less in a failover of more than 20.
+    [(Change::Switchover, 5), (Change::Failover, 3)].map(|(change, rounds)| {
+        let round = |_| {
+            let (primary, standby) = settle(deployment, &former);
+            let hosts = deployment.hosts(&primary);
+            let [mut before, mut after] = [&standby, &primary].map(|excluded| {
+                let mut command = deployment.sh("client", WRITE);
+                command.args([&hosts, excluded]);
+                command
+            });
+            let request = json!({"leader": primary, "candidate": standby});
+            let curl = format!(
+                "curl -fsSo /dev/null -u patroni:$INTERNAL_PASSWORD localhost:8008/switchover -d '{request}'"
+            );
+            let mut switch = deployment.sh(&primary, &format!("date +%s%N; {curl}"));
+            wait::stdout_within(&mut before, RECOVERY_TIMEOUT);
+            let mut write = || parse(wait::stdout_within(&mut after, RECOVERY_TIMEOUT));
+            let (start, end) = match change {
+                Change::Switchover => std::thread::scope(|scope| {
+                    let end = scope.spawn(write);
+                    (parse(wait::stdout(&mut switch)), end.join().expect("the client"))
+                }),
+                // The client starts afterwards, because psql never gives up on a query that is cut off.
+                Change::Failover => {
+                    deployment.set_link(&primary, false);
+                    (SystemTime::UNIX_EPOCH.elapsed().expect("the time"), write())
+                }
+            };
+            let time = end.saturating_sub(start);
+            deployment.set_link(&primary, true);
+            println!("{primary} is succeeded after {time:.2?}, through {hosts}");
+            former = primary;
+            time
+        };
+        median_ms(&mut (0..rounds).map(round).collect::<Vec<_>>())
+    })
+}
+
+pub fn compare(fixture: &Fixture) {
+    let (nodes, directory) = (&fixture.nodes, fixture.nodes.path("plain"));
+    create(fixture, &POSTGRES, "--ha");
+    std::fs::create_dir(&directory).expect("create a directory");
+    for kind in ["postgres", "etcd"] {
+        let (node, id) = Members::new(nodes, &format!("main_{kind}")).container(1);
+        nodes.docker(node).ok(&format!("export --output {}/{kind}.tar {id}", directory.display()));
+    }
+    std::os::unix::fs::symlink(fixtures::debian(super::CLIENT_PACKAGES), directory.join("client.tar"))
+        .expect("link the client's image");
+    wait::stdout(Command::new("sync").arg("-f").arg(&directory));
+
+    println!("with Gantry:");
+    let own = measure(&OnGantry(Members::new(nodes, "main_postgres")));
+    // The daemons and their health checks must not slow the baseline down.
+    (1..=SPARE).for_each(|number| nodes.playground().kill_node(number).expect("kill the node"));
+    println!("without Gantry:");
+    let plain = measure(&Plain::start(&directory));
+
+    let cases = [("switchover", own[0], plain[0], 1.2), ("failover", own[1], plain[1], 1.5)];
+    let rows = cases.map(|(name, own, plain, target)| {
+        let ratio = format!("{:.2}", own / plain);
+        vec![name.to_owned(), format!("{own:.0}"), format!("{plain:.0}"), ratio, format!("≤ {target}")]
+    });
+    table(&["case", "Gantry, ms", "without, ms", "ratio", "target"], &rows);
+    assert!(cases.iter().all(|(_, own, plain, target)| own / plain <= *target), "a target is missed");
+}
