@@ -125,6 +125,14 @@ pub fn is_placed(task: &Task) -> bool {
     task.status.state >= TaskState::Assigned && !task.node_id.is_empty()
 }
 
+/// Marks a running task that a restored backup does not know.
+pub(crate) const OUTLIVES_RESTORE_LABEL: &str = "gantry.task.outlives-restore";
+
+/// Returns whether a restore has kept the task only so that its successor waits for it.
+pub(crate) fn outlives_restore(task: &Task) -> bool {
+    task.service_labels.contains_key(OUTLIVES_RESTORE_LABEL)
+}
+
 /// Returns whether a task holds its reservations, meaning that it is assigned and not terminal.
 pub fn holds_resources(task: &Task) -> bool {
     is_placed(task) && !task.status.state.is_terminal()
@@ -248,8 +256,9 @@ pub struct Indexes {
     pub unplaced: NumberSet,
     /// Handles of the tasks that may be prepared but must not start yet.
     pub gated: NumberSet,
-    /// Handles of singleton tasks that are marked for removal but may still be running.
-    pub leaving_singletons: NumberSet,
+    /// Handles of the tasks that are marked for removal but may still be running, and that a singleton or a
+    /// member may have to wait for.
+    pub leaving: NumberSet,
     /// Handles of the tasks that claim cluster volumes and have not terminated.
     pub with_cluster_volumes: NumberSet,
     /// Unresponsive or removed nodes. Their tasks, if any, are eventually orphaned.
@@ -298,8 +307,10 @@ impl Indexes {
         self.task_on_node(index, handle, old, new);
         move_between(&mut self.unplaced, handle, old, new, is_unplaced);
         move_between(&mut self.gated, handle, old, new, is_gated);
-        move_between(&mut self.leaving_singletons, handle, old, new, |task| {
-            task.spec.singleton && task.desired_state == TaskState::Remove && holds_resources(task)
+        move_between(&mut self.leaving, handle, old, new, |task| {
+            task.desired_state == TaskState::Remove
+                && holds_resources(task)
+                && (task.spec.singleton || outlives_restore(task))
         });
         move_between(&mut self.with_cluster_volumes, handle, old, new, |task| {
             !task.cluster_volumes.is_empty() && !task.status.state.is_terminal()

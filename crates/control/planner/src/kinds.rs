@@ -152,6 +152,7 @@ impl Admission for Volume {
                 node = node.as_str()
             ));
         }
+        crate::cluster_volume::check_local_name(state, Self::name_of(name))?;
         // Binding it to the reservation's own node is the way to go on after its data was lost.
         if let Some(holder) = reservation::with_volume(state, Self::name_of(name))
             && holder.spec.node_id != *node

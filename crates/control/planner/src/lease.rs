@@ -11,7 +11,7 @@
 //! Both sides measure only durations, so their clocks do not have to agree.
 
 use crate::change::Change;
-use crate::index::{holds_resources, is_live};
+use crate::index::{OUTLIVES_RESTORE_LABEL, holds_resources, is_live, outlives_restore};
 use crate::object::Object;
 use crate::state::State;
 use gantry_model::id::NodeId;
@@ -70,7 +70,7 @@ pub fn fence(state: &State, node: &NodeId, now: Timestamp) -> Vec<Change> {
 /// task that has ended since the backup is not started again, because only its replacement would wait.
 pub(crate) fn after_restore(restored: &State, present: &State) -> Vec<Task> {
     let is_exclusive = |task: &Task| {
-        let service = restored.service(&task.service_id).filter(|_| task.operation.is_none());
+        let service = restored.service_named(&task.service_name).filter(|_| task.operation.is_none());
         task.needs_lease()
             || !task.cluster_volumes.is_empty()
             || service.is_some_and(|it| it.spec.task_template.singleton || !it.members.is_empty())
@@ -91,6 +91,7 @@ pub(crate) fn after_restore(restored: &State, present: &State) -> Vec<Task> {
     }
     for task in &mut started {
         task.desired_state = TaskState::Remove;
+        task.service_labels.insert(OUTLIVES_RESTORE_LABEL.to_owned(), String::new());
         // The restored state may lack these networks, or have given the addresses to other tasks.
         task.networks_attachments.clear();
     }
@@ -101,13 +102,26 @@ pub(crate) fn after_restore(restored: &State, present: &State) -> Vec<Task> {
     pending.chain(ended).chain(started).collect()
 }
 
-/// If an old task with the same service name may still be running, returns a message explaining why the
-/// singleton `task` must wait. Such an old task can exist after the service was removed and recreated, or
-/// after the service was converted to or from a job.
+/// If an old task with the same service name may still be running, returns a message explaining why `task`, a
+/// singleton or a member, must wait. Such an old task can exist after the service was removed and recreated,
+/// was converted to or from a job, or was restored from a backup.
 pub(crate) fn predecessor(state: &State, task: &Task) -> Option<String> {
-    let mut leaving = state.listed(task.spec.singleton.then_some(&state.indexes.leaving_singletons));
-    let is_other_kind =
-        |old: &Task| old.service_id != task.service_id || old.work.is_some() || task.work.is_some();
-    let old = leaving.find(|old| old.service_name == task.service_name && is_other_kind(old))?;
-    Some(format!("its predecessor {} has not exited yet", old.container_name()))
+    let is_member = || state.service(&task.service_id).is_some_and(|it| it.member(task.slot).is_some());
+    let mut leaving = state.listed((task.spec.singleton || is_member()).then_some(&state.indexes.leaving));
+    let is_in_the_way = |old: &Task| match outlives_restore(old) {
+        // The old task may have no lease, and no user has confirmed that its node is off.
+        true => task.spec.singleton || old.slot == task.slot,
+        false => {
+            task.spec.singleton
+                && (old.service_id != task.service_id || old.work.is_some() || task.work.is_some())
+        }
+    };
+    let old = leaving.find(|old| old.service_name == task.service_name && is_in_the_way(old))?;
+    let reason = format!("its predecessor {} has not exited yet", old.container_name());
+    Some(match state.indexes.silent.contains(&old.node_id) && !old.needs_lease() {
+        true => {
+            format!("{reason}. If node {0} is off, run `gantry node rm {0}`", state.hostname(&old.node_id))
+        }
+        false => reason,
+    })
 }

@@ -10,7 +10,7 @@ use crate::eligibility::is_lost;
 use crate::index::holds_resources;
 use crate::state::State;
 use crate::table::Handle;
-use crate::{member, volume};
+use crate::{lease, member, volume};
 use gantry_model::id::ServiceId;
 use gantry_model::member::{Member, StartReason};
 use gantry_model::node::{Availability, Node, NodeState};
@@ -71,6 +71,9 @@ fn choose(
 ) -> Result<(Arc<Node>, Requirements), Obstacle> {
     let (state, name) = (&draft.state, member::name(service, member.slot));
     let no_data = |reason: String| Obstacle { reason, cause: Some(PendingCause::Volume) };
+    if let Some(reason) = lease::predecessor(state, task) {
+        return Err(no_data(reason));
+    }
     let data = match member.rebinds_volumes {
         true => None,
         false => volume::locate(state, task).map_err(|reason| no_data(reason.to_string()))?,

@@ -14,6 +14,7 @@ use gantry_model::service::ServiceSpec;
 use gantry_model::task::{Task, TaskState};
 use gantry_planner::kinds::{self, PutMode};
 use gantry_planner::{State, cluster_volume, lease, plans, validate};
+use gantry_resources::volume::Volume;
 use gantry_resources::{RawResource, Resource as _, ResourceKey};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -250,6 +251,9 @@ fn a_local_volume_and_a_cluster_volume_cannot_have_the_same_name() {
     site.put("second", |_| {});
     let refused = validate::service_spec(&site.world.state, local("second"), None);
     assert!(refused.unwrap_err().to_string().contains("type=cluster"));
+    let record = RawResource::new(Volume::KIND, "second", &Volume { node_id: node(1), ..Volume::default() });
+    let bound = kinds::put(&site.world.state, &record, PutMode::Apply, site.world.now);
+    assert!(bound.unwrap_err().to_string().contains("it is a cluster volume"));
 }
 
 #[test]
@@ -317,6 +321,48 @@ fn after_a_restore_a_writer_waits_for_the_one_that_the_backup_does_not_know() {
         site.steps(40);
         assert_eq!(writers(&site), 1, "{case}: {}", site.world.table());
         assert!(cluster_volume::find(&site.world.state, "later").is_some());
+    }
+}
+
+#[test]
+fn after_a_restore_a_writer_waits_for_one_without_a_lease_even_if_its_node_is_down() {
+    for (label, is_recreated) in
+        [("stateful", true), ("stateful", false), ("singleton", true), ("singleton", false)]
+    {
+        let (mut site, case) = (Site::new(&["a", "a"]), format!("{label}, recreated: {is_recreated}"));
+        let set =
+            |site: &mut Site, number, to| site.world.change_node(number, |node| node.spec.availability = to);
+        let mut spec = replicated("db", 1);
+        spec.labels.insert(format!("gantry.{label}"), "true".into());
+        set(&mut site, 2, Availability::Pause);
+        let db = site.world.create(spec.clone());
+        site.steps(12);
+        let backup = site.world.state.clone();
+        set(&mut site, 2, Availability::Active);
+        set(&mut site, 1, Availability::Drain);
+        spec.labels.remove("gantry.singleton");
+        if is_recreated {
+            site.world.remove(&db);
+            site.steps(10);
+            site.world.create(spec);
+        } else if label == "stateful" {
+            site.replace_member(&db, 2);
+        } else {
+            site.world.update(&db, |old| old.labels = spec.labels);
+        }
+        site.steps(40);
+        let current = site.world.state.service_named("db").expect("the service").id.clone();
+        assert_eq!(site.world.spread(&current), [0, 1], "{case}");
+
+        site.world.lose(2);
+        site.world.restore(backup);
+        set(&mut site, 1, Availability::Active);
+        site.steps(60);
+        assert_eq!(site.world.spread(&db), [0, 0], "{case}");
+        assert!(site.pending(&db).contains("gantry node rm host2"), "{case}: {}", site.pending(&db));
+        site.world.regain(2);
+        site.steps(40);
+        assert_eq!(site.world.running(&db).len(), 1, "{case}: {}", site.world.table());
     }
 }
 
