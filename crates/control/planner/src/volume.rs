@@ -158,6 +158,15 @@ pub fn reported<'n>(node: &'n Node, name: &str) -> Option<&'n LocalVolume> {
     node.volumes.as_ref()?.get(&inventory_key(name))
 }
 
+/// Returns whether a node has a volume `name` that no replica has ever had.
+pub(crate) fn has_no_id(node: &Node, name: &str) -> bool {
+    match reported(node, name) {
+        Some(LocalVolume::Empty) => true,
+        Some(LocalVolume::Data(id)) => id.is_empty(),
+        Some(LocalVolume::Portable) | None => false,
+    }
+}
+
 /// Returns the data ID of a node's volume. The ID is empty if no task has used the data.
 pub(crate) fn data_id<'n>(node: &'n Node, name: &str) -> Option<&'n str> {
     match reported(node, name)? {

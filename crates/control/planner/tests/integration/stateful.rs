@@ -289,6 +289,24 @@ fn specs_that_would_lose_data_are_rejected() {
 }
 
 #[test]
+fn a_member_is_not_stopped_for_a_node_that_has_an_unrelated_volume_with_its_name() {
+    let mut world = cluster(2);
+    let db = world.deploy_members(database(1, &[]));
+    let other = 3 - world.node_of(&db, 1);
+    let request = gantry_model::plan::PlanRequest::Replace(1, Some(node(other).to_string()));
+    for (found, is_refused) in [(LocalVolume::Empty, true), (LocalVolume::Data("earlier".into()), false)] {
+        world.change_node(other, |node| {
+            node.volumes = Some(BTreeMap::from([(inventory_key("data-1"), found)]).into())
+        });
+        let result = gantry_planner::plans::apply(&world.state, "db", &request, world.now);
+        assert_eq!(
+            result.is_err_and(|error| error.to_string().contains("unrelated volume data-1")),
+            is_refused
+        );
+    }
+}
+
+#[test]
 fn a_user_can_remove_a_volume_with_a_members_name_until_the_member_has_had_it() {
     let mut world = cluster(1);
     world.create(database(1, &[]));

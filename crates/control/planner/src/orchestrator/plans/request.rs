@@ -78,7 +78,12 @@ pub fn apply(state: &State, service: &str, request: &PlanRequest, now: Timestamp
 fn check_destination(state: &State, service: &Service, slot: u64, node: &Node) -> Result<()> {
     let is_own = service.member(slot).is_some_and(|member| member.node_id == node.id);
     let probe = Task { slot, ..volume::first_task(state, &service.spec) };
-    match scheduler::why_not(state, &probe, node).filter(|_| !is_own) {
+    // A member's earlier volumes have an ID. Another one may have another owner, and could not be set aside.
+    let mut volumes = probe.spec.mounts().iter().filter_map(|mount| probe.replica().bound_volume(mount));
+    let in_the_way = volumes
+        .find(|name| volume::has_no_id(node, name))
+        .map(|name| format!("it has an unrelated volume {name}. Remove that volume first"));
+    match in_the_way.or_else(|| scheduler::why_not(state, &probe, node)).filter(|_| !is_own) {
         Some(reason) => refuse(format!(
             "cannot replace member {} on node {}: {reason}",
             member::name(service, slot),
