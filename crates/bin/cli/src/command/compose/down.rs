@@ -234,9 +234,12 @@ async fn remove_singles(name: &str, context: &Context) -> Result<()> {
 async fn clear_nodes(name: &str, context: &Context) {
     let nodes = Nodes::all(context).await.unwrap_or_default();
     let clear = |node: Context| async move {
-        if let Err(error) = remove_singles(name, &node).await {
-            message!("WARNING: failed to remove the one-off containers of {name}: {}", error.sentence());
-        } else if let Err(error) = wait_gone(name, &[], &node).await {
+        if let Err(error) = async {
+            remove_singles(name, &node).await?;
+            wait_gone(name, &[], &node).await
+        }
+        .await
+        {
             message!("WARNING: containers of {name} may still be running: {}", error.sentence());
         }
     };
