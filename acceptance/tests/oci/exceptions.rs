@@ -54,6 +54,7 @@ pub const EXCEPTIONS: &[Exception] = &[
         properties: &[
             "config/domainname",
             "config/mounts/idmap",
+            "config/mounts/idmap/of_earlier_mount",
             "config/process/scheduler/batch",
             "config/process/scheduler/unknown",
             "config/process/ioPriority",
@@ -208,6 +209,18 @@ pub const EXCEPTIONS: &[Exception] = &[
             "command/log/text",
             "command/debug",
         ],
+    },
+    Exception {
+        runtime: Runtime::Crun,
+        certainty: Certainty::Always,
+        reason: "crun 1.8.1 opens the source of an ID-mapped mount before it makes any mount",
+        properties: &["config/mounts/idmap/of_earlier_mount"],
+    },
+    Exception {
+        runtime: Runtime::Crun,
+        certainty: Certainty::Always,
+        reason: "crun's `exec --cap` gives no capability to a user other than root",
+        properties: &["command/exec/cap/ambient"],
     },
     Exception {
         runtime: Runtime::Crun,

@@ -25,6 +25,7 @@ pub const PROPERTIES: &[Property] = &[
     property("command/exec/user", "`--user` sets the user", user),
     property("command/exec/additional_gids", "`--additional-gids` adds groups", groups),
     property("command/exec/cap", "`--cap` adds a capability", cap),
+    property("command/exec/cap/ambient", "`--cap` makes an inheritable capability ambient", ambient_cap),
     property("command/exec/no_new_privs", "`--no-new-privs` is set", no_new_privs),
     property("command/exec/process", "`--process` reads the process from a file", process_file),
     property("command/exec/detach", "`--detach` returns early and `--pid-file` records the PID", detach),
@@ -126,6 +127,17 @@ fn cap(lab: &Fixture) {
     }
     // CVE-2022-29162.
     assert_eq!(after["inheritable"], before["inheritable"]);
+}
+
+fn ambient_cap(lab: &Fixture) {
+    let mut bundle = lab.bundle();
+    let one = json!(["CAP_SYSLOG"]);
+    bundle.config["process"]["capabilities"] = json!({ "bounding": one, "inheritable": one });
+    bundle.waiting(&[]);
+    let seen = bundle.exec_seen(&["--cap", "CAP_SYSLOG", "--cap", "CAP_KILL", "--user", "1000"], &["look"]);
+    for set in ["effective", "ambient"] {
+        assert_eq!(seen["look"]["capabilities"][set], one, "{set}");
+    }
 }
 
 fn no_new_privs(lab: &Fixture) {

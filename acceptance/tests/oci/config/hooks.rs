@@ -17,6 +17,7 @@ pub const PROPERTIES: &[Property] = &[
         "a hook gets its `args` and `env`, including `args[0]`",
         args_and_env,
     ),
+    property("config/hooks/env/absent", "a hook without `env` has the runtime's environment", env_of_runtime),
     property("config/hooks/timeout", "a hook that exceeds `timeout` is killed and fails", timeout),
     property("config/hooks/path/relative", "a `path` that is not absolute, or missing, is rejected", path),
     property(
@@ -166,6 +167,20 @@ fn args_and_env(lab: &Fixture) {
     let mut env: Vec<String> = serde_json::from_value(line["env"].clone()).unwrap();
     env.sort();
     assert_eq!(env, ["ONE=1", "TWO=b c"]);
+}
+
+fn env_of_runtime(lab: &Fixture) {
+    let mut bundle = lab.bundle();
+    for point in ["prestart", "createRuntime", "poststart", "poststop"] {
+        host_hook(&mut bundle, point, point);
+    }
+    bundle.probe(&["look"]).save();
+    bundle.finish(bundle.command(&["run", &bundle.id]).env("COLOUR", "green")).ok();
+    let lines = bundle.recorded(&PathBuf::from(bundle.record()));
+    assert_eq!(lines.len(), 4);
+    for line in lines {
+        assert!(line["env"].as_array().unwrap().contains(&"COLOUR=green".into()), "{line}");
+    }
 }
 
 fn timeout(lab: &Fixture) {

@@ -29,6 +29,16 @@ pub const PROPERTIES: &[Property] = &[
         "a bind source can be inside an earlier mount",
         of_earlier_mount,
     ),
+    property(
+        "config/mounts/source/covered",
+        "a bind source in the image is covered by an earlier mount",
+        covered_source,
+    ),
+    property(
+        "config/mounts/idmap/of_earlier_mount",
+        "the source of an ID-mapped mount can be inside an earlier mount",
+        idmap_of_earlier_mount,
+    ),
     property("config/mounts/rbind_and_bind", "`bind` with `rbind` includes submounts", rbind_and_bind),
     property(
         "config/mounts/propagation/this",
@@ -84,6 +94,35 @@ fn of_earlier_mount(lab: &Fixture) {
     let inside = bundle.root("/first/below").to_string_lossy().into_owned();
     bundle.mount("/second", "bind", &inside, &["bind"]);
     assert_eq!(bundle.probe(&["read", "/second/file"]).seen()["read"]["/second/file"], "found");
+}
+
+fn covered_source(lab: &Fixture) {
+    let mut bundle = lab.bundle();
+    fs::create_dir(bundle.root("/a")).unwrap();
+    let inside = bundle.root("/a").to_string_lossy().into_owned();
+    bundle.mount("/a", "tmpfs", "tmpfs", &[]).mount("/b", "bind", &inside, &["bind"]);
+    assert_eq!(at(&bundle.look(), "/b")["type"], "tmpfs");
+}
+
+fn idmap_of_earlier_mount(lab: &Fixture) {
+    for (first_host_id, seen_uid) in [(None, 100_007), (Some(100_000), 7)] {
+        let mut bundle = lab.bundle();
+        if let Some(id) = first_host_id {
+            bundle.user_namespace(id);
+        }
+        let source = bundle.beside("source");
+        fs::create_dir_all(source.join("below")).unwrap();
+        fs::write(source.join("below/file"), "").unwrap();
+        bundle.mount("/tmp/first", "bind", &source.to_string_lossy(), &["bind"]);
+        let map = json!([{ "containerID": 0, "hostID": 100_007, "size": 1 }]);
+        let inside = bundle.root("/tmp/first/below");
+        bundle.mount_as(json!({
+            "destination": "/tmp/second", "type": "bind", "source": inside, "options": ["bind", "idmap"],
+            "uidMappings": map, "gidMappings": map,
+        }));
+        let seen = bundle.probe(&["stat", "/tmp/second/file"]).seen();
+        assert_eq!(seen["stat"]["/tmp/second/file"]["uid"], seen_uid);
+    }
 }
 
 fn rbind_and_bind(lab: &Fixture) {

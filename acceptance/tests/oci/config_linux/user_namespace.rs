@@ -23,6 +23,7 @@ pub const PROPERTIES: &[Property] = &[
         mounts,
     ),
     property("linux/uidMappings/devices", "the default devices work in a user namespace", devices),
+    property("linux/uidMappings/ptmx", "a listed /dev/ptmx still belongs to the container's devpts", ptmx),
     property(
         "linux/uidMappings/capabilities",
         "capabilities are those of the user namespace only",
@@ -115,6 +116,13 @@ fn devices(lab: &Fixture) {
     for call in ["write:/dev/null:x", "device:/dev/zero", "device:/dev/urandom"] {
         assert_eq!(seen["try"][call], "ok", "{call}");
     }
+}
+
+fn ptmx(lab: &Fixture) {
+    let mut bundle = lab.bundle();
+    bundle.config["linux"]["devices"] = json!([{ "path": "/dev/ptmx", "type": "c", "major": 5, "minor": 2 }]);
+    let seen = bundle.user_namespace(100_000).probe(&["try", "open:/dev/ptmx"]).seen();
+    assert_eq!(seen["try"]["open:/dev/ptmx"], "ok");
 }
 
 fn capabilities(lab: &Fixture) {

@@ -25,6 +25,8 @@ pub enum FromInit {
     /// The intermediate process has created a time namespace and is waiting for the runtime to write the
     /// clock offsets.
     AwaitOffsets,
+    /// Init has opened the source of an ID-mapped mount and is waiting for the runtime to apply the mappings.
+    AwaitMountIds(OwnedFd),
     /// The intermediate process has spawned the container's init process.
     FirstProcess {
         /// PID of the init process in the runtime's PID namespace.
@@ -111,6 +113,7 @@ impl Channel {
             FromInit::AwaitHooks => send(self.fd.as_fd(), b"h", None),
             FromInit::AwaitIds => send(self.fd.as_fd(), b"m", None),
             FromInit::AwaitOffsets => send(self.fd.as_fd(), b"o", None),
+            FromInit::AwaitMountIds(tree) => send(self.fd.as_fd(), b"i", Some(tree.as_fd())),
             FromInit::FirstProcess { pid, pidfd } => {
                 let mut packet = vec![b'p'];
                 packet.extend(pid.to_ne_bytes());
@@ -153,6 +156,7 @@ impl Channel {
             Some((b'h', _)) => Some(FromInit::AwaitHooks),
             Some((b'm', _)) => Some(FromInit::AwaitIds),
             Some((b'o', _)) => Some(FromInit::AwaitOffsets),
+            Some((b'i', _)) => Some(FromInit::AwaitMountIds(fd.ok_or(io::ErrorKind::InvalidData)?)),
             Some((b'p', pid)) => {
                 let (Some(pidfd), Ok(pid)) = (fd, pid.try_into().map(i32::from_ne_bytes)) else {
                     return Err(io::Error::from(io::ErrorKind::InvalidData));

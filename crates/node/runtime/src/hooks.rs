@@ -17,6 +17,7 @@ use crate::{
     error::{Error, Result},
     log,
     oci::{Hook, Hooks, State},
+    protect,
 };
 
 /// Validates the hook configuration.
@@ -49,13 +50,13 @@ pub fn check(hooks: &Hooks) -> Result<()> {
     Ok(())
 }
 
-/// Runs hooks in order, stopping at the first failure.
+/// Runs hooks in order, stopping at the first failure. A hook without its own environment gets the runtime's.
 ///
 /// # Errors
 ///
 /// Returns [`Error::Hook`] if a hook cannot be started, exits unsuccessfully or times out.
 pub fn run(point: &'static str, hooks: &[Hook], state: &State) -> Result<()> {
-    hooks.iter().try_for_each(|hook| run_one(point, hook, state, &[]))
+    hooks.iter().try_for_each(|hook| run_one(point, hook, state, None))
 }
 
 /// Runs hooks inside the container, like [`run`]. A hook without its own environment gets `env`.
@@ -64,15 +65,15 @@ pub fn run(point: &'static str, hooks: &[Hook], state: &State) -> Result<()> {
 ///
 /// Returns [`Error::Hook`] if a hook cannot be started, exits unsuccessfully or times out.
 pub fn run_inside(point: &'static str, hooks: &[Hook], state: &State, env: &[String]) -> Result<()> {
-    hooks.iter().try_for_each(|hook| run_one(point, hook, state, env))
+    hooks.iter().try_for_each(|hook| run_one(point, hook, state, Some(env)))
 }
 
 /// Runs all hooks even if some fail, as the specification requires for poststop. Returns the failures.
 pub fn run_all(point: &'static str, hooks: &[Hook], state: &State) -> Vec<Error> {
-    hooks.iter().filter_map(|hook| run_one(point, hook, state, &[]).err()).collect()
+    hooks.iter().filter_map(|hook| run_one(point, hook, state, None).err()).collect()
 }
 
-fn run_one(point: &'static str, hook: &Hook, state: &State, env: &[String]) -> Result<()> {
+fn run_one(point: &'static str, hook: &Hook, state: &State, env: Option<&[String]>) -> Result<()> {
     let fail = |problem: String| Error::Hook { point, path: hook.path.clone(), problem };
     let failed = |error: io::Error| fail(error.to_string());
     log::debug(|| format!("running {point} hook {}", hook.path.display()));
@@ -81,9 +82,12 @@ fn run_one(point: &'static str, hook: &Hook, state: &State, env: &[String]) -> R
         std::os::unix::process::CommandExt::arg0(&mut command, name);
         command.args(args);
     }
-    let env = if hook.env.is_empty() { env } else { &hook.env };
-    let env = env.iter().filter_map(|entry| entry.split_once('='));
-    command.env_clear().envs(env).stdout(Stdio::null()).stderr(Stdio::piped());
+    match if hook.env.is_empty() { env } else { Some(hook.env.as_slice()) } {
+        Some(env) => command.env_clear().envs(env.iter().filter_map(|entry| entry.split_once('='))),
+        // The hook may call gantry-runtime, which must not inherit this marker.
+        None => command.env_remove(protect::PROTECTED_ENV),
+    };
+    command.stdout(Stdio::null()).stderr(Stdio::piped());
     command.stdin(state_file(state).map_err(failed)?);
     let mut child = process::with_fresh_signals(&mut command).spawn().map_err(failed)?;
     let deadline = hook.timeout.map(|seconds| Instant::now() + Duration::from_secs(u64::from(seconds)));

@@ -114,7 +114,7 @@ fn prepare(plan: &mut Plan, channel: &Channel) -> Result<(Option<OwnedFd>, Pendi
     }
     let mut cgroups = cgroups::CgroupJoiner::new(plan, channel);
     let mut rootfs = Rootfs::attach(plan)?;
-    rootfs.mount_all(plan, &mut cgroups)?;
+    rootfs.mount_all(plan, &mut cgroups, channel)?;
     rootfs.devices(plan)?;
     let linux = plan.spec.linux.clone().unwrap_or_default();
     let terminal = open_terminal(plan, &rootfs)?;
@@ -216,7 +216,8 @@ fn run_create_hooks(plan: &Plan, channel: &Channel) -> Result<()> {
     }
     channel.report(&FromInit::AwaitHooks).context(|| "request hooks".to_owned())?;
     channel.expect(ToInit::HooksDone).context(|| "wait for hooks".to_owned())?;
-    hooks::run("createContainer", &hooks.create_container, &state(plan, Status::Creating))
+    // Processes that share the PID namespace could read the runtime's environment from these hooks.
+    hooks::run_inside("createContainer", &hooks.create_container, &state(plan, Status::Creating), &[])
 }
 
 /// Returns whether any hooks must run before pivot_root.

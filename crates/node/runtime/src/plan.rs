@@ -27,7 +27,7 @@ use crate::{
     oci::{Capabilities, Linux, Spec},
     priority::Priority,
 };
-pub use mounts::{Overlay, PlannedMount, RootSource, mount_overlay, rootfs_path};
+pub use mounts::{MountIds, Overlay, PlannedMount, RootSource, mount_overlay, rootfs_path};
 pub use namespaces::{JoinedNamespace, NamespacePlan, flag_of, joined, path_of};
 pub use process::check_process;
 use sysctls::Sysctl;

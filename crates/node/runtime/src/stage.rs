@@ -145,7 +145,13 @@ fn serve_stage(stage: &Child, channel: &Channel, maps: Option<&IdMaps>, offsets:
             }
             Some(FromInit::FirstProcess { pid, pidfd }) => return Ok(Child { pid, pidfd }),
             Some(FromInit::Failed(failure)) => return Err(Error::Child(failure)),
-            Some(FromInit::AwaitHooks | FromInit::Ready(_) | FromInit::Listener(_)) | None => {
+            Some(
+                FromInit::AwaitHooks
+                | FromInit::AwaitMountIds(_)
+                | FromInit::Ready(_)
+                | FromInit::Listener(_),
+            )
+            | None => {
                 return Err(Error::ChildGone { during: "namespace setup", how: "no error reported".into() });
             }
         }

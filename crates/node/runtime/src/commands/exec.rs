@@ -110,8 +110,9 @@ fn process_of(options: &Options, of_container: Option<Process>) -> Result<Proces
     if !options.caps.is_empty() {
         let sets = process.capabilities.get_or_insert_default();
         for cap in &options.caps {
-            // Leave out the inheritable set, and therefore the ambient set (CVE-2022-29162).
-            for set in [&mut sets.bounding, &mut sets.effective, &mut sets.permitted] {
+            // Leave out the inheritable set (CVE-2022-29162). The capability therefore becomes ambient only
+            // if the container already lists it as inheritable.
+            for set in [&mut sets.bounding, &mut sets.effective, &mut sets.permitted, &mut sets.ambient] {
                 set.push(cap.clone());
             }
         }

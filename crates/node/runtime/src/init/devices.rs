@@ -91,6 +91,10 @@ impl Rootfs {
                 // A mount overrides this device, for example /dev/urandom at /dev/random.
                 continue;
             }
+            if Path::new(&device.path) == Path::new("/dev/ptmx") && self.root.exists("/dev/pts/ptmx") {
+                // This path becomes a symlink into the container's devpts, which could not replace a mount.
+                continue;
+            }
             let node = Node::from_device(&device)?;
             // Device nodes cannot be created in a user namespace, but FIFOs can.
             let bound = is_in_user_namespace(plan) && node.kind != FileType::Fifo;

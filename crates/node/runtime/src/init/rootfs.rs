@@ -17,6 +17,7 @@ use rustix::fs::{FileType, Mode, OFlags};
 
 use super::{cgroups, copy_up, devices::is_in_user_namespace, host_view};
 use crate::{
+    channel::{Channel, FromInit, ToInit},
     error::{Context, Error, Failure, Result},
     mount_options::Kind,
     null,
@@ -88,10 +89,15 @@ impl Rootfs {
     }
 
     /// Creates the planned mounts in order.
-    pub fn mount_all(&mut self, plan: &mut Plan, cgroups: &mut cgroups::CgroupJoiner<'_>) -> Result<()> {
+    pub fn mount_all(
+        &mut self,
+        plan: &mut Plan,
+        cgroups: &mut cgroups::CgroupJoiner<'_>,
+        channel: &Channel,
+    ) -> Result<()> {
         for mut mount in std::mem::take(&mut plan.mounts) {
             let words = format!("mount {} to {}", mount_name(&mount), mount.destination);
-            let done = self.mount_any(&mut mount, plan, cgroups);
+            let done = self.mount_any(&mut mount, plan, cgroups, channel);
             done.map_err(|error| error_in(&words, error))?;
         }
         Ok(())
@@ -102,9 +108,18 @@ impl Rootfs {
         mount: &mut PlannedMount,
         plan: &Plan,
         cgroups: &mut cgroups::CgroupJoiner<'_>,
+        channel: &Channel,
     ) -> Result<()> {
         check_proc(mount)?;
         self.open(mount)?;
+        if let (Some(_), Some((tree, _))) = (&mount.late_ids, &mount.tree) {
+            // The runtime reports that the cgroups are ready before it answers any request.
+            cgroups.join()?;
+            let words = || "wait for the ID mappings".to_owned();
+            let tree = tree.as_fd().try_clone_to_owned().context(words)?;
+            channel.report(&FromInit::AwaitMountIds(tree)).context(words)?;
+            channel.expect(ToInit::IdsMapped).context(words)?;
+        }
         match (mount.options.kind, mount.kind.as_str()) {
             (Kind::Remount, _) => self.remount(mount),
             (Kind::New, "cgroup" | "cgroup2") => {

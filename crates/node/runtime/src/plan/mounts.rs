@@ -4,6 +4,7 @@
 use std::{
     os::fd::{AsFd, OwnedFd},
     path::{Component, Path, PathBuf},
+    sync::Arc,
 };
 
 use gantry_linux::{
@@ -68,6 +69,31 @@ pub struct PlannedMount {
     pub options: Options,
     /// The opened bind mount source and whether it is a directory.
     pub tree: Option<(DetachedMount, bool)>,
+    /// The ID mappings of a source inside the rootfs. Init opens the source and the runtime applies the
+    /// mappings, because init may lack the privileges.
+    pub late_ids: Option<MountIds>,
+}
+
+/// The ID mappings of a bind mount.
+#[derive(Debug, Clone)]
+pub struct MountIds {
+    /// The source and the destination, for errors.
+    name: String,
+    depth: Depth,
+    /// A user namespace that has the mappings.
+    namespace: Arc<OwnedFd>,
+}
+
+impl MountIds {
+    /// Applies the mappings. The kernel allows this only while the mount is detached (mount_setattr(2)).
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file system does not support ID-mapped mounts or the caller lacks the privileges.
+    pub fn apply(&self, tree: &DetachedMount) -> Result<()> {
+        let words = || format!("apply ID mappings to {}", self.name);
+        tree.map_ids(self.depth, self.namespace.as_fd()).context(words)
+    }
 }
 
 impl PlannedMount {
@@ -207,11 +233,9 @@ fn plan_one(
     };
     check_options(&destination, &kind, &options)?;
     let path = bundle.join(&source);
-    let maps_ids =
-        options.map_ids.is_some() || !mount.uid_mappings.is_empty() || !mount.gid_mappings.is_empty();
-    // Only the runtime can apply ID mappings, so these mounts cannot be deferred to init.
-    let inside = if maps_ids { None } else { path_inside(bundle, spec, &path) };
-    let mut planned = PlannedMount { destination, kind, source, path, inside, options, tree: None };
+    let inside = path_inside(bundle, spec, &path);
+    let mut planned =
+        PlannedMount { destination, kind, source, path, inside, options, tree: None, late_ids: None };
     // The image controls the symlinks in a source inside the rootfs, so init resolves it within the root.
     if planned.inside.is_none() {
         match planned.open() {
@@ -219,7 +243,7 @@ fn plan_one(
             other => other?,
         }
     }
-    map_ids(&planned, mount, namespaces, maps)?;
+    map_ids(&mut planned, mount, namespaces, maps)?;
     Ok(planned)
 }
 
@@ -244,10 +268,9 @@ fn check_options(destination: &str, kind: &str, options: &Options) -> Result<()>
     Ok(())
 }
 
-/// Applies ID mappings to a mount. The kernel allows this only while the mount is detached
-/// (mount_setattr(2)).
+/// Applies ID mappings to a mount, or saves them until init has opened the source.
 fn map_ids(
-    planned: &PlannedMount,
+    planned: &mut PlannedMount,
     mount: &oci::Mount,
     namespaces: &NamespacePlan,
     cache: &mut idmap::Cache,
@@ -259,21 +282,28 @@ fn map_ids(
     if !matches!(planned.options.kind, Kind::Bind(_)) {
         return Err(refuse("ID mappings are supported for bind mounts only"));
     }
-    let Some((tree, _)) = &planned.tree else {
+    if planned.tree.is_none() && planned.inside.is_none() {
         return Err(refuse("an unprivileged user cannot create ID-mapped mounts"));
+    }
+    let namespace = match (&namespaces.maps, namespaces.joined(Namespaces::USER)) {
+        _ if own => {
+            cache.namespace_with(&IdMaps::new("mounts", &mount.uid_mappings, &mount.gid_mappings)?)?
+        }
+        (Some(maps), _) => cache.namespace_with(maps)?,
+        (None, Some(joined)) => &joined.fd,
+        (None, None) => {
+            return Err(refuse(
+                "the idmap option requires either explicit mappings on the mount or a user namespace for the \
+                 container",
+            ));
+        }
     };
-    let words = || format!("apply ID mappings to {} at {}", planned.source, planned.destination);
-    let apply = |namespace: &OwnedFd| tree.map_ids(depth, namespace.as_fd()).context(words);
-    if own {
-        let maps = IdMaps::new("mounts", &mount.uid_mappings, &mount.gid_mappings)?;
-        return apply(cache.namespace_with(&maps)?);
+    let namespace = namespace.try_clone().context(|| "duplicate the namespace file descriptor".to_owned())?;
+    let name = format!("{} at {}", planned.source, planned.destination);
+    let ids = MountIds { name, depth, namespace: Arc::new(namespace) };
+    match &planned.tree {
+        Some((tree, _)) => ids.apply(tree)?,
+        None => planned.late_ids = Some(ids),
     }
-    match (&namespaces.maps, namespaces.joined(Namespaces::USER)) {
-        (Some(maps), _) => apply(cache.namespace_with(maps)?),
-        (None, Some(joined)) => apply(&joined.fd),
-        (None, None) => Err(refuse(
-            "the idmap option requires either explicit mappings on the mount or a user namespace for the \
-             container",
-        )),
-    }
+    Ok(())
 }
