@@ -8,7 +8,7 @@ use std::{
 };
 
 use gantry_linux::{
-    cgroup::{Cgroup, Hierarchies, Layout, Limits},
+    cgroup::{Cgroup, Hierarchies, Layout, Limits, Version},
     namespace::{self, Namespaces},
     process::{self, Child, Cloned, Termination, WaitMode},
 };
@@ -21,7 +21,7 @@ use crate::{
     init, limits, log,
     network_devices::{self, MovedDevices, PlannedDevice},
     oci::{Hook, Spec, State, Status},
-    plan::{CgroupManager, LaunchOptions, Plan},
+    plan::{CgroupManager, LaunchOptions, MountIds, Plan},
     priority::Priority,
     resctrl, rootless,
     seccomp_agent::{self, Agent},
@@ -243,7 +243,7 @@ pub fn cgroup_path(id: &str, spec: &Spec) -> String {
 }
 
 /// Expands a slice name to its path: `a-b.slice` is nested in `a.slice` (systemd.slice(5)).
-fn slice_path(slice: &str) -> String {
+pub fn slice_path(slice: &str) -> String {
     let stem = slice.trim_end_matches(".slice");
     let mut path = String::new();
     let mut name = String::new();
@@ -257,6 +257,18 @@ fn slice_path(slice: &str) -> String {
         path.push_str(".slice");
     }
     path
+}
+
+/// Enables the `hugetlb` controller in all ancestors of a v2 cgroup. systemd does not manage this controller,
+/// so the cgroups that it creates lack it.
+fn enable_hugetlb(group: &Cgroup) {
+    for dir in group.dirs().iter().filter(|dir| dir.version == Version::V2) {
+        let ancestors = dir.path.ancestors().skip(1).take_while(|path| path.starts_with(&dir.mount));
+        for path in Vec::from_iter(ancestors).into_iter().rev() {
+            // If the controller is still missing, setting the limit fails.
+            let _ = fs::write(path.join("cgroup.subtree_control"), "+hugetlb");
+        }
+    }
 }
 
 fn launch(plan: Plan, group: &Cgroup, scope: Option<&Scope>) -> Result<(Child, Channel)> {
@@ -316,6 +328,8 @@ struct ParentSetup {
     devices: Vec<PlannedDevice>,
     /// The existing network namespace that the container joins, if any.
     network: Option<OwnedFd>,
+    /// ID mappings for the mounts that init opens, in the order of the mounts.
+    mount_ids: std::vec::IntoIter<MountIds>,
 }
 
 impl ParentSetup {
@@ -330,7 +344,9 @@ impl ParentSetup {
                 joined.fd.try_clone().context(|| "duplicate the namespace file descriptor".to_owned())
             })
             .transpose()?;
-        Ok(ParentSetup { user_namespace: namespaces.has_user(), maps, devices, network })
+        let mount_ids: Vec<MountIds> = plan.mounts.iter().filter_map(|it| it.late_ids.clone()).collect();
+        let mount_ids = mount_ids.into_iter();
+        Ok(ParentSetup { user_namespace: namespaces.has_user(), maps, devices, network, mount_ids })
     }
 }
 
@@ -389,6 +405,9 @@ impl Creation<'_> {
             group.make(rdt, child.pid)?;
         }
         self.group.create().map_err(cgroup_error)?;
+        if !self.limits.huge_pages.is_empty() {
+            enable_hugetlb(self.group);
+        }
         rootless::apply(self.group, self.limits, &self.record.id)?;
         if self.inside.user_namespace {
             self.group.add_v1(child.pid).map_err(cgroup_error)?;
@@ -446,6 +465,14 @@ impl Creation<'_> {
                     if let Some(site) = seccomp_agent::AgentConfig::from_seccomp(seccomp)? {
                         site.connect(child.pid, self.record.state(Status::Creating))?.give(&listener)?;
                     }
+                }
+                Some(FromInit::AwaitMountIds(tree)) => {
+                    let unexpected =
+                        || Error::ChildGone { during: "creation", how: "unexpected message".into() };
+                    self.inside.mount_ids.next().ok_or_else(unexpected)?.apply(&tree.into())?;
+                    channel
+                        .notify(ToInit::IdsMapped)
+                        .context(|| "notify the init process that a mount is mapped".to_owned())?;
                 }
                 Some(FromInit::Ready(terminal)) => return Ok(terminal),
                 Some(FromInit::Failed(failure)) => return Err(Error::Child(failure)),
@@ -595,7 +622,11 @@ pub fn delete(store: &Store, record: &Record, group: &Cgroup) -> Result<()> {
         Owner::Monitor => poststop_hooks(&record.bundle),
     };
     let ungrouped = record.resctrl.as_ref().map_or(Ok(()), resctrl::Group::remove);
-    let stopped = record.scope.as_ref().map_or(Ok(()), Scope::stop);
+    let stopped = record.scope.as_ref().map_or(Ok(()), |scope| {
+        // systemd would wait 90 seconds for a process that ignores SIGTERM. `end` reports a failure.
+        let _ = group.kill_all();
+        scope.stop()
+    });
     // Without a private PID namespace, other processes can outlive init.
     let cleaned = group.end().map_err(cgroup_error);
     let removed = store.remove(&record.id);

@@ -24,6 +24,9 @@ use crate::{error::Error, inherited_fds, program};
 /// Internal flag that tells a re-executed child to set `LISTEN_PID` and exec the command.
 const ACTIVATED: &str = "--activated";
 
+/// Flag that runs no command. The process only holds the namespaces of a Kubernetes pod.
+pub const PAUSE: &str = "--pause";
+
 /// Runs the container's command and returns the command's exit code. In a serverless function container,
 /// environment variables can select one of the modes in the `function` module.
 pub fn run(args: Vec<OsString>) -> i32 {
@@ -39,6 +42,9 @@ pub fn run(args: Vec<OsString>) -> i32 {
             &Command::new(program).args(rest).env("LISTEN_PID", std::process::id().to_string()).exec(),
         );
     }
+    if args == [PAUSE] {
+        return pause().map_or_else(|error| failed("wait for signals", error), |()| 0);
+    }
     let port = std::env::var(LISTEN_ENV).ok().and_then(|port| port.parse().ok());
     if let Some(port) = port {
         return function::hold(port)
@@ -51,6 +57,21 @@ pub fn run(args: Vec<OsString>) -> i32 {
         Ok(Some(variables)) => run_with(args, variables),
         Ok(None) => 0,
         Err(error) => failed("read the invocation's environment", error),
+    }
+}
+
+/// Reaps the orphans of a shared PID namespace for ever. Only SIGKILL from outside ends the process, because
+/// its exit would kill every container of the pod.
+fn pause() -> io::Result<()> {
+    let signals = SignalFd::new(&[libc::SIGCHLD])?;
+    loop {
+        match poll(&mut [PollFd::new(&signals, PollFlags::IN)], None) {
+            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Err(error) => return Err(error.into()),
+        }
+        while signals.next()?.is_some() {
+            reap(0)?;
+        }
     }
 }
 

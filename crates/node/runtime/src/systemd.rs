@@ -58,6 +58,13 @@ impl Scope {
         Ok(Scope { unit, slice: slice.to_owned() })
     }
 
+    /// Returns the `linux.cgroupsPath` that names this scope.
+    pub fn cgroups_path(&self) -> String {
+        let stem = self.unit.trim_end_matches(".scope");
+        let (prefix, name) = stem.split_once('-').unwrap_or(("", stem));
+        format!("{}:{prefix}:{name}", self.slice)
+    }
+
     /// Creates the scope containing process `pid` and waits for the job to finish.
     ///
     /// # Errors

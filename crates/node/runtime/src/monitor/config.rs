@@ -86,6 +86,9 @@ pub enum RuntimeChoice {
     Own {
         /// The runtime's state directory.
         root: PathBuf,
+        /// Create the container's cgroup as a systemd scope.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        systemd_cgroup: bool,
     },
     /// An external runtime with a runc-compatible CLI.
     External {
@@ -111,6 +114,11 @@ pub enum LogConfig {
         max_size: u64,
         /// Number of files to keep, including the current one. 0 is treated as 1.
         max_file: u32,
+    },
+    /// The format of Kubernetes' CRI. The kubelet rotates the file.
+    Cri {
+        /// Path of the log file.
+        path: PathBuf,
     },
 }
 

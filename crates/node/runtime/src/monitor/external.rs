@@ -2,18 +2,27 @@
 //! the container process. The monitor is a subreaper, so the monitor then becomes the parent of that process.
 
 use std::{
-    fs, io,
-    os::fd::{AsFd, OwnedFd},
+    fs,
+    io::{self, Seek},
+    os::{
+        fd::{AsFd, OwnedFd},
+        unix::fs::MetadataExt,
+    },
     path::{Path, PathBuf},
-    process::{Command, Stdio as CommandStdio},
+    process::Command,
 };
 
-use rustix::net::{SocketFlags, SocketType};
+use rustix::{
+    fs::{MemfdFlags, OFlags},
+    net::{SocketFlags, SocketType},
+    process::WaitOptions,
+};
 
 use super::Restore;
 use crate::{
     channel,
     error::{Context, Error, Result},
+    null,
     plan::Stdio,
     protect, start_socket,
 };
@@ -31,6 +40,15 @@ pub struct External {
     pub dir: PathBuf,
     /// Checkpoint to restore the container from, if any.
     pub restore: Option<Restore>,
+}
+
+/// Returns whether a runtime runs the container in a sandbox such as gVisor's or a virtual machine. The
+/// process `pid` is then the sandbox, whose root is not the file system that is mounted at `rootfs`.
+pub fn is_sandboxed(rootfs: &Path, pid: i32) -> bool {
+    match (fs::metadata(rootfs), fs::metadata(format!("/proc/{pid}/root"))) {
+        (Ok(mounted), Ok(root)) => mounted.dev() != root.dev(),
+        _ => false,
+    }
 }
 
 /// Name of the console socket in the monitor directory.
@@ -106,7 +124,9 @@ impl External {
             }
             _ => {
                 command.arg("--console-socket").arg(self.dir.join(CONSOLE_SOCKET));
-                command.stdin(CommandStdio::null()).stdout(CommandStdio::null()).stderr(CommandStdio::null());
+                // Some runtimes give their standard streams to the container's user with fchown(2).
+                let null = || null::open(OFlags::RDWR);
+                command.stdin(null()?).stdout(null()?).stderr(null()?);
                 // Remove a stale socket left by a killed monitor.
                 let _ = fs::remove_file(self.dir.join(CONSOLE_SOCKET));
                 let listener = start_socket::listen_in(
@@ -148,27 +168,48 @@ impl External {
 
     /// Runs `start`, unless the container was restored.
     pub fn start(&self, id: &str) -> Result<()> {
-        if self.restore.is_some() { Ok(()) } else { self.simple("start", &[id]) }
-    }
-
-    /// Runs `delete --force`.
-    pub fn delete(&self, id: &str) -> Result<()> {
-        self.simple("delete", &["--force", id])
-    }
-
-    fn simple(&self, name: &'static str, operands: &[&str]) -> Result<()> {
-        let output = self
-            .command()
-            .arg(name)
-            .args(operands)
-            .stdin(CommandStdio::null())
-            .output()
-            .context(|| format!("run {}", self.path.display()))?;
-        if output.status.success() {
+        if self.restore.is_some() {
             return Ok(());
         }
-        let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        Err(self.failure(name, if said.is_empty() { "failed without an error message" } else { &said }))
+        self.simple("start", &[id], |command| Ok(command.status()?.success()))
+    }
+
+    /// Runs `delete --force`, and reaps all children of the monitor meanwhile. runsc waits until its helper
+    /// processes no longer exist, and the monitor has adopted them.
+    pub fn delete(&self, id: &str) -> Result<()> {
+        self.simple("delete", &["--force", id], |command| {
+            let own = command.spawn()?.id().cast_signed();
+            loop {
+                match rustix::process::wait(WaitOptions::empty()) {
+                    Ok(Some((pid, status))) if pid.as_raw_nonzero().get() == own => {
+                        return Ok(status.exit_status() == Some(0));
+                    }
+                    Ok(_) | Err(rustix::io::Errno::INTR) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        })
+    }
+
+    /// Runs a command that creates no process. `run` returns whether it succeeded.
+    fn simple(
+        &self,
+        name: &'static str,
+        operands: &[&str],
+        run: fn(&mut Command) -> io::Result<bool>,
+    ) -> Result<()> {
+        let words = || format!("run {}", self.path.display());
+        let mut stderr =
+            fs::File::from(rustix::fs::memfd_create("stderr", MemfdFlags::CLOEXEC).context(words)?);
+        let mut command = self.command();
+        command.arg(name).args(operands).stderr(stderr.try_clone().context(words)?);
+        command.stdin(null::open(OFlags::RDONLY)?).stdout(null::open(OFlags::WRONLY)?);
+        if run(&mut command).context(words)? {
+            return Ok(());
+        }
+        let said = stderr.rewind().and_then(|()| io::read_to_string(stderr)).unwrap_or_default();
+        let said = said.trim();
+        Err(self.failure(name, if said.is_empty() { "failed without an error message" } else { said }))
     }
 
     /// Builds the error for a failed runtime command. The message is the last error in the runtime's log. If
@@ -177,9 +218,14 @@ impl External {
         let log = fs::read_to_string(self.log()).unwrap_or_default();
         let message = log
             .lines()
-            .rev()
-            .filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok())
-            .find(|entry| entry["level"] == "error")
+            // runsc writes no line break after an error.
+            .flat_map(|line| {
+                serde_json::Deserializer::from_str(line)
+                    .into_iter::<serde_json::Value>()
+                    .map_while(Result::ok)
+            })
+            .filter(|entry| entry["level"] == "error")
+            .last()
             .and_then(|entry| entry["msg"].as_str().map(str::to_owned));
         Error::External {
             runtime: self.path.clone(),

@@ -76,6 +76,8 @@ impl Subscription {
     /// Requests log file descriptors instead of frames, and overrides all other bits. See
     /// [`super::followers`].
     pub const LOG: Subscription = Subscription(16);
+    /// Makes the monitor reopen its log file and then close the connection. Overrides all other bits.
+    pub const REOPEN_LOG: Subscription = Subscription(32);
 
     /// Returns whether every bit of `other` is set.
     pub fn has(self, other: Subscription) -> bool {

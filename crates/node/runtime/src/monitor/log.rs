@@ -5,7 +5,7 @@ use std::{os::fd::OwnedFd, time::Duration};
 use super::{
     MonitorConfig,
     frame::FrameKind,
-    json_file::JsonFile,
+    log_file::LogFile,
     queue::{Kind, Queue},
 };
 
@@ -16,7 +16,7 @@ pub const MAX_LINE_LEN: usize = 16 * 1024;
 /// The log destinations and the partial line buffered for each stream.
 #[derive(Debug)]
 pub struct Log {
-    file: Option<JsonFile>,
+    file: Option<LogFile>,
     queue: Option<Queue>,
     unfinished: [Vec<u8>; 2],
 }
@@ -24,11 +24,11 @@ pub struct Log {
 impl Log {
     /// Opens the configured destinations, or returns `None` if there are none.
     pub fn open(config: &MonitorConfig) -> Option<Log> {
-        let (file, queue) = (config.log.as_ref().map(JsonFile::open), config.queue.clone().map(Queue::open));
+        let (file, queue) = (config.log.as_ref().map(LogFile::open), config.queue.clone().map(Queue::open));
         (file.is_some() || queue.is_some()).then(|| Log::new(file, queue))
     }
 
-    pub(super) fn new(file: Option<JsonFile>, queue: Option<Queue>) -> Log {
+    pub(super) fn new(file: Option<LogFile>, queue: Option<Queue>) -> Log {
         Log { file, queue, unfinished: [Vec::new(), Vec::new()] }
     }
 
@@ -37,6 +37,12 @@ impl Log {
         if let Some(file) = &mut self.file {
             file.follow(socket);
         }
+    }
+
+    /// Continues the log in a new file, after another process has renamed the current one.
+    pub fn reopen(&mut self) {
+        // After a failure, the log continues in the old file, and the caller sees that the new one is missing.
+        self.file.iter_mut().for_each(|file| drop(file.reopen()));
     }
 
     /// Writes the complete lines in `bytes` as one batch and buffers the remainder.
@@ -62,7 +68,7 @@ impl Log {
                 }
             }
         }
-        self.file.iter_mut().for_each(JsonFile::flush);
+        self.file.iter_mut().for_each(LogFile::flush);
         self.queue.iter_mut().for_each(Queue::flush);
     }
 
@@ -74,13 +80,13 @@ impl Log {
                 self.line(stream, &line);
             }
         }
-        self.file.iter_mut().for_each(JsonFile::finish);
+        self.file.iter_mut().for_each(LogFile::finish);
         self.queue.iter_mut().for_each(Queue::finish);
     }
 
     /// Returns the number of lines that could not be written to the file.
     pub fn dropped(&self) -> u64 {
-        self.file.as_ref().map_or(0, JsonFile::dropped)
+        self.file.as_ref().map_or(0, LogFile::dropped)
     }
 
     /// Returns the number of lines that the forwarding queue has dropped but not yet reported to the daemon.

@@ -422,6 +422,10 @@ impl Monitor {
                 }
                 FrameKind::Subscribe => {
                     let wanted = Subscription(frame.payload.first().copied().unwrap_or(0));
+                    if wanted.has(Subscription::REOPEN_LOG) {
+                        self.log.iter_mut().for_each(Log::reopen);
+                        return drop(self.clients.take(id));
+                    }
                     if wanted.has(Subscription::LOG) {
                         return self.hand_to_log(id);
                     }

@@ -13,7 +13,9 @@ use gantry_linux::{
 use rustix::fs::{FileType, Mode};
 
 use super::{
-    MonitorConfig, MonitorKind, Overlay, RuntimeChoice, external::External, stdio::Streams,
+    MonitorConfig, MonitorKind, Overlay, RuntimeChoice,
+    external::{External, is_sandboxed},
+    stdio::Streams,
     watchdog::Watchdog,
 };
 use crate::{
@@ -77,10 +79,11 @@ pub fn make(config: &MonitorConfig, dir: &Path) -> Result<(Target, Streams, Opti
         Streams::pipes(config.open_stdin)?
     };
     let (subject, terminal) = match (&config.kind, &config.runtime) {
-        (MonitorKind::Container { bundle, rootfs }, RuntimeChoice::Own { root }) => {
-            own_container(config, &Store::new(root), bundle, rootfs.clone(), stdio, &mut watchdog)?
+        (MonitorKind::Container { bundle, rootfs }, RuntimeChoice::Own { root, systemd_cgroup }) => {
+            let manager = if *systemd_cgroup { CgroupManager::Systemd } else { CgroupManager::Files };
+            own_container(config, &Store::new(root), bundle, rootfs.clone(), manager, stdio, &mut watchdog)?
         }
-        (MonitorKind::Exec { container, process }, RuntimeChoice::Own { root }) => {
+        (MonitorKind::Exec { container, process }, RuntimeChoice::Own { root, .. }) => {
             own_exec(config, &Store::new(root), container, process, stdio)?
         }
         (kind, RuntimeChoice::External { path, root, systemd_cgroup }) => {
@@ -133,6 +136,7 @@ fn own_container(
     store: &Store,
     bundle: &Path,
     overlay: Option<Overlay>,
+    manager: CgroupManager,
     stdio: Stdio,
     watchdog: &mut Option<Watchdog>,
 ) -> CreateResult {
@@ -143,10 +147,8 @@ fn own_container(
     }
     open_to_shifted_users(&spec, &stdio)?;
     let hooks = spec.hooks.clone();
-    let mut namespaces = spec.linux.iter().flat_map(|linux| &linux.namespaces);
-    let has_own_pids = namespaces.any(|it| it.kind == NamespaceKind::Pid && path_of(it).is_none());
     let outer_pid_namespace;
-    let nested = config.lease.as_deref().filter(|_| has_own_pids).map(Watchdog::with_namespace);
+    let nested = config.lease.as_deref().filter(|_| has_own_pids(&spec)).map(Watchdog::with_namespace);
     (*watchdog, outer_pid_namespace) = nested.transpose()?.unzip();
     store.reserve(&config.id)?;
     let choices = LaunchOptions {
@@ -158,12 +160,17 @@ fn own_container(
         keyring: Keyring::New,
         no_pivot: false,
         outer_pid_namespace,
-        manager: CgroupManager::Files,
+        manager,
     };
     let request = launch::Request { store, id: &config.id, bundle, spec, owner: Owner::Monitor, choices };
     let mut created = launch::create(request)?;
     let terminal = created.terminal.take();
     Ok((Target::Container { store: store.clone(), created: Box::new(created), hooks }, terminal))
+}
+
+fn has_own_pids(spec: &Spec) -> bool {
+    let mut namespaces = spec.linux.iter().flat_map(|linux| &linux.namespaces);
+    namespaces.any(|it| it.kind == NamespaceKind::Pid && path_of(it).is_none())
 }
 
 fn own_exec(
@@ -215,7 +222,20 @@ fn external_container(
     stdio: Stdio,
 ) -> CreateResult {
     let mounted = overlay.map(|overlay| mount_at(bundle, overlay)).transpose()?;
-    match runtime.create(id, bundle, stdio) {
+    let created = runtime.create(id, bundle, stdio).and_then(|(pid, terminal)| {
+        // A sandbox has its own process table, and its runtime would silently ignore the setting.
+        if mounted.as_ref().is_some_and(|root| is_sandboxed(root, pid)) && !has_own_pids(&Spec::load(bundle)?)
+        {
+            let message = "this runtime runs the container in a sandbox, which cannot share a PID namespace";
+            return Err(Error::External {
+                runtime: runtime.path.clone(),
+                command: "create",
+                message: message.into(),
+            });
+        }
+        Ok((pid, terminal))
+    });
+    match created {
         Ok((pid, terminal)) => {
             let group = Hierarchies::detect().ok().and_then(|all| Cgroup::of_process(&all, pid).ok());
             Ok((Target::ExternalContainer { runtime, id: id.to_owned(), pid, group, mounted }, terminal))
@@ -288,10 +308,8 @@ impl Target {
     /// Returns whether the OOM killer killed any process in the container. Always `false` for an exec.
     pub fn oom_killed(&self) -> bool {
         match self {
-            Target::Container { created, .. } => created.group.oom_kills() > 0,
-            Target::ExternalContainer { group, .. } => {
-                group.as_ref().is_some_and(|group| group.oom_kills() > 0)
-            }
+            Target::Container { created, .. } => super::oom::has_killed(&created.group),
+            Target::ExternalContainer { group, .. } => group.as_ref().is_some_and(super::oom::has_killed),
             Target::Exec(_) | Target::ExternalExec { .. } => false,
         }
     }

@@ -232,7 +232,7 @@ impl Sandbox {
             queue: None,
             id: self.id.clone(),
             kind: MonitorKind::Container { bundle: self.bundle(), rootfs: None },
-            runtime: RuntimeChoice::Own { root: self.root() },
+            runtime: RuntimeChoice::Own { root: self.root(), systemd_cgroup: false },
             terminal: false,
             open_stdin: false,
             stdin_once: false,

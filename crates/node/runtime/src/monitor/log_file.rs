@@ -1,4 +1,5 @@
-//! Log writer for Docker's json-file format: one JSON object per line, with rotation by renaming.
+//! Log writer for Docker's json-file format (one JSON object per line, with rotation by renaming) and for the
+//! format of Kubernetes' CRI (`TIME STREAM F|P TEXT`).
 //!
 //! Write failures, such as a full disk, never block the container. The affected lines are dropped and
 //! counted.
@@ -20,12 +21,13 @@ use super::{LogConfig, followers::Followers, rotation::RotationLock};
 /// Buffer size that triggers a flush, which bounds the monitor's memory use.
 const MAX_BATCH_BYTES: usize = 32 * 1024;
 
-/// A buffered writer for a json-file log.
+/// A buffered writer for a log file.
 #[derive(Debug)]
-pub struct JsonFile {
+pub struct LogFile {
     path: PathBuf,
     max_size: u64,
     max_file: u32,
+    is_cri: bool,
     file: Option<File>,
     size: u64,
     dropped: u64,
@@ -33,14 +35,18 @@ pub struct JsonFile {
     followers: Followers,
 }
 
-impl JsonFile {
+impl LogFile {
     /// Opens the log for appending. If opening fails, it is retried on each flush.
-    pub fn open(config: &LogConfig) -> JsonFile {
-        let LogConfig::JsonFile { path, max_size, max_file } = config;
-        let mut log = JsonFile {
+    pub fn open(config: &LogConfig) -> LogFile {
+        let (path, max_size, max_file) = match config {
+            LogConfig::JsonFile { path, max_size, max_file } => (path, *max_size, *max_file),
+            LogConfig::Cri { path } => (path, 0, 1),
+        };
+        let mut log = LogFile {
             path: path.clone(),
-            max_size: *max_size,
-            max_file: *max_file,
+            max_size,
+            max_file,
+            is_cri: matches!(config, LogConfig::Cri { .. }),
             file: None,
             size: 0,
             dropped: 0,
@@ -52,7 +58,7 @@ impl JsonFile {
         log
     }
 
-    fn reopen(&mut self) -> io::Result<()> {
+    pub(super) fn reopen(&mut self) -> io::Result<()> {
         let file = OpenOptions::new().create(true).append(true).mode(0o640).open(&self.path)?;
         self.size = file.metadata()?.len();
         // A crash may have left a partial line. Terminate it so that it does not corrupt the next one.
@@ -77,16 +83,10 @@ impl JsonFile {
         self.followers.add(socket, present.as_ref().map(AsFd::as_fd));
     }
 
-    /// Buffers a line until the next [`JsonFile::flush`].
+    /// Buffers a line until the next [`LogFile::flush`].
     pub fn push(&mut self, stream: &str, time: jiff::Timestamp, text: &[u8]) {
-        self.pending.extend_from_slice(b"{\"log\":\"");
-        escape(text, &mut self.pending);
-        for part in [b"\",\"stream\":\"", stream.as_bytes(), b"\",\"time\":\""] {
-            self.pending.extend_from_slice(part);
-        }
-        // Writing to memory does not fail.
-        let _ = DateTimePrinter::new().print_timestamp(&time, &mut self.pending);
-        self.pending.extend_from_slice(b"\"}\n");
+        let encode = if self.is_cri { encode_cri } else { encode_json };
+        encode(stream, time, text, &mut self.pending);
         // If rotation is due, the lines will go to a new, empty file.
         let size = if self.is_due() { 0 } else { self.size };
         let fills = self.max_size > 0 && size + self.pending.len() as u64 >= self.max_size;
@@ -159,6 +159,30 @@ impl JsonFile {
     }
 }
 
+fn encode_json(stream: &str, time: jiff::Timestamp, text: &[u8], out: &mut Vec<u8>) {
+    out.extend_from_slice(b"{\"log\":\"");
+    escape(text, out);
+    for part in [b"\",\"stream\":\"", stream.as_bytes(), b"\",\"time\":\""] {
+        out.extend_from_slice(part);
+    }
+    // Writing to memory does not fail.
+    let _ = DateTimePrinter::new().print_timestamp(&time, &mut *out);
+    out.extend_from_slice(b"\"}\n");
+}
+
+/// Marks a full line with `F` and a part of a line with `P`. The carriage return that a terminal adds is
+/// dropped.
+fn encode_cri(stream: &str, time: jiff::Timestamp, text: &[u8], out: &mut Vec<u8>) {
+    let _ = DateTimePrinter::new().precision(Some(9)).print_timestamp(&time, &mut *out);
+    let (tag, text) = match text.strip_suffix(b"\n") {
+        Some(line) => (" F ", line.strip_suffix(b"\r").unwrap_or(line)),
+        None => (" P ", text),
+    };
+    for part in [" ".as_bytes(), stream.as_bytes(), tag.as_bytes(), text, b"\n"] {
+        out.extend_from_slice(part);
+    }
+}
+
 /// Lookup table of the bytes that need no escaping. This is on the hot path for all container output.
 static IS_PLAIN: [bool; 256] = {
     let (mut table, mut byte) = ([false; 256], b' ');
@@ -222,7 +246,7 @@ mod tests {
 
         fn log(&self, max_size: u64, max_file: u32) -> Log {
             let config = LogConfig::JsonFile { path: self.0.join("log"), max_size, max_file };
-            Log::new(Some(JsonFile::open(&config)), None)
+            Log::new(Some(LogFile::open(&config)), None)
         }
 
         fn lines(&self, name: &str) -> Vec<serde_json::Value> {
@@ -307,9 +331,28 @@ mod tests {
     }
 
     #[test]
+    fn a_cri_log_marks_partial_lines_and_continues_in_a_new_file_when_it_is_reopened() {
+        let dir = TestDir::new("cri");
+        let mut log = Log::new(Some(LogFile::open(&LogConfig::Cri { path: dir.0.join("log") })), None);
+        log.write(FrameKind::Stdout, b"one\r\n\n");
+        std::fs::rename(dir.0.join("log"), dir.0.join("old")).unwrap();
+        log.reopen();
+        log.write(FrameKind::Stderr, b"two");
+        log.finish();
+        let entries = |name: &str| {
+            let text = std::fs::read_to_string(dir.0.join(name)).unwrap();
+            Vec::from_iter(
+                text.split_terminator('\n').map(|line| line.split_once("Z ").unwrap().1.to_owned()),
+            )
+        };
+        assert_eq!(entries("old"), ["stdout F one", "stdout F "]);
+        assert_eq!(entries("log"), ["stderr P two"]);
+    }
+
+    #[test]
     fn lines_that_cannot_be_written_are_counted() {
         let config = LogConfig::JsonFile { path: "/dev/full".into(), max_size: 0, max_file: 1 };
-        let mut log = Log::new(Some(JsonFile::open(&config)), None);
+        let mut log = Log::new(Some(LogFile::open(&config)), None);
         log.write(FrameKind::Stdout, b"a\nb\n");
         assert_eq!(log.dropped(), 2);
     }
