@@ -10,6 +10,7 @@
 //! | `cleanup_log` | Persistence for cleanup calls |
 //! | `discovery` | Discovery of sockets and spec files in plugin directories |
 //! | `client`, `address` | Calls and connections |
+//! | [`cni`] | The runtime for CNI plugins, which are executables |
 //! | [`csi`] | The gRPC client for CSI drivers |
 //! | [`config`] | Configuration and settings of managed plugins |
 //!
@@ -32,6 +33,7 @@
 mod address;
 mod cleanup_log;
 mod client;
+pub mod cni;
 pub mod config;
 pub mod csi;
 mod discovery;
