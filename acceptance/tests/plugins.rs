@@ -2,6 +2,7 @@
 //! injected faults, and third-party plugins.
 
 mod authorization;
+mod cni;
 mod logs;
 mod managed;
 mod networks;
@@ -29,6 +30,7 @@ pub fn register(suite: &mut Suite) {
         &[
             volumes::CASES,
             networks::CASES,
+            cni::CASES,
             logs::CASES,
             managed::CASES,
             authorization::CASES,

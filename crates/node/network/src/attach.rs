@@ -249,7 +249,7 @@ impl Networks {
     ) -> Result<()> {
         let (endpoint, all) = (&plan.record.endpoint, &sandbox.endpoints);
         let parsed = Mac::parse(&endpoint.mac).unwrap_or_default();
-        let addresses: Vec<Subnet> = endpoint.addresses.iter().map(|address| address.ip).collect();
+        let mut addresses: Vec<Subnet> = endpoint.addresses.iter().map(|address| address.ip).collect();
         let mtu = match &plan.wiring {
             Wiring::Nothing => return Ok(()),
             Wiring::Veth { bridge, mtu, port } => {
@@ -278,6 +278,11 @@ impl Networks {
             }
             Wiring::Plugin { .. } => {
                 plugin::move_in(&self.host, netns, &plan.record)?;
+                None
+            }
+            Wiring::Cni { .. } => {
+                // The plugins have already assigned them.
+                addresses.clear();
                 None
             }
         };
@@ -357,8 +362,8 @@ impl Networks {
             netns: self.store.netns(id),
             resolv_conf,
             hosts: etc_files::hosts(&record.spec, &addresses, &host_gateways),
+            ports: record.bound_ports().cloned().collect(),
             endpoints: record.endpoints.into_iter().map(|e| e.endpoint).collect(),
-            ports: record.ports.into_iter().map(|port| port.bound).collect(),
         })
     }
 
@@ -515,6 +520,7 @@ impl Networks {
         let ports = {
             let mut inner = self.lock();
             let mut record = inner.sandboxes.get(id).cloned().unwrap_or(record);
+            gone.mapped.iter().for_each(|port| inner.ports.release(port));
             let ports = self.settle_ports(&mut inner, &mut record)?;
             self.store.keep_sandbox(&record)?;
             if inner.sandboxes.contains_key(id) {
@@ -613,12 +619,16 @@ impl Networks {
         match NetNs::open(&self.store.netns(&record.spec.id)) {
             // Delete these now, because two links on the same parent cannot share an address.
             Ok(netns) if !inner.is_empty() => self.unwire(&netns, record, &inner),
-            _ => Ok(()),
+            _ => {
+                self.del_cni(&record.spec.id, &inner);
+                Ok(())
+            }
         }
     }
 
     /// Removes interfaces from a running sandbox, ignoring any that are already gone.
     fn unwire(&self, netns: &NetNs, record: &SandboxRecord, gone: &[EndpointRecord]) -> Result<()> {
+        self.del_cni(&record.spec.id, gone);
         plugin::return_links(&self.host, netns, gone)?;
         let interfaces: Vec<String> = gone.iter().map(|e| e.endpoint.interface.clone()).collect();
         let mut socket = netns.run(Socket::route)?.map_err(kernel("sandbox"))?;

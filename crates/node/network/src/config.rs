@@ -85,6 +85,8 @@ pub struct NetworkConfig {
     pub resolver: Option<Vec<OsString>>,
     /// The plugins available on this node.
     pub plugins: gantry_plugin::Plugins,
+    /// The configuration and plugins for networks of the `cni` driver.
+    pub cni: gantry_plugin::cni::Cni,
     /// Command that starts the [`crate::forwarder`] process. If `None`, published ports accept IPv6 clients
     /// only for containers that have an IPv6 address.
     pub forwarder: Option<Vec<OsString>>,
@@ -122,6 +124,7 @@ impl NetworkConfig {
             table: "gantry".to_owned(),
             resolver: None,
             plugins: gantry_plugin::Plugins::default(),
+            cni: gantry_plugin::cni::Cni::default(),
             forwarder: None,
             isolated_netns: None,
             host_firewall: FirewallMode::default(),

@@ -101,7 +101,8 @@ pub fn complete_families(spec: &mut NetworkSpec) -> Result<()> {
 /// Fails if a built-in driver is combined with the `null` IPAM driver, or a driver option is invalid or
 /// unsupported.
 pub fn check_supported(spec: &NetworkSpec) -> Result<()> {
-    if spec.ipam.driver == NULL_IPAM && !spec.config_only && drivers::find(&spec.driver).is_ok() {
+    let needs_ipam = drivers::find(&spec.driver).is_ok() && spec.driver != drivers::cni::NAME;
+    if spec.ipam.driver == NULL_IPAM && !spec.config_only && needs_ipam {
         return Err(invalid(format!(
             "{} networks require IP addresses, so they cannot use the null IPAM driver. That driver can \
              only be used with network plugins",

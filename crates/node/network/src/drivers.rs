@@ -2,6 +2,7 @@
 //! selected by name.
 
 mod bridge;
+pub(crate) mod cni;
 mod external;
 mod plain;
 pub(crate) mod sublinks;
@@ -118,15 +119,18 @@ pub(crate) enum Wiring {
     Sublink { parent: String, kind: Sublink, mtu: Option<u32> },
     /// An interface created by the named plugin.
     Plugin { driver: String },
+    /// An interface created by the plugins of the named CNI network configuration.
+    Cni { list: String },
     /// No interface.
     Nothing,
 }
 
 /// The drivers of local networks, by name.
-const DRIVERS: [(&str, &dyn NetworkDriver); 6] = [
+const DRIVERS: [(&str, &dyn NetworkDriver); 7] = [
     ("bridge", &bridge::Driver),
     ("macvlan", &sublinks::Macvlan),
     ("ipvlan", &sublinks::Ipvlan),
+    (cni::NAME, &cni::Driver),
     ("host", &SpecialNetwork::Host),
     ("null", &SpecialNetwork::Null),
     ("none", &SpecialNetwork::Null),

@@ -45,7 +45,7 @@ pub(crate) struct PortChange {
 impl Networks {
     /// Allocates the host ports that a container publishes.
     pub(crate) fn plan_ports(&self, inner: &mut Inner, record: &mut SandboxRecord) -> Result<()> {
-        if record.spec.publish.is_empty() {
+        if record.spec.publish.is_empty() || record.endpoints.iter().any(|e| !e.mapped.is_empty()) {
             return Ok(());
         }
         // As with Docker, a container that is not in a bridge network publishes nothing.
@@ -139,7 +139,10 @@ impl Networks {
                 .iter()
                 .chain(container.publish.iter().flat_map(|port| &port.host_ip))
                 .any(IpAddr::is_ipv6);
-        let taken = take_addresses(inner, &local, wanted, lacks_ipv6.then_some(IpFamily::V6), &mut endpoint);
+        let taken = match wiring {
+            Wiring::Cni { .. } => Ok(()),
+            _ => take_addresses(inner, &local, wanted, lacks_ipv6.then_some(IpFamily::V6), &mut endpoint),
+        };
         let mac = taken.and_then(|()| mac(wanted, endpoint.ips().next(), &wiring));
         match mac {
             Ok(mac) => endpoint.mac = mac,
@@ -280,9 +283,11 @@ fn target_addresses(inner: &Inner, record: &SandboxRecord) -> Option<PublishTarg
 fn finish_plan(endpoint: Endpoint, wiring: Wiring, wanted: &Attachment) -> PlannedEndpoint {
     let link = match wiring {
         Wiring::Veth { .. } => format!("veth{}", endpoint.id.as_str().get(..8).unwrap_or_default()),
-        Wiring::Sublink { .. } | Wiring::Plugin { .. } | Wiring::Nothing => String::new(),
+        Wiring::Sublink { .. } | Wiring::Plugin { .. } | Wiring::Cni { .. } | Wiring::Nothing => {
+            String::new()
+        }
     };
-    let record = EndpointRecord { endpoint, link, lent: String::new(), leaving: false };
+    let record = EndpointRecord { endpoint, link, lent: String::new(), mapped: Vec::new(), leaving: false };
     PlannedEndpoint { record, wiring, wanted: wanted.clone(), routes: Vec::new() }
 }
 
@@ -407,7 +412,7 @@ pub(crate) fn give_back(inner: &mut Inner, record: &SandboxRecord) {
     for e in &record.endpoints {
         release(inner, &e.endpoint);
     }
-    for port in &record.ports {
-        inner.ports.release(&port.bound);
+    for port in record.bound_ports() {
+        inner.ports.release(port);
     }
 }

@@ -57,6 +57,9 @@ pub enum NetworkError {
     /// A plugin is unavailable or returned an error.
     #[error(transparent)]
     Plugin(#[from] gantry_plugin::Error),
+    /// A CNI network could not be loaded, or one of its plugins failed.
+    #[error(transparent)]
+    Cni(#[from] gantry_plugin::cni::Error),
     /// The requested subnet overlaps an existing subnet.
     #[error(
         "invalid pool request: Pool overlaps with other one on this address space: {subnet} overlaps with \
@@ -218,6 +221,7 @@ impl NetworkError {
             | Self::Format { .. }
             | Self::Resolver { .. }
             | Self::Plugin(_)
+            | Self::Cni(_)
             | Self::Forwarder { .. }
             | Self::WireGuard { .. }
             | Self::Firewalld(_)

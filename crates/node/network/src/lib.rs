@@ -24,9 +24,9 @@
 //!
 //! Sandboxes are recorded before the kernel is modified, so the daemon can recover from a crash at any point.
 //! Background threads supervise the helper processes, repair changes made by other software, and probe other
-//! nodes. They exit when the last `Arc<Networks>` is dropped. The only external program is wireguard-go. The
-//! only host sysctls changed are `net.ipv4.ip_forward` and, once a network needs IPv6, those described in
-//! [`host::Host::forward_ipv6`].
+//! nodes. They exit when the last `Arc<Networks>` is dropped. The only external programs are wireguard-go and
+//! CNI plugins. The only host sysctls changed are `net.ipv4.ip_forward` and, once a network needs IPv6, those
+//! described in [`host::Host::forward_ipv6`].
 //!
 //! # Examples
 //!

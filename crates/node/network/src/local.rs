@@ -132,6 +132,7 @@ impl Networks {
         check_name_is_free(&self.lock(), &spec.name)?;
         follow_template(&self.lock(), spec)?;
         definition::complete_families(spec)?;
+        self.complete_cni(spec)?;
         let plugin = if spec.config_only { None } else { self.driver_plugin(&spec.driver)? };
         self.lease_pools(&network.id, spec)?;
         let mut alone = self.definitions.lock();

@@ -241,6 +241,7 @@ impl Networks {
         self.load_networks()?;
         self.load_sandboxes()?;
         self.settle_strays();
+        self.release_cni_strays();
         let known: HashSet<_> = self.lock().sandboxes.keys().map(|id| self.store.netns(id)).collect();
         for file in self.store.netns_files()? {
             if !known.contains(&file) {
@@ -331,7 +332,7 @@ impl Networks {
                 }
             }
             let ports = &mut inner.ports;
-            self.outside(|| record.ports.iter().for_each(|port| ports.retake(&port.bound)))?;
+            self.outside(|| record.bound_ports().for_each(|port| ports.retake(port)))?;
             // A crash during a disconnect may have left the published ports out of date.
             let before = record.ports.clone();
             if let Err(error) = self.settle_ports(&mut inner, &mut record) {

@@ -1,9 +1,10 @@
-//! Network and IPAM plugins (libnetwork's remote driver and remote IPAM protocols).
+//! Network and IPAM plugins (libnetwork's remote driver and remote IPAM protocols), and CNI plugins.
 //!
-//! No lock is held during plugin calls. Every resource obtained from a plugin is registered in
+//! No lock is held during plugin calls. Every resource obtained from a Docker plugin is registered in
 //! `gantry_plugin::PendingCleanups` under its network or endpoint, so it is released even if the daemon or
 //! plugin crashes.
 
+mod cni;
 mod driver;
 mod ipam;
 

@@ -52,6 +52,13 @@ pub struct SandboxRecord {
     pub ports: Vec<PortRecord>,
 }
 
+impl SandboxRecord {
+    /// Returns all published ports, including those that CNI plugins forward.
+    pub(crate) fn bound_ports(&self) -> impl Iterator<Item = &BoundPort> {
+        self.ports.iter().map(|port| &port.bound).chain(self.endpoints.iter().flat_map(|e| &e.mapped))
+    }
+}
+
 /// The persisted form of an endpoint: its public data plus internal bookkeeping.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointRecord {
@@ -63,6 +70,9 @@ pub struct EndpointRecord {
     /// is moved back to the node's namespace. Empty for built-in drivers.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub lent: String,
+    /// The host ports that CNI plugins forward to the endpoint. Gantry only reserves them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mapped: Vec<BoundPort>,
     /// Whether the endpoint is being disconnected. The flag is set only in the on-disk record, so that the
     /// daemon can detect an interrupted disconnect after a crash.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -96,7 +106,7 @@ impl Store {
     pub fn open(state_dir: &Path, run_dir: &Path) -> Result<Self> {
         let overlay = SavedOverlay::new(state_dir);
         let store = Self { state_dir: state_dir.to_owned(), run_dir: run_dir.to_owned(), overlay };
-        for dir in [state_dir, run_dir, &store.netns_dir(), &store.sandbox_dir()] {
+        for dir in [state_dir, run_dir, &store.netns_dir(), &store.sandbox_dir(), &store.cni_dir()] {
             fs::create_dir_all(dir).map_err(file("create directory", dir))?;
         }
         Ok(store)
@@ -113,7 +123,7 @@ impl Store {
         for name in [IDENTITY.socket(), IDENTITY.log()] {
             remove(&self.run_dir.join(name))?;
         }
-        for dir in [self.netns_dir(), self.sandbox_dir()] {
+        for dir in [self.netns_dir(), self.sandbox_dir(), self.cni_dir()] {
             match fs::remove_dir(&dir) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     return Err(file("remove directory", &dir)(error));
@@ -126,6 +136,11 @@ impl Store {
 
     fn netns_dir(&self) -> PathBuf {
         self.run_dir.join("netns")
+    }
+
+    /// Returns the directory of CNI attachments, which must survive a reboot.
+    pub(crate) fn cni_dir(&self) -> PathBuf {
+        self.state_dir.join("cni")
     }
 
     fn sandbox_dir(&self) -> PathBuf {

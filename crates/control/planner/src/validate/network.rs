@@ -43,6 +43,11 @@ pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpe
     match wanted.driver.as_str() {
         "" => wanted.driver = "overlay".to_owned(),
         "overlay" => {}
+        "cni" => {
+            return spec(
+                "the cni driver does not support swarm scope. Omit --scope swarm, or use the overlay driver",
+            );
+        }
         // Each node creates these networks locally, from the configuration network named by `config_from`.
         driver if !wanted.ingress && is_made_by_nodes(state, driver) => {
             if let Some(template) = wanted.contradicted_template() {

@@ -130,7 +130,7 @@ impl Networks {
         Ok(self.pending_cleanups().flush(&holder)?)
     }
 
-    /// Calls the plugin's `CreateEndpoint` and `Join` for each planned endpoint on a plugin network, and
+    /// Calls `CreateEndpoint` and `Join`, or CNI's `ADD`, for each planned endpoint on a plugin network, and
     /// stores the results in `planned` and `record`.
     pub(crate) fn join_plugins(
         &self,
@@ -138,9 +138,12 @@ impl Networks {
         planned: &mut [PlannedEndpoint],
     ) -> Result<()> {
         for plan in planned {
-            let Wiring::Plugin { driver } = &plan.wiring else { continue };
-            let plugin = self.plugin(Kind::Network, driver)?;
-            self.join(&plugin, record, plan)?;
+            let result = match plan.wiring.clone() {
+                Wiring::Plugin { driver } => self.join(&self.plugin(Kind::Network, &driver)?, record, plan),
+                Wiring::Cni { list } => self.add_cni(&list, record, plan),
+                _ => continue,
+            };
+            // Record a failed attempt too, so that removing the endpoint releases its ports.
             let joined = &plan.record;
             let replace = |record: &mut SandboxRecord| {
                 let own = record.endpoints.iter_mut().filter(|it| it.endpoint.id == joined.endpoint.id);
@@ -151,6 +154,7 @@ impl Networks {
                 replace(known);
                 self.store.keep_sandbox(known)?;
             }
+            result?;
         }
         Ok(())
     }
