@@ -48,6 +48,7 @@ pub(crate) struct RestartState {
 /// A container's in-memory state.
 pub(crate) struct Container {
     pub id: ContainerId,
+    pub is_in_pod: bool,
     /// Serializes lifecycle operations on the container.
     pub operation: tokio::sync::Mutex<()>,
     record: Mutex<Record>,
@@ -73,6 +74,7 @@ impl Container {
         let exit = Exit { code: record.state.exit_code, error: None };
         Self {
             id: record.id.clone(),
+            is_in_pod: record.pod.is_some(),
             operation: tokio::sync::Mutex::new(()),
             record: Mutex::new(record),
             run: Mutex::new(None),

@@ -6,15 +6,18 @@
 //! | `import` | Importing containers from another engine |
 //! | `live_migration` | Migrating running containers between engines |
 //! | `reopen` | Recovering containers after an engine restart |
+//! | `pods` | Containers of Kubernetes pods |
 //! | `transient` | Running a process on a rootfs without a persistent container |
 //! | `network`, `addresses`, `links`, `shared_sandbox` | Container networking |
 //! | `environment`, `image_mounts`, `files`, `init_layer` | Setup before a process starts |
 //! | `health`, `archive`, `observe` | Health checks, file copy, statistics, commit |
+//! | `bundle` | The OCI configuration for running a container without the engine |
 //! | `merge`, `mounts`, `endpoints`, `restart`, `image_config`, `ps` | Pure decision logic |
 //! | `exits` | Exit codes of recently auto-removed containers |
 
 mod addresses;
 mod archive;
+mod bundle;
 mod confinement;
 mod control;
 mod create;
@@ -36,6 +39,7 @@ pub(crate) mod merge;
 mod mounts;
 mod network;
 mod observe;
+mod pods;
 mod preflight;
 mod ps;
 mod remove;
@@ -120,6 +124,11 @@ impl Containers {
     ) -> Self {
         let (exits, former_addresses, shared_sandboxes) = Default::default();
         Self { context, index, volumes, sandboxes, processes, exits, former_addresses, shared_sandboxes }
+    }
+
+    /// Returns a handle that sees only the containers that `processes` sees.
+    pub(crate) fn scoped_like(&self, processes: &Processes) -> Self {
+        Self { index: processes.index(), processes: processes.clone(), ..self.clone() }
     }
 
     /// Locks the exit statuses of removed containers.
@@ -266,7 +275,7 @@ impl Containers {
         counts
     }
 
-    /// Returns the containers that were created from the image or mount it.
+    /// Returns the containers that were created from the image or mount it, including those of pods.
     pub fn users_of_image(&self, image_id: &ImageId) -> Vec<ContainerId> {
         let wanted = Some(*image_id);
         let mounts =
@@ -275,7 +284,7 @@ impl Containers {
             let record = c.record();
             record.image_id == wanted || record.mounts.iter().any(mounts)
         };
-        self.index.all().iter().filter(|c| uses(c)).map(|c| c.id.clone()).collect()
+        self.index.of_all_scopes().iter().filter(|c| uses(c)).map(|c| c.id.clone()).collect()
     }
 }
 

@@ -165,7 +165,7 @@ impl Context {
         })?;
         let root = self.runtime_root(name);
         Ok(match entry.kind {
-            RuntimeKind::Own => RuntimeChoice::Own { root },
+            RuntimeKind::Own => RuntimeChoice::Own { root, systemd_cgroup: false },
             RuntimeKind::External => {
                 RuntimeChoice::External { path: entry.path.clone(), root, systemd_cgroup: false }
             }

@@ -2,10 +2,11 @@
 
 use crate::error::{Error, Result, invalid, io, parameter};
 use gantry_linux::cgroup::{Cgroup, CgroupError, Hierarchies, Layout};
+use gantry_linux::userns::IdMap;
 use gantry_model::container::{DeviceMapping, Spec};
 use gantry_runtime::oci;
 use rustix::fs::{FileType, Stat};
-use std::os::unix::fs::FileTypeExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -17,6 +18,30 @@ pub(crate) fn for_spec(spec: &Spec) -> Result<Vec<(oci::Device, String)>> {
     }
     list.extend(mapped(spec)?);
     Ok(list)
+}
+
+/// Returns the devices of a privileged container that has a user namespace. Its devices are bind mounts that
+/// keep the host's permissions, so those that it could not reach or open are left out.
+pub(crate) fn for_user_namespace(spec: &Spec, shift: &IdMap) -> Result<Vec<(oci::Device, String)>> {
+    let mut list = all_devices()?;
+    list.retain(|(device, _)| is_accessible(Path::new(&device.path), shift));
+    list.extend(mapped(spec)?);
+    Ok(list)
+}
+
+/// Returns whether any user of a user namespace may read or write a file on the host.
+fn is_accessible(path: &Path, shift: &IdMap) -> bool {
+    let has = |ranges: &[gantry_linux::namespace::IdRange], id: u32| {
+        ranges.iter().any(|(_, first, count)| id.checked_sub(*first).is_some_and(|offset| offset < *count))
+    };
+    let allows = |path: &Path, bits: u32| {
+        path.metadata().is_ok_and(|file| {
+            file.mode() & bits != 0
+                || has(&shift.uids, file.uid())
+                || (has(&shift.gids, file.gid()) && file.mode() & (bits << 3) != 0)
+        })
+    };
+    allows(path, 0o6) && path.ancestors().skip(1).all(|dir| allows(dir, 0o1))
 }
 
 /// Returns the devices requested with `--device`.
@@ -174,7 +199,7 @@ pub(crate) fn cgroup(path: &str) -> Result<Cgroup> {
 }
 
 /// Converts a cgroup error to an engine error.
-pub(crate) fn cgroup_error(path: &str, error: &CgroupError) -> Error {
+pub(crate) fn cgroup_error(path: &str, error: &(impl std::error::Error + 'static)) -> Error {
     io("update cgroup", path)(std::io::Error::other(crate::error::whole(error)))
 }
 
@@ -189,6 +214,30 @@ pub(crate) fn apply(path: &str, resources: &oci::Resources) -> Result<Vec<String
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_user_namespace_gets_only_devices_that_it_can_reach_and_open() {
+        use std::os::unix::fs::PermissionsExt;
+        let dir = std::env::temp_dir().join(format!("gty-{}-devices", std::process::id()));
+        let file = dir.join("node");
+        std::fs::create_dir_all(&dir).unwrap();
+        std::fs::write(&file, "").unwrap();
+        let check = |dir_mode: u32, file_mode: u32, first_id: u32| {
+            std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(dir_mode)).unwrap();
+            std::fs::set_permissions(&file, std::fs::Permissions::from_mode(file_mode)).unwrap();
+            let ranges = vec![(0, first_id, 1)];
+            is_accessible(&file, &IdMap { uids: ranges.clone(), gids: ranges })
+        };
+        let (own, other) = (file.metadata().unwrap().uid(), 4_000_000);
+        let seen = [
+            check(0o755, 0o666, other),
+            check(0o755, 0o660, other),
+            check(0o700, 0o666, other),
+            check(0o700, 0o600, own),
+        ];
+        std::fs::remove_dir_all(&dir).unwrap();
+        assert_eq!(seen, [true, false, false, true]);
+    }
 
     #[test]
     fn a_missing_device_is_skipped_only_if_privileged_and_mapped_to_the_same_path() {

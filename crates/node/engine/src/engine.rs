@@ -6,7 +6,7 @@ use crate::containers::Containers;
 use crate::context::Context;
 use crate::error::{Result, io};
 use crate::events::Event;
-use crate::index::ContainerIndex;
+use crate::index::{ContainerIndex, Scope};
 use crate::plugins::ManagedPlugins;
 use crate::processes::Processes;
 use crate::request::{DiskUsage, Filters, ResultStream};
@@ -37,7 +37,18 @@ pub struct Engine {
     pub plugins: ManagedPlugins,
     /// Network sandbox management.
     pub sandboxes: Sandboxes,
+    /// The containers of Kubernetes pods, which `containers` and `processes` do not see.
+    pub pods: Pods,
     context: Arc<Context>,
+}
+
+/// Handles that see only the containers of Kubernetes pods.
+#[derive(Debug, Clone)]
+pub struct Pods {
+    /// Container lifecycle operations and queries.
+    pub containers: Containers,
+    /// Exec and attach operations.
+    pub processes: Processes,
 }
 
 impl std::fmt::Debug for Engine {
@@ -102,7 +113,10 @@ impl Engine {
             crate::cdi::watch::begin(Arc::clone(&context));
             let paying = context.config.plugins.pending_cleanups().start_worker();
             gantry_task::spawn(context.closing.clone().run_until_cancelled_owned(paying));
-            Ok(Engine { containers, processes, volumes, plugins, sandboxes, context })
+            let (processes, of_pods) = (processes.scoped(Scope::Docker), processes.scoped(Scope::Pods));
+            let pods = Pods { containers: containers.scoped_like(&of_pods), processes: of_pods };
+            let containers = containers.scoped_like(&processes);
+            Ok(Engine { containers, processes, volumes, plugins, sandboxes, pods, context })
         })
     }
 
@@ -218,7 +232,7 @@ impl Engine {
     /// these paths is inside a volume, that volume is in use, even if no container mounts the volume by name.
     /// Performs blocking I/O.
     pub fn bound_paths(&self) -> Vec<std::path::PathBuf> {
-        let mounts = self.containers.list().into_iter().flat_map(|view| view.mounts);
+        let mounts = self.containers.each().chain(self.pods.containers.each()).flat_map(|view| view.mounts);
         let binds = mounts.filter(|mount| mount.r#type == "bind").map(|mount| mount.source);
         let volumes = self.volumes.list(&Filters::new()).unwrap_or_default();
         let devices = volumes.into_iter().filter_map(|mut volume| volume.options.remove("device"));

@@ -14,7 +14,26 @@ use std::sync::Arc;
 /// An engine's containers, indexed by ID and name.
 pub(crate) struct ContainerIndex {
     context: Arc<Context>,
-    index: RwLock<Entries>,
+    index: Arc<RwLock<Entries>>,
+    scope: Scope,
+}
+
+/// The containers that an index lists and finds. This keeps Docker's API and the CRI away from each other's
+/// containers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// All containers, for the engine's own recovery.
+    All,
+    /// The containers of Docker's API and of the cluster.
+    Docker,
+    /// The containers of Kubernetes pods.
+    Pods,
+}
+
+impl Scope {
+    fn contains(self, container: &Container) -> bool {
+        self == Self::All || container.is_in_pod == (self == Self::Pods)
+    }
 }
 
 #[derive(Default)]
@@ -27,7 +46,12 @@ struct Entries {
 impl ContainerIndex {
     /// Creates an empty index.
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context, index: RwLock::default() }
+        Self { context, index: Arc::default(), scope: Scope::All }
+    }
+
+    /// Returns another view of the same containers.
+    pub fn scoped(&self, scope: Scope) -> Self {
+        Self { context: Arc::clone(&self.context), index: Arc::clone(&self.index), scope }
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Entries> {
@@ -38,8 +62,13 @@ impl ContainerIndex {
         self.index.write()
     }
 
-    /// Returns all containers in unspecified order.
+    /// Returns all containers in the scope, in unspecified order.
     pub fn all(&self) -> Vec<Arc<Container>> {
+        self.read().by_id.values().filter(|container| self.scope.contains(container)).cloned().collect()
+    }
+
+    /// Returns all containers of the node, in unspecified order.
+    pub fn of_all_scopes(&self) -> Vec<Arc<Container>> {
         self.read().by_id.values().cloned().collect()
     }
 
@@ -47,10 +76,12 @@ impl ContainerIndex {
     pub fn find(&self, reference: &str) -> Result<Arc<Container>> {
         let index = self.read();
         let reference = reference.strip_prefix('/').unwrap_or(reference);
-        if let Some(container) = index.by_id.get(reference) {
+        let is_in_scope = |container: &&Arc<Container>| self.scope.contains(container);
+        if let Some(container) = index.by_id.get(reference).filter(is_in_scope) {
             return Ok(Arc::clone(container));
         }
-        if let Some(container) = index.names.get(reference).and_then(|id| index.by_id.get(id.as_str())) {
+        let named = index.names.get(reference).and_then(|id| index.by_id.get(id.as_str()));
+        if let Some(container) = named.filter(is_in_scope) {
             return Ok(Arc::clone(container));
         }
         let missing = || Error::NoSuchContainer(reference.to_owned());
@@ -61,7 +92,8 @@ impl ContainerIndex {
             .by_id
             .range(reference.to_owned()..)
             .take_while(|(id, _)| id.starts_with(reference))
-            .map(|(_, container)| container);
+            .map(|(_, container)| container)
+            .filter(is_in_scope);
         let first = fitting.next().ok_or_else(missing)?;
         match fitting.next() {
             Some(_) => Err(Error::Ambiguous(reference.to_owned())),
@@ -152,8 +184,11 @@ impl ContainerIndex {
             .then(|| self.context.records.put_with(haste, Table::Containers, container.id.as_str(), &*record))
     }
 
-    /// Publishes an event about a container, with its labels, name and image.
+    /// Publishes an event about a container, with its labels, name and image. Pods have no such events.
     pub fn event(&self, container: &Container, action: &str, more: &[(&str, String)]) {
+        if container.is_in_pod {
+            return;
+        }
         let mut event = Event::local("container", action, container.id.as_str());
         {
             let record = container.record();

@@ -25,7 +25,7 @@
 //! - `index`, `links`: container lookup by ID and name, and legacy links
 //! - `container`, `run`, `monitor`: in-memory container state, process handles and the monitor client
 //! - `context`, `record`, `claims`, `dirs`: shared configuration, database, device claims and directories
-//! - `spec`, `rootfs`, `devices`, `cdi`, `ids`, `apparmor`, `selinux`, `quota`, `log_driver`, `filter`,
+//! - `pod`, `spec`, `rootfs`, `devices`, `cdi`, `ids`, `apparmor`, `selinux`, `quota`, `log_driver`, `filter`,
 //!   `signal`: interpreting and applying container settings
 //! - `request`, `view`, `stats`, `events`, `config`, `error`: public data types
 //!
@@ -65,6 +65,7 @@ mod locks;
 mod log_driver;
 mod monitor;
 mod plugins;
+pub mod pod;
 mod processes;
 mod quota;
 mod record;
@@ -84,7 +85,7 @@ pub use config::{EngineConfig, RuntimeEntry, RuntimeKind};
 pub use containers::image_config::{program, run_config};
 pub use containers::merge::is_own_label;
 pub use containers::{ArchiveReader, Containers, Transient, TransientRequest, Wait};
-pub use engine::Engine;
+pub use engine::{Engine, Pods};
 pub use error::{Error, ErrorKind, Result};
 pub use events::Event;
 pub use futures_util::future::BoxFuture;

@@ -154,6 +154,12 @@ pub(crate) async fn connect(dir: &Path, wanted: Subscription) -> std::io::Result
     Ok(stream)
 }
 
+/// Makes a monitor reopen its log file, and waits until it has tried.
+pub(crate) async fn reopen_log(dir: &Path) -> std::io::Result<()> {
+    let mut stream = connect(dir, Subscription::REOPEN_LOG).await?;
+    stream.read(&mut [0]).await.map(drop)
+}
+
 /// Sends a new terminal size.
 pub(crate) async fn resize(dir: &Path, rows: u16, columns: u16) -> std::io::Result<()> {
     let mut stream = UnixStream::connect(dir.join(ATTACH_SOCKET)).await?;

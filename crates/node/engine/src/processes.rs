@@ -6,7 +6,7 @@ mod forwarding;
 mod logs;
 
 use crate::context::Context;
-use crate::index::ContainerIndex;
+use crate::index::{ContainerIndex, Scope};
 use exec::Exec;
 use gantry_logging::Forwarders;
 use gantry_model::id::ExecId;
@@ -34,6 +34,15 @@ impl Processes {
     pub(crate) fn new(context: Arc<Context>, index: Arc<ContainerIndex>) -> Self {
         let forwarders = forwarding::forwarders(&context);
         Self { context, index, execs: Arc::default(), forwarders }
+    }
+
+    /// Returns a handle that sees only the containers in `scope`.
+    pub(crate) fn scoped(&self, scope: Scope) -> Self {
+        Self { index: Arc::new(self.index.scoped(scope)), ..self.clone() }
+    }
+
+    pub(crate) fn index(&self) -> Arc<ContainerIndex> {
+        Arc::clone(&self.index)
     }
 
     /// Starts the task that compresses rotated logs.

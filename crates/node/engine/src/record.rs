@@ -11,6 +11,7 @@
 mod format;
 
 use crate::error::{Error, Result, io};
+use crate::pod::PodContainer;
 use crate::view::{Confinement, StateView};
 use format::FormatError;
 use gantry_database::Database;
@@ -80,9 +81,17 @@ pub(crate) struct Record {
     /// is allocated when the container first starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub private_root: Option<u32>,
+    /// Set for the containers of Kubernetes pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod: Option<Box<PodContainer>>,
 }
 
 impl Record {
+    /// Returns the container's systemd scope, if systemd manages its cgroup.
+    pub fn scope(&self) -> Option<&gantry_runtime::systemd::Scope> {
+        self.pod.as_ref()?.scope.as_ref()
+    }
+
     /// Creates a record for a new container. The caller fills in the remaining fields.
     pub fn new(id: ContainerId, name: String, spec: Spec) -> Self {
         Self {
@@ -109,6 +118,7 @@ impl Record {
             addresses: BTreeMap::new(),
             confinement: Confinement::default(),
             private_root: None,
+            pod: None,
         }
     }
 

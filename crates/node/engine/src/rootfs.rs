@@ -1,6 +1,7 @@
 //! Access to a container's files. If the container is running, the engine uses the root directory of the
 //! container's process. If the container is stopped, the engine creates a private overlay mount of the
-//! container's layers. In both cases, a path can never resolve to a location outside the container's root.
+//! container's layers. If it runs in a sandbox, the engine uses the host's mount of the layers. In all cases,
+//! a path can never resolve to a location outside the container's root.
 
 use crate::container::Container;
 use crate::error::{Error, Result, io};
@@ -40,18 +41,28 @@ pub(crate) struct RootedPath {
     pub shift: Option<IdMap>,
     /// The container's mount namespace, if the root was opened through its process.
     namespace: Option<OwnedFd>,
+    /// Whether the container was running in a sandbox when the path was resolved.
+    is_of_sandbox: bool,
     /// Guard that keeps a volume mounted. Must be dropped after `root`.
     _visit: Option<Box<dyn std::any::Any + Send + Sync>>,
 }
 
 impl RootedPath {
     pub fn new(root: Root, path: impl Into<PathBuf>, writable: bool) -> Self {
-        Self { root, path: path.into(), writable, shift: None, namespace: None, _visit: None }
+        Self {
+            root,
+            path: path.into(),
+            writable,
+            shift: None,
+            namespace: None,
+            is_of_sandbox: false,
+            _visit: None,
+        }
     }
 
-    /// Returns whether the path was opened through the container's process rather than a separate mount.
+    /// Returns whether the path belongs to a running container rather than a separate mount of its layers.
     pub fn is_of_process(&self) -> bool {
-        self.namespace.is_some()
+        self.namespace.is_some() || self.is_of_sandbox
     }
 }
 
@@ -82,6 +93,9 @@ pub(crate) fn mount(rootfs: &Rootfs, access: Access) -> Result<Root> {
 
 /// Opens a container's rootfs without volumes or other mounts.
 pub(crate) fn own_files(container: &Container) -> Result<Root> {
+    if let Some(root) = sandboxed_root(container) {
+        return Ok(root);
+    }
     match mount_in_use(container)? {
         Some(mount) => root_of(&mount),
         None => {
@@ -116,6 +130,22 @@ pub(crate) fn root_of(mount: &DetachedMount) -> Result<Root> {
     Ok(Root::from_fd(fd, "/"))
 }
 
+/// Opens the root of a container that runs in a sandbox. Its other mounts exist only in the sandbox.
+fn sandboxed_root(container: &Container) -> Option<Root> {
+    let path = container.run()?.sandboxed_root()?;
+    // The monitor may have unmounted the root before it was opened.
+    Root::open(&path).ok().filter(|_| crate::dirs::is_mount_point(&path))
+}
+
+/// Fails if the container runs in a sandbox, which makes `operation` impossible.
+pub(crate) fn check_not_sandboxed(container: &Container, operation: &'static str) -> Result<()> {
+    if container.run().and_then(|run| run.sandboxed_root()).is_none() {
+        return Ok(());
+    }
+    let reason = format!("the runtime {} runs it in a sandbox", container.record().spec.runtime);
+    Err(Error::Refused { operation, container: container.id.short().to_owned(), reason })
+}
+
 /// Opens a running container's root, including its mounts. The result stays valid after the process exits.
 fn running_root(container: &Container) -> Result<Option<RootedPath>> {
     let Some(run) = container.run() else { return Ok(None) };
@@ -148,7 +178,9 @@ pub(crate) fn resolve_path<V: Send + Sync + 'static>(
     volume: impl Fn(&str) -> Result<(Root, V)>,
 ) -> Result<RootedPath> {
     let read_only = container.record().spec.security.readonly_rootfs;
-    if let Some(place) = running_root(container)? {
+    let sandboxed = sandboxed_root(container);
+    let is_of_sandbox = sandboxed.is_some();
+    if !is_of_sandbox && let Some(place) = running_root(container)? {
         let writable = below_mount(container, path).is_some() || !read_only;
         return Ok(RootedPath { path: path.into(), writable, ..place });
     }
@@ -156,19 +188,24 @@ pub(crate) fn resolve_path<V: Send + Sync + 'static>(
         return match &mount.source {
             Source::Bind { path, .. } => Ok(RootedPath {
                 shift: remap.cloned(),
+                is_of_sandbox,
                 ..resolve_host_path(Path::new(path), rest, mount.rw)?
             }),
             // Volume contents are untrusted, so symlinks must not escape the volume.
             Source::Volume { name, subpath, .. } => {
                 let (root, visit) = volume(name)?;
                 let place = resolve_volume_path((name, root), subpath, rest, mount.rw)?;
-                Ok(RootedPath { _visit: Some(Box::new(visit)), ..place })
+                Ok(RootedPath { _visit: Some(Box::new(visit)), is_of_sandbox, ..place })
             }
             // This mount exists only while the container runs.
             Source::Tmpfs { .. } | Source::Image { .. } => {
+                check_not_sandboxed(container, "copy files in a tmpfs or image mount of")?;
                 Err(Error::NoSuchPath { path: path.to_owned(), container: container.id.short().to_owned() })
             }
         };
+    }
+    if let Some(root) = sandboxed {
+        return Ok(RootedPath { is_of_sandbox, ..RootedPath::new(root, path, !read_only) });
     }
     let rootfs = container.record().rootfs.clone();
     Ok(RootedPath::new(mount(&rootfs, access)?, path, !read_only))
@@ -239,9 +276,11 @@ pub(crate) fn identity(rootfs: &Rootfs, user: &str, groups: &[String]) -> Result
 
 /// Resolves user and group names to IDs using a running container's `/etc/passwd` and `/etc/group`.
 pub(crate) fn identity_in(container: &Container, user: &str, groups: &[String]) -> Result<Identity> {
-    let place = running_root(container)?.ok_or_else(|| Error::NotRunning(container.id.to_string()))?;
-    user::resolve(&place.root, user, groups)
-        .map_err(|error| Error::ExecStart(Failure::new(error.to_string(), 126)))
+    let root = match sandboxed_root(container) {
+        Some(root) => root,
+        None => running_root(container)?.ok_or_else(|| Error::NotRunning(container.id.to_string()))?.root,
+    };
+    user::resolve(&root, user, groups).map_err(|error| Error::ExecStart(Failure::new(error.to_string(), 126)))
 }
 
 /// Reads a small text file from a container's layers. If the file is missing, returns an empty string. The

@@ -56,6 +56,14 @@ impl Run {
         poll(&mut fds, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })).is_ok_and(|ready| ready > 0)
     }
 
+    /// Returns the host's mount of the root file system if the runtime runs the container in a sandbox, such
+    /// as gVisor's. The namespaces and the root of [`Self::pid`] are then not those of the container.
+    pub fn sandboxed_root(&self) -> Option<PathBuf> {
+        let root = self.dir.join("rootfs");
+        (crate::dirs::is_mount_point(&root) && gantry_runtime::monitor::is_sandboxed(&root, self.pid))
+            .then_some(root)
+    }
+
     /// Returns whether both handles refer to the same process.
     pub fn is(&self, other: &Run) -> bool {
         Arc::ptr_eq(&self.pidfd, &other.pidfd)

@@ -2,7 +2,7 @@
 
 pub(crate) mod default_security;
 pub(crate) mod limits;
-mod mounts;
+pub(crate) mod mounts;
 mod qos_class;
 pub(crate) mod security;
 pub(crate) mod userns;
@@ -77,6 +77,8 @@ pub(crate) enum NamespaceMode {
     Path(PathBuf),
 }
 
+/// The version that every runtime accepts. crun 1.8 rejects later ones.
+const OCI_VERSION: &str = "1.0.2";
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Maximum name length for sethostname(2) and setdomainname(2), in bytes.
 const MAX_HOSTNAME_LEN: usize = 64;
@@ -92,21 +94,24 @@ pub(crate) fn build(record: &Record, around: &Environment) -> Result<oci::Spec> 
     let no_new_privileges = options.no_new_privileges.unwrap_or(false);
     let process = process(spec, around, &capabilities, no_new_privileges)?;
     let own_uts = around.uts == NamespaceMode::Own;
+    let mut resources = resources(spec, around)?;
+    record.pod.iter().for_each(|pod| pod.add_limits(&mut resources));
     let linux = oci::Linux {
         namespaces: namespaces(spec, around),
         devices: around.devices.iter().map(|(device, _)| device.clone()).collect(),
         cgroups_path: Some(around.cgroups_path.clone()),
-        resources: Some(resources(spec, around)?),
+        resources: Some(resources),
         rootfs_propagation: mounts::rootfs_propagation(around),
         seccomp: security::filter(&options, privileged, &capabilities)?,
-        sysctl: kernel_parameters(spec, around),
+        // The defaults would overwrite the values that the pod has set in its network namespace.
+        sysctl: if record.pod.is_some() { spec.sysctls.clone() } else { kernel_parameters(spec, around) },
         masked_paths: paths(spec.security.masked_paths.as_ref(), privileged, defaults::masked_paths),
         readonly_paths: paths(spec.security.readonly_paths.as_ref(), privileged, defaults::readonly_paths),
         ..oci::Linux::default()
     };
     let domain = spec.domainname.clone();
     Ok(oci::Spec {
-        oci_version: oci::OCI_VERSION.to_owned(),
+        oci_version: OCI_VERSION.to_owned(),
         root: Some(oci::Root { path: "rootfs".into(), readonly: spec.security.readonly_rootfs }),
         process: Some(process),
         hostname: own_uts.then(|| around.hostname.clone()),

@@ -34,7 +34,7 @@ impl Containers {
             }
             _ => {}
         }
-        let all = self.index.all();
+        let all = self.index.of_all_scopes();
         let used: Vec<String> =
             all.iter().map(|other| other.record().confinement.process_label.clone()).collect();
         Ok(Some(selinux::labels(&selinux::contexts(), asked, &selinux::new_level(&used))))

@@ -482,10 +482,17 @@ impl Containers {
             let (volumes, record) = (self.volumes.clone(), changed.clone());
             let classed =
                 blocking("finding the devices of volumes", move || volumes.classed_devices(&record)).await?;
-            let resources =
+            let mut resources =
                 crate::spec::updated_resources(&old, &changed.spec, &classed, devices::unified_cgroups())?;
-            let path = self.cgroup_of(&container);
-            match blocking("updating limits", move || devices::apply(&path, &resources)).await {
+            changed.pod.iter().for_each(|pod| pod.add_limits(&mut resources));
+            let (path, scope) = (self.cgroup_of(&container), changed.scope().cloned());
+            let apply = move || {
+                let missing = devices::apply(&path, &resources)?;
+                // Otherwise systemd would restore the old limits when it reloads.
+                let updated = scope.map_or(Ok(()), |scope| scope.update(&resources));
+                updated.map(|()| missing).map_err(|error| devices::cgroup_error(&path, &error))
+            };
+            match blocking("updating limits", apply).await {
                 // The container just exited and its cgroup is gone. The limits apply to the next run.
                 Err(_) if run.has_ended() => {}
                 missing => warnings.extend(

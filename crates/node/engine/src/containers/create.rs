@@ -49,7 +49,19 @@ impl Containers {
         })
     }
 
-    async fn create_whole(&self, request: CreateRequest) -> Result<CreateResult> {
+    async fn create_whole(&self, mut request: CreateRequest) -> Result<CreateResult> {
+        let (id, files) = (new_id()?, std::mem::take(&mut request.files));
+        let (record, warnings) = self.new_record(id.clone(), request)?;
+        self.make_or_roll_back(record, files, |_| Ok(())).await?;
+        Ok(CreateResult { id, warnings })
+    }
+
+    /// Validates a request, merges it with its image and reserves its name. Also returns warnings.
+    pub(super) fn new_record(
+        &self,
+        id: ContainerId,
+        request: CreateRequest,
+    ) -> Result<(Record, Vec<String>)> {
         let mut spec = request.spec;
         // Check before merging the image configuration, so that ports exposed by the image do not count as
         // conflicts.
@@ -78,7 +90,6 @@ impl Containers {
             mounts::name_anonymous(&mut mounts, names);
         }
         mounts::let_go_of(&mut mounts, &self.context.config.data_dir)?;
-        let id = new_id()?;
         let name = self.choose_name(request.name.as_deref(), &id)?;
         let record = Record {
             is_unnamed: request.name.as_deref().is_none_or(str::is_empty),
@@ -87,10 +98,9 @@ impl Containers {
             networks,
             mounts,
             log,
-            ..Record::new(id.clone(), name, spec)
+            ..Record::new(id, name, spec)
         };
-        self.make_or_roll_back(record, request.files, |_| Ok(())).await?;
-        Ok(CreateResult { id, warnings })
+        Ok((record, warnings))
     }
 
     /// Creates a container whose name is already reserved. If creation fails, frees the name and removes
@@ -126,7 +136,9 @@ impl Containers {
         let this = self.clone();
         let mut record = blocking("creating container files", move || {
             record.confinement = this.confinement(&record.spec)?;
-            record.rootfs = this.prepare_rootfs(&record)?;
+            if record.image_id.is_some() {
+                record.rootfs = this.prepare_rootfs(&record)?;
+            }
             if let Some(bytes) = record.spec.disk_limit {
                 // overlayfs renames files from workdir to upperdir, so both must be in the same quota
                 // project.

@@ -15,6 +15,7 @@ use gantry_linux::mount::MountPoint;
 use gantry_model::container::{
     ContainerMount, IpcMode, MountSource as Source, NetworkMode, PidMode, Propagation,
 };
+use gantry_runtime::systemd::Scope;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,10 +34,16 @@ impl Containers {
     ) -> Result<Environment> {
         let config = &self.context.config;
         let user = record.spec.program.user.as_str();
-        let identity = rootfs::identity(&record.rootfs, user, &record.spec.groups)?;
         let uts_host = record.spec.host_uts;
         let hostname = if uts_host { host_name() } else { self.index.hostname_of(record) };
-        let etc = self.write_etc(container, record, network, &hostname)?;
+        let (identity, etc) = match &record.pod {
+            Some(pod) => (pod.identity(), Vec::new()),
+            None => (
+                rootfs::identity(&record.rootfs, user, &record.spec.groups)?,
+                self.write_etc(container, record, network, &hostname)?,
+            ),
+        };
+        let of_pod = record.pod.as_ref().map(|pod| pod.namespaces.clone()).unwrap_or_default();
         let (ipc, shm) = self.ipc(record)?;
         let init = record.spec.init.unwrap_or(config.default_init).then(|| match &config.init_binary {
             Some(path) => (path.clone(), vec!["--".to_owned()]),
@@ -46,13 +53,17 @@ impl Containers {
         Ok(Environment {
             identity,
             netns: network.netns.clone(),
-            ipc,
+            ipc: of_pod.ipc.map_or(ipc, NamespaceMode::Path),
             pid: match &record.spec.pid {
-                PidMode::Private => NamespaceMode::Own,
+                PidMode::Private => of_pod.pid.map_or(NamespaceMode::Own, NamespaceMode::Path),
                 PidMode::Host => NamespaceMode::Host,
                 PidMode::Container(other) => self.joined("pid", other)?,
             },
-            uts: if uts_host { NamespaceMode::Host } else { NamespaceMode::Own },
+            uts: if uts_host {
+                NamespaceMode::Host
+            } else {
+                of_pod.uts.map_or(NamespaceMode::Own, NamespaceMode::Path)
+            },
             shm,
             hostname,
             links: self.index.link_environment(record),
@@ -65,22 +76,25 @@ impl Containers {
             init,
             files: record.files.clone(),
             cgroup_v2: devices::unified_cgroups(),
-            cgroups_path: cgroups_path(&self.parent_cgroup(record), record.id.as_str()),
+            cgroups_path: record.scope().map_or_else(|| self.cgroup_path(record), Scope::cgroups_path),
             default_ulimits: config.default_ulimits.clone(),
             default_security: config.default_security.clone(),
             default_shm_size: config.default_shm_size,
         })
     }
 
-    fn parent_cgroup(&self, record: &Record) -> String {
+    fn cgroup_path(&self, record: &Record) -> String {
+        if let Some(pod) = &record.pod {
+            return pod.cgroup.clone();
+        }
         let own = &record.spec.resources.cgroup_parent;
-        if own.is_empty() { self.context.config.cgroup_parent.clone() } else { own.clone() }
+        let parent = if own.is_empty() { &self.context.config.cgroup_parent } else { own };
+        format!("/{}/{}", parent.trim_matches('/'), record.id)
     }
 
     /// Returns the container's cgroup path, which is the same in every hierarchy.
     pub(super) fn cgroup_of(&self, container: &Container) -> String {
-        let record = container.record();
-        cgroups_path(&self.parent_cgroup(&record), record.id.as_str())
+        self.cgroup_path(&container.record())
     }
 
     /// Returns the /proc path for joining the `kind` namespace of the container `other`. Fails if that
@@ -92,6 +106,8 @@ impl Containers {
                 Conflict::JoinStopped { what: kind.to_ascii_uppercase(), other: other.id.clone() }.into()
             );
         };
+        // The process is the sandbox, which may be in the host's namespaces.
+        rootfs::check_not_sandboxed(&other, "join the namespaces of")?;
         Ok(NamespaceMode::Path(PathBuf::from(format!("/proc/{}/ns/{kind}", run.pid))))
     }
 
@@ -209,10 +225,6 @@ fn etc_files(dir: &Path, record: &Record) -> Vec<(&'static str, PathBuf)> {
     files.extend((!record.is_transient()).then(|| ("/etc/hostname", dir.join("hostname"))));
     files.push(("/etc/hosts", dir.join("hosts")));
     files
-}
-
-fn cgroups_path(parent: &str, id: &str) -> String {
-    format!("/{}/{id}", parent.trim_matches('/'))
 }
 
 fn bind_source(path: &Path, create: bool) -> Result<PathBuf> {

@@ -19,7 +19,9 @@ use crate::run::{self, LaunchedRun};
 use crate::spec::{self, Environment};
 use futures_util::future::BoxFuture;
 use gantry_model::container::IpcMode;
-use gantry_runtime::monitor::{Failure, LogConfig, MonitorConfig, MonitorKind, Overlay, QueueConfig, Report};
+use gantry_runtime::monitor::{
+    Failure, LogConfig, MonitorConfig, MonitorKind, Overlay, QueueConfig, Report, RuntimeChoice,
+};
 use gantry_runtime::oci;
 use jiff::Timestamp;
 use std::path::{Path, PathBuf};
@@ -107,11 +109,12 @@ impl Containers {
             let spawned = self.begin_monitor(container, sockets).await?;
             return Ok((Namespaces { network, users: None }, spawned));
         }
+        let of_pod = UserNs::of_pod(&container.record())?;
         let is_shifted = self.is_shifted(&container.record().spec);
         if !is_shifted {
             let (network, spawned) =
                 tokio::join!(self.begin_network(container, None), self.begin_monitor(container, Vec::new()));
-            return Ok((Namespaces { network: network?, users: None }, spawned?));
+            return Ok((Namespaces { network: network?, users: of_pod }, spawned?));
         }
         // The ID range claim is stored in the monitor's directory, so create that first.
         let spawned = self.begin_monitor(container, Vec::new()).await?;
@@ -165,8 +168,13 @@ impl Containers {
         let Namespaces { network, users } = namespaces;
         let dir = self.context.run_dir(&container.id);
         let record = container.record().clone();
-        let around = self.prepare_environment(container, &record, &network)?;
-        if let Err(error) = crate::cadvisor::write_mount_id(&self.context.config.data_dir, &container.id) {
+        let mut around = self.prepare_environment(container, &record, &network)?;
+        if let Some(users) = users.as_ref().filter(|_| record.spec.security.privileged) {
+            around.devices = devices::for_user_namespace(&record.spec, &users.shift)?;
+        }
+        if !container.is_in_pod
+            && let Err(error) = crate::cadvisor::write_mount_id(&self.context.config.data_dir, &container.id)
+        {
             tracing::warn!(container = container.id.short(), %error, "failed to write mount-id for cAdvisor");
         }
         let mut spec = spec::build(&record, &around)?;
@@ -175,6 +183,10 @@ impl Containers {
         match &users {
             Some(users) => self.shift(&record, &around, users, &mut spec)?,
             None => spec::userns::fit_to_own(&mut spec),
+        }
+        if matches!(self.context.runtime_choice(&record.spec.runtime)?, RuntimeChoice::External { .. }) {
+            let table = std::fs::read("/proc/self/mountinfo").map_err(io("read", "/proc/self/mountinfo"))?;
+            spec::mounts::avoid_rro(&mut spec.mounts, &String::from_utf8_lossy(&table));
         }
         let config = serde_json::to_vec(&spec).map_err(|source| Error::Document {
             operation: format!("write the OCI configuration of {}", container.id.short()),
@@ -244,11 +256,17 @@ impl Containers {
 
     fn monitor_config(&self, record: &Record, dir: &Path) -> Result<MonitorConfig> {
         let log = match record.log {
-            LogChoice::None => None,
+            LogChoice::None => {
+                record.pod.as_ref().and_then(|pod| pod.log_path.clone()).map(|path| LogConfig::Cri { path })
+            }
             LogChoice::JsonFile { max_size, max_file, .. } => {
                 Some(LogConfig::JsonFile { path: self.context.log_path(&record.id), max_size, max_file })
             }
         };
+        let mut runtime = self.context.runtime_choice(&record.spec.runtime)?;
+        let (RuntimeChoice::Own { systemd_cgroup, .. } | RuntimeChoice::External { systemd_cgroup, .. }) =
+            &mut runtime;
+        *systemd_cgroup = record.scope().is_some();
         Ok(MonitorConfig {
             id: record.id.to_string(),
             kind: MonitorKind::Container {
@@ -261,7 +279,7 @@ impl Containers {
                     volatile: record.spec.auto_remove,
                 }),
             },
-            runtime: self.context.runtime_choice(&record.spec.runtime)?,
+            runtime,
             terminal: record.spec.tty,
             open_stdin: record.spec.open_stdin,
             stdin_once: record.spec.stdin_once,

@@ -254,12 +254,14 @@ impl Containers {
             let _ = run.signal(signal::KILL);
         }
         let path = self.cgroup_of(container);
+        let scope = container.record().scope().cloned();
         let done = blocking("killing a container", move || {
             let cgroup = devices::cgroup(&path)?;
             cgroup
                 .kill_all()
                 .and_then(|()| cgroup.remove())
-                .map_err(|error| devices::cgroup_error(&path, &error))
+                .map_err(|error| devices::cgroup_error(&path, &error))?;
+            scope.map_or(Ok(()), |scope| scope.stop()).map_err(|error| devices::cgroup_error(&path, &error))
         })
         .await;
         let forgotten = self.forget_runtime_state(container);

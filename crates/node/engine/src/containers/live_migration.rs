@@ -109,7 +109,7 @@ impl Containers {
             None if spec.tty || spec.open_stdin => "the container has a terminal or an open stdin",
             None if self.is_shifted(spec) => "it has a user namespace",
             None if runtime.is_some_and(|entry| entry.kind == RuntimeKind::External) => {
-                "it uses an external runtime"
+                &format!("checkpoints are not supported with the runtime {}", spec.runtime)
             }
             None => return Ok(()),
         };

@@ -33,6 +33,9 @@ impl Containers {
         owner: Option<PathBuf>,
     ) -> Result<Network> {
         let record = container.record().clone();
+        if let Some(pod) = &record.pod {
+            return Ok(Network { netns: pod.namespaces.network.clone(), texts: None });
+        }
         match &record.spec.network {
             NetworkMode::Host => {
                 let texts = host_texts(&record, &self.dns_settings(&record));
@@ -158,6 +161,9 @@ impl Containers {
 
     /// Tears down networking after a run. Errors are only logged because the container has already exited.
     pub(crate) async fn end_network(&self, container: &Container) {
+        if container.is_in_pod {
+            return;
+        }
         let (mode, had) = {
             let mut record = container.record();
             record.ports.clear();

@@ -33,6 +33,7 @@ impl Containers {
             return Err(Error::NotRunning(container.id.to_string()));
         }
         self.context.need_cgroups("list the processes of a container")?;
+        crate::rootfs::check_not_sandboxed(&container, "list the processes of")?;
         let columns = ps::columns(arguments)?;
         let path = self.cgroup_of(&container);
         let processes = blocking("listing processes", move || {
@@ -207,7 +208,7 @@ impl Containers {
     }
 }
 
-fn read_stats(path: &str, pid: i32) -> Result<Stats> {
+pub(super) fn read_stats(path: &str, pid: i32) -> Result<Stats> {
     let used = devices::cgroup(path)?.stats();
     let online = std::thread::available_parallelism().map_or(1, usize::from);
     let proc_stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();

@@ -26,11 +26,19 @@ const OVERLAYFS_MAGIC: rustix::fs::FsWord = 0x794c_7630;
 
 /// An open user namespace.
 pub(super) struct UserNs {
-    shift: IdMap,
+    pub shift: IdMap,
     namespace: OwnedFd,
 }
 
 impl UserNs {
+    /// Opens the user namespace of a container's pod, if there is one.
+    pub fn of_pod(record: &Record) -> Result<Option<Self>> {
+        let user = record.pod.as_ref().and_then(|pod| pod.namespaces.user.clone());
+        let Some((path, uids, gids)) = user else { return Ok(None) };
+        let namespace = namespace::open(&path).map_err(io("open the user namespace", &path))?;
+        Ok(Some(Self { shift: IdMap { uids, gids }, namespace }))
+    }
+
     /// Returns a /proc path through which other processes can open the namespace while `self` is alive.
     pub fn path(&self) -> PathBuf {
         format!("/proc/{}/fd/{}", std::process::id(), self.namespace.as_raw_fd()).into()
@@ -186,6 +194,7 @@ impl Containers {
                 label.iter().try_for_each(|label| crate::selinux::relabel(&copy, label))?;
                 mount.source = Some(copy.to_string_lossy().into_owned());
             } else if around.etc.iter().any(|(_, path)| *path == source)
+                || record.pod.as_ref().is_some_and(|pod| pod.id_mapped_mounts.contains(&mount.destination))
                 || asked.is_some_and(|(asked, _)| self.is_own(record, asked, &source))
             {
                 mount.options.push("idmap".to_owned());

@@ -46,7 +46,7 @@ impl Processes {
                 stdout: options.stdout,
                 stderr: options.stderr,
                 close_stdin,
-                detach_keys: tty.then_some(keys),
+                detach_keys: (tty && !container.is_in_pod).then_some(keys),
             });
             self.join(&container, client).await?;
             let ClientStreams { input, output } = ends;

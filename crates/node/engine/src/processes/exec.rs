@@ -60,7 +60,10 @@ struct ExecRun {
 impl ExecRun {
     fn kill(&self) {
         let Some(pidfd) = &self.pidfd else { return };
-        if let Err(error) = gantry_linux::process::signal(pidfd.as_fd(), crate::signal::KILL) {
+        // The process leads its own group. The pidfd proves that the group's ID has not been reused.
+        let killed = gantry_linux::process::signal(pidfd.as_fd(), crate::signal::KILL)
+            .and_then(|()| gantry_linux::process::signal_group(self.pid, crate::signal::KILL));
+        if let Err(error) = killed {
             tracing::debug!(pid = self.pid, %error, "failed to kill exec process");
         }
     }
@@ -171,7 +174,7 @@ impl Processes {
         }
         let words = exec.spec.cmd.join(" ");
         self.index.event(&container, &format!("exec_start: {words}"), &[("execID", exec.id.to_string())]);
-        let (client, ends) = self.client(&exec, how);
+        let (client, ends) = self.client(&container, &exec, how);
         let size = match how {
             ExecStart::Attached { console_size: Some(size) } => Some(size),
             _ => exec.spec.console_size,
@@ -187,14 +190,19 @@ impl Processes {
             // As in Docker, an attached client receives the error on the stream and gets the exit code by
             // inspecting the exec.
             Err(error @ Error::ExecStart(_)) if ends.is_some() => {
-                return Ok(Some(error_attachment(&exec, &error)));
+                return Ok(Some(error_attachment(&container, &exec, &error)));
             }
             Err(error) => return Err(error),
         }
         Ok(ends.map(|ends| Attachment { tty: exec.spec.tty, input: ends.input, output: ends.output }))
     }
 
-    fn client(&self, exec: &Exec, how: ExecStart) -> (Option<Client>, Option<ClientStreams>) {
+    fn client(
+        &self,
+        container: &Container,
+        exec: &Exec,
+        how: ExecStart,
+    ) -> (Option<Client>, Option<ClientStreams>) {
         if how == ExecStart::Detached {
             return (None, None);
         }
@@ -205,7 +213,7 @@ impl Processes {
             stdout: exec.spec.attach_stdout,
             stderr: exec.spec.attach_stderr,
             close_stdin: true,
-            detach_keys: exec.spec.tty.then_some(keys),
+            detach_keys: (exec.spec.tty && !container.is_in_pod).then_some(keys),
         });
         (Some(client), Some(ends))
     }
@@ -335,14 +343,27 @@ impl Processes {
         let record = container.record().clone();
         let user = if exec.user.is_empty() { record.spec.program.user.clone() } else { exec.user.clone() };
         let (owner, groups) = (Arc::clone(container), record.spec.groups.clone());
-        let identity =
-            blocking("looking up a user", move || rootfs::identity_in(&owner, &user, &groups)).await?;
+        let mut identity = match &record.pod {
+            Some(pod) => pod.identity(),
+            None => {
+                blocking("looking up a user", move || rootfs::identity_in(&owner, &user, &groups)).await?
+            }
+        };
         let options = security::options(&record.spec.security, &self.context.config.default_security);
         let capabilities =
             if exec.privileged { security::grantable() } else { security::granted(&record.spec)? };
         let mut env = self.index.link_environment(&record);
         env.extend(record.spec.program.env.iter().cloned());
         env.extend(record.secret_variables()?);
+        if record.pod.is_some() && !record.spec.resources.device_requests.is_empty() {
+            // In Kubernetes, an exec also gets the variables and groups that CDI devices have added.
+            let dir = self.context.run_dir(&record.id);
+            let started = oci::Spec::load(&dir).map_err(std::io::Error::other);
+            let started =
+                started.map_err(io("read the OCI configuration in", &dir))?.process.unwrap_or_default();
+            env.extend(started.env);
+            identity.groups = started.user.additional_gids;
+        }
         env.extend(exec.env.iter().cloned());
         let cwd = [&exec.working_dir, &record.spec.program.working_dir]
             .into_iter()
@@ -468,7 +489,7 @@ impl Processes {
         Ok(code.unwrap_or(137))
     }
 
-    /// Kills an exec's process.
+    /// Kills an exec's process and its process group.
     pub fn kill(&self, exec: &ExecId) {
         let run = self.find(exec).ok().and_then(|exec| exec.state().run.clone());
         if let Some(run) = run {
@@ -529,9 +550,11 @@ impl Processes {
 }
 
 /// Returns an attachment whose only output is the start error.
-fn error_attachment(exec: &Exec, error: &Error) -> Attachment {
+fn error_attachment(container: &Container, exec: &Exec, error: &Error) -> Attachment {
     let bytes = format!("{}\r\n", error.full_message()).into();
-    let frame = Frame { stream: StdStream::Stdout, bytes };
+    // Docker's clients expect the error on standard output. Those of Kubernetes would mistake it for data.
+    let stream = if container.is_in_pod && !exec.spec.tty { StdStream::Stderr } else { StdStream::Stdout };
+    let frame = Frame { stream, bytes };
     let output: ResultStream<Frame> = Box::pin(futures_util::stream::once(std::future::ready(Ok(frame))));
     Attachment { tty: exec.spec.tty, input: None, output }
 }

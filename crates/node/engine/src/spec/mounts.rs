@@ -65,6 +65,25 @@ pub(super) fn rootfs_propagation(around: &Environment) -> Option<String> {
     }
 }
 
+/// Replaces `rro` with `ro` where the source has no submounts, because some runtimes, such as runsc, reject
+/// `rro`. `mountinfo` is the host's mount table.
+pub(crate) fn avoid_rro(mounts: &mut [oci::Mount], mountinfo: &str) {
+    // The fifth field is the mount point, in which these characters are escaped (proc_pid_mountinfo(5)).
+    let escape = |path: &str| {
+        path.replace('\\', "\\134").replace(' ', "\\040").replace('\t', "\\011").replace('\n', "\\012")
+    };
+    let points: Vec<&Path> =
+        mountinfo.lines().filter_map(|line| line.split(' ').nth(4)).map(Path::new).collect();
+    for mount in mounts {
+        let Some(option) = mount.options.iter_mut().find(|option| *option == "rro") else { continue };
+        let source = mount.source.as_ref().and_then(|source| std::fs::canonicalize(source).ok());
+        let Some(source) = source.as_deref().and_then(Path::to_str).map(escape) else { continue };
+        if !points.iter().any(|point| point.starts_with(&source) && *point != Path::new(&source)) {
+            "ro".clone_into(option);
+        }
+    }
+}
+
 fn make_writable(mount: &mut oci::Mount) {
     mount.options.retain(|option| option != "ro");
     mount.options.push("rw".to_owned());
@@ -182,6 +201,16 @@ mod tests {
     fn a_users_dev_replaces_all_that_is_below_it() {
         let seen = destinations(&Spec::default(), &environment(&[("/dev", "/dev")]));
         assert!(!seen.iter().any(|place| place.starts_with("/dev/")), "{seen:?}");
+    }
+
+    #[test]
+    fn rro_is_kept_where_the_source_has_submounts() {
+        let mut mounts = ["/dev", "/proc"].map(|source| bind("/mnt", Path::new(source), &["rro"]));
+        avoid_rro(
+            &mut mounts,
+            "1 0 0:1 / /dev rw\n2 1 0:2 / /dev/pts rw\n3 0 0:3 / /proc rw\n4 0 0:4 / /procs/a rw",
+        );
+        assert_eq!(mounts.map(|mount| mount.options.concat()), ["rro", "ro"]);
     }
 
     #[test]
