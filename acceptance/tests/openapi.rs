@@ -113,6 +113,7 @@ fn reads(nodes: &Nodes) {
              --mount src=db-{{{{.Task.Slot}}}},dst=/data {IMAGE}"
         ),
         "backup create db",
+        &format!("create --name sample {IMAGE}"),
     ] {
         nodes.cli(1).ok(line);
     }

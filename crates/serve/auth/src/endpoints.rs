@@ -63,6 +63,7 @@ const TABLE: &[(&str, Requirement)] = &[
         "* /exec/{id}/start /exec/{id}/resize /gantry/exec/{id}/terminal /exec/{id}/json",
         On(Exec, ResourceParam::Exec),
     ),
+    ("GET /gantry/containers/{id}/bundle", On(Exec, ResourceParam::Container)),
     ("POST /containers/{id}/update", Handler),
     ("* /containers/{id}/rename /containers/{id}/{alias}", On(Update, ResourceParam::Container)),
     ("DELETE /containers/{id}", On(Delete, ResourceParam::Container)),

@@ -1,5 +1,5 @@
-//! Maintenance of one node: garbage collection, volume snapshots and backups, terminals, and the migration
-//! from Docker.
+//! Maintenance of one node: garbage collection, volume snapshots and backups, terminals, OCI bundles, and the
+//! migration from Docker.
 
 use crate::content::{Empty, Json, JsonLines, Zstd};
 use gantry_api::migration::{Plan, Request, Status};
@@ -24,6 +24,13 @@ endpoints! {
         /// Selects every object that would be removed if the disk were full.
         all: bool,
     } -> 200 Json<GcReport>;
+
+    /// Returns the configuration of an OCI bundle for a container. `GET /containers/{id}/export` returns the
+    /// bundle's root file system.
+    InspectBundle: GET "/gantry/containers/{id}/bundle" {
+        /// The ID or name of the container.
+        id: String,
+    } -> 200 Json<OciBundle>;
 
     /// Lists the snapshots of a btrfs volume, oldest first.
     ListSnapshots: GET "/gantry/volumes/{name}/snapshots" {
@@ -114,6 +121,19 @@ endpoints! {
 
     /// Removes Docker's data. The migration cannot be reverted afterwards.
     FinishMigration: POST "/gantry/migration/finish" {} -> 200 JsonLines<JsonMessage>;
+}
+
+/// The configuration of an OCI bundle.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct OciBundle {
+    /// The ID of the container.
+    pub id: String,
+    /// The content of `config.json`, as defined by the OCI runtime specification.
+    #[schemars(with = "serde_json::Map<String, serde_json::Value>")]
+    pub config: serde_json::Value,
+    /// The container's settings that the bundle does not include.
+    pub warnings: Vec<String>,
 }
 
 /// A snapshot of a btrfs volume.

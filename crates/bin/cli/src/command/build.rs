@@ -24,7 +24,7 @@ mod progress;
 mod secret;
 mod source;
 mod subrequest;
-mod unpack;
+pub(super) mod unpack;
 
 use crate::context::Context;
 use crate::error::{Error, Result};

@@ -60,6 +60,7 @@ pub(super) fn routes() -> Routes {
         .route("/containers/{id}/stats", get(process::stats))
         .route("/containers/{id}/changes", get(archive::changes))
         .route("/containers/{id}/export", get(archive::export))
+        .endpoint(archive::bundle)
         .route("/containers/{id}/archive", put(archive::put).get(archive::get).head(archive::head))
 }
 

@@ -185,7 +185,7 @@ impl<T: Target> Layer<'_, T> {
 
 /// Converts `path` to a normalized path relative to the root. Returns `None` if `path` is the root itself.
 /// Fails if `path` contains `..`.
-fn clean(path: &Path) -> io::Result<Option<PathBuf>> {
+pub(super) fn clean(path: &Path) -> io::Result<Option<PathBuf>> {
     let mut clean = PathBuf::new();
     for part in path.components() {
         match part {

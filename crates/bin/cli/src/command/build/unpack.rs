@@ -1,17 +1,57 @@
 //! Extracts an image's files into a local directory.
 //!
 //! Images are untrusted, so every path is resolved beneath the destination. Extracted files are owned by the
-//! current user.
+//! current user, unless [`Owners::Archive`] is used.
 
-use super::layers::Target;
-use gantry_linux::root::{FileTime, Links, Root};
+use super::layers::{Target, clean};
+use gantry_linux::root::{FileTime, Links, Owner, Root};
+use std::ffi::OsStr;
 use std::io::{self, Read};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use tar::{Entry, EntryType};
+
+/// Who owns the extracted files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Owners {
+    /// The current user. Setuid and setgid bits and extended attributes are dropped.
+    Caller,
+    /// The users in the archive, with setuid and setgid bits and file capabilities. Requires root, and a
+    /// destination that other users cannot reach.
+    Archive,
+}
+
+/// Extracts a tar archive of a root file system.
+pub fn unpack_rootfs(archive: impl Read, root: &Root, owners: Owners) -> io::Result<()> {
+    let mut unpacker = Unpacker { owners, ..Unpacker::new(root) };
+    let mut archive = tar::Archive::new(EndMarked(archive));
+    for entry in archive.entries()? {
+        let mut entry = entry?;
+        let Some(path) = clean(&entry.path()?)? else { continue };
+        let is_link = entry.header().entry_type().is_hard_link();
+        let link = entry.link_name()?.filter(|_| is_link).map(|link| clean(&link)).transpose()?.flatten();
+        unpacker.put(&path, link.as_deref(), &mut entry)?;
+    }
+    unpacker.finish()
+}
+
+/// Reports the end of the input as an error. A complete archive ends with a marker, at which reading stops,
+/// but the `tar` crate also accepts one that is cut off between two entries.
+struct EndMarked<R>(R);
+
+impl<R: Read> Read for EndMarked<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self.0.read(buffer)? {
+            0 if !buffer.is_empty() => Err(io::Error::other("the archive is incomplete")),
+            count => Ok(count),
+        }
+    }
+}
 
 /// Extracts files into a directory, leaving unrelated files untouched.
 pub struct Unpacker<'a> {
     root: &'a Root,
+    owners: Owners,
     /// Directory modes and timestamps, deferred until all files have been extracted.
     dirs: Vec<(PathBuf, u32, FileTime)>,
 }
@@ -19,7 +59,7 @@ pub struct Unpacker<'a> {
 impl Unpacker<'_> {
     /// Creates an unpacker that writes beneath `root`.
     pub fn new(root: &Root) -> Unpacker<'_> {
-        Unpacker { root, dirs: Vec::new() }
+        Unpacker { root, owners: Owners::Caller, dirs: Vec::new() }
     }
 
     /// Applies the deferred directory modes and timestamps.
@@ -29,6 +69,36 @@ impl Unpacker<'_> {
         for (path, mode, time) in self.dirs {
             self.root.chmod(&path, mode)?;
             self.root.set_times(&path, Links::Keep, (time, time))?;
+        }
+        Ok(())
+    }
+
+    /// Gives a file the owner that it has in the archive. This clears setuid bits and file capabilities.
+    fn set_owner(&self, path: &Path, header: &tar::Header) -> io::Result<()> {
+        if self.owners == Owners::Caller {
+            return Ok(());
+        }
+        // chown(2) takes the largest ID to mean "unchanged".
+        let id =
+            |id: u64| u32::try_from(id).ok().filter(|id| *id != u32::MAX).ok_or(io::ErrorKind::InvalidData);
+        let owner = Owner { uid: Some(id(header.uid()?)?), gid: Some(id(header.gid()?)?) };
+        Ok(self.root.chown(path, Links::Keep, owner)?)
+    }
+
+    fn set_capabilities(&self, path: &Path, entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
+        const NAME: &[u8] = b"security.capability";
+        let records = entry.pax_extensions()?.filter(|_| self.owners == Owners::Archive);
+        for record in records.into_iter().flatten() {
+            match record {
+                Ok(record) if record.key_bytes().strip_prefix(b"SCHILY.xattr.") == Some(NAME) => {
+                    self.root.set_xattr(path, Links::Keep, OsStr::from_bytes(NAME), record.value_bytes())?;
+                }
+                Ok(_) => {}
+                // The `tar` crate splits PAX records at every line feed.
+                Err(_) => {
+                    eprintln!("WARNING: skipping an unreadable extended attribute of {}", path.display())
+                }
+            }
         }
         Ok(())
     }
@@ -46,13 +116,13 @@ impl Unpacker<'_> {
 
 impl Target for Unpacker<'_> {
     fn put(&mut self, path: &Path, link: Option<&Path>, entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
-        let header = entry.header();
-        // Drop setuid and setgid because ownership is not preserved.
-        let mode = header.mode()? & 0o1777;
+        let header = entry.header().clone();
+        let mode = header.mode()? & if self.owners == Owners::Archive { 0o7777 } else { 0o1777 };
         let time = FileTime { seconds: header.mtime()?.cast_signed(), nanoseconds: 0 };
         let kind = header.entry_type();
         if kind.is_dir() {
             self.root.mkdir_all(path, 0o755)?;
+            self.set_owner(path, &header)?;
             self.dirs.push((path.to_owned(), mode, time));
             return Ok(());
         }
@@ -64,11 +134,14 @@ impl Target for Unpacker<'_> {
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 let mut file = self.root.create_new(path, mode)?;
                 io::copy(entry, &mut file)?;
+                self.set_owner(path, &header)?;
                 self.root.chmod(path, mode)?;
+                self.set_capabilities(path, entry)?;
             }
             EntryType::Symlink => {
                 let target = entry.link_name()?.ok_or(io::ErrorKind::InvalidData)?;
                 self.root.symlink(target.as_os_str(), path)?;
+                self.set_owner(path, &header)?;
             }
             _ => {
                 eprintln!("WARNING: skipping {} because the file is a device or a pipe", path.display());
@@ -112,6 +185,17 @@ mod tests {
         assert_eq!((metadata.permissions().mode() & 0o777, metadata.mtime()), (0o555, 1_000_000_000));
         // Restore write permission so that an unprivileged user can clean up.
         std::fs::set_permissions(at("d"), std::fs::Permissions::from_mode(0o755)).unwrap();
+    }
+
+    #[test]
+    fn a_root_file_system_keeps_hard_links_and_must_be_complete() {
+        let archive = tarball(&[("./a", "1"), ("./b -> ./a", "")]);
+        let dir = tempfile::tempdir().unwrap();
+        let root = Root::open(dir.path()).unwrap();
+        unpack_rootfs(archive.as_slice(), &root, Owners::Caller).unwrap();
+        assert_eq!(dir.path().join("b").metadata().unwrap().nlink(), 2);
+        let error = unpack_rootfs(&archive[..1024], &root, Owners::Caller).unwrap_err();
+        assert!(error.to_string().contains("incomplete"), "{error}");
     }
 
     #[test]

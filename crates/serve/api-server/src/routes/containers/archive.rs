@@ -6,6 +6,7 @@ use axum::extract::Request;
 use base64::Engine as _;
 use gantry_api::container::{FilesystemChange, PathStat};
 use gantry_auth::PinnedId;
+use gantry_endpoints::node::{InspectBundle, OciBundle};
 use gantry_engine::{Change, ChangeKind};
 use gantry_http_server::{ApiError, Reply, RequestContext, body, stream};
 use http::{HeaderValue, StatusCode};
@@ -50,6 +51,15 @@ fn without_mount_points(changes: Vec<Change>) -> Vec<Change> {
 
 pub(super) async fn export(daemon: Shared, PinnedId(id): PinnedId) -> Reply {
     Ok(stream::tar(daemon.engine.containers.export(&id).await?))
+}
+
+pub(super) async fn bundle(
+    daemon: Shared,
+    PinnedId(id): PinnedId,
+    _: InspectBundle,
+) -> Result<OciBundle, ApiError> {
+    let (id, config, warnings) = daemon.engine.containers.bundle_config(&id).await?;
+    Ok(OciBundle { id: id.to_string(), config: serde_json::json!(config), warnings })
 }
 
 pub(super) async fn head(daemon: Shared, PinnedId(id): PinnedId, call: RequestContext) -> Reply {
