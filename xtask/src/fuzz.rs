@@ -23,6 +23,7 @@ const TARGETS: &[&str] = &[
     "proxy_protocol",
     "route_rules",
     "http2_headers",
+    "spdy",
 ];
 
 /// Enables LLVM's SanitizerCoverage, which gives libFuzzer branch coverage and comparison operands.

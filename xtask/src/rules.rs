@@ -49,6 +49,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "task",
         ],
     ),
+    ("gantry-cri", &["model", "linux", "task", "runtime", "plugin", "images", "engine"]),
     ("gantry-builder", &["model", "http-client", "dockerfile", "linux", "images", "engine", "task"]),
     ("gantry-registry", &["model", "http-client", "credentials", "images", "s3", "task"]),
     ("gantry-cluster", &["model", "http-client", "planner", "rbac", "task", "resources"]),
@@ -226,6 +227,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "gantry-daemon",
         &[
             "model",
+            "cri",
             "plugin",
             "api",
             "linux",

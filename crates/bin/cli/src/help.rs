@@ -29,6 +29,7 @@ const GROUPS: &[(&str, &str)] = &[
 /// Help section for the server subcommands. These subcommands have separate argument parsers, so the
 /// generated help does not list them.
 const SERVERS: &str = "Server Commands:
+  cri           Run a container runtime for Kubernetes
   daemon        Run the node daemon
   registry      Run a standalone OCI registry";
 

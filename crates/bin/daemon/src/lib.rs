@@ -61,6 +61,15 @@ pub fn router(args: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
 /// Runs `gantry daemon` until SIGTERM or SIGINT. The exit code is 2 for invalid settings and 1 for other
 /// errors.
 pub fn main(args: &[String]) -> ExitCode {
+    run(args, start::run)
+}
+
+/// Runs `gantry cri`, which has the daemon's settings and exit codes but serves only Kubernetes' CRI.
+pub fn cri(args: &[String]) -> ExitCode {
+    run(args, start::cri::run)
+}
+
+fn run(args: &[String], serve: fn(settings::Settings) -> Result<(), start::StartError>) -> ExitCode {
     let settings = match settings::of_command_line(args) {
         Ok(Invocation::Validate(settings)) => return validate(&settings),
         Ok(Invocation::Halt(settings)) => {
@@ -79,7 +88,7 @@ pub fn main(args: &[String]) -> ExitCode {
         gantry_telemetry::begin();
     }
     logging::init(&settings.log_level, settings.log_format);
-    exit_code(start::run(settings))
+    exit_code(serve(settings))
 }
 
 fn exit_code(outcome: Result<(), impl std::error::Error + 'static>) -> ExitCode {

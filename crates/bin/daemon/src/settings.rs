@@ -1,6 +1,7 @@
 //! Daemon settings. Flags take precedence over `daemon.json`, which takes precedence over the defaults.
 
 mod acme_dns;
+mod cri;
 mod defaults;
 mod dockerd;
 pub(crate) mod embedded_registry;
@@ -14,6 +15,7 @@ pub(crate) mod logging;
 mod plugins;
 mod registries;
 
+pub use cri::CriSettings;
 pub use defaults::Defaults;
 pub use embedded_registry::{EmbeddedRegistrySettings, TokenIssuer};
 pub use features::Features;
@@ -252,6 +254,8 @@ pub struct Settings {
     pub device_dirs: Option<Vec<PathBuf>>,
     /// Feature toggles.
     pub features: Features,
+    /// Settings for Kubernetes' CRI and for CNI.
+    pub cri: CriSettings,
     /// Plugin discovery, timeout and authorization settings.
     pub plugins: PluginSettings,
     /// Address of the unauthenticated Prometheus endpoint, or `None` to disable it.
@@ -326,6 +330,7 @@ impl Default for Settings {
             default_shm_size: None,
             device_dirs: None,
             features: Features::default(),
+            cri: CriSettings::default(),
             plugins: PluginSettings::default(),
             metrics_addr: None,
             otlp_endpoint: None,
@@ -520,7 +525,7 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
         _ if settings.registries.apply(name, value)? => {}
         _ if settings.defaults.apply(name, value)? => {}
         _ if settings.isolation.apply(name, value)? => {}
-        _ if settings.plugins.apply(name, value)? => {}
+        _ if settings.plugins.apply(name, value)? || settings.cri.apply(name, value)? => {}
         _ if gc::apply(&mut settings.gc, name, value)? => {}
         _ if settings.http_ingress.apply(name, value)? => {}
         _ if settings.own_registry.apply(name.strip_prefix("registry-").unwrap_or(""), value)? => {}

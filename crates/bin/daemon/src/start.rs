@@ -19,6 +19,7 @@
 mod addresses;
 mod api;
 mod configs;
+pub mod cri;
 mod format;
 pub mod halt;
 mod nested;
@@ -125,6 +126,9 @@ pub enum StartError {
     /// The registry cannot be started.
     #[error(transparent)]
     Registry(#[from] RegistryError),
+    /// The CRI cannot be served.
+    #[error(transparent)]
+    Cri(#[from] gantry_cri::OpenError),
     /// The dashboard cannot be served.
     #[error(transparent)]
     Dashboard(#[from] DashboardError),
@@ -254,10 +258,11 @@ async fn serve(settings: Settings, activated: Vec<OwnedFd>) -> Result<(), StartE
         Some(address) => Some(listen::plain(address).await?),
         None => None,
     };
+    let cri = cri::beside(&settings, &daemon).await?;
     let pidfile = settings.pidfile.as_deref().map(Pidfile::write).transpose()?;
     let hosts: Vec<String> = settings.hosts.iter().map(ToString::to_string).collect();
     tracing::info!(version = env!("CARGO_PKG_VERSION"), api = %hosts.join(" "), "daemon is ready");
-    serve_until_shutdown(&settings, &daemon, listeners, metrics, helper_cgroup).await?;
+    serve_until_shutdown(&settings, &daemon, listeners, metrics, cri, helper_cgroup).await?;
     let containers = if std::process::id() == 1 { "are stopped next" } else { "keep running" };
     tracing::info!("daemon is shutting down; containers {containers}");
     if let Some(registry) = registry {
@@ -309,6 +314,7 @@ async fn serve_until_shutdown(
     daemon: &Arc<Daemon>,
     listeners: Vec<Listener>,
     metrics: Option<TcpListener>,
+    cri: Option<gantry_cri::Server>,
     helper_cgroup: Option<HelperCgroup>,
 ) -> Result<(), StartError> {
     let operation = "listen for signals";
@@ -333,6 +339,9 @@ async fn serve_until_shutdown(
     tasks.spawn(boxed(gantry_auth::follow(Arc::clone(&daemon.authorizer), server.clone(), stop.clone())));
     for listener in listeners {
         tasks.spawn(boxed(gantry_http_server::serve(server.clone(), listener, stop.clone())));
+    }
+    if let Some(cri) = cri {
+        tasks.spawn(boxed(cri.serve(stop.clone())));
     }
     gantry_dashboard::listen(&daemon.dashboard, stop.clone()).await?;
     if let Some(listener) = metrics {

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let mut args: Vec<OsString> = std::env::args_os().collect();
-    if matches!(&args[..], [_, help, server, ..] if help == "help" && (server == "daemon" || server == "registry"))
+    if matches!(&args[..], [_, help, server, ..] if help == "help" && ["daemon", "cri", "registry"].iter().any(|name| server == name))
     {
         args.remove(1);
         args.push("--help".into());
@@ -13,6 +13,10 @@ fn main() -> ExitCode {
     match args.get(1).and_then(|word| word.to_str()) {
         Some("daemon") => match texts("daemon", &args[2..]) {
             Ok(args) => gantry_daemon::main(&args),
+            Err(code) => code,
+        },
+        Some("cri") => match texts("cri", &args[2..]) {
+            Ok(args) => gantry_daemon::cri(&args),
             Err(code) => code,
         },
         Some("registry") => match texts("registry", &args[2..]) {

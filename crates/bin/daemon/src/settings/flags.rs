@@ -51,14 +51,15 @@ pub fn command() -> Command {
         ("Registries", registries()),
         ("Built-in registry", embedded_registry::flags("registry-")),
         ("Plugins (docs/guides/plugins.md)", plugins()),
+        ("Kubernetes and CNI (docs/guides/kubernetes.md)", super::cri::flags()),
         ("HTTP ingress (docs/guides/http-ingress.md)", http_ingress()),
         ("Cluster", cluster()),
         ("systemd (docs/getting-started/installation.md)", systemd()),
         ("Logging", logging()),
     ];
     let command = Command::new("gantry daemon")
-        .override_usage("gantry daemon [OPTIONS]")
-        .about("Run the node daemon, which serves the Docker Engine API. In rootless mode, state is stored under XDG_DATA_HOME and XDG_RUNTIME_DIR")
+        .override_usage("gantry daemon [OPTIONS]\n       gantry cri [OPTIONS]")
+        .about("Run the node daemon, which serves the Docker Engine API. `gantry cri` serves only Kubernetes' Container Runtime Interface. In rootless mode, state is stored under XDG_DATA_HOME and XDG_RUNTIME_DIR")
         .version(env!("CARGO_PKG_VERSION"))
         .after_help("Examples:\n  # Check daemon.json before restarting the daemon\n  gantry daemon --validate")
         .disable_version_flag(true)

@@ -153,6 +153,7 @@ pub(super) fn network_config(settings: &Settings) -> Result<NetworkConfig, Start
         config.pools.retain(|built_in| !has(built_in.base.family()));
         config.pools.extend(pools);
     }
+    config.cni = settings.cri.cni();
     config.mtu = settings.mtu;
     config.link_rate.clone_from(&settings.isolation.link_rate);
     config.vxlan_port = settings.vxlan_port.unwrap_or(config.vxlan_port);

@@ -9,7 +9,7 @@ use crate::lock::DataLock;
 use crate::settings::Settings;
 use futures_util::future::join_all;
 use gantry_compose::application::{LABEL_NEEDS, LABEL_PROJECT, LABEL_SERVICE};
-use gantry_engine::{ContainerView, Engine, EngineConfig};
+use gantry_engine::{ContainerView, Containers, Engine, EngineConfig};
 use gantry_model::container::{ContainerStatus, NetworkMode};
 use gantry_model::error::chain;
 
@@ -45,10 +45,16 @@ pub fn run(settings: Settings) -> Result<(), StartError> {
 
 /// Stops containers in reverse dependency order and returns how many failed to stop.
 async fn stop_all(engine: &Engine) -> usize {
-    let mut running = engine.containers.list();
+    let (containers, pods) = (&engine.containers, &engine.pods.containers);
+    let (left, of_pods) = tokio::join!(stop(containers), stop(pods));
+    left + of_pods
+}
+
+async fn stop(containers: &Containers) -> usize {
+    let mut running = containers.list();
     running.retain(|view| matches!(view.state.status, ContainerStatus::Running | ContainerStatus::Paused));
     let stop = async |view: &ContainerView| {
-        let stopped = engine.containers.halt(view.id.as_str()).await;
+        let stopped = containers.halt(view.id.as_str()).await;
         match &stopped {
             Ok(()) => tracing::info!(container = view.name, "stopped"),
             Err(error) => {
@@ -65,14 +71,15 @@ async fn stop_all(engine: &Engine) -> usize {
 }
 
 /// Returns whether `one` depends on `other` through Compose's `depends_on`, a link or a shared network
-/// namespace.
+/// namespace. Pause containers, which have no image, are needed by all other containers of pods.
 fn needs(one: &ContainerView, other: &ContainerView) -> bool {
     let (own, others) = (&one.spec.program.labels, &other.spec.program.labels);
     let is_service = |need: &str| need.split(':').next() == others.get(LABEL_SERVICE).map(String::as_str);
     let is_other = |name: &str| name.trim_start_matches('/') == other.name || name == other.id.as_str();
     own.get(LABEL_NEEDS).is_some_and(|all| {
         own.get(LABEL_PROJECT) == others.get(LABEL_PROJECT) && all.split(',').any(is_service)
-    }) || one.spec.links.iter().any(|link| is_other(&link.container))
+    }) || one.image_id.is_some() && other.image_id.is_none()
+        || one.spec.links.iter().any(|link| is_other(&link.container))
         || matches!(&one.spec.network, NetworkMode::Container(name) if is_other(name))
 }
 

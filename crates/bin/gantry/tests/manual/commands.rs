@@ -44,7 +44,9 @@ fn documented_commands_parse() {
             for args in invocations(&script) {
                 let args: Vec<&str> = args.iter().map(String::as_str).collect();
                 let result = match args[1..] {
-                    ["daemon", ..] => gantry_daemon::settings::command().try_get_matches_from(&args[1..]),
+                    ["daemon" | "cri", ..] => {
+                        gantry_daemon::settings::command().try_get_matches_from(&args[1..])
+                    }
                     ["registry", "gc", ..] => {
                         gantry_daemon::registry::gc_command().try_get_matches_from(&args[2..])
                     }

@@ -316,6 +316,12 @@ fn target(repo: &str, tag: Option<&str>) -> Result<Reference, ApiError> {
 
 async fn remove(daemon: &Daemon, principal: &Principal, name: &str, call: &RequestContext) -> Reply {
     let (name, force) = (name.to_owned(), call.query.flag("force"));
+    // Without the tag, the kubelet could not restart the containers of an image that no registry has.
+    if daemon.images.resolve(&name).is_ok_and(|id| is_used_by_pod(&daemon.engine, &id)) {
+        return Err(ApiError::conflict(format!(
+            "conflict: unable to delete {name} (cannot be forced) - image is being used by a Kubernetes pod"
+        )));
+    }
     if !force {
         check_unneeded(daemon, principal, &name).await?;
     }
@@ -359,11 +365,16 @@ async fn check_unneeded(daemon: &Daemon, principal: &Principal, name: &str) -> R
     }
 }
 
-/// Returns the containers that use an image.
+fn is_used_by_pod(engine: &gantry_engine::Engine, id: &ImageId) -> bool {
+    engine.containers.users_of_image(id).iter().any(|user| engine.pods.containers.get(user.as_str()).is_ok())
+}
+
+/// Returns the containers that use an image. Those of pods count as running.
 fn users(engine: &gantry_engine::Engine, id: &ImageId) -> Vec<ContainerUse> {
     let ids = engine.containers.users_of_image(id).into_iter();
     ids.map(|id| {
-        let running = engine.containers.get(id.as_str()).is_ok_and(|view| view.state.alive());
+        let running = engine.containers.get(id.as_str()).is_ok_and(|view| view.state.alive())
+            || engine.pods.containers.get(id.as_str()).is_ok();
         ContainerUse { id, running }
     })
     .collect()
@@ -421,7 +432,10 @@ fn untag_spare(
     let mut removed = Vec::new();
     for image in images.list().into_iter().filter(|image| image.repo_tags.len() > 1) {
         let users = engine.containers.users_of_image(&image.id);
-        if users.is_empty() || !images.get(&image.id.to_string()).is_ok_and(|image| wanted(&image)) {
+        if users.is_empty()
+            || is_used_by_pod(engine, &image.id)
+            || !images.get(&image.id.to_string()).is_ok_and(|image| wanted(&image))
+        {
             continue;
         }
         let made_by: BTreeSet<String> = users

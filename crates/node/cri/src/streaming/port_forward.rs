@@ -1,0 +1,219 @@
+//! Port-forward sessions, which connect pairs of streams to TCP ports on a pod's loopback interface.
+//!
+//! A pair consists of a `data` and an `error` stream with the same `requestid`. kubectl ends the whole
+//! session when it reads text on an `error` stream, so only a failure to connect is reported there.
+
+use super::multiplex::{Acceptor, OPEN_TIMEOUT, Stream};
+use super::spdy::{Headers, MAX_DATA_LEN};
+use super::transport::Channel;
+use bytes::Bytes;
+use futures_util::future::maybe_done;
+use gantry_linux::netns::NetNs;
+use std::collections::HashMap;
+use std::future::pending;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long input is still delivered after the pod or the client has closed a connection.
+const CLOSE_DELAY: Duration = Duration::from_secs(1);
+/// The kernel wakes a writer only when a third of the send buffer is free. With the default of up to 4 MiB, a
+/// pod that reads slowly would appear stalled.
+const SEND_BUFFER_LEN: u32 = 128 << 10;
+
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error("cannot forward a connection: {0:?} is not a port number")]
+    Port(String),
+    #[error("cannot forward a connection: the client must open one data stream and one error stream")]
+    Pair,
+    #[error("cannot connect to port {port} on the pod's loopback interface")]
+    Connect { port: u16, source: io::Error },
+}
+
+/// Returns the channels of a WebSocket session. Both channels of a port begin with its number.
+pub(super) fn channels(ports: &[u16]) -> Vec<Channel> {
+    let streams = ports.iter().flat_map(|port| [(*port, "data"), (*port, "error")]);
+    let channel = |(number, (port, kind)): (u8, (u16, &str))| Channel {
+        number,
+        headers: Headers::from([
+            ("streamtype".to_owned(), kind.to_owned()),
+            ("port".to_owned(), port.to_string()),
+            ("requestid".to_owned(), (number / 2).to_string()),
+        ]),
+        greeting: Some(port.to_le_bytes().to_vec()),
+    };
+    (0..u8::MAX).zip(streams).map(channel).collect()
+}
+
+/// Forwards connections until all have ended and the client cannot open any more.
+pub(super) async fn serve(mut acceptor: Acceptor, netns: Option<PathBuf>) {
+    let mut unpaired = HashMap::<String, oneshot::Sender<Stream>>::new();
+    let mut connections = JoinSet::new();
+    while let Some(stream) = acceptor.accept().await {
+        while connections.try_join_next().is_some() {}
+        unpaired.retain(|_, pair| !pair.is_closed());
+        let request = stream.header("requestid").to_owned();
+        if let Some(pair) = unpaired.remove(&request) {
+            let _ = pair.send(stream);
+            continue;
+        }
+        let (pair, second) = oneshot::channel();
+        unpaired.insert(request, pair);
+        let netns = netns.clone();
+        connections.spawn(gantry_task::boxed(async move {
+            let second = tokio::select! {
+                biased;
+                second = timeout(OPEN_TIMEOUT, second) => second.ok().and_then(Result::ok),
+                () = stream.output.closed() => None,
+            };
+            match second {
+                Some(second) if stream.header("streamtype") == "data" => forward(stream, second, netns).await,
+                Some(second) => forward(second, stream, netns).await,
+                None => stream.output.finish().await,
+            }
+        }));
+    }
+    drop(unpaired);
+    while connections.join_next().await.is_some() {}
+}
+
+async fn forward(data: Stream, mut errors: Stream, netns: Option<PathBuf>) {
+    errors.input.close();
+    let connected = match (data.header("streamtype"), errors.header("streamtype"), data.header("port")) {
+        ("data", "error", port) => connect(netns, port).await,
+        _ => Err(Error::Pair),
+    };
+    match connected {
+        Ok(socket) => relay(data, socket).await,
+        Err(error) => {
+            errors.output.send(gantry_model::error::chain(&error).into()).await;
+            data.output.finish().await;
+        }
+    }
+    errors.output.finish().await;
+}
+
+/// Copies both directions until the pod stops sending or the stream is closed.
+async fn relay(stream: Stream, socket: TcpStream) {
+    let Stream { mut input, output, .. } = stream;
+    let (mut from_pod, mut to_pod) = socket.into_split();
+    // Dropping `to_pod` passes the end of the input on to the pod.
+    let mut upload = pin!(maybe_done(async move {
+        while let Some(bytes) = input.recv().await
+            && to_pod.write_all(&bytes).await.is_ok()
+        {}
+    }));
+    let download = async {
+        let mut buffer = vec![0; MAX_DATA_LEN];
+        while let Ok(len @ 1..) = from_pod.read(&mut buffer).await {
+            output.send(Bytes::copy_from_slice(&buffer[..len])).await;
+        }
+        output.finish().await;
+    };
+    let keep_uploading = async {
+        upload.as_mut().await;
+        pending::<()>().await;
+    };
+    tokio::select! {
+        () = download => {}
+        () = keep_uploading => {}
+        () = output.closed() => {}
+    }
+    let _ = timeout(CLOSE_DELAY, upload).await;
+}
+
+/// Connects to a port on the loopback interface, over IPv4 or else over IPv6.
+async fn connect(netns: Option<PathBuf>, port: &str) -> Result<TcpStream, Error> {
+    let port = port.parse().ok().filter(|port| *port != 0).ok_or_else(|| Error::Port(port.to_owned()))?;
+    match connect_to(netns.clone(), Ipv4Addr::LOCALHOST.into(), port).await {
+        Ok(socket) => Ok(socket),
+        Err(source) => {
+            let second = connect_to(netns, Ipv6Addr::LOCALHOST.into(), port).await;
+            second.map_err(|_| Error::Connect { port, source })
+        }
+    }
+}
+
+async fn connect_to(netns: Option<PathBuf>, ip: IpAddr, port: u16) -> io::Result<TcpStream> {
+    let created = gantry_task::spawn_blocking(move || socket_in(netns.as_deref(), ip));
+    let socket = created.await.map_err(io::Error::other)??;
+    socket.set_send_buffer_size(SEND_BUFFER_LEN)?;
+    let connected = timeout(CONNECT_TIMEOUT, socket.connect((ip, port).into())).await??;
+    connected.set_nodelay(true)?;
+    Ok(connected)
+}
+
+/// Creates a socket for the address family of `ip`. A socket stays in the namespace in which it was created.
+fn socket_in(netns: Option<&Path>, ip: IpAddr) -> io::Result<TcpSocket> {
+    let create = || if ip.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
+    match netns {
+        Some(path) => NetNs::open(path).and_then(|netns| netns.run(create)).map_err(io::Error::other)?,
+        None => create(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::multiplex::{self, OnStall};
+    use super::super::transport;
+    use super::*;
+    use futures_util::{SinkExt, StreamExt};
+    use tokio::net::TcpListener;
+    use tokio_tungstenite::WebSocketStream;
+    use tokio_tungstenite::tungstenite::protocol::{Message, Role};
+
+    /// Sends `messages` in a WebSocket session for `port`, and returns what arrives on its two channels.
+    async fn exchange(port: u16, messages: &[&'static [u8]]) -> [Vec<u8>; 2] {
+        let (near, far) = tokio::io::duplex(1024);
+        let (router, outbox, acceptor) = multiplex::new(OnStall::Reset);
+        let client = async {
+            let mut socket = WebSocketStream::from_raw_socket(near, Role::Client, None).await;
+            for message in messages {
+                socket.send(Message::Binary(Bytes::from_static(message))).await.unwrap();
+            }
+            let mut received = [Vec::new(), Vec::new()];
+            while let Message::Binary(bytes) = socket.next().await.unwrap().unwrap() {
+                received[usize::from(bytes[0])].extend_from_slice(&bytes[1..]);
+            }
+            received
+        };
+        let carry = transport::websocket(far, channels(&[port]), router, outbox);
+        let (received, _, ()) = tokio::join!(client, carry, serve(acceptor, None));
+        received.map(|bytes| bytes.strip_prefix(&port.to_le_bytes()).unwrap().to_vec())
+    }
+
+    #[tokio::test]
+    async fn the_pod_can_respond_after_the_end_of_the_input() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let pod = async {
+            let (mut socket, mut request) = (listener.accept().await.unwrap().0, Vec::new());
+            socket.read_to_end(&mut request).await.unwrap();
+            socket.write_all(&request.to_ascii_uppercase()).await.unwrap();
+        };
+        let messages: [&'static [u8]; 2] = [b"\0hello", &[255, 0]];
+        let ([data, errors], ()) = tokio::join!(exchange(port, &messages), pod);
+        assert_eq!(data, b"HELLO");
+        assert_eq!(errors, b"");
+    }
+
+    #[tokio::test]
+    async fn a_refused_connection_is_reported_on_the_error_stream() {
+        let reserved = TcpSocket::new_v4().unwrap();
+        reserved.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let port = reserved.local_addr().unwrap().port();
+        let [data, errors] = exchange(port, &[]).await;
+        let message = String::from_utf8(errors).unwrap();
+        assert!(message.contains(&format!("port {port}")) && message.contains("refused"), "{message}");
+        assert_eq!(data, b"");
+    }
+}
