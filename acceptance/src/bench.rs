@@ -7,6 +7,7 @@ pub mod autoscaling;
 pub mod baseline;
 pub mod build;
 pub mod burst;
+pub mod cri;
 pub mod docker_comparison;
 pub mod dockerd;
 pub mod engine;

@@ -28,6 +28,7 @@ pub mod fixtures;
 pub mod forky;
 pub mod http;
 pub mod image;
+pub mod kubernetes;
 mod lease;
 pub mod machine;
 pub mod nodes;

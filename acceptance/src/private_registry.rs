@@ -10,7 +10,7 @@ use std::time::Duration;
 /// Password of the user `anna`.
 pub const PASSWORD: &str = "geheim";
 /// Output of `htpasswd -nbB -C 4 anna geheim`.
-const ANNA: &str = "anna:$2y$04$FfWUM.Ad0jBijjqTR9BJgOTBE/AECSkEPGQ48Q5j4ZppYX3x0tAA6\n";
+pub(crate) const ANNA: &str = "anna:$2y$04$FfWUM.Ad0jBijjqTR9BJgOTBE/AECSkEPGQ48Q5j4ZppYX3x0tAA6\n";
 /// The htpasswd entry for `bert`, with the password `anders`.
 const BERT: &str = "bert:$2y$04$HcTd0YHF0wGPL7psgrureemnCqow.xrjqavxFfCRegMSKIqxs7vbS\n";
 

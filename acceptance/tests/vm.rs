@@ -13,6 +13,7 @@ const CASES: &[Case<()>] = &[
     full("engine-selinux", |()| boot("engine-selinux")),
     full("checkpoint", |()| boot("checkpoint")),
     full("systemd", |()| boot("systemd")),
+    full("kubernetes", |()| boot("kubernetes")),
     full("package", |()| boot("package")),
     full("package-arm64", |()| boot("package-arm64")),
 ];

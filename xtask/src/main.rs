@@ -48,7 +48,7 @@ const USAGE: &str = "cargo xtask COMMAND
                    TEXT selects tests by substring (by prefix for oci)
   bench [NAME…]    Run benchmarks against other tools. Names: runtime, engine, rootless, images, build, applications, network,
                    qos-classes, memory, router, functions, handover, autoscaling, jobs, idle-jobs (100,000 jobs), services, burst,
-                   plugins, rbac, status, volumes, volume-move, decisions, planner, cluster, hundred-nodes, starts (--count N containers,
+                   plugins, cri, rbac, status, volumes, volume-move, decisions, planner, cluster, hundred-nodes, starts (--count N containers,
                    default 10000), docker (or its parts docker-pulls, docker-logs, docker-idle), syslog, s3 (or s3-pulls, s3-pushes);
                    only if named: thousand-services (with 5000 tasks), previous-build (compares with the binary at GANTRY_BEFORE)
   mutants          Check that the model-based volume test fails when any safety guard is disabled

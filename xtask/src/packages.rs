@@ -27,6 +27,8 @@ pub const FOR_FULL_TESTS: &[Package] = &[
     Package { name: "python3-dbus", shown_by: &["/usr/lib/python3/dist-packages/dbus"] },
     Package { name: "python3-gi", shown_by: &["/usr/lib/python3/dist-packages/gi"] },
     Package { name: "python3-nftables", shown_by: &["/usr/lib/python3/dist-packages/nftables"] },
+    Package { name: "runsc", shown_by: &["/usr/bin/runsc"] },
+    Package { name: "dbus", shown_by: &["/lib/systemd/system/dbus.service"] },
     Package { name: "patch", shown_by: &["/usr/bin/patch"] },
     Package { name: "glusterfs-server", shown_by: &["/usr/sbin/glusterd"] },
 ];
@@ -39,6 +41,7 @@ pub const FOR_TESTS: &[Package] = &[
     Package { name: "iproute2", shown_by: &["/usr/bin/ip", "/bin/ip", "/usr/sbin/ip", "/sbin/ip"] },
     Package { name: "nftables", shown_by: &["/usr/sbin/nft"] },
     Package { name: "iptables", shown_by: &["/usr/sbin/iptables-nft"] },
+    Package { name: "containernetworking-plugins", shown_by: &["/usr/lib/cni/bridge"] },
     Package { name: "tcpdump", shown_by: &["/usr/bin/tcpdump"] },
     Package { name: "wireguard-go", shown_by: &["/usr/bin/wireguard-go"] },
     Package { name: "restic", shown_by: &["/usr/bin/restic"] },
@@ -115,6 +118,7 @@ pub const FOR_BENCHMARKS: &[Package] = &[
     Package { name: "rsync", shown_by: &["/usr/bin/rsync"] },
     Package { name: "nghttp2-client", shown_by: &["/usr/bin/h2load"] },
     Package { name: "wrk", shown_by: &["/usr/bin/wrk"] },
+    Package { name: "containernetworking-plugins", shown_by: &["/usr/lib/cni/bridge"] },
 ];
 
 /// Installs missing packages after printing a notice and, on a terminal, asking for confirmation.

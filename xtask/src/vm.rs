@@ -57,7 +57,7 @@ fn try_guest(guest: &Guest, programs: &[programs::Program], directory: &Path, fi
         }
         Root::Engine => engine::disks(directory)?,
         Root::Debian { .. } => vec![debian::disk(directory)?],
-        Root::Package(arch) => vec![package::disk(directory, arch, kernel)?],
+        Root::Package(_) => vec![package::disk(directory, guest, kernel)?],
     };
     let archive = directory.join(format!("{}.cpio", guest.name));
     pack(guest, kernel, programs, directory, filter)?.write(&archive)?;
@@ -83,7 +83,14 @@ fn pack(
     archive.file("/sbin-init", 0o755, include_bytes!("vm/run.sh"));
     if let Root::Package(_) = guest.root {
         archive.copy("/bin/busybox", &package::busybox(directory))?;
-        archive.file("/tests/package", 0o755, include_bytes!("vm/package.sh"));
+        let script = match guest.name {
+            guests::KUBERNETES => concat!(
+                "#!/bin/sh -e\ndpkg --install /gantry.deb\n",
+                include_str!("../../acceptance/tests/kubernetes/systemd.sh")
+            ),
+            _ => include_str!("vm/package.sh"),
+        };
+        archive.file("/tests/package", 0o755, script.as_bytes());
     } else {
         archive.copy("/bin/busybox", Path::new("/bin/busybox"))?;
     }

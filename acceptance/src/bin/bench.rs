@@ -1,9 +1,9 @@
 //! `gantry-bench` runs benchmarks and prints comparison tables. Slow results never cause a failure.
 
 use acceptance::bench::{
-    applications, autoscaling, build, burst, docker_comparison, engine, functions, handover, hundred_nodes,
-    images, jobs, memory, network, overlay, plugins, previous_build, qos_classes, rbac, rootless, router,
-    runtime, s3, services, starts, status, syslog, volume_move, volumes,
+    applications, autoscaling, build, burst, cri, docker_comparison, engine, functions, handover,
+    hundred_nodes, images, jobs, memory, network, overlay, plugins, previous_build, qos_classes, rbac,
+    rootless, router, runtime, s3, services, starts, status, syslog, volume_move, volumes,
 };
 use std::process::ExitCode;
 
@@ -34,6 +34,7 @@ const ALL: &[Bench] = &[
     ("docker", docker_comparison::run),
     ("syslog", syslog::run),
     ("plugins", plugins::run),
+    ("cri", cri::run),
     ("s3", s3::run),
     ("rbac", rbac::run),
     ("status", status::run),

@@ -56,6 +56,9 @@ pub struct Guest {
     pub limit: Duration,
 }
 
+/// Name of the guest that runs a kubelet on the installed package, instead of package.sh.
+pub const KUBERNETES: &str = "kubernetes";
+
 /// All guests, in the order in which they are booted.
 pub const GUESTS: &[Guest] = &[
     Guest {
@@ -122,6 +125,14 @@ pub const GUESTS: &[Guest] = &[
         module: SecurityModule::None,
         without: &[],
         limit: Duration::from_secs(300),
+    },
+    Guest {
+        name: KUBERNETES,
+        programs: &[],
+        root: Root::Package(HOST),
+        module: SecurityModule::None,
+        without: &[],
+        limit: Duration::from_secs(3600),
     },
     Guest {
         name: "package",
