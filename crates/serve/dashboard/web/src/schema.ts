@@ -12,6 +12,7 @@ export const PATHS = {
   ListQosClasses: "/gantry/classes",
   InspectQosClass: "/gantry/classes/{name}",
   ListConnections: "/gantry/connections",
+  InspectBundle: "/gantry/containers/{id}/bundle",
   ListFaults: "/gantry/faults",
   InspectFault: "/gantry/faults/{name}",
   GetFaultReport: "/gantry/faults/{name}/report",
@@ -100,6 +101,7 @@ export interface Operations {
   ListQosClasses: { parameters: {  }; response: Array<QosClassSpec> };
   InspectQosClass: { parameters: { name: string; }; response: QosClassSpec };
   ListConnections: { parameters: {  }; response: Array<ContainerConnections> };
+  InspectBundle: { parameters: { id: string; }; response: OciBundle };
   ListFaults: { parameters: { filters?: string; }; response: Array<Fault> };
   InspectFault: { parameters: { name: string; }; response: Fault };
   GetFaultReport: { parameters: { name: string; }; response: FaultReport };
@@ -334,6 +336,7 @@ export type NetworkQos = { Inward: Bandwidth; Outward: Bandwidth; Priority: Prio
 export type NetworkQosInput = { Inward?: BandwidthInput; Outward?: BandwidthInput; Priority?: PriorityInput; };
 export type NodePlatform = { Architecture: string; OS: string; };
 export type NodePlatformInput = { Architecture?: string; OS?: string; };
+export type OciBundle = { Config: Record<string, unknown>; Id: string; Warnings: Array<string>; };
 export type OperationKind = { Run: string; } | { Job: JobStep; } | "ClearVolumes" | "Preload" | { Backup: BackupSource; } | { BackupSnapshot: string; } | { Prune: Retention; } | { CheckBackup: BackupSource; } | { Restore: BackupSource; };
 export type Origin = { Claims: Array<string>; Provider: string; Subject: string; };
 export type OverallStatus = "ok" | "warning" | "critical" | "unknown";
