@@ -1,5 +1,6 @@
 //! The kubelet and Docker's API on one daemon, with one image store.
 
+use crate::dashboard::{Dashboard, browse};
 use acceptance::image::{self, Image};
 use acceptance::kubernetes::{
     Cluster, IMAGE, Node, REGISTRY, Runtime, TIMEOUT, container, container_status, is_ready,
@@ -13,6 +14,8 @@ use std::time::Duration;
 pub const CASES: &[Case<()>] = &[
     full("pods_run_local_images_and_survive_dockers_cleanup", |()| pods_survive_cleanup()),
     full("the_kubelet_collects_only_images_that_it_pulled", |()| image_garbage_collection()),
+    full("a_tenant_cannot_choose_the_image_of_a_pod", |()| tenant()),
+    full("the_dashboard_shows_pods_and_halt_releases_them", |()| dashboard_and_halt()),
 ];
 
 /// The kubelet's interval, which cannot be configured.
@@ -27,6 +30,39 @@ fn create_local_images(node: &Node) {
 
 fn spec(image: &str, script: &str) -> Value {
     json!({"restartPolicy": "Always", "containers": [container("main", script, &json!({"image": image}))]})
+}
+
+fn tenant() {
+    let node = Node::first(Runtime::Daemon);
+    node.start_runtime();
+    let gantry = |socket: &str, line: &str| format!("{} -H {socket} {line}", nodes::gantry().display());
+    let create = "socket create ci --only deployer,label=team=ci --only all,kind=image,name=ci/*";
+    let socket = node.sh(&gantry("unix://$HOME/docker.sock", create));
+    let socket = format!("unix://{}", socket.trim().trim_start_matches("unix://"));
+    node.sh("tar cf files.tar /etc/hostname");
+    node.sh(&gantry(&socket, "import files.tar ci/app:1"));
+    for line in
+        ["import files.tar registry.k8s.io/kube-proxy:v2", "tag ci/app:1 registry.k8s.io/kube-proxy:v2"]
+    {
+        let refusal = node.try_sh(&gantry(&socket, line));
+        assert!(refusal.code != 0 && refusal.err.contains("Kubernetes pods"), "{line}: {}", refusal.err);
+    }
+}
+
+fn dashboard_and_halt() {
+    let node = Node::first(Runtime::Daemon);
+    node.start_runtime();
+    node.start_standalone();
+    node.add_static_pod("web", &spec(IMAGE, "trap exit TERM; sleep 1000 & wait"));
+    node.static_pod_when("web", "is ready", is_ready);
+    browse("pods", &Dashboard::by(&node.docker().by(nodes::gantry()), "dashboard").address);
+
+    node.kill("kubelet");
+    node.kill("runtime");
+    assert_eq!(node.reserved_addresses().len(), 1);
+    node.sh(&format!("{} daemon --halt", nodes::gantry().display()));
+    assert_eq!((node.reserved_addresses().len(), node.count_processes("sleep 1000")), (0, 0));
+    assert!(!node.sh("cat /proc/mounts").contains("/run/gantry/pods"));
 }
 
 fn pods_survive_cleanup() {

@@ -175,6 +175,17 @@ class Protocol(unittest.TestCase):
         self.assertEqual(sh(cri.run(pod), "readlink /proc/self/ns/net"), os.readlink("/proc/self/ns/net"))
         self.assertEqual((pod_status(pod).network.ip, pod_status(pod).linux.namespaces.options.network), ("", 2))
 
+    def test_a_pod_of_an_invalid_network_can_be_removed_once_the_network_is_repaired(self):
+        path = Path("/etc/cni/net.d/pods.conflist")
+        valid = path.read_text()
+        self.addCleanup(path.write_text, valid)
+        path.write_text(valid.replace("/24", "/33"))
+        self.fails(Code.UNKNOWN, cri.pod, "own")
+        [pod] = cri.ListPodSandbox().items
+        self.fails(Code.UNKNOWN, cri.StopPodSandbox, pod_sandbox_id=pod.id)
+        path.write_text(valid)
+        cri.RemovePodSandbox(pod_sandbox_id=pod.id)
+
     def test_statuses_follow_the_lifecycle(self):
         tags = {"labels": {"a": "1"}, "annotations": {"b": "2"}}
         pod = cri.pod("life", port_mappings=[{"container_port": 80, "host_port": 8080}], **tags)

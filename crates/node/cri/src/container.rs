@@ -110,7 +110,7 @@ impl Container {
             image: Some(api::ImageSpec { image: view.spec.image.clone(), ..image.unwrap_or_default() }),
             image_ref: repo_digest.unwrap_or_else(|| image_id.clone()),
             reason: reason.to_owned(),
-            message: view.state.error.clone(),
+            message: crate::error::shortened(&view.state.error),
             labels,
             annotations,
             mounts: self.config.mounts.clone(),

@@ -16,11 +16,23 @@ pub fn engine(error: gantry_engine::Error) -> Status {
         Kind::NotImplemented => Code::Unimplemented,
         Kind::System => Code::Unknown,
     };
-    Status::new(code, error.full_message())
+    Status::new(code, shortened(&error.full_message()))
 }
 
 pub fn unknown(error: impl std::error::Error + 'static) -> Status {
     Status::unknown(chain(&error))
+}
+
+/// Cuts the middle out of a long message. An image can make one of any length, and clients limit the size of
+/// a status.
+pub fn shortened(message: &str) -> String {
+    const KEPT_BYTES: usize = 1000;
+    if message.len() <= 2 * KEPT_BYTES {
+        return message.to_owned();
+    }
+    let (end, start) =
+        (message.floor_char_boundary(KEPT_BYTES), message.ceil_char_boundary(message.len() - KEPT_BYTES));
+    format!("{} … {}", &message[..end], &message[start..])
 }
 
 /// Returns a conversion that names the failed operation and its file.

@@ -18,7 +18,7 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tonic::{Request, Response, Status};
 
@@ -39,6 +39,9 @@ pub struct Images {
     registries: Arc<Registries>,
     needed: Option<NeededImages>,
     pulled: Mutex<Pulled>,
+    /// A lock for each repository that is being pulled. During a parallel pull of the same image, its new tag
+    /// time would look like the work of somebody else.
+    pulling: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
     path: PathBuf,
 }
 
@@ -83,7 +86,15 @@ impl Images {
         path: PathBuf,
     ) -> Self {
         let pulled = serde_json::from_slice(&std::fs::read(&path).unwrap_or_default()).unwrap_or_default();
-        Self { engine, store, registries, needed, pulled: Mutex::new(pulled), path }
+        Self {
+            engine,
+            store,
+            registries,
+            needed,
+            pulled: Mutex::new(pulled),
+            pulling: Mutex::default(),
+            path,
+        }
     }
 
     async fn find(&self, spec: Option<api::ImageSpec>) -> Result<Option<Image>> {
@@ -123,6 +134,14 @@ impl Images {
         let is_unused =
             |name: String| names.contains(&name) && needed.as_ref().is_some_and(|it| !it.contains(&name));
         images.iter().map(|image| describe(image, !image.names().all(&is_unused))).collect()
+    }
+
+    fn pull_lock(&self, repository: String) -> Arc<tokio::sync::Mutex<()>> {
+        let mut locks = self.pulling.lock();
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks.get(&repository).and_then(Weak::upgrade).unwrap_or_default();
+        locks.insert(repository, Arc::downgrade(&lock));
+        lock
     }
 
     fn remember(&self, id: ImageId) -> Result<()> {
@@ -170,6 +189,7 @@ impl api::image_service_server::ImageService for Images {
             identity_token: it.identity_token,
             registry_token: it.registry_token,
         });
+        let _only = self.pull_lock(reference.name()).lock_owned().await;
         let store = Arc::clone(&self.store);
         let before = blocking(move || Ok(Self::all(&store))).await?;
         let of_others: Vec<ImageId> = before.iter().filter(|it| !self.is_own(it)).map(|it| it.id).collect();

@@ -40,4 +40,4 @@ mod api {
 
 pub use api::CgroupDriver;
 pub use images::NeededImages;
-pub use server::{Config, Node, OpenError, Server};
+pub use server::{Config, Node, OpenError, Server, stop_pods};

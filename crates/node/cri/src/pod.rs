@@ -13,6 +13,7 @@ use gantry_engine::pod::PodNamespaces;
 use gantry_linux::namespace::{self, IdRange, Namespaces};
 use gantry_linux::netns::NetNs;
 use gantry_linux::userns::IdMap;
+use gantry_model::error::chain;
 use gantry_model::id::ContainerId;
 use gantry_plugin::cni::{Attachment, Cni, Outcome};
 use parking_lot::Mutex;
@@ -161,8 +162,8 @@ impl Pod {
         self.config.linux.as_ref().map_or("", |linux| &linux.cgroup_parent)
     }
 
-    /// Returns the pod's systemd slice, if the kubelet uses the systemd driver. The request decides this, so a
-    /// pod keeps its driver when the node's driver changes.
+    /// Returns the pod's systemd slice, if the kubelet uses the systemd driver. The request decides this, so
+    /// a pod keeps its driver when the node's driver changes.
     pub fn slice(&self) -> Option<&str> {
         self.cgroup_parent().rsplit('/').next().filter(|name| name.ends_with(".slice"))
     }
@@ -186,8 +187,8 @@ impl Pod {
         defaults.chain(self.config.linux.iter().flat_map(|linux| linux.sysctls.clone())).collect()
     }
 
-    /// Returns whether a pause container must create the IPC, UTS and PID namespaces. A PID namespace needs an
-    /// init process, a user namespace must own the others, and the OCI runtime validates sysctls.
+    /// Returns whether a pause container must create the IPC, UTS and PID namespaces. A PID namespace needs
+    /// an init process, a user namespace must own the others, and the OCI runtime validates sysctls.
     pub fn needs_pause(&self) -> bool {
         let has_sysctls = self.config.linux.as_ref().is_some_and(|linux| !linux.sysctls.is_empty());
         self.shares_pid() || self.id_map().is_some() || has_sysctls
@@ -356,7 +357,13 @@ impl Pod {
         let path = self.data_dir.join("cni.json");
         if let Some(attachment) = read_json::<Attachment>(&path).map_err(file("read", &path))? {
             let outcome: Option<Outcome> = read_json(&self.path("cni-result.json")).unwrap_or_default();
-            cni.del(&attachment, outcome.as_ref()).map_err(unknown)?;
+            if let Err(error) = cni.del(&attachment, outcome.as_ref()) {
+                // A configuration that was invalid, or whose plugins are gone, would fail for ever.
+                let replacement = cni.default_network().ok().filter(|network| *network != attachment.network);
+                let Some(network) = replacement else { return Err(unknown(error)) };
+                tracing::warn!(pod = %self.id, error = chain(&error), "disconnecting a pod with the current CNI configuration instead");
+                cni.del(&Attachment { network, ..attachment }, None).map_err(unknown)?;
+            }
             remove(&path, |path| std::fs::remove_file(path))?;
         }
         for name in MOUNT_POINTS {
@@ -453,7 +460,8 @@ fn capabilities(config: &api::PodConfig) -> Result<Map<String, Value>> {
             Status::invalid_argument(format!("invalid annotation {key}={text}: expected a rate such as 10M"))
         })?;
         bandwidth.insert(format!("{direction}Rate"), json!(rate));
-        // The plugin requires a burst size in bits. This one is a second of traffic, within the plugin's limit.
+        // The plugin requires a burst size in bits. This one is a second of traffic, within the plugin's
+        // limit.
         bandwidth.insert(format!("{direction}Burst"), json!(rate.clamp(1 << 20, u32::MAX.into())));
     }
     if !bandwidth.is_empty() {

@@ -209,7 +209,8 @@ impl Runtime {
         }
     }
 
-    /// A PID namespace cannot be joined after its init process has exited, so the kubelet must replace the pod.
+    /// A PID namespace cannot be joined after its init process has exited, so the kubelet must replace the
+    /// pod.
     fn watch_pause(self: &Arc<Self>, pod: &Arc<Pod>) {
         if !pod.shares_pid() {
             return;
@@ -442,7 +443,7 @@ impl Runtime {
                 self.publish(&pod, id, EventKind::Started);
             }
             self.watch(&container);
-            started.map_err(|error| Status::unknown(error.full_message()))
+            started.map_err(|error| Status::unknown(error::shortened(&error.full_message())))
         })
         .await
     }

@@ -66,6 +66,36 @@ fn failed(operation: &'static str, object: impl std::fmt::Display) -> impl FnOnc
     move |source| OpenError { operation, object: object.to_string(), source }
 }
 
+/// Returns the CRI's data directory, and the directories of its pods.
+fn dirs_of(engine: &Engine) -> (PathBuf, Dirs) {
+    let data = engine.config().data_dir.join("cri");
+    let dirs = Dirs { data: data.join("pods"), run: engine.config().run_dir.join("pods") };
+    (data, dirs)
+}
+
+/// Stops all pods, and releases their addresses and namespaces. Logs the pods for which that fails, and
+/// returns their number. No [`Server`] may be open.
+///
+/// # Errors
+///
+/// Fails if the pods cannot be loaded.
+pub async fn stop_pods(engine: Engine, images: Arc<Store>, cni: Cni) -> Result<usize, OpenError> {
+    let (data, dirs) = dirs_of(&engine);
+    if !dirs.data.exists() {
+        return Ok(0);
+    }
+    let runtime = Runtime::open(engine, images, cni, dirs, false).await;
+    let runtime = runtime.map_err(failed("load the pods in", data.display()))?;
+    let mut left = 0;
+    for pod in runtime.pods() {
+        if let Err(status) = Arc::clone(&runtime).stop_pod(pod.id.as_str()).await {
+            tracing::error!(pod = %pod.id, error = status.message(), "failed to stop a pod");
+            left += 1;
+        }
+    }
+    Ok(left)
+}
+
 /// A CRI whose state is loaded and whose sockets are bound.
 pub struct Server {
     runtime: Arc<Runtime>,
@@ -85,8 +115,7 @@ impl Server {
     /// use.
     pub async fn open(config: Config, node: Node) -> Result<Self, OpenError> {
         let Node { engine, images, registries, needed_images } = node;
-        let data = engine.config().data_dir.join("cri");
-        let dirs = Dirs { data: data.join("pods"), run: engine.config().run_dir.join("pods") };
+        let (data, dirs) = dirs_of(&engine);
         for dir in [&dirs.data, &dirs.run] {
             std::fs::DirBuilder::new()
                 .recursive(true)

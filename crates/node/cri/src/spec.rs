@@ -5,7 +5,7 @@ use crate::error::{Result, file};
 use crate::pod::{Pod, id_ranges};
 use gantry_engine::EngineConfig;
 use gantry_engine::config::BUILTIN_RUNTIME;
-use gantry_engine::pod::PodContainer;
+use gantry_engine::pod::{CONTAINER_LABEL, NAMESPACE_LABEL, POD_LABEL, PodContainer};
 use gantry_linux::capability::{CapSet, Capability};
 use gantry_model::container::{
     CgroupNamespace, ContainerMount, DeviceMapping, DeviceRequest, HealthCheck, HealthTest, IpcMode,
@@ -26,8 +26,8 @@ fn invalid<T>(reason: impl std::fmt::Display) -> Result<T> {
     Err(Status::invalid_argument(format!("invalid container: {reason}")))
 }
 
-/// cAdvisor asks the runtime only about cgroups with this prefix, and the kubelet finds the ID in a name with a
-/// prefix only if the name has this suffix.
+/// cAdvisor asks the runtime only about cgroups with this prefix, and the kubelet finds the ID in a name with
+/// a prefix only if the name has this suffix.
 fn unit(id: &ContainerId) -> String {
     format!("crio-{id}.scope")
 }
@@ -116,6 +116,7 @@ pub fn container(
         entrypoint: Some(config.command.clone()).filter(|words| !words.is_empty()),
         cmd: Some(config.args.clone()).filter(|words| !words.is_empty()),
         working_dir: config.working_dir.clone(),
+        labels: names(pod, config),
         health: Some(HealthCheck { test: Some(HealthTest::Off), ..HealthCheck::default() }),
         ..ProcessConfig::default()
     };
@@ -144,6 +145,15 @@ pub fn container(
         limits.hugepage_limits.into_iter().map(|it| (it.page_size, it.limit)).collect();
     settings.unified = limits.unified;
     Ok((spec, settings))
+}
+
+/// Returns the labels from which the dashboard gets the names of a container and its pod.
+fn names(pod: &Pod, config: &api::ContainerConfig) -> BTreeMap<String, String> {
+    let api::PodMetadata { namespace, name, .. } = pod.config.metadata.clone().unwrap_or_default();
+    let own = config.metadata.clone().unwrap_or_default().name;
+    [(NAMESPACE_LABEL, namespace), (POD_LABEL, name), (CONTAINER_LABEL, own)]
+        .map(|(key, value)| (key.to_owned(), value))
+        .into()
 }
 
 fn log_path(pod: &Pod, config: &api::ContainerConfig) -> Option<PathBuf> {

@@ -8,6 +8,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+/// The label with the Kubernetes namespace of a container's pod.
+pub const NAMESPACE_LABEL: &str = "io.kubernetes.pod.namespace";
+/// The label with the name of a container's pod.
+pub const POD_LABEL: &str = "io.kubernetes.pod.name";
+/// The label with a container's name in its pod.
+pub const CONTAINER_LABEL: &str = "io.kubernetes.container.name";
+
 /// The settings of a pod's container that its spec cannot express. The caller owns the pod's namespaces, and
 /// supplies `/etc/resolv.conf`, `/etc/hostname`, `/etc/hosts` and `/dev/shm` as mounts.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -34,7 +34,7 @@ const TABLE: &[(&str, Requirement)] = &[
     // Events are filtered individually, and a tunnel's target node does its own authorization.
     ("GET /events", Nothing),
     ("POST /gantry/nodes/{id}/connect /gantry/login /gantry/login/begin /gantry/login/finish", Nothing),
-    ("GET /containers/json", Any(Read, Kind::Container)),
+    ("GET /containers/json /gantry/pods/containers", Any(Read, Kind::Container)),
     ("POST /containers/create /gantry/services/containers", Any(Create, Kind::Container)),
     // The body carries its own secrets, and the container goes through normal admission.
     ("POST /gantry/services/containers/forwarded", Any(Create, Kind::Container)),

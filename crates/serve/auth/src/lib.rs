@@ -83,6 +83,8 @@ pub struct AuthNode {
     pub registries: Arc<gantry_images::Registries>,
     /// The cgroup version of the host: 1 or 2.
     pub cgroup_version: u8,
+    /// Whether a kubelet can run the node's images.
+    pub serves_cri: bool,
     /// The names of the authorization plugins, in call order.
     pub plugins: Vec<String>,
 }

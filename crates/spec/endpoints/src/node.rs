@@ -32,6 +32,10 @@ endpoints! {
         id: String,
     } -> 200 Json<OciBundle>;
 
+    /// Lists the containers of the node's Kubernetes pods, newest first. The list is empty unless the caller
+    /// has full access.
+    ListPodContainers: GET "/gantry/pods/containers" {} -> 200 Json<Vec<PodContainer>>;
+
     /// Lists the snapshots of a btrfs volume, oldest first.
     ListSnapshots: GET "/gantry/volumes/{name}/snapshots" {
         /// The name of the volume.
@@ -121,6 +125,24 @@ endpoints! {
 
     /// Removes Docker's data. The migration cannot be reverted afterwards.
     FinishMigration: POST "/gantry/migration/finish" {} -> 200 JsonLines<JsonMessage>;
+}
+
+/// A container of a Kubernetes pod.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct PodContainer {
+    /// The ID of the container.
+    pub id: String,
+    /// The Kubernetes namespace of the pod.
+    pub namespace: String,
+    /// The name of the pod.
+    pub pod: String,
+    /// The name of the container in its pod.
+    pub name: String,
+    /// The image, as the pod names it.
+    pub image: String,
+    /// The state, such as `running` or `exited`.
+    pub state: String,
 }
 
 /// The configuration of an OCI bundle.

@@ -15,6 +15,13 @@ use tokio_util::sync::CancellationToken;
 /// Opens the CRI of a daemon, if it has a socket.
 pub(super) async fn beside(settings: &Settings, daemon: &Daemon) -> Result<Option<Server>, StartError> {
     if settings.cri.socket.is_none() {
+        let count = daemon.engine.pods.containers.counts().containers;
+        if count > 0 {
+            tracing::warn!(
+                count,
+                "this node has containers of Kubernetes pods. To manage or remove them, set --cri-socket"
+            );
+        }
         return Ok(None);
     }
     let cluster = daemon.cluster.clone();

@@ -27,9 +27,10 @@ pub fn run(settings: Settings) -> Result<(), StartError> {
         let _lock = DataLock::claim(&settings.data_root)?;
         super::format::claim(&settings.data_root)?;
         let config = EngineConfig { restarts: false, ..configs::engine_config(&settings, "")? };
-        let (_, networks, engine) =
+        let (images, networks, engine) =
             open_engine(&settings, config, configs::network_config(&settings)?).await?;
-        let left = stop_all(&engine).await;
+        let left = stop_all(&engine).await
+            + gantry_cri::stop_pods(engine.clone(), images, settings.cri.cni()).await?;
         engine.plugins.halt().await;
         engine.close().await;
         if left > 0 {

@@ -149,6 +149,7 @@ impl<'s> Node<'s> {
             networks: Arc::clone(&self.networks),
             registries: Arc::clone(self.puller.registries()),
             cgroup_version: self.host.cgroup_version,
+            serves_cri: self.settings.cri.socket.is_some(),
             plugins: self.settings.plugins.authorization.clone(),
         };
         Arc::new(Authorizer::open(node, &self.settings.data_root, &self.settings.run_root))

@@ -61,8 +61,8 @@ impl Containers {
         let (wanted, groups) = (record.spec.program.user.as_str(), &record.spec.groups);
         let found = rootfs::identity(&record.rootfs, wanted, groups)?;
         // Unlike Docker, Kubernetes adds the user's groups from the image even if a primary group is given.
-        let member =
-            if pod.strict_groups { format!("{}:{}", found.uid, found.gid) } else { found.uid.to_string() };
+        let user = wanted.split_once(':').map_or(wanted, |(user, _)| user);
+        let member = if pod.strict_groups { format!("{user}:{}", found.gid) } else { user.to_owned() };
         let groups = rootfs::identity(&record.rootfs, &member, groups)?.groups;
         pod.user = PodUser { uid: found.uid, gid: found.gid, groups, home: found.home };
         Ok(())

@@ -6,6 +6,7 @@ mod attach;
 mod lifecycle;
 pub(super) mod logs;
 mod mesh;
+mod pods;
 mod process;
 mod view;
 
@@ -61,6 +62,7 @@ pub(super) fn routes() -> Routes {
         .route("/containers/{id}/changes", get(archive::changes))
         .route("/containers/{id}/export", get(archive::export))
         .endpoint(archive::bundle)
+        .endpoint(pods::list)
         .route("/containers/{id}/archive", put(archive::put).get(archive::get).head(archive::head))
 }
 

@@ -173,6 +173,16 @@ fn take_name(authorizer: &Authorizer, principal: &Principal, verb: Verb, name: &
             "the name {digits} looks like an image ID and would take precedence over any image with that ID"
         )));
     }
+    // A kubelet would run this image instead of pulling the real one, perhaps in a privileged pod. An unused
+    // name is therefore treated like that of a shared image.
+    let is_for_pods = authorizer.node.serves_cri && verb == Verb::Update && !name.is_empty();
+    if is_for_pods && !principal.is_unlimited() && !principal.may(&Operation::named(verb, Kind::Image, name))
+    {
+        return Err(ApiError::denied(format!(
+            "cannot name an image {name}: Kubernetes pods on this node would run it. Ask for your own image \
+             names, such as the grant all,kind=image,name=TEAM/*"
+        )));
+    }
     let holder = (!principal.is_unlimited() && !name.is_empty()).then(|| labels(authorizer, name)).flatten();
     holder.map_or(Ok(()), |labels| principal.require(&Operation::new(verb, Kind::Image, name, &labels)))
 }

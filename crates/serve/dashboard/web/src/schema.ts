@@ -33,6 +33,7 @@ export const PATHS = {
   InspectMigration: "/gantry/migration",
   GetOpenApi: "/gantry/openapi.json",
   ListPlans: "/gantry/plans",
+  ListPodContainers: "/gantry/pods/containers",
   ListProviders: "/gantry/providers",
   InspectProvider: "/gantry/providers/{name}",
   ListQuotas: "/gantry/quotas",
@@ -122,6 +123,7 @@ export interface Operations {
   InspectMigration: { parameters: {  }; response: MigrationStatus | null };
   GetOpenApi: { parameters: {  }; response: unknown };
   ListPlans: { parameters: {  }; response: Array<PlanView> };
+  ListPodContainers: { parameters: {  }; response: Array<PodContainer> };
   ListProviders: { parameters: {  }; response: Array<ProviderView> };
   InspectProvider: { parameters: { name: string; }; response: ProviderView };
   ListQuotas: { parameters: {  }; response: Array<QuotaStatus> };
@@ -350,6 +352,7 @@ export type Plan = { DueSince?: string | null; Failures?: number; Held?: Array<n
 export type PlanState = "idle" | "running" | "paused" | "failed" | "complete" | "canceled";
 export type PlanStep = { Action: Action; Phase: string; Slot: number; State: StepState; };
 export type PlanView = { Plan: Plan; Service: string; ServiceID: string; Step: string; };
+export type PodContainer = { Id: string; Image: string; Name: string; Namespace: string; Pod: string; State: string; };
 export type Port = string;
 export type PortConfig = { GantryHostIP?: string | ""; GantryLastPort?: number | null; Name?: string; Protocol: Transport; PublishMode: PublishMode; PublishedPort: number; TargetPort: number; };
 export type PortConfigInput = { GantryHostIP?: string | ""; GantryLastPort?: number | null; Name?: string; Protocol?: TransportInput; PublishMode?: PublishModeInput; PublishedPort?: number; TargetPort?: number; };

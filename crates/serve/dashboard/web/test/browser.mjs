@@ -344,6 +344,13 @@ const CASES = {
     await cell(page, "snapshots", /\d{8}T\d{6}Z/);
   },
 
+  async pods(page) {
+    await open(page, "Containers");
+    const rows = page.getByRole("region", { name: "pods", exact: true }).locator("tbody tr");
+    await rows.filter({ hasText: /default.*web-node1.*main.*running/ }).waitFor({ timeout: LONG });
+    await inspect(page, "Containers");
+  },
+
   async storage(page) {
     const rows = (list, hasText) => page.getByRole("region", { name: list, exact: true }).locator("tbody tr").filter({ hasText });
     const row = (list, text) => rows(list, text).waitFor({ timeout: LONG });

@@ -1,6 +1,6 @@
 // Container list and detail pages.
 
-import { act, get, type Json } from "../api";
+import { act, get, read as call, type Json } from "../api";
 import { Curves, ofContainer, ofVolume } from "../chart";
 import { ApplicationLink, applicationOf, client, fromNodes, ImageLink, NodeLink, TaskLink } from "../everywhere";
 import { lazy } from "../lazy";
@@ -15,7 +15,26 @@ import { Happened, isAbout } from "./events";
 const Terminal = lazy(() => import("../terminal"));
 
 export function Containers() {
-  return <Page title="Containers"><ContainerList /></Page>;
+  return <Page title="Containers"><ContainerList /><Pods /></Page>;
+}
+
+/** Shows the containers of Kubernetes pods, if there are any. Only their kubelet changes them. */
+function Pods() {
+  const places = reachable.value;
+  const key = places.map((place) => place.way).join();
+  const [answer] = usePolled((signal) => fromNodes(places, (place) => call(place.way, "ListPodContainers", {}, signal)), 10_000, key);
+  const rows: Row[] | undefined = answer?.found.flatMap(([place, own]) => own.map((one) => ({
+    key: one.Id,
+    text: [one.Namespace, one.Pod, one.Name, one.State, one.Image, place.name].join(" "),
+    cells: [one.Namespace, one.Pod, one.Name, <State state={one.State} />, one.Image, places.length > 1 && <NodeLink id={place.way} />],
+  })));
+  if (!rows?.length) return null;
+  rows.sort((a, b) => (a.text ?? "").localeCompare(b.text ?? ""));
+  return (
+    <Card title="Kubernetes pods">
+      <List label="pods" none="No pods." head={["Namespace", "Pod", "Container", "State", "Image", "Node"]} rows={rows} />
+    </Card>
+  );
 }
 
 /** Lists containers on all nodes. */
