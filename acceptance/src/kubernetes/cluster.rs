@@ -57,11 +57,16 @@ impl Cluster {
             "kube-controller-manager",
             &format!("{manager} {flags} --flex-volume-plugin-dir /run/flex"),
         );
+        self.start_proxies("nftables");
+    }
+
+    /// Starts each node's kube-proxy with this `--proxy-mode`.
+    pub fn start_proxies(&self, mode: &str) {
         for node in &self.nodes {
             // The size of the conntrack table applies to the whole machine, and 0 leaves it unchanged.
-            let flags = "--kubeconfig kubeconfig --proxy-mode nftables --conntrack-max-per-core 0 \
+            let flags = "--kubeconfig kubeconfig --conntrack-max-per-core 0 \
                 --oom-score-adj 0 --cluster-cidr 10.78.0.0/16";
-            node.start("kube-proxy", &format!("{} {flags}", node_program("kube-proxy")));
+            node.start("kube-proxy", &format!("{} --proxy-mode {mode} {flags}", node_program("kube-proxy")));
         }
     }
 

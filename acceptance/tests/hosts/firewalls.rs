@@ -13,6 +13,7 @@ pub const CASES: &[Case<()>] = &[
     case("ufw decides who reaches a published port", ufw_decides),
     case("deleted rules, bridges and sysctls are restored", repairs),
     case("the input chain of an nftables firewall applies to published ports", nftables_decides),
+    case("concatenations in an input chain apply to published ports", concatenations),
     full("a repair takes less than a second", repair_time).serial(),
     full("host-firewall selects Docker's behavior or none", settings),
     full("containers work under firewalld across reloads", firewalld),
@@ -160,6 +161,44 @@ fn nftables_decides(_: &()) {
         assert_eq!(open, [8081, 8082, 8083, 8086]);
     }
     assert!(assert_healthy(&nodes, 1).contains("nft insert rule inet filter input tcp dport 8080 accept"));
+}
+
+fn concatenations(_: &()) {
+    let nodes = with_image(Nodes::up(1));
+    let client = nodes.outside_address();
+    let ports: Vec<String> = (8080..=8088).map(|port| format!("-p {port}:80")).collect();
+    run_containers(&nodes, &ports.join(" "));
+    await_answer(&nodes, 1, 8080, "web");
+    let load = format!(
+        "nft -f - <<END
+        table inet filter {{
+            set ranges {{
+                type ipv4_addr . inet_service; flags interval; elements = {{ 0.0.0.0/0 . 8000-8099 }}
+            }}
+            set everyone {{ type ipv4_addr; flags interval; elements = {{ 0.0.0.0/0 }}; }}
+            chain input {{
+                type filter hook input priority 0
+                tcp dport 8088 ip saddr @everyone drop
+                ip saddr . meta l4proto . th dport vmap {{
+                    {client} . tcp . 8080 : drop, {client} . udp . 8081 : drop,
+                    203.0.113.7 . tcp . 8081 : drop
+                }}
+                iifname . tcp dport {{ eth0 . 8082, eth7 . 8083 }} drop
+                tcp dport 8084-8085 ip saddr . tcp dport != {{ {client} . 8085, 203.0.113.7 . 8084 }} drop
+                meta mark . tcp dport {{ 0 . 8086, 1 . 22 }} drop
+                tcp dport 8087 ip saddr . tcp dport @ranges drop
+            }}
+        }}\nEND"
+    );
+    nodes.sh(1, &load);
+    eventually("the rules apply", || !is_open(&nodes, 1, 8080));
+    await_answer(&nodes, 1, 8081, "web");
+    // A connection that is not forwarded may still reach the socket that reserves the port.
+    let answers = |port: &u16| {
+        let address = format!("{}:{port}", nodes.address(1));
+        acceptance::request::get_within(Duration::from_secs(1), &address, "web", "/").is_ok()
+    };
+    assert_eq!((8080..=8088).filter(answers).collect::<Vec<_>>(), [8081, 8083, 8085]);
 }
 
 fn repairs(_: &()) {

@@ -16,6 +16,7 @@ pub const CASES: &[Case<()>] = &[
     full("the_kubelet_collects_only_images_that_it_pulled", |()| image_garbage_collection()),
     full("a_tenant_cannot_choose_the_image_of_a_pod", |()| tenant()),
     full("the_dashboard_shows_pods_and_halt_releases_them", |()| dashboard_and_halt()),
+    full("services_without_endpoints_close_only_their_own_ports", |()| services_without_endpoints()),
 ];
 
 /// The kubelet's interval, which cannot be configured.
@@ -40,10 +41,10 @@ fn tenant() {
     let socket = node.sh(&gantry("unix://$HOME/docker.sock", create));
     let socket = format!("unix://{}", socket.trim().trim_start_matches("unix://"));
     node.sh("tar cf files.tar /etc/hostname");
-    node.sh(&gantry(&socket, "import files.tar ci/app:1"));
-    for line in
-        ["import files.tar registry.k8s.io/kube-proxy:v2", "tag ci/app:1 registry.k8s.io/kube-proxy:v2"]
-    {
+    let id = node.sh(&gantry(&socket, "import files.tar"));
+    node.sh(&gantry(&socket, &format!("tag {} ci/app:1", id.trim())));
+    for line in ["import files.tar", "tag ci/app:1"] {
+        let line = &format!("{line} registry.k8s.io/kube-proxy:v2");
         let refusal = node.try_sh(&gantry(&socket, line));
         assert!(refusal.code != 0 && refusal.err.contains("Kubernetes pods"), "{line}: {}", refusal.err);
     }
@@ -51,7 +52,6 @@ fn tenant() {
 
 fn dashboard_and_halt() {
     let node = Node::first(Runtime::Daemon);
-    node.start_runtime();
     node.start_standalone();
     node.add_static_pod("web", &spec(IMAGE, "trap exit TERM; sleep 1000 & wait"));
     node.static_pod_when("web", "is ready", is_ready);
@@ -63,6 +63,36 @@ fn dashboard_and_halt() {
     node.sh(&format!("{} daemon --halt", nodes::gantry().display()));
     assert_eq!((node.reserved_addresses().len(), node.count_processes("sleep 1000")), (0, 0));
     assert!(!node.sh("cat /proc/mounts").contains("/run/gantry/pods"));
+}
+
+fn services_without_endpoints() {
+    let first = Node::first(Runtime::Daemon);
+    let client = first.second(Runtime::Cri);
+    let cluster = Cluster::start(vec![first], &json!({}));
+    let node = cluster.first();
+    node.docker()
+        .ok(&format!("run -d -p 8090:80 -p 30080:80 --entrypoint /bin/busybox {IMAGE} httpd -f -h /etc"));
+    let get =
+        |port: u16| client.curl(&["--max-time", "5", &format!("http://{}:{port}/hostname", node.address)]);
+    let services = "api/v1/namespaces/default/services";
+    wait::until("the published port answers", TIMEOUT, || get(30080));
+    for mode in ["nftables", "iptables"] {
+        for (name, spec) in [
+            ("internal", json!({"ports": [{"port": 8090}]})),
+            ("external", json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]})),
+        ] {
+            cluster.send("POST", services, &json!({"metadata": {"name": name}, "spec": spec}));
+        }
+        cluster.start_proxies(mode);
+        // This also shows that the daemon has read kube-proxy's rules.
+        wait::until("the node port is closed", TIMEOUT, || wait::that(get(30080).is_err(), mode));
+        get(8090).unwrap_or_else(|error| panic!("the other port is closed in {mode} mode: {error}"));
+        for name in ["internal", "external"] {
+            cluster.send("DELETE", &format!("{services}/{name}"), &Value::Null);
+        }
+        wait::until("the node port is released", TIMEOUT, || get(30080));
+        node.kill("kube-proxy");
+    }
 }
 
 fn pods_survive_cleanup() {

@@ -21,7 +21,7 @@ use crate::firewall::{FAMILIES, TCP};
 use crate::host::Host;
 use decode::{Context, Filter};
 use firewalld::Firewalld;
-use gantry_linux::netlink::{Error, Socket};
+use gantry_linux::netlink::{Error, Message, Socket, attribute, read_u32};
 use gantry_linux::nft::{self, BaseChain, Family, Hook, Rule, Transaction, Verdict};
 use gantry_model::overlay::{Transport, WAKE_PORT};
 use parking_lot::Mutex;
@@ -265,6 +265,21 @@ fn has_chain(socket: &mut Socket, base: &BaseChain, name: &str) -> Result<bool, 
     Ok(nft::contents(socket, base.family, &base.table)?.chains.iter().any(|chain| chain == name))
 }
 
+/// Returns whether a set in the table of `base` has `flags interval`.
+fn is_interval_set(socket: &mut Socket, base: &BaseChain, name: &str) -> Result<bool, Error> {
+    // `NFT_MSG_GETSET` and `NFT_SET_INTERVAL` in linux/netfilter/nf_tables.h.
+    const GET_SET: u16 = 0x0a0a;
+    const INTERVAL: u32 = 4;
+    let mut request = Message::new(GET_SET, 0, format!("nf_tables: get set {name} of table {}", base.table));
+    request.put(&[base.family.number(), 0, 0, 0]).attr_str(1, &base.table).attr_str(2, name);
+    let mut flags = INTERVAL;
+    socket.get(request, |_, payload| {
+        let value = payload.get(4..).and_then(|attributes| attribute(attributes, 3));
+        flags = value.map_or(0, |value| u32::from_be(read_u32(value)));
+    })?;
+    Ok(flags & INTERVAL != 0)
+}
+
 /// Returns the IP families of the packets that a table sees.
 fn families(table: Family) -> Vec<Family> {
     FAMILIES.into_iter().filter(|family| table == Family::Inet || table == *family).collect()
@@ -279,13 +294,16 @@ fn read_chain(
     links: &BTreeMap<u32, String>,
 ) -> Result<Vec<(u64, Filter)>, Error> {
     let rules = nft::rules(socket, base.family, &base.table, chain)?;
-    let mut sets = BTreeMap::new();
+    let (mut sets, mut interval_sets) = (BTreeMap::new(), BTreeSet::new());
     let expressions = rules.iter().flat_map(nft::ListedRule::expressions);
     for name in expressions.filter_map(|(name, attributes)| decode::set_name(&name, attributes)) {
         let elements = nft::elements(socket, base.family, &base.table, &name)?;
+        if is_interval_set(socket, base, &name)? {
+            interval_sets.insert(name.clone());
+        }
         sets.insert(name, elements);
     }
-    let context = Context { family, links, sets: &sets };
+    let context = Context { family, links, sets: &sets, interval_sets: &interval_sets };
     let decoded = rules.iter().map(|rule| (rule.handle, decode::decode(rule.expressions(), &context)));
     Ok(decoded
         .flat_map(|(handle, filters)| filters.into_iter().map(move |filter| (handle, filter)))

@@ -4,15 +4,17 @@
 //! address type and TCP flags are therefore constants. Attribute numbers are from
 //! linux/netfilter/nf_tables.h, and the structures of iptables matches from linux/netfilter/xt_*.h.
 
-use super::flow::{Field, Flow, Ranges};
+use super::flow::{Field, Flow, Ranges, subtract};
 use gantry_linux::netlink::{attribute, read_str, read_u32};
 use gantry_linux::nft::expr::state;
 use gantry_linux::nft::{Family, ListedElement, Verdict, read_verdict};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const TCP_SYN: u8 = 0x02;
 const RTN_UNICAST: u32 = 1;
 const RTN_LOCAL: u32 = 2;
+/// Limits the flows of a lookup with a concatenated key, because evaluating them takes quadratic time.
+const MAX_TUPLES: usize = 1000;
 /// iptables targets after which evaluation continues with the next rule.
 const NON_TERMINATING: &str = "AUDIT CHECKSUM CLASSIFY CONNMARK CONNSECMARK DSCP ECN HL HMARK IDLETIMER LED LOG \
                                MARK NFLOG RATEEST SECMARK SET TCPMSS TCPOPTSTRIP TEE TOS TRACE TTL";
@@ -35,9 +37,11 @@ pub struct Context<'a> {
     pub links: &'a BTreeMap<u32, String>,
     /// Sets by name.
     pub sets: &'a BTreeMap<String, Vec<ListedElement>>,
+    /// The names of the sets whose elements are ranges.
+    pub interval_sets: &'a BTreeSet<String>,
 }
 
-/// The content of the register that was loaded last.
+/// The content of a register.
 #[derive(Clone)]
 enum Loaded {
     /// The first `bits` bits of a field.
@@ -51,13 +55,26 @@ enum Loaded {
     Unknown(String),
 }
 
+#[derive(Clone)]
 struct Decoder<'a> {
     context: &'a Context<'a>,
     flows: Vec<Flow>,
     unknown: Option<String>,
+    /// The value that was loaded last.
     loaded: Loaded,
-    /// The register that holds `loaded`.
-    register: u32,
+    /// The offset of the register that holds `loaded`.
+    offset: usize,
+    /// The values in the registers before that one, by offset. A concatenated key starts at one of them.
+    earlier: BTreeMap<usize, Loaded>,
+    /// Whether the current lookup's set has ranges. A range up to the highest value has no end element.
+    is_interval_set: bool,
+}
+
+/// Returns the position of a register in bytes. Registers 0 to 4 have 16 bytes each, and those from 8 are
+/// 4-byte views of registers 1 to 4.
+fn register_offset(register: u32) -> usize {
+    let register = register as usize;
+    if register < 8 { 16 * register } else { 4 * (register - 4) }
 }
 
 fn number(attributes: &[u8], kind: u16) -> Option<u32> {
@@ -83,10 +100,19 @@ pub fn decode<'e>(
     context: &Context<'_>,
 ) -> Vec<Filter> {
     let flows = vec![Flow::all(context.family)];
-    let mut rule =
-        Decoder { context, flows, unknown: None, loaded: Loaded::Unknown(String::new()), register: 0 };
+    let loaded = Loaded::Unknown(String::new());
+    let mut rule = Decoder {
+        context,
+        flows,
+        unknown: None,
+        loaded,
+        offset: 0,
+        earlier: BTreeMap::new(),
+        is_interval_set: false,
+    };
     for (name, attributes) in expressions {
         let extension = || attribute(attributes, 1).map(read_str).unwrap_or_default();
+        rule.is_interval_set = false;
         match name.as_str() {
             "counter" | "log" => {}
             "meta" | "payload" | "ct" | "fib" => rule.load(&name, attributes),
@@ -99,7 +125,7 @@ pub fn decode<'e>(
             "lookup" if number(attributes, 3) == Some(0) => return rule.verdict_map(attributes),
             "lookup" => {
                 let elements = rule.set(attributes);
-                rule.require_element(elements, number(attributes, 5) == Some(1));
+                rule.require_key(elements, number(attributes, 5) == Some(1));
             }
             "match" => {
                 let (revision, info) = (number(attributes, 2), attribute(attributes, 3).unwrap_or_default());
@@ -117,7 +143,11 @@ pub fn decode<'e>(
                 rule.unknown = Some(if name == "target" { extension() } else { name });
                 return rule.finish(Some(Verdict::Drop));
             }
-            _ => (rule.unknown, rule.loaded) = (Some(name.clone()), Loaded::Unknown(name)),
+            _ => {
+                // The expression may have written to any register.
+                rule.earlier.clear();
+                (rule.unknown, rule.loaded) = (Some(name.clone()), Loaded::Unknown(name));
+            }
         }
     }
     Vec::new()
@@ -143,7 +173,10 @@ impl<'a> Decoder<'a> {
             false => Loaded::Unknown(name.to_owned()),
         };
         let is_v6 = family == Family::Ip6;
-        self.register = register;
+        let offset = register_offset(register);
+        self.earlier.insert(self.offset, self.loaded.clone());
+        self.earlier.retain(|at, _| *at < offset);
+        self.offset = offset;
         // The second attribute is a key, or the payload's base. The third is the payload's offset.
         self.loaded = match (name, number(attributes, 2).unwrap_or(0), number(attributes, 3), is_v6) {
             ("meta", 1, ..) => Loaded::Constant(if is_v6 { vec![0x86, 0xdd] } else { vec![0x08, 0x00] }),
@@ -197,12 +230,19 @@ impl<'a> Decoder<'a> {
         }
     }
 
+    /// Returns the elements of a lookup's set, and leaves only the parts of its key in `earlier`.
     fn set(&mut self, attributes: &[u8]) -> &'a [ListedElement] {
-        let elements = set_name("lookup", attributes).and_then(|name| self.context.sets.get(&name));
-        // A concatenated key starts at an earlier register. Only verdicts may be loaded from a map.
-        let is_simple =
-            number(attributes, 2) == Some(self.register) && number(attributes, 3).unwrap_or(0) == 0;
-        if !is_simple || elements.is_none_or(|elements| elements.iter().any(|it| it.key.is_empty())) {
+        let name = set_name("lookup", attributes).unwrap_or_default();
+        let elements = self.context.sets.get(&name);
+        let start = register_offset(number(attributes, 2).unwrap_or(0));
+        self.earlier.retain(|at, _| *at >= start);
+        // The elements of a concatenation do not include the ends of their ranges.
+        self.is_interval_set = self.context.interval_sets.contains(&name);
+        let is_key_known = start == self.offset || self.earlier.contains_key(&start) && !self.is_interval_set;
+        // Only verdicts may be loaded from a map.
+        let is_known = is_key_known && number(attributes, 3).unwrap_or(0) == 0;
+        if !is_known || elements.is_none_or(|elements| elements.iter().any(|it| it.key.is_empty())) {
+            self.earlier.clear();
             self.loaded = Loaded::Unknown("lookup".to_owned());
         }
         elements.map_or(&[], Vec::as_slice)
@@ -214,17 +254,67 @@ impl<'a> Decoder<'a> {
             self.loaded = Loaded::Unknown("vmap".to_owned());
         }
         let of_element = |element: &ListedElement| {
-            let (flows, unknown, loaded) = (self.flows.clone(), self.unknown.clone(), self.loaded.clone());
-            let mut rule = Decoder { flows, unknown, loaded, ..self };
-            rule.require_element(std::slice::from_ref(element), false);
+            let mut rule = self.clone();
+            rule.require_key(std::slice::from_ref(element), false);
             rule.finish(element.verdict.clone())
         };
         elements.iter().flat_map(of_element).collect()
     }
 
+    /// Like [`Self::require_element`], for a key that may be a concatenation.
+    fn require_key(&mut self, elements: &[ListedElement], invert: bool) {
+        if self.earlier.is_empty() {
+            return self.require_element(elements, invert);
+        }
+        if elements.len() * self.flows.len() > MAX_TUPLES {
+            self.unknown = Some("lookup".to_owned());
+            return;
+        }
+        let (mut matched, mut unknown) = (Vec::new(), None);
+        for element in elements {
+            let mut rule = Decoder { unknown: None, ..self.clone() };
+            rule.require_tuple(&element.key);
+            matched.extend(rule.flows);
+            unknown = unknown.or(rule.unknown);
+        }
+        if !invert {
+            self.flows = matched;
+        } else if unknown.is_none() {
+            // Otherwise, `matched` has connections that are not in the set, and the rule may apply to them.
+            self.flows = subtract(std::mem::take(&mut self.flows), &matched);
+        }
+        self.unknown = unknown.or(self.unknown.take());
+    }
+
+    /// Requires that each value of a concatenation equals its part of `key`. Parts are padded to 4 bytes.
+    fn require_tuple(&mut self, mut key: &[u8]) {
+        let mut parts = std::mem::take(&mut self.earlier);
+        parts.insert(self.offset, self.loaded.clone());
+        let (family, mut parts) = (self.context.family, parts.into_iter().peekable());
+        while let Some((offset, loaded)) = parts.next() {
+            let size = parts.peek().map_or(key.len(), |(next, _)| next - offset);
+            let (part, rest) = key.split_at(size.min(key.len()));
+            key = rest;
+            let len = match &loaded {
+                Loaded::Field { field, bits } if *bits == 8 * field.len(family) => Some(field.len(family)),
+                Loaded::InterfaceName => Some(16),
+                Loaded::InterfaceIndex => Some(4),
+                Loaded::Constant(value) => Some(value.len()),
+                Loaded::Field { .. } | Loaded::Unknown(_) => None,
+            };
+            let Some(len) = len.filter(|len| len.next_multiple_of(4) == part.len()) else {
+                self.unknown = Some("lookup".to_owned());
+                continue;
+            };
+            self.loaded = loaded;
+            let element = ListedElement { key: part[..len].to_vec(), ends_interval: false, verdict: None };
+            self.require_element(&[element], false);
+        }
+    }
+
     /// Requires that the loaded value is among `elements`, or with `invert` that it is not.
     fn require_element(&mut self, elements: &[ListedElement], invert: bool) {
-        let has_intervals = elements.iter().any(|element| element.ends_interval);
+        let has_intervals = self.is_interval_set;
         let keys = elements.iter().filter(|element| !element.ends_interval).map(|element| &element.key[..]);
         match &self.loaded {
             Loaded::Field { field, bits } => {
@@ -357,5 +447,96 @@ impl<'a> Decoder<'a> {
             _ => return None,
         }
         Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Expression = (&'static str, Vec<u8>);
+
+    const ADDRESS_TCP_80: [u8; 12] = [10, 96, 0, 1, 6, 0, 0, 0, 0, 80, 0, 0];
+
+    fn expression(name: &'static str, numbers: &[(u16, u32)]) -> Expression {
+        let encode = |(kind, value): &(u16, u32)| {
+            [&8u16.to_ne_bytes()[..], &kind.to_ne_bytes()[..], &value.to_be_bytes()[..]].concat()
+        };
+        (name, numbers.iter().flat_map(encode).collect())
+    }
+
+    fn destination() -> Expression {
+        expression("payload", &[(1, 1), (2, 1), (3, 16), (4, 4)])
+    }
+
+    fn mark() -> Expression {
+        expression("meta", &[(1, 1), (2, 3)])
+    }
+
+    /// Decodes `FIRST . meta l4proto . th dport @set reject`, whose lookup has these additional attributes.
+    fn lookup(first: Expression, more: &[(u16, u32)], keys: &[&[u8]], is_interval: bool) -> Filter {
+        let set = [(1, u32::from_be_bytes(*b"set\0")), (2, 1)];
+        let rule = [
+            first,
+            expression("meta", &[(1, 9), (2, 16)]),
+            expression("payload", &[(1, 10), (2, 2), (3, 2), (4, 2)]),
+            expression("lookup", &[&set[..], more].concat()),
+            expression("reject", &[]),
+        ];
+        let verdict = Some(Verdict::Goto("refuse".to_owned()));
+        let element =
+            |key: &&[u8]| ListedElement { key: key.to_vec(), ends_interval: false, verdict: verdict.clone() };
+        let sets = BTreeMap::from([("set".to_owned(), keys.iter().map(element).collect())]);
+        let interval_sets = is_interval.then(|| "set".to_owned()).into_iter().collect();
+        let links = BTreeMap::new();
+        let context =
+            Context { family: Family::Ip, links: &links, sets: &sets, interval_sets: &interval_sets };
+        let mut filters = decode(rule.iter().map(|(name, bytes)| ((*name).to_owned(), &bytes[..])), &context);
+        assert_eq!(filters.len(), 1, "{filters:?}");
+        filters.remove(0)
+    }
+
+    fn flow(fields: &[(Field, u128)]) -> Flow {
+        let with =
+            |flow: Flow, &(field, value): &(Field, u128)| flow.with(field, &Ranges::new([(value, value)]));
+        fields.iter().try_fold(Flow::all(Family::Ip), with).unwrap()
+    }
+
+    fn service(port: u128) -> Flow {
+        flow(&[(Field::Destination, 0x0a60_0001), (Field::Protocol, 6), (Field::DestinationPort, port)])
+    }
+
+    #[test]
+    fn a_concatenation_matches_exactly_its_elements() {
+        let map = lookup(destination(), &[(3, 0)], &[&ADDRESS_TCP_80], false);
+        let verdict = Verdict::Goto("refuse".to_owned());
+        assert_eq!(map, Filter { flows: vec![service(80)], unknown: None, verdict });
+
+        let other = [10, 96, 0, 1, 6, 0, 0, 0, 1, 187, 0, 0];
+        let set = lookup(destination(), &[], &[&ADDRESS_TCP_80, &other], false);
+        assert_eq!((set.flows, set.unknown), (vec![service(80), service(443)], None));
+
+        let inverted = lookup(destination(), &[(5, 1)], &[&ADDRESS_TCP_80], false);
+        assert_eq!((inverted.flows, inverted.unknown), (Flow::all(Family::Ip).subtract(&service(80)), None));
+    }
+
+    #[test]
+    fn an_unknown_part_of_a_concatenation_may_have_any_value() {
+        let set = lookup(mark(), &[], &[&ADDRESS_TCP_80], false);
+        assert_eq!(set.flows, [flow(&[(Field::Protocol, 6), (Field::DestinationPort, 80)])]);
+        assert!(set.unknown.is_some());
+    }
+
+    #[test]
+    fn a_concatenation_that_cannot_be_evaluated_may_match_every_connection() {
+        for filter in [
+            lookup(mark(), &[(5, 1)], &[&ADDRESS_TCP_80], false),
+            lookup(destination(), &[], &[&ADDRESS_TCP_80], true),
+            lookup(destination(), &[(3, 0)], &[&ADDRESS_TCP_80], true),
+            lookup(destination(), &[], &[&ADDRESS_TCP_80, &[]], false),
+            lookup(destination(), &[], &vec![&ADDRESS_TCP_80[..]; MAX_TUPLES + 1], false),
+        ] {
+            assert_eq!((filter.flows, filter.unknown.is_some()), (vec![Flow::all(Family::Ip)], true));
+        }
     }
 }

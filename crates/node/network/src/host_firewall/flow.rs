@@ -227,6 +227,11 @@ impl Flow {
     }
 }
 
+/// Returns the connections of `these` that are in none of `those`.
+pub fn subtract(these: Vec<Flow>, those: &[Flow]) -> Vec<Flow> {
+    those.iter().fold(these, |left, that| left.into_iter().flat_map(|this| this.subtract(that)).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

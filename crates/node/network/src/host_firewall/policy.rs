@@ -4,7 +4,7 @@
 //! is assumed to match when it drops, and not to match when it accepts.
 
 use super::decode::Filter;
-use super::flow::Flow;
+use super::flow::{Flow, subtract};
 use crate::firewall::FAMILIES;
 use gantry_linux::nft::{BaseChain, Family, Verdict};
 use gantry_model::overlay::Transport;
@@ -194,10 +194,6 @@ fn blame(flows: &[Flow], rule: &str) -> Vec<(Flow, String)> {
 
 fn intersect(these: &[Flow], those: &[Flow]) -> Vec<Flow> {
     these.iter().flat_map(|this| those.iter().filter_map(|that| this.intersect(that))).collect()
-}
-
-fn subtract(these: Vec<Flow>, those: &[Flow]) -> Vec<Flow> {
-    those.iter().fold(these, |left, that| left.into_iter().flat_map(|this| this.subtract(that)).collect())
 }
 
 #[cfg(test)]
