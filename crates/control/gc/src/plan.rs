@@ -232,7 +232,7 @@ fn by_age(resource: &Resource, settings: &Settings, now: Timestamp) -> Dispositi
         (EvictionCost::Replaceable, _) => settings.min_age,
     };
     if unused < least {
-        Disposition::Stays(format!("used in the last {}", span(least)))
+        Disposition::Stays(format!("used less than {} ago", span(least)))
     } else {
         Disposition::CouldGo
     }
