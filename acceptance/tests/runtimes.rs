@@ -96,6 +96,7 @@ fn sandbox_refusals(_: &()) {
         ("cp box:/scratch -".to_owned(), "copy files in a tmpfs"),
         (format!("run --pid container:box {IMAGE} true"), "join the namespaces"),
         (format!("run --runtime other --pid host {IMAGE} true"), "share a PID namespace"),
+        (format!("run --runtime other --ipc host {IMAGE} true"), "share an IPC namespace"),
         (format!("run --runtime other -v /dev:/host:ro {IMAGE} true"), "\"rro\""),
     ] {
         let error = machine.docker.fails(&line).err;
@@ -103,8 +104,8 @@ fn sandbox_refusals(_: &()) {
     }
 }
 
-/// A WASI module whose `_start` writes `hello` with `fd_write`. Each line after the header is a section: types,
-/// imports, functions, memory, exports, code and data.
+/// A WASI module whose `_start` writes `hello` with `fd_write`. Each line after the header is a section:
+/// types, imports, functions, memory, exports, code and data.
 const MODULE: &[u8] = b"\0asm\x01\0\0\0\
     \x01\x0c\x02\x60\x04\x7f\x7f\x7f\x7f\x01\x7f\x60\0\0\
     \x02\x23\x01\x16wasi_snapshot_preview1\x08fd_write\0\0\

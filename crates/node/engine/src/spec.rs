@@ -77,7 +77,7 @@ pub(crate) enum NamespaceMode {
     Path(PathBuf),
 }
 
-/// The version that every runtime accepts. crun 1.8 rejects later ones.
+/// The version that every runtime accepts. crun 1.8 rejects 1.2.
 const OCI_VERSION: &str = "1.0.2";
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Maximum name length for sethostname(2) and setdomainname(2), in bytes.

@@ -148,7 +148,8 @@ fn own_container(
     open_to_shifted_users(&spec, &stdio)?;
     let hooks = spec.hooks.clone();
     let outer_pid_namespace;
-    let nested = config.lease.as_deref().filter(|_| has_own_pids(&spec)).map(Watchdog::with_namespace);
+    let nested =
+        config.lease.as_deref().filter(|_| creates(&spec, NamespaceKind::Pid)).map(Watchdog::with_namespace);
     (*watchdog, outer_pid_namespace) = nested.transpose()?.unzip();
     store.reserve(&config.id)?;
     let choices = LaunchOptions {
@@ -168,9 +169,9 @@ fn own_container(
     Ok((Target::Container { store: store.clone(), created: Box::new(created), hooks }, terminal))
 }
 
-fn has_own_pids(spec: &Spec) -> bool {
+fn creates(spec: &Spec, kind: NamespaceKind) -> bool {
     let mut namespaces = spec.linux.iter().flat_map(|linux| &linux.namespaces);
-    namespaces.any(|it| it.kind == NamespaceKind::Pid && path_of(it).is_none())
+    namespaces.any(|it| it.kind == kind && path_of(it).is_none())
 }
 
 fn own_exec(
@@ -223,14 +224,19 @@ fn external_container(
 ) -> CreateResult {
     let mounted = overlay.map(|overlay| mount_at(bundle, overlay)).transpose()?;
     let created = runtime.create(id, bundle, stdio).and_then(|(pid, terminal)| {
-        // A sandbox has its own process table, and its runtime would silently ignore the setting.
-        if mounted.as_ref().is_some_and(|root| is_sandboxed(root, pid)) && !has_own_pids(&Spec::load(bundle)?)
-        {
-            let message = "this runtime runs the container in a sandbox, which cannot share a PID namespace";
+        if !mounted.as_ref().is_some_and(|root| is_sandboxed(root, pid)) {
+            return Ok((pid, terminal));
+        }
+        // A sandbox has its own kernel, and its runtime would silently ignore these settings.
+        let spec = Spec::load(bundle)?;
+        let kinds = [(NamespaceKind::Pid, "a PID"), (NamespaceKind::Ipc, "an IPC")];
+        if let Some((_, name)) = kinds.into_iter().find(|(kind, _)| !creates(&spec, *kind)) {
             return Err(Error::External {
                 runtime: runtime.path.clone(),
                 command: "create",
-                message: message.into(),
+                message: format!(
+                    "this runtime runs the container in a sandbox, which cannot share {name} namespace"
+                ),
             });
         }
         Ok((pid, terminal))
