@@ -18,6 +18,7 @@ use gantry_model::id::NodeId;
 use gantry_model::node::Node;
 use gantry_model::task::{Task, TaskState, TaskStatus};
 use jiff::Timestamp;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long singleton tasks may keep running after their node's last heartbeat. The lease is long enough to
@@ -85,6 +86,12 @@ pub(crate) fn after_restore(restored: &State, present: &State) -> Vec<Task> {
             .collect()
     };
     let (mut ended, mut started) = (only_in(restored, present), only_in(present, restored));
+    // Another restore may follow, of a backup in which their service is exclusive.
+    let is_unknown = |task: &&Arc<Task>| {
+        let is_replica = !task.service_id.is_empty() && !task.borrows_container();
+        is_replica && holds_resources(task) && !is_exclusive(task) && restored.task(&task.id).is_none()
+    };
+    started.extend(present.tasks().iter().filter(is_unknown).map(|task| Task::clone(task)));
     for task in &mut ended {
         (task.status.state, task.status.message) = (TaskState::Orphaned, "orphaned".to_owned());
         "the task ended after the backup that was restored".clone_into(&mut task.status.err);
@@ -110,7 +117,7 @@ pub(crate) fn predecessor(state: &State, task: &Task) -> Option<String> {
     let mut leaving = state.listed((task.spec.singleton || is_member()).then_some(&state.indexes.leaving));
     let is_in_the_way = |old: &Task| match outlives_restore(old) {
         // The old task may have no lease, and no user has confirmed that its node is off.
-        true => task.spec.singleton || old.slot == task.slot,
+        true => task.spec.singleton || [0, task.slot].contains(&old.slot),
         false => {
             task.spec.singleton
                 && (old.service_id != task.service_id || old.work.is_some() || task.work.is_some())

@@ -11,7 +11,7 @@ use crate::cluster_volume;
 use crate::object::{ClusterNetwork, Object, ObjectRef};
 use crate::resource::Typed;
 use crate::state::State;
-use crate::volume::{RecordIndex, data_id, has_no_id, pin, with_present_ids};
+use crate::volume::{RecordIndex, data_id, has_no_id, pin, reported, with_present_ids};
 use gantry_model::cluster_volume::ClusterVolume;
 use gantry_model::http_ingress::is_scaled;
 use gantry_model::id::{NodeId, ServiceId};
@@ -19,7 +19,7 @@ use gantry_model::node::Node;
 use gantry_model::reference::Reference;
 use gantry_model::secret::{Config, Secret};
 use gantry_model::service::{ContainerSpec, NetworkAttachmentConfig, Service, ServiceMode, ServiceSpec};
-use gantry_model::task_volume::Replica;
+use gantry_model::task_volume::{LocalVolume, Replica};
 use gantry_model::time::Time;
 use gantry_resources::Resource as _;
 use gantry_resources::application::LABEL_STACK;
@@ -367,8 +367,11 @@ pub fn volumes(state: &State, node: &NodeId, names: &BTreeSet<String>, scope: Sc
 /// Returns whether no replica has had a node's volume, and no user has bound it. A volume gets its ID before
 /// a replica's container starts.
 fn is_unclaimed(state: &State, node: &NodeId, name: &str) -> bool {
-    state.node(node).is_some_and(|node| has_no_id(node, name))
-        && crate::volume::records(state, name).all(|it| it.spec.provisional || it.spec.node_id != *node)
+    let Some(node) = state.node(node) else { return false };
+    // A replacement binds the volume before the member has it, and an empty one has nothing to lose.
+    let is_empty = reported(node, name) == Some(&LocalVolume::Empty);
+    let is_free = |it: &Volume| it.provisional || it.node_id != node.id || is_empty && it.id.is_empty();
+    has_no_id(node, name) && crate::volume::records(state, name).all(|it| is_free(it.spec))
 }
 
 /// If the volume `name` on `node` belongs to a single replica slot, returns the slot number from the volume's

@@ -335,6 +335,7 @@ fn after_a_restore_a_writer_waits_for_one_without_a_lease_even_if_its_node_is_do
         let mut spec = replicated("db", 1);
         spec.labels.insert(format!("gantry.{label}"), "true".into());
         set(&mut site, 2, Availability::Pause);
+        let earlier = site.world.state.clone();
         let db = site.world.create(spec.clone());
         site.steps(12);
         let backup = site.world.state.clone();
@@ -344,7 +345,7 @@ fn after_a_restore_a_writer_waits_for_one_without_a_lease_even_if_its_node_is_do
         if is_recreated {
             site.world.remove(&db);
             site.steps(10);
-            site.world.create(spec);
+            site.world.create(if label == "stateful" { crate::world::global("db") } else { spec });
         } else if label == "stateful" {
             site.replace_member(&db, 2);
         } else {
@@ -355,6 +356,10 @@ fn after_a_restore_a_writer_waits_for_one_without_a_lease_even_if_its_node_is_do
         assert_eq!(site.world.spread(&current), [0, 1], "{case}");
 
         site.world.lose(2);
+        // The user first restores the wrong backup, which lacks the service.
+        if label == "singleton" {
+            site.world.restore(earlier);
+        }
         site.world.restore(backup);
         set(&mut site, 1, Availability::Active);
         site.steps(60);

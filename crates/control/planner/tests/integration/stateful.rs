@@ -326,4 +326,5 @@ fn a_user_can_remove_a_volume_with_a_members_name_until_the_member_has_had_it() 
     assert_eq!(keeps(&mut world, "data-1", LocalVolume::Portable), [true; 3]);
     crate::volumes::bind(&mut world, "data-1", &Volume { node_id: node(1), ..Volume::default() });
     assert_eq!(keeps(&mut world, "data-1", unidentified()), [true; 3]);
+    assert_eq!(keeps(&mut world, "data-1", LocalVolume::Empty), [true, false, false]);
 }
