@@ -7,7 +7,8 @@ use std::fs;
 use std::path::Path;
 
 /// Dependencies that are used only in generated code.
-const GENERATED: &[(&str, &str)] = &[("gantry-cluster", "prost"), ("gantry-cluster", "tonic-prost")];
+const GENERATED: &[(&str, &str)] =
+    &[("gantry-cri", "tonic-prost"), ("gantry-cluster", "prost"), ("gantry-cluster", "tonic-prost")];
 
 /// Returns the parsed output of `cargo metadata`.
 pub fn metadata(arch: Arch) -> Result<serde_json::Value, String> {

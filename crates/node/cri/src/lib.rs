@@ -14,7 +14,7 @@
 //!
 //! # Modules
 //!
-//! - `server`, `service`, `cadvisor`: the sockets, the gRPC methods, and the endpoint for the kubelet's metrics
+//! - `server`, `service`, `cadvisor`: the sockets, the gRPC methods, and the endpoint for cAdvisor
 //! - `runtime`: the lifecycle of pods and containers
 //! - `images`: the image service, and which images the kubelet may remove
 //! - `pod`, `container`: one pod with its namespaces, files and CNI attachment, and one container

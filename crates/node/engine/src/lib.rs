@@ -25,8 +25,8 @@
 //! - `index`, `links`: container lookup by ID and name, and legacy links
 //! - `container`, `run`, `monitor`: in-memory container state, process handles and the monitor client
 //! - `context`, `record`, `claims`, `dirs`: shared configuration, database, device claims and directories
-//! - `pod`, `spec`, `rootfs`, `devices`, `cdi`, `ids`, `apparmor`, `selinux`, `quota`, `log_driver`, `filter`,
-//!   `signal`: interpreting and applying container settings
+//! - `pod`, `spec`, `rootfs`, `devices`, `cdi`, `ids`, `apparmor`, `selinux`, `quota`, `log_driver`,
+//!   `filter`, `signal`: interpreting and applying container settings
 //! - `request`, `view`, `stats`, `events`, `config`, `error`: public data types
 //!
 //! # Examples

@@ -198,7 +198,7 @@ impl Client {
         for stream in [&self.stdout, &self.stderr].into_iter().flatten() {
             stream.finish().await;
         }
-        let status = status(result.map_err(|error| error.full_message())).to_string();
+        let status = status(result).to_string();
         self.status.send(status.into()).await;
         self.status.finish().await;
     }
@@ -215,8 +215,8 @@ async fn copy_input(from: Option<mpsc::Receiver<Bytes>>, to: Option<Box<dyn Asyn
     let _ = to.shutdown().await;
 }
 
-/// Returns the `Status` object of Kubernetes' API for an exit code or an error message.
-fn status(result: Result<i32, String>) -> Value {
+/// Returns the `Status` object of Kubernetes' API for an exit code or an error.
+fn status(result: gantry_engine::Result<i32>) -> Value {
     match result {
         Ok(0) => json!({"metadata": {}, "status": "Success"}),
         Ok(code) => json!({
@@ -226,10 +226,10 @@ fn status(result: Result<i32, String>) -> Value {
             "reason": "NonZeroExitCode",
             "details": {"causes": [{"reason": "ExitCode", "message": code.to_string()}]},
         }),
-        Err(message) => json!({
+        Err(error) => json!({
             "metadata": {},
             "status": "Failure",
-            "message": message,
+            "message": error.full_message(),
             "reason": "InternalError",
             "code": 500,
         }),

@@ -41,7 +41,7 @@ impl Log {
 
     /// Continues the log in a new file, after another process has renamed the current one.
     pub fn reopen(&mut self) {
-        // After a failure, the log continues in the old file, and the caller sees that the new one is missing.
+        // After a failure, the old file stays in use, and the caller sees that the new one is missing.
         self.file.iter_mut().for_each(|file| drop(file.reopen()));
     }
 
