@@ -33,11 +33,14 @@ fn a_kubelet_runs_static_pods() {
     statistics_name_containers_and_pods(&node);
     pods_outlive_the_endpoint(&node, &web);
 
-    assert!(node.reserved_addresses().contains(address));
+    // The rules also have counters, in which the number alone may appear.
+    let rules = || node.sh("iptables-save; nft list ruleset");
+    let has_port = |rules: &str| rules.contains("dport 8080");
+    assert!(node.reserved_addresses().contains(address) && has_port(&rules()), "{}", rules());
     node.remove_static_pod("web");
     wait::until("the pod's address and host port are free", TIMEOUT, || {
-        let (addresses, rules) = (node.reserved_addresses(), node.sh("iptables-save; nft list ruleset"));
-        wait::that(!addresses.contains(address) && !rules.contains("8080"), format!("{addresses:?} {rules}"))
+        let (addresses, rules) = (node.reserved_addresses(), rules());
+        wait::that(!addresses.contains(address) && !has_port(&rules), format!("{addresses:?} {rules}"))
     });
     assert_eq!(node.count_processes("^httpd"), 0);
 }
