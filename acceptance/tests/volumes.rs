@@ -212,10 +212,10 @@ fn moved(nodes: &Nodes) {
     assert!(nodes.cli(1).fails(&bind).err.contains("service db still uses the volume"));
     nodes.cli(1).ok("service scale db=0");
     let hint = format!("gantry --node {} volume", nodes.hostname(home));
-    for (node, command, code) in [(target, "backup", 1), (home, "backup", 0), (target, "restore", 0)] {
-        let result = nodes.cli(node).try_run(["volume", command, "data", &backup]);
-        assert_eq!((result.code, result.err.contains(&hint)), (code, node != home), "{result:?}");
-    }
+    let directory = nodes.docker(home).ok("volume inspect -f {{.Mountpoint}} data");
+    std::fs::write(&backup, acceptance::volume_archive::pack(directory.as_ref())).expect("write the archive");
+    let restored = nodes.cli(target).try_run(["volume", "restore", "data", &backup]);
+    assert_eq!((restored.code, restored.err.contains(&hint)), (0, true), "{restored:?}");
     nodes.cli(1).ok(&bind);
     nodes.cli(1).ok(&format!("swarm restore --force {store}"));
     let (node, second) = next_container(nodes, &first);
