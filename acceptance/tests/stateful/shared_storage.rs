@@ -189,6 +189,7 @@ fn life_cycle(_: &()) {
     docker.ok(&format!("node update --availability drain {first}"));
     let second = if first == nodes.hostname(2) { nodes.hostname(3) } else { nodes.hostname(2) };
     site.await_output("service exec db cat /data/starts", &format!("{first}\n{second}\n"));
+    docker.ok(&format!("node update --availability active {first}"));
 
     let (worker, is_refused) = (nodes.docker(3), |node: &Docker, line: &str| {
         let error = node.fails(line).err;
