@@ -4,6 +4,9 @@ use crate::netlink::Socket;
 use std::net::IpAddr;
 use std::path::Path;
 
+/// The file with a random ID that the kernel generates on each boot (random(4)).
+pub const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
+
 /// Host properties that do not change while the daemon runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {

@@ -30,6 +30,7 @@ use crate::material::Material;
 use crate::usage::{CacheRecord, CacheRecordKind, last_change, record_use};
 use gantry_dockerfile::ignore::Patterns;
 use gantry_images::trash::Trash;
+use gantry_linux::host::BOOT_ID_PATH;
 use gantry_model::digest::Digest;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
@@ -40,8 +41,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// File whose content changes on every boot; see random(4).
-const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 /// Maximum number of characters of a context's key that are stored for display.
 const MAX_DISPLAYED_KEY_LEN: usize = 200;
 

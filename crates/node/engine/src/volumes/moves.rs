@@ -17,6 +17,7 @@ use crate::context::{blocking, random_bytes};
 use crate::dirs::{make_private, names, remove_small};
 use crate::error::{Conflict, Error, Result, io};
 use crate::record::{Table, VolumeRecord};
+use gantry_linux::host::BOOT_ID_PATH;
 use gantry_linux::root::Root;
 use gantry_model::container::check_volume_name;
 use gantry_model::task_volume::is_node_bound;
@@ -28,7 +29,6 @@ use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
-const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 const FENCE_FILE: &str = "fenced";
 const MANIFEST_FILE: &str = "manifest";
 const MANIFEST_DRAFT: &str = "manifest.new";

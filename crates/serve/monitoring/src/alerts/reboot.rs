@@ -3,11 +3,11 @@
 use super::{Alert, Severity};
 use crate::Monitor;
 use gantry_engine::Event;
+use gantry_linux::host::BOOT_ID_PATH;
 use jiff::{SignedDuration, Timestamp};
 use std::fs;
 use std::path::Path;
 
-const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 /// How long the reboot alert stays active. A monitoring system that polls every five minutes will see the
 /// alert at least once.
 const WINDOW: SignedDuration = SignedDuration::from_mins(10);
