@@ -44,7 +44,7 @@ const USAGE: &str = "cargo xtask COMMAND
   reproduce        Build the packages twice in different directories and compare them; --runtime compares only gantry-runtime
   vm [GUEST…] [TEXT]
                    Run tests in virtual machines with Debian's cloud kernel and cgroup v2 only. Guests: runtime, oci, selinux,
-                   checkpoint, systemd, engine, engine-classes, engine-selinux, package, package-arm64. With one guest,
+                   checkpoint, systemd, kubernetes, engine, engine-classes, engine-selinux, package, package-arm64. With one guest,
                    TEXT selects tests by substring (by prefix for oci)
   bench [NAME…]    Run benchmarks against other tools. Names: runtime, engine, rootless, images, build, applications, network,
                    qos-classes, memory, router, functions, handover, autoscaling, jobs, idle-jobs (100,000 jobs), services, burst,

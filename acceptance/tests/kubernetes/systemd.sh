@@ -126,6 +126,9 @@ equal "$(limits "$main" | xargs)" "25165824 20000"
 systemctl daemon-reload
 equal "$(property "$main" CPUQuotaPerSecUSec)" 200ms
 equal "$(limits "$main" | xargs)" "25165824 20000"
+if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
+    equal "$(cat "$(cgroups "$main")/memory.oom.group") $(property "$main" MemorySwapMax)" "1 0"
+fi
 
 echo "an OOM kill is reported even if systemd removes the cgroup first"
 pod hungry 'trap "exec tail /dev/zero" USR1; sleep 1003 & wait'

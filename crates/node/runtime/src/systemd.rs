@@ -74,6 +74,18 @@ impl Scope {
         let mut systemd = Systemd::connect()?;
         let mut list = properties::of_new(id, &self.slice, pid);
         list.extend(properties::of_resources(resources));
+        if let Some(policy) = properties::oom_policy(resources) {
+            match self.start_with(&mut systemd, list.iter().cloned().chain([policy]).collect()) {
+                // Scopes have this property since systemd 253, and in some stable releases before it.
+                Err(Error::Systemd { source: DbusError::Remote { name, .. }, .. })
+                    if name == "org.freedesktop.DBus.Error.PropertyReadOnly" => {}
+                other => return other,
+            }
+        }
+        self.start_with(&mut systemd, list)
+    }
+
+    fn start_with(&self, systemd: &mut Systemd, list: Vec<properties::Property>) -> Result<()> {
         let start = manager("StartTransientUnit").with(vec![
             Value::str(&self.unit),
             Value::str("replace"),

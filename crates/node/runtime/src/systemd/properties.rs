@@ -61,10 +61,34 @@ fn limits(resources: &Resources, unified: bool) -> Vec<Property> {
         list.push(("TasksMax", bytes(pids)));
     }
     cpu(resources, unified, &mut list);
+    if unified {
+        // Of two values for one property, systemd applies the last.
+        list.extend(resources.unified.iter().filter_map(|(file, value)| of_file(file, value)));
+    }
     if !resources.devices.is_empty() {
         list.extend(devices(&resources.devices));
     }
     list
+}
+
+/// Returns the property from which systemd writes a cgroup v2 file with a single number.
+fn of_file(file: &str, value: &str) -> Option<Property> {
+    let name = match file {
+        "memory.min" => "MemoryMin",
+        "memory.low" => "MemoryLow",
+        "memory.high" => "MemoryHigh",
+        "memory.max" => "MemoryMax",
+        "memory.swap.max" => "MemorySwapMax",
+        "pids.max" => "TasksMax",
+        "cpu.weight" => "CPUWeight",
+        _ => return None,
+    };
+    Some((name, Value::U64(if value.trim() == "max" { u64::MAX } else { value.trim().parse().ok()? })))
+}
+
+/// Returns the property that keeps `memory.oom.group` set. Only a new scope accepts it.
+pub fn oom_policy(resources: Option<&Resources>) -> Option<Property> {
+    (resources?.unified.get("memory.oom.group")?.trim() == "1").then(|| ("OOMPolicy", Value::str("kill")))
 }
 
 fn cpu(resources: &Resources, unified: bool, list: &mut Vec<Property>) {
@@ -191,6 +215,16 @@ mod tests {
         ] {
             assert!(v2.contains(&property), "{property:?} in {v2:?}");
         }
+    }
+
+    #[test]
+    fn cgroup_v2_files_become_properties() {
+        let text = r#"{"unified":{"memory.high":"max","memory.swap.max":"0","io.latency":"8:0 target=5"}}"#;
+        assert_eq!(
+            given(text, true),
+            [("MemoryHigh", Value::U64(u64::MAX)), ("MemorySwapMax", Value::U64(0))]
+        );
+        assert_eq!(given(text, false), []);
     }
 
     #[test]
