@@ -171,7 +171,7 @@ impl Puller {
         }
         let auth = auth.and_then(|auth| decode_auth(auth.header())).filter(|auth| is_for(auth, &reference));
         let registries = Arc::clone(&self.registries);
-        let options = PullOptions { auth: auth.map(registry_auth), registries, platform: None };
+        let options = PullOptions { auth: auth.map(registry_auth), registries, ..PullOptions::default() };
         let pull = span::pull(image, self.images.pull(&reference, &options, Arc::new(())));
         let pull = async { pull.await.map(drop).map_err(PullError::from) };
         if here.is_none() {

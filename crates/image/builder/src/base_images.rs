@@ -111,8 +111,12 @@ impl Builder {
                 return Ok(found);
             }
         }
-        let options =
-            PullOptions { platform: Some(platform.clone()), auth, registries: Arc::clone(registries) };
+        let options = PullOptions {
+            platform: Some(platform.clone()),
+            auth,
+            registries: Arc::clone(registries),
+            is_for_kubelet: false,
+        };
         let pulled = images.pull(&name, &options, Arc::new(TransferSink::new(reporter))).await?;
         let images = Arc::clone(images);
         blocking("reading a base image", move || read(&images, &pulled.image)).await

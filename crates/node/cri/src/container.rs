@@ -10,18 +10,28 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use prost::Message;
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::time::Instant;
 
 /// The exit code of a container whose process could not be started.
 const START_ERROR: i32 = 128;
+
+/// The last known size of a writable layer.
+#[derive(Debug)]
+pub struct LayerSize {
+    pub bytes: u64,
+    /// When to measure again, or `None` during a measurement and once the size is final.
+    pub due: Option<Instant>,
+}
 
 #[derive(Debug)]
 pub struct Container {
     pub id: String,
     pub pod: String,
     pub config: api::ContainerConfig,
-    /// The size of the writable layer in bytes, and when its last measurement began.
-    pub layer_size: Mutex<(u64, Option<Instant>)>,
+    pub layer_size: Mutex<LayerSize>,
+    /// The name of the container's image with its digest, if it came from a registry.
+    pub repo_digest: OnceLock<Option<String>>,
     /// Whether the container was started, and the event of its exit is yet to be published.
     pub is_watched: Mutex<bool>,
     log_path: String,
@@ -44,7 +54,8 @@ impl Container {
             id,
             pod: settings.pod,
             config: api::ContainerConfig::decode(bytes.as_slice()).unwrap_or_default(),
-            layer_size: Mutex::default(),
+            layer_size: Mutex::new(LayerSize { bytes: 0, due: Some(Instant::now()) }),
+            repo_digest: OnceLock::new(),
             is_watched: Mutex::default(),
             log_path: settings.log_path.unwrap_or_default().to_string_lossy().into_owned(),
             user: api::User { uid: user.uid.into(), gid: user.gid.into(), supplemental_groups },

@@ -5,7 +5,7 @@
 //! and nothing else uses it.
 
 use crate::api::{self, Empty, Id};
-use crate::error::{Result, blocking, file, unknown};
+use crate::error::{Result, blocking, unknown};
 use crate::service::Reply;
 use crate::stats;
 use futures_util::future::BoxFuture;
@@ -15,10 +15,8 @@ use gantry_model::digest::ImageId;
 use gantry_model::error::chain;
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
-use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
-use std::sync::{Arc, Weak};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Status};
 
@@ -29,20 +27,11 @@ const CLUSTER_TIMEOUT: Duration = Duration::from_secs(5);
 pub type NeededImages =
     Arc<dyn Fn(BTreeSet<String>) -> BoxFuture<'static, Option<BTreeSet<String>>> + Send + Sync>;
 
-/// The images that the kubelet has brought to the node, by ID, each with its tag time after the kubelet's
-/// last pull. That time changes when anybody else pulls or tags the image.
-type Pulled = BTreeMap<String, Option<Timestamp>>;
-
 pub struct Images {
-    engine: Engine,
-    store: Arc<Store>,
-    registries: Arc<Registries>,
-    needed: Option<NeededImages>,
-    pulled: Mutex<Pulled>,
-    /// A lock for each repository that is being pulled. During a parallel pull of the same image, its new tag
-    /// time would look like the work of somebody else.
-    pulling: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
-    path: PathBuf,
+    pub engine: Engine,
+    pub store: Arc<Store>,
+    pub registries: Arc<Registries>,
+    pub needed: Option<NeededImages>,
 }
 
 fn full_names(names: &[String]) -> Vec<String> {
@@ -77,26 +66,6 @@ fn pull_error(error: Error) -> Status {
 }
 
 impl Images {
-    /// `path` is the file that remembers the kubelet's images. If it is lost, they are all pinned.
-    pub fn open(
-        engine: Engine,
-        store: Arc<Store>,
-        registries: Arc<Registries>,
-        needed: Option<NeededImages>,
-        path: PathBuf,
-    ) -> Self {
-        let pulled = serde_json::from_slice(&std::fs::read(&path).unwrap_or_default()).unwrap_or_default();
-        Self {
-            engine,
-            store,
-            registries,
-            needed,
-            pulled: Mutex::new(pulled),
-            pulling: Mutex::default(),
-            path,
-        }
-    }
-
     async fn find(&self, spec: Option<api::ImageSpec>) -> Result<Option<Image>> {
         let (store, name) = (Arc::clone(&self.store), spec.unwrap_or_default().image);
         blocking(move || match store.get(&name) {
@@ -106,15 +75,10 @@ impl Images {
         .await
     }
 
-    /// Returns whether only the kubelet has pulled the image, and nobody has tagged it.
-    fn is_own(&self, image: &Image) -> bool {
-        self.pulled.lock().get(&image.id.to_string()) == Some(&image.record.tagged)
-    }
-
     /// Returns whether the image belongs to, or is used by, Docker's API.
     fn is_foreign(&self, image: &Image) -> bool {
         let containers = &self.engine.containers;
-        !self.is_own(image)
+        !image.record.is_kubelets
             || containers.users_of_image(&image.id).iter().any(|id| containers.get(id.as_str()).is_ok())
     }
 
@@ -134,22 +98,6 @@ impl Images {
         let is_unused =
             |name: String| names.contains(&name) && needed.as_ref().is_some_and(|it| !it.contains(&name));
         images.iter().map(|image| describe(image, !image.names().all(&is_unused))).collect()
-    }
-
-    fn pull_lock(&self, repository: String) -> Arc<tokio::sync::Mutex<()>> {
-        let mut locks = self.pulling.lock();
-        locks.retain(|_, lock| lock.strong_count() > 0);
-        let lock = locks.get(&repository).and_then(Weak::upgrade).unwrap_or_default();
-        locks.insert(repository, Arc::downgrade(&lock));
-        lock
-    }
-
-    fn remember(&self, id: ImageId) -> Result<()> {
-        let mut pulled = self.pulled.lock();
-        pulled.insert(id.to_string(), self.store.image(&id).map_err(unknown)?.record.tagged);
-        pulled.retain(|id, _| self.store.resolve(id).is_ok());
-        let bytes = serde_json::to_vec(&*pulled).map_err(unknown)?;
-        gantry_linux::file::replace(&self.path, &bytes).map_err(file("write", &self.path))
     }
 }
 
@@ -189,15 +137,9 @@ impl api::image_service_server::ImageService for Images {
             identity_token: it.identity_token,
             registry_token: it.registry_token,
         });
-        let _only = self.pull_lock(reference.name()).lock_owned().await;
-        let store = Arc::clone(&self.store);
-        let before = blocking(move || Ok(Self::all(&store))).await?;
-        let of_others: Vec<ImageId> = before.iter().filter(|it| !self.is_own(it)).map(|it| it.id).collect();
-        let options = PullOptions { platform: None, auth, registries: Arc::clone(&self.registries) };
+        let registries = Arc::clone(&self.registries);
+        let options = PullOptions { platform: None, auth, registries, is_for_kubelet: true };
         let image = self.store.pull(&reference, &options, Arc::new(())).await.map_err(pull_error)?.image;
-        if !of_others.contains(&image) {
-            self.remember(image)?;
-        }
         Ok(Response::new(Id { id: image.to_string() }))
     }
 
@@ -212,8 +154,7 @@ impl api::image_service_server::ImageService for Images {
                  it with `gantry rmi`"
             )));
         }
-        let (store, containers, removed) =
-            (Arc::clone(&self.store), self.engine.containers.clone(), id.clone());
+        let (store, containers) = (Arc::clone(&self.store), self.engine.containers.clone());
         blocking(move || {
             let users = |id: &ImageId| -> Vec<ContainerUse> {
                 containers
@@ -222,7 +163,7 @@ impl api::image_service_server::ImageService for Images {
                     .map(|id| ContainerUse { id, running: true })
                     .collect()
             };
-            match store.remove(&removed, true, &users) {
+            match store.remove(&id, true, &users) {
                 Err(error) if error.kind() == ErrorKind::Conflict => {
                     Err(Status::failed_precondition(chain(&error)))
                 }
@@ -231,7 +172,6 @@ impl api::image_service_server::ImageService for Images {
             }
         })
         .await?;
-        self.pulled.lock().remove(&id);
         Ok(Response::new(Empty {}))
     }
 

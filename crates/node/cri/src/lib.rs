@@ -18,13 +18,16 @@
 //! - `runtime`: the lifecycle of pods and containers
 //! - `images`: the image service, and which images the kubelet may remove
 //! - `pod`, `container`: one pod with its namespaces, files and CNI attachment, and one container
-//! - `spec`, `stats`: conversions from and to the engine's types
+//! - `host_ports`: keeps a pod's host ports and published ports apart
+//! - `spec`, `stats`, `metrics`: conversions from and to the engine's types
 //! - [`streaming`]: exec, attach and port-forward
 
 mod cadvisor;
 mod container;
 mod error;
+mod host_ports;
 mod images;
+mod metrics;
 mod pod;
 mod runtime;
 mod server;

@@ -9,20 +9,24 @@
 
 use crate::api::{self, NamespaceMode};
 use crate::error::{Result, file, unknown};
+use crate::host_ports::HostPorts;
 use gantry_engine::pod::PodNamespaces;
+use gantry_engine::{EngineConfig, RuntimeKind};
+use gantry_linux::host::BOOT_ID_PATH;
 use gantry_linux::namespace::{self, IdRange, Namespaces};
 use gantry_linux::netns::NetNs;
 use gantry_linux::userns::IdMap;
 use gantry_model::error::chain;
 use gantry_model::id::ContainerId;
 use gantry_plugin::cni::{Attachment, Cni, Outcome};
+use gantry_runtime::atomic_file::write_durably;
 use parking_lot::Mutex;
 use prost::Message;
 use rustix::mount::MountFlags;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::io;
 use std::net::IpAddr;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -60,17 +64,24 @@ pub struct Pod {
     pub config: api::PodConfig,
     /// Name of the OCI runtime. Empty for the default.
     pub handler: String,
+    /// Whether `handler` is an external OCI runtime. The engine's configuration decides this when the pod is
+    /// created or loaded.
+    pub has_external_runtime: bool,
     pub created_at: i64,
     pub phase: Mutex<Phase>,
     /// Serializes the operations that change the pod or add containers to it.
     pub operation: tokio::sync::Mutex<()>,
+    host_ports: Mutex<HostPorts>,
     data_dir: PathBuf,
     run_dir: PathBuf,
 }
 
 impl Pod {
-    pub fn new(dirs: &Dirs, id: ContainerId, request: api::RunPod) -> Self {
+    pub fn new(engine: &EngineConfig, dirs: &Dirs, id: ContainerId, request: api::RunPod) -> Self {
         Self {
+            has_external_runtime: runtime_kind(engine, &request.runtime_handler)
+                == Some(RuntimeKind::External),
+            host_ports: Mutex::default(),
             data_dir: dirs.data.join(id.as_str()),
             run_dir: dirs.run.join(id.as_str()),
             id,
@@ -84,13 +95,17 @@ impl Pod {
 
     /// Reads a pod. If a crash or power loss has destroyed its record, the pod has no metadata, and can only
     /// be removed.
-    pub fn load(dirs: &Dirs, id: ContainerId) -> io::Result<Self> {
+    pub fn load(engine: &EngineConfig, dirs: &Dirs, id: ContainerId) -> io::Result<Self> {
         let bytes = read(&dirs.data.join(id.as_str()).join("pod"))?.unwrap_or_default();
-        let pod = Self::new(dirs, id, api::RunPod::decode(bytes.as_slice()).unwrap_or_default());
+        let pod = Self::new(engine, dirs, id, api::RunPod::decode(bytes.as_slice()).unwrap_or_default());
         if pod.config.metadata.is_some() {
-            let is_ready = read(&pod.path("ready"))? == Some(boot_id()?);
+            let is_ready = read(&pod.path("ready"))? == Some(std::fs::read(BOOT_ID_PATH)?);
             let phase = if is_ready { Phase::Ready(pod.addresses()?) } else { Phase::NotReady };
             *pod.phase.lock() = phase;
+            // The CNI plugins' rules stay in effect, even if another program has taken a port meanwhile.
+            if is_ready && let Err(status) = pod.reserve_host_ports() {
+                tracing::warn!(pod = %pod.id, error = status.message(), "failed to reserve a pod's host ports");
+            }
         }
         Ok(pod)
     }
@@ -188,10 +203,11 @@ impl Pod {
     }
 
     /// Returns whether a pause container must create the IPC, UTS and PID namespaces. A PID namespace needs
-    /// an init process, a user namespace must own the others, and the OCI runtime validates sysctls.
+    /// an init process, a user namespace must own the others, and the OCI runtime validates sysctls. An
+    /// external runtime may run the whole pod in the sandbox of the pause container.
     pub fn needs_pause(&self) -> bool {
         let has_sysctls = self.config.linux.as_ref().is_some_and(|linux| !linux.sysctls.is_empty());
-        self.shares_pid() || self.id_map().is_some() || has_sysctls
+        self.shares_pid() || self.id_map().is_some() || has_sysctls || self.has_external_runtime
     }
 
     /// Returns the namespaces that all containers of the pod join.
@@ -217,6 +233,7 @@ impl Pod {
             created_at: self.created_at,
         };
         replace(&self.data_dir.join("pod"), &record.encode_to_vec())?;
+        self.reserve_host_ports()?;
         self.write_files()?;
         if let Some(map) = self.id_map() {
             let user = map.namespace().map_err(file("create the user namespace", &self.path("user")))?;
@@ -228,6 +245,12 @@ impl Pod {
             created.map_err(|_| Status::internal("the thread that creates namespaces panicked"))??;
         }
         if self.has_network() { self.connect(cni) } else { Ok(()) }
+    }
+
+    fn reserve_host_ports(&self) -> Result<()> {
+        // In the node's network, the pod's own processes bind the ports.
+        let mappings = if self.has_network() { self.config.port_mappings.as_slice() } else { &[] };
+        self.host_ports.lock().reserve(mappings)
     }
 
     fn write_files(&self) -> Result<()> {
@@ -338,7 +361,7 @@ impl Pod {
 
     pub fn mark_ready(&self) -> Result<()> {
         let addresses = self.addresses().map_err(file("read the addresses in", &self.run_dir))?;
-        replace(&self.path("ready"), &boot_id().map_err(unknown)?)?;
+        replace(&self.path("ready"), &std::fs::read(BOOT_ID_PATH).map_err(unknown)?)?;
         *self.phase.lock() = Phase::Ready(addresses);
         Ok(())
     }
@@ -366,6 +389,7 @@ impl Pod {
             }
             remove(&path, |path| std::fs::remove_file(path))?;
         }
+        *self.host_ports.lock() = HostPorts::default();
         for name in MOUNT_POINTS {
             // If something stays mounted, removing the directory fails.
             let _ = gantry_linux::mount::unmount(&self.path(name));
@@ -420,6 +444,14 @@ impl Pod {
             runtime_handler,
         }
     }
+}
+
+/// Returns whether a runtime handler exists, and how the engine controls it.
+pub fn runtime_kind(engine: &EngineConfig, handler: &str) -> Option<RuntimeKind> {
+    engine
+        .runtimes
+        .get(if handler.is_empty() { engine.default_runtime.as_str() } else { handler })
+        .map(|it| it.kind)
 }
 
 pub fn id_ranges(mappings: &[api::IdMapping]) -> Vec<IdRange> {
@@ -482,10 +514,6 @@ fn bits_per_second(text: &str) -> Option<u64> {
     (1e3..=1e15).contains(&rate).then_some(rate as u64)
 }
 
-fn boot_id() -> io::Result<Vec<u8>> {
-    std::fs::read("/proc/sys/kernel/random/boot_id")
-}
-
 /// Reads a file that may be missing.
 fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     match std::fs::read(path) {
@@ -500,15 +528,6 @@ fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
 
 fn replace(path: &Path, bytes: &[u8]) -> Result<()> {
     gantry_linux::file::replace(path, bytes).map_err(file("write", path))
-}
-
-fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let fresh = path.with_extension("new");
-    let mut written = std::fs::File::create(&fresh)?;
-    written.write_all(bytes)?;
-    written.sync_all()?;
-    std::fs::rename(&fresh, path)?;
-    std::fs::File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
 fn remove(path: &Path, remove: fn(&Path) -> io::Result<()>) -> Result<()> {

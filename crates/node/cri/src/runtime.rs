@@ -3,7 +3,7 @@
 use crate::api::{self, ContainerState, EventKind};
 use crate::container::{self, Container, nanoseconds};
 use crate::error::{self, Result, blocking, detached, file, unknown};
-use crate::pod::{Dirs, Phase, Pod};
+use crate::pod::{Dirs, Phase, Pod, runtime_kind};
 use crate::{spec, stats};
 use futures_util::StreamExt;
 use futures_util::future::try_join_all;
@@ -28,6 +28,8 @@ use tonic::Status;
 const MAX_EXEC_OUTPUT: usize = 7 << 20;
 /// How long the measured size of a writable layer is reused.
 const LAYER_SIZE_LIFETIME: Duration = Duration::from_secs(10);
+/// The kubelet's default for all requests.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How many events a client may fall behind.
 const EVENT_BACKLOG: usize = 1024;
 
@@ -51,13 +53,6 @@ fn find<T>(all: &BTreeMap<String, Arc<T>>, id: &str) -> Option<Arc<T>> {
     matches.next().filter(|_| matches.next().is_none()).map(|(_, found)| Arc::clone(found))
 }
 
-fn new_id() -> Result<ContainerId> {
-    let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes)
-        .map_err(|error| Status::unknown(format!("failed to generate an ID: {error}")))?;
-    Ok(ContainerId::from_random(bytes))
-}
-
 /// Stopping and removing succeed if there is nothing left to do.
 fn unless_done(result: gantry_engine::Result<()>) -> Result<()> {
     match result {
@@ -78,7 +73,7 @@ impl Runtime {
         let mut pods = BTreeMap::new();
         for entry in std::fs::read_dir(&dirs.data)? {
             if let Ok(id) = ContainerId::parse(&entry?.file_name().to_string_lossy()) {
-                pods.insert(id.to_string(), Arc::new(Pod::load(&dirs, id)?));
+                pods.insert(id.to_string(), Arc::new(Pod::load(engine.config(), &dirs, id)?));
             }
         }
         let this = Arc::new(Self {
@@ -140,13 +135,17 @@ impl Runtime {
         wanted.into_iter().filter_map(|it| self.handle().get(&it.id).ok().map(|view| (it, view))).collect()
     }
 
-    fn containers_of(&self, pod: &Pod) -> Vec<(Arc<Container>, ContainerView)> {
+    pub fn containers_of(&self, pod: &Pod) -> Vec<(Arc<Container>, ContainerView)> {
         self.containers(|container| container.pod == pod.id.as_str())
     }
 
     /// Returns a process in the pod's network namespace, or 0 if no container runs.
     pub fn pid_in(&self, pod: &Pod) -> i32 {
-        self.containers_of(pod).iter().map(|(_, view)| view.state.pid).max().unwrap_or(0)
+        // In a sandbox, the processes that represent the other containers are in the node's namespace.
+        match self.handle().get(pod.id.as_str()) {
+            Ok(pause) if pause.state.alive() => pause.state.pid,
+            _ => self.containers_of(pod).iter().map(|(_, view)| view.state.pid).max().unwrap_or(0),
+        }
     }
 
     pub fn container(&self, id: &str) -> Result<(Arc<Container>, ContainerView)> {
@@ -165,12 +164,13 @@ impl Runtime {
     }
 
     pub fn details(&self, container: &Container, view: &ContainerView) -> api::ContainerDetails {
-        let image = view.image_id.and_then(|id| self.images.image(&id).ok());
-        let digests = image.map(|image| image.repo_digests).unwrap_or_default();
-        let digests = digests.iter().filter_map(|name| Reference::parse(name).ok());
-        let repository = Reference::parse(&view.spec.image).ok().map(|name| name.name());
-        let digest = digests.min_by_key(|it| Some(it.name()) != repository);
-        container.details(view, digest.map(|it| it.to_string()))
+        let repo_digest = container.repo_digest.get_or_init(|| {
+            let digests = self.images.image(&view.image_id?).ok()?.repo_digests;
+            let digests = digests.iter().filter_map(|name| Reference::parse(name).ok());
+            let repository = Reference::parse(&view.spec.image).ok().map(|name| name.name());
+            digests.min_by_key(|it| Some(it.name()) != repository).map(|it| it.to_string())
+        });
+        container.details(view, repo_digest.clone())
     }
 
     pub fn details_of(&self, pod: &Pod) -> Vec<api::ContainerDetails> {
@@ -209,10 +209,10 @@ impl Runtime {
         }
     }
 
-    /// A PID namespace cannot be joined after its init process has exited, so the kubelet must replace the
-    /// pod.
+    /// A PID namespace or a sandbox cannot be joined after its first process has exited, so the kubelet must
+    /// replace the pod.
     fn watch_pause(self: &Arc<Self>, pod: &Arc<Pod>) {
-        if !pod.shares_pid() {
+        if !pod.shares_pid() && !pod.has_external_runtime {
             return;
         }
         let exit = self.handle().wait(pod.id.as_str(), WaitCondition::NotRunning);
@@ -228,20 +228,16 @@ impl Runtime {
         });
     }
 
-    /// Returns whether a runtime handler exists, and how the engine controls it.
-    pub fn handler(&self, name: &str) -> Option<RuntimeKind> {
-        let config = self.engine.config();
-        config
-            .runtimes
-            .get(if name.is_empty() { config.default_runtime.as_str() } else { name })
-            .map(|it| it.kind)
-    }
-
     pub async fn run_pod(self: Arc<Self>, request: api::RunPod) -> Result<String> {
         let request = api::RunPod { created_at: nanoseconds(Timestamp::now()), ..request };
-        let pod = Arc::new(Pod::new(&self.dirs, new_id()?, request));
+        let pod = Arc::new(Pod::new(
+            self.engine.config(),
+            &self.dirs,
+            Containers::new_id().map_err(error::engine)?,
+            request,
+        ));
         pod.check()?;
-        match self.handler(&pod.handler) {
+        match runtime_kind(self.engine.config(), &pod.handler) {
             None => {
                 let known = Vec::from_iter(self.engine.config().runtimes.keys().cloned()).join(", ");
                 return Err(Status::invalid_argument(format!(
@@ -406,7 +402,7 @@ impl Runtime {
                     "container {id} has the same name and attempt"
                 )));
             }
-            let id = new_id()?;
+            let id = Containers::new_id().map_err(error::engine)?;
             let (spec, mut settings) = spec::container(self.engine.config(), &pod, &id, &config)?;
             if let gantry_model::container::PidMode::Container(target) = &spec.pid
                 && !siblings.iter().any(|(other, _)| other.id == *target)
@@ -471,6 +467,17 @@ impl Runtime {
             async move { self.handle().update(&container.id, update).await.map(drop).map_err(error::engine) },
         )
         .await
+    }
+
+    /// Saves a running container in an archive. A timeout of 0 means [`CHECKPOINT_TIMEOUT`].
+    pub async fn checkpoint(&self, request: api::Checkpoint) -> Result<()> {
+        let id = self.running(&request.id)?;
+        if !request.location.starts_with('/') {
+            return Err(Status::invalid_argument("the location of a checkpoint must be an absolute path"));
+        }
+        let timeout = u32::try_from(request.timeout).ok().filter(|it| *it > 0);
+        let timeout = timeout.map_or(CHECKPOINT_TIMEOUT, |seconds| Duration::from_secs(seconds.into()));
+        self.handle().checkpoint(&id, request.location.into(), timeout).await.map_err(error::engine)
     }
 
     /// Runs a command and collects its output. A timeout of 0 means none.
@@ -543,20 +550,17 @@ impl Runtime {
     /// would delay the statistics of the whole node.
     fn layer_size(&self, container: &Arc<Container>, view: &ContainerView) -> u64 {
         let mut known = container.layer_size.lock();
-        // A walk that is in progress has a time in the future.
-        if known.1.is_none_or(|time| time.elapsed() >= LAYER_SIZE_LIFETIME) {
-            let far_future = Instant::now() + Duration::from_hours(24 * 365);
-            known.1 = Some(far_future);
+        if known.due.take_if(|due| *due <= Instant::now()).is_some() {
             let (handle, container, is_final) =
                 (self.handle().clone(), Arc::clone(container), view.state.finished_at.is_some());
             gantry_task::spawn(async move {
                 let size = handle.size(&container.id).await;
                 let mut known = container.layer_size.lock();
-                known.0 = size.map_or(known.0, |size| size.rw.unsigned_abs());
-                known.1 = Some(if is_final { far_future } else { Instant::now() });
+                known.bytes = size.map_or(known.bytes, |size| size.rw.unsigned_abs());
+                known.due = (!is_final).then(|| Instant::now() + LAYER_SIZE_LIFETIME);
             });
         }
-        known.0
+        known.bytes
     }
 
     pub async fn pod_usage(&self, pod: &Pod) -> Result<api::PodUsage> {

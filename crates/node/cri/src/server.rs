@@ -22,6 +22,7 @@ use std::sync::Arc;
 use tokio::net::{TcpListener, UnixListener};
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 
 /// The size of the largest message that the kubelet sends or accepts.
 const MAX_MESSAGE_BYTES: usize = 16 << 20;
@@ -101,6 +102,7 @@ pub struct Server {
     runtime: Arc<Runtime>,
     images: Images,
     socket: UnixListener,
+    socket_path: PathBuf,
     cadvisor: Option<UnixListener>,
     streams: (Streams, TcpListener),
     cgroup_driver: CgroupDriver,
@@ -136,11 +138,12 @@ impl Server {
             .map_err(failed("listen on", config.stream_address))?;
         let streams = Streams::new(address, engine.pods.containers.clone(), engine.pods.processes.clone());
         let socket = bind(&config.socket).map_err(failed("listen on", config.socket.display()))?;
-        let images = Images::open(engine, images, registries, needed_images, data.join("images.json"));
+        let images = Images { engine, store: images, registries, needed: needed_images };
         Ok(Self {
             runtime,
             images,
             socket,
+            socket_path: config.socket,
             cadvisor,
             streams: (streams, listener),
             cgroup_driver: config.cgroup_driver,
@@ -149,16 +152,26 @@ impl Server {
 
     /// Serves until `stop` is canceled and the requests in progress have ended. Pods keep running.
     pub async fn serve(self, stop: CancellationToken) {
-        let Self { runtime, images, socket, cadvisor, streams: (streams, listener), cgroup_driver } = self;
+        let Self {
+            runtime,
+            images,
+            socket,
+            socket_path,
+            cadvisor,
+            streams: (streams, listener),
+            cgroup_driver,
+        } = self;
         gantry_task::spawn(streams.clone().serve(listener, stop.clone()));
+        let service = Service { runtime: Arc::clone(&runtime), streams, cgroup_driver, stop: stop.clone() };
+        let routes =
+            Routes::new(RuntimeServiceServer::new(service).max_decoding_message_size(MAX_MESSAGE_BYTES))
+                .add_service(ImageServiceServer::new(images).max_decoding_message_size(MAX_MESSAGE_BYTES));
         if let Some(socket) = cadvisor {
-            let served = axum::serve(socket, cadvisor::router(Arc::clone(&runtime)));
+            let served = axum::serve(socket, cadvisor::router(runtime, routes.clone(), &socket_path));
             gantry_task::spawn(served.with_graceful_shutdown(stop.clone().cancelled_owned()).into_future());
         }
-        let service = Service { runtime, streams, cgroup_driver, stop: stop.clone() };
         let served = tonic::transport::Server::builder()
-            .add_service(RuntimeServiceServer::new(service).max_decoding_message_size(MAX_MESSAGE_BYTES))
-            .add_service(ImageServiceServer::new(images).max_decoding_message_size(MAX_MESSAGE_BYTES))
+            .add_routes(routes)
             .serve_with_incoming_shutdown(UnixListenerStream::new(socket), stop.cancelled_owned());
         if let Err(error) = served.await {
             tracing::error!(error = chain(&error), "failed to serve the CRI");

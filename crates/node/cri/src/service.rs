@@ -3,8 +3,10 @@
 use crate::api::{self, Empty, Id};
 use crate::container::{self, nanoseconds};
 use crate::error::{self, blocking};
+use crate::metrics;
+use crate::pod::{Phase, runtime_kind};
 use crate::runtime::Runtime;
-use crate::streaming::{self, Stdio, Streams};
+use crate::streaming::{self, Destination, Stdio, Streams};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use gantry_engine::RuntimeKind;
@@ -83,7 +85,7 @@ impl api::runtime_service_server::RuntimeService for Service {
         }
         let names = self.runtime.engine.config().runtimes.keys().map(String::as_str).chain([""]);
         let handler = |name: &str| {
-            let is_built_in = self.runtime.handler(name) == Some(RuntimeKind::Own);
+            let is_built_in = runtime_kind(self.runtime.engine.config(), name) == Some(RuntimeKind::Own);
             let features = api::HandlerFeatures {
                 recursive_read_only_mounts: is_built_in,
                 user_namespaces: is_built_in,
@@ -177,6 +179,27 @@ impl api::runtime_service_server::RuntimeService for Service {
         self.runtime().resize(request.into_inner()).await.map(done)
     }
 
+    // The kubelet has already resized the pod's cgroup. The call only lets a runtime react to that.
+    async fn update_pod_sandbox_resources(&self, request: Request<Id>) -> Reply<Empty> {
+        self.runtime.pod(&request.into_inner().id).map(done)
+    }
+
+    async fn checkpoint_container(&self, request: Request<api::Checkpoint>) -> Reply<Empty> {
+        self.runtime.checkpoint(request.into_inner()).await.map(done)
+    }
+
+    async fn list_metric_descriptors(&self, _: Request<Empty>) -> Reply<api::MetricDescriptors> {
+        Ok(Response::new(api::MetricDescriptors { items: metrics::descriptors() }))
+    }
+
+    async fn list_pod_sandbox_metrics(&self, _: Request<Empty>) -> Reply<api::NodeMetrics> {
+        let mut items = Vec::new();
+        for pod in self.runtime.pods().iter().filter(|pod| pod.is_ready()) {
+            items.push(metrics::of_pod(&self.runtime, pod).await);
+        }
+        Ok(Response::new(api::NodeMetrics { items }))
+    }
+
     async fn reopen_container_log(&self, request: Request<Id>) -> Reply<Empty> {
         let id = self.runtime.running(&request.into_inner().id)?;
         self.runtime.handle().reopen_log(&id).await.map(done).map_err(error::engine)
@@ -217,7 +240,15 @@ impl api::runtime_service_server::RuntimeService for Service {
         Runtime::check_ready(&pod)?;
         let ports: Result<_, _> = request.ports.into_iter().map(u16::try_from).collect();
         let ports = ports.map_err(|_| Status::invalid_argument("a port number is out of range"))?;
-        self.url(streaming::Request::PortForward { netns: pod.namespaces().network, ports })
+        let destination = match &*pod.phase.lock() {
+            Phase::Ready(addresses) if self.runtime.handle().is_sandboxed(pod.id.as_str()) => {
+                addresses.first().copied()
+            }
+            _ => None,
+        };
+        let destination =
+            destination.map_or(Destination::Loopback(pod.namespaces().network), Destination::Address);
+        self.url(streaming::Request::PortForward { destination, ports })
     }
 
     async fn container_stats(&self, request: Request<Id>) -> Reply<api::ContainerUsageReport> {

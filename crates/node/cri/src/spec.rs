@@ -13,6 +13,7 @@ use gantry_model::container::{
     Resources, Seccomp, Security, SecurityOptions, Spec, UserNamespace, clean_path,
 };
 use gantry_model::id::ContainerId;
+use gantry_runtime::monitor::CONTAINER_TYPE_ANNOTATION;
 use gantry_runtime::systemd::Scope;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,6 +22,9 @@ use tonic::Status;
 /// The OOM killer should end a pause container last, because a shared PID namespace dies with it.
 const PAUSE_OOM_SCORE: i64 = -998;
 const PAUSE_PATH: &str = "/pause";
+/// Tells crun that the command is a WebAssembly module. It is the only annotation of a pod that its runtime
+/// sees, because others can change the runtime's configuration.
+const WASM_ANNOTATION: &str = "module.wasm.image/variant";
 
 fn invalid<T>(reason: impl std::fmt::Display) -> Result<T> {
     Err(Status::invalid_argument(format!("invalid container: {reason}")))
@@ -48,6 +52,7 @@ fn base(engine: &EngineConfig, pod: &Pod, id: &ContainerId) -> (Spec, PodContain
         // The daemon's ID mapping does not apply to pods.
         users: UserNamespace::Host,
         init: Some(false),
+        annotations: annotations(pod, if *id == pod.id { "sandbox" } else { "container" }),
         log: Log { driver: "none".to_owned(), ..Log::default() },
         ..Spec::default()
     };
@@ -65,6 +70,14 @@ fn base(engine: &EngineConfig, pod: &Pod, id: &ContainerId) -> (Spec, PodContain
     )
 }
 
+/// Returns the annotations from which OCI runtimes and hooks learn about pods. The names are containerd's.
+fn annotations(pod: &Pod, kind: &str) -> BTreeMap<String, String> {
+    let api::PodMetadata { namespace, name, uid, .. } = pod.config.metadata.clone().unwrap_or_default();
+    let of_pod = [("id", pod.id.to_string()), ("namespace", namespace), ("name", name), ("uid", uid)];
+    let of_pod = of_pod.map(|(key, value)| (format!("io.kubernetes.cri.sandbox-{key}"), value));
+    of_pod.into_iter().chain([(CONTAINER_TYPE_ANNOTATION.to_owned(), kind.to_owned())]).collect()
+}
+
 /// Returns a pod's pause container. It has no image, and runs the OCI runtime's executable.
 pub fn pause(engine: &EngineConfig, pod: &Pod) -> (Spec, PodContainer) {
     let (mut spec, mut settings) = base(engine, pod, &pod.id);
@@ -80,7 +93,7 @@ pub fn pause(engine: &EngineConfig, pod: &Pod) -> (Spec, PodContainer) {
         ..ProcessConfig::default()
     };
     spec.mounts = vec![bind(PAUSE_PATH, &engine.monitor, false)];
-    BUILTIN_RUNTIME.clone_into(&mut spec.runtime);
+    spec.runtime = if pod.has_external_runtime { pod.handler.clone() } else { BUILTIN_RUNTIME.to_owned() };
     spec.oom_score_adj = oom_score(PAUSE_OOM_SCORE);
     spec.resources.cpu_shares = 2;
     (spec.security.readonly_rootfs, spec.security.cap_drop) = (true, vec!["ALL".to_owned()]);
@@ -122,6 +135,14 @@ pub fn container(
     };
     (spec.tty, spec.open_stdin, spec.stdin_once) = (config.tty, config.stdin, config.stdin_once);
     spec.runtime.clone_from(&pod.handler);
+    let name = config.metadata.clone().unwrap_or_default().name;
+    spec.annotations.insert("io.kubernetes.cri.container-name".to_owned(), name);
+    spec.annotations.extend(
+        pod.config
+            .annotations
+            .get(WASM_ANNOTATION)
+            .map(|variant| (WASM_ANNOTATION.to_owned(), variant.clone())),
+    );
     spec.groups = context.supplemental_groups.iter().map(ToString::to_string).collect();
     spec.mounts = mounts(pod, config, context.readonly_rootfs)?;
     spec.oom_score_adj = oom_score(limits.oom_score_adj);
@@ -346,12 +367,17 @@ mod tests {
 
     fn convert(change: impl FnOnce(&mut api::ContainerConfig, &mut api::ContainerSecurity)) -> Result<Spec> {
         let id = ContainerId::from_random([1; 32]);
-        let pod =
-            Pod::new(&Dirs { data: "/data".into(), run: "/run".into() }, id.clone(), Default::default());
+        let engine = EngineConfig::new("/data", "/run", "/runtime");
+        let pod = Pod::new(
+            &engine,
+            &Dirs { data: "/data".into(), run: "/run".into() },
+            id.clone(),
+            Default::default(),
+        );
         let (mut config, mut context) = Default::default();
         change(&mut config, &mut context);
         config.linux = Some(api::LinuxContainerConfig { resources: None, security_context: Some(context) });
-        Ok(container(&EngineConfig::new("/data", "/run", "/runtime"), &pod, &id, &config)?.0)
+        Ok(container(&engine, &pod, &id, &config)?.0)
     }
 
     fn host_path(container_path: &str, host_path: &str) -> api::Mount {

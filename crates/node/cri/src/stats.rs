@@ -15,11 +15,15 @@ pub fn cpu(stats: &Stats) -> api::CpuUsage {
     api::CpuUsage { timestamp: nanoseconds(stats.read), total_nanoseconds: some(stats.cpu.total) }
 }
 
+/// Returns an entry of `memory.stat`, given its names on cgroup v1 and v2.
+pub fn counter(stats: &Stats, v1: &str, v2: &str) -> Option<u64> {
+    stats.memory.counters.get(v1).or(stats.memory.counters.get(v2)).copied()
+}
+
 /// `is_limited` says whether the cgroup has a memory limit.
 pub fn memory(stats: &Stats, is_limited: bool) -> api::MemoryUsage {
     let memory = &stats.memory;
-    let counter =
-        |v1: &str, v2: &str| memory.counters.get(v1).or(memory.counters.get(v2)).copied().and_then(some);
+    let counter = |v1: &str, v2: &str| counter(stats, v1, v2).and_then(some);
     api::MemoryUsage {
         timestamp: nanoseconds(stats.read),
         working_set_bytes: some(memory.in_use()),

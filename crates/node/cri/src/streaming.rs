@@ -19,6 +19,8 @@ mod urls;
 
 pub use urls::TooManyRequests;
 
+pub use port_forward::Destination;
+
 use bytes::Bytes;
 use gantry_engine::{Containers, Processes};
 use handshake::{Handshake, Transport};
@@ -34,7 +36,6 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
@@ -82,10 +83,10 @@ pub enum Request {
         /// The streams to connect.
         stdio: Stdio,
     },
-    /// Forwards TCP connections to a pod's loopback interface.
+    /// Forwards TCP connections to a pod.
     PortForward {
-        /// The pod's network namespace, or `None` for the host's network.
-        netns: Option<PathBuf>,
+        /// Where the pod listens.
+        destination: Destination,
         /// The ports of a WebSocket client. A SPDY client names a port for each connection instead.
         ports: Vec<u16>,
     },
@@ -207,7 +208,7 @@ impl Streams {
                 Request::Attach { container, stdio } => {
                     command::attach(acceptor, &self.containers, &self.processes, &container, stdio).await;
                 }
-                Request::PortForward { netns, .. } => port_forward::serve(acceptor, netns).await,
+                Request::PortForward { destination, .. } => port_forward::serve(acceptor, destination).await,
             }
         };
         // The session outlives the connection, to deliver the input that it has already received.

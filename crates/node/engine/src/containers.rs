@@ -5,6 +5,7 @@
 //! | `create`, `launch`, `lifecycle`, `control`, `remove` | Lifecycle stages, in order |
 //! | `import` | Importing containers from another engine |
 //! | `live_migration` | Migrating running containers between engines |
+//! | `checkpoint` | Saving a running container to an archive, for Kubernetes |
 //! | `reopen` | Recovering containers after an engine restart |
 //! | `pods` | Containers of Kubernetes pods |
 //! | `transient` | Running a process on a rootfs without a persistent container |
@@ -18,6 +19,7 @@
 mod addresses;
 mod archive;
 mod bundle;
+mod checkpoint;
 mod confinement;
 mod control;
 mod create;

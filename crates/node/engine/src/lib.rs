@@ -97,7 +97,7 @@ pub use record::Rootfs;
 pub use request::*;
 pub use sandboxes::{ClusterAttachment, NetworkSource, Sandboxes};
 pub use spec::default_security::{has_default_paths, is_default_capability};
-pub use stats::Stats;
+pub use stats::{InterfaceStats, Stats};
 pub use view::*;
 pub use volumes::{
     BackupRoot, Contents, DiscoveredVolume, Export, GatherOutcome, OverwritePolicy, Replacement, Snapshot,

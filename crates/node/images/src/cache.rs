@@ -166,6 +166,7 @@ impl Store {
             parent: None,
             statements: None,
             remote: Default::default(),
+            is_kubelets: false,
         };
         Ok(PackedCache { store: Arc::clone(self), config, record, _lease: lease })
     }

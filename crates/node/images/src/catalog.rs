@@ -450,6 +450,7 @@ mod tests {
             parent: Some(image),
             statements: None,
             remote: Default::default(),
+            is_kubelets: false,
         };
         let name = |text: &str| text.parse::<Reference>().expect("a name");
         let pin = name("app").with_digest(digest("manifest"));

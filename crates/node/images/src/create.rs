@@ -318,6 +318,7 @@ impl Store {
             parent,
             statements: self.keep_statements(&id, statements)?,
             remote: Default::default(),
+            is_kubelets: false,
         };
         let id = ImageId::new(id);
         self.put_image(id, record, name)?;

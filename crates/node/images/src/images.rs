@@ -402,7 +402,7 @@ impl Store {
 pub(crate) fn tag_changes(state: &State, name: Reference, image: ImageId) -> Vec<Change> {
     let mut changes = lead(state, &name, &[image]);
     if let Some(record) = state.images.get(&image.digest()) {
-        let record = ImageRecord { tagged: Some(Timestamp::now()), ..record.clone() };
+        let record = ImageRecord { tagged: Some(Timestamp::now()), is_kubelets: false, ..record.clone() };
         changes.push(Change::PutImage(image.digest(), Box::new(record)));
     }
     changes

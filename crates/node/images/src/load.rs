@@ -357,6 +357,7 @@ impl Store {
             parent: None,
             statements: None,
             remote: Default::default(),
+            is_kubelets: false,
         };
         let image = ImageId::new(config.digest);
         self.put_image(image, record.clone(), None)?;

@@ -51,6 +51,8 @@ pub struct PullOptions {
     pub auth: Option<RegistryAuth>,
     /// Registry connection settings.
     pub registries: Arc<Registries>,
+    /// Whether a kubelet asks for the image. See [`ImageRecord::is_kubelets`].
+    pub is_for_kubelet: bool,
 }
 
 /// The result of a pull.
@@ -200,8 +202,16 @@ impl Store {
         self.reserve_space(&lease, &wanted).await;
         let layers = self.pull_layers(client, reference, &manifest, &config, progress).await?;
         let runs_here = runs(&Platform::host(), &config);
-        let pulled =
-            FinishedPull { reference: reference.clone(), top, fetched, manifest, raw, layers, runs_here };
+        let pulled = FinishedPull {
+            reference: reference.clone(),
+            top,
+            fetched,
+            manifest,
+            raw,
+            layers,
+            runs_here,
+            is_for_kubelet: options.is_for_kubelet,
+        };
         let store = Arc::clone(self);
         blocking("recording the image", move || {
             // Move the lease into the task, which keeps running if the pull is canceled.
@@ -354,6 +364,7 @@ impl Store {
             parent: None,
             statements: None,
             remote: Default::default(),
+            is_kubelets: false,
         };
         let reference = &done.reference;
         let blobs: Vec<Digest> = done.manifest.layers.iter().map(|layer| layer.digest).collect();
@@ -373,7 +384,8 @@ impl Store {
             let statements = known.and_then(|known| known.statements.clone());
             let mut remote = known.map(|known| known.remote.clone()).unwrap_or_default();
             remote.insert(name.familiar());
-            let record = ImageRecord { parent, stored, statements, remote, ..record.clone() };
+            let is_kubelets = done.is_for_kubelet && known.is_none_or(|known| known.is_kubelets);
+            let record = ImageRecord { parent, stored, statements, remote, is_kubelets, ..record.clone() };
             let mut changes = vec![Change::PutImage(id, Box::new(record))];
             changes.extend(lead(state, &pin, &images));
             if name != &pin {
@@ -438,6 +450,7 @@ struct FinishedPull {
     raw: Vec<u8>,
     layers: Vec<LayerRef>,
     runs_here: bool,
+    is_for_kubelet: bool,
 }
 
 /// Queries the registry for layer sizes missing from the manifest.

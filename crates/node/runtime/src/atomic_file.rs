@@ -6,6 +6,10 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 /// Atomically creates or replaces a file. The write survives a process crash, but may not survive a power
 /// failure.
+///
+/// # Errors
+///
+/// Fails if the file or its temporary sibling cannot be written or renamed.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     fs::write(&temporary, bytes)?;
@@ -19,6 +23,10 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Atomically creates or replaces a file and syncs it, so that it survives a power failure.
+///
+/// # Errors
+///
+/// Fails if the file or its temporary sibling cannot be written or renamed.
 pub fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     let mut file = fs::File::create(&temporary)?;

@@ -11,6 +11,7 @@ mod kill;
 mod list;
 mod monitor;
 mod pause;
+mod proxy;
 mod ps;
 mod restore;
 mod run;
@@ -206,6 +207,7 @@ fn command_of(command: &str, all: &[OsString], global: &Global, parser: lexopt::
         "spec" => spec::run(parser),
         "help" | "h" => print(USAGE).map(|()| 0),
         "monitor" => monitor::run(parser),
+        "proxy" => proxy::run(parser),
         other => Err(Error::Usage(format!("unknown command {other:?}\n{USAGE}"))),
     }
 }

@@ -45,7 +45,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod atomic_file;
+pub mod atomic_file;
 pub mod channel;
 pub mod clock;
 pub mod commands;

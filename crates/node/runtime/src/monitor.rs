@@ -12,6 +12,7 @@ pub mod lease;
 mod log;
 mod log_file;
 mod oom;
+pub(crate) mod proxy;
 pub mod queue;
 pub mod report;
 pub mod rotation;
@@ -22,7 +23,8 @@ mod watchdog;
 
 pub use crate::{error::Failure, plan::Overlay};
 pub use config::{LogConfig, MonitorConfig, MonitorKind, QueueConfig, Restore, RuntimeChoice, WhenFull};
-pub use external::is_sandboxed;
+pub(crate) use external::External;
+pub use external::{CONTAINER_TYPE_ANNOTATION, is_sandboxed};
 pub use frame::{Frame, FrameHeader, FrameKind, Subscription};
 pub use log::MAX_LINE_LEN;
 pub use report::{ExitStatus, Report};

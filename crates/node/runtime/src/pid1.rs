@@ -83,26 +83,7 @@ fn run_with(mut args: Vec<OsString>, variables: Vec<(OsString, OsString)>) -> i3
         eprintln!("usage: gantry-runtime init [--] COMMAND [ARGUMENT...]");
         return 125;
     };
-    // Handle all signals except uncatchable ones, synchronous faults and the two reserved by libc.
-    let taken: Vec<i32> = (1..=64)
-        .filter(|signal| {
-            ![
-                libc::SIGKILL,
-                libc::SIGSTOP,
-                libc::SIGSEGV,
-                libc::SIGBUS,
-                libc::SIGFPE,
-                libc::SIGILL,
-                libc::SIGTRAP,
-                libc::SIGABRT,
-                libc::SIGSYS,
-                32,
-                33,
-            ]
-            .contains(signal)
-        })
-        .collect();
-    let outcome = SignalFd::new(&taken).and_then(|signals| {
+    let outcome = SignalFd::new(&forwarded_signals()).and_then(|signals| {
         let mut command = command(&program);
         command.args(&args[1..]).process_group(0).env_remove(AWAIT_ENV).envs(variables);
         let child = process::with_fresh_signals(&mut command).spawn();
@@ -118,6 +99,13 @@ fn run_with(mut args: Vec<OsString>, variables: Vec<(OsString, OsString)>) -> i3
         }
         Err(error) => refused(&program, &error),
     }
+}
+
+/// Returns all signals except uncatchable ones, synchronous faults and the two reserved by libc.
+pub(crate) fn forwarded_signals() -> Vec<i32> {
+    use libc::{SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGKILL, SIGSEGV, SIGSTOP, SIGSYS, SIGTRAP};
+    let others = [SIGKILL, SIGSTOP, SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGABRT, SIGSYS, 32, 33];
+    (1..=64).filter(|signal| !others.contains(signal)).collect()
 }
 
 /// Builds the command that starts `program`. With socket activation, `LISTEN_PID` must hold the child's PID,

@@ -172,7 +172,10 @@ mod tests {
         assert_eq!(response.headers()["sec-websocket-protocol"], V5);
         assert_eq!(response.headers()["sec-websocket-accept"], "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
         assert_eq!(negotiate(&lines[..3], &attach()).unwrap_err(), Error::WebSocket);
-        let too_many = Request::PortForward { netns: None, ports: vec![80; MAX_WEBSOCKET_PORTS + 1] };
+        let too_many = Request::PortForward {
+            destination: super::super::Destination::Loopback(None),
+            ports: vec![80; MAX_WEBSOCKET_PORTS + 1],
+        };
         assert_eq!(negotiate(&lines, &too_many).unwrap_err(), Error::Ports);
     }
 }

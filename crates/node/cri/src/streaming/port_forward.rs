@@ -1,4 +1,4 @@
-//! Port-forward sessions, which connect pairs of streams to TCP ports on a pod's loopback interface.
+//! Port-forward sessions, which connect pairs of streams to TCP ports of a pod.
 //!
 //! A pair consists of a `data` and an `error` stream with the same `requestid`. kubectl ends the whole
 //! session when it reads text on an `error` stream, so only a failure to connect is reported there.
@@ -29,13 +29,22 @@ const CLOSE_DELAY: Duration = Duration::from_secs(1);
 /// pod that reads slowly would appear stalled.
 const SEND_BUFFER_LEN: u32 = 128 << 10;
 
+/// Where forwarded connections go.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Destination {
+    /// The loopback interface of a network namespace, or with `None`, of the node.
+    Loopback(Option<PathBuf>),
+    /// The pod's address. A sandbox has its own loopback interface, which the node cannot reach.
+    Address(IpAddr),
+}
+
 #[derive(Debug, thiserror::Error)]
 enum Error {
     #[error("cannot forward a connection: {0:?} is not a port number")]
     Port(String),
     #[error("cannot forward a connection: the client must open one data stream and one error stream")]
     Pair,
-    #[error("cannot connect to port {port} on the pod's loopback interface")]
+    #[error("cannot connect to port {port} of the pod")]
     Connect { port: u16, source: io::Error },
 }
 
@@ -55,7 +64,7 @@ pub(super) fn channels(ports: &[u16]) -> Vec<Channel> {
 }
 
 /// Forwards connections until all have ended and the client cannot open any more.
-pub(super) async fn serve(mut acceptor: Acceptor, netns: Option<PathBuf>) {
+pub(super) async fn serve(mut acceptor: Acceptor, destination: Destination) {
     let mut unpaired = HashMap::<String, oneshot::Sender<Stream>>::new();
     let mut connections = JoinSet::new();
     while let Some(stream) = acceptor.accept().await {
@@ -68,7 +77,7 @@ pub(super) async fn serve(mut acceptor: Acceptor, netns: Option<PathBuf>) {
         }
         let (pair, second) = oneshot::channel();
         unpaired.insert(request, pair);
-        let netns = netns.clone();
+        let destination = destination.clone();
         connections.spawn(gantry_task::boxed(async move {
             let second = tokio::select! {
                 biased;
@@ -76,8 +85,10 @@ pub(super) async fn serve(mut acceptor: Acceptor, netns: Option<PathBuf>) {
                 () = stream.output.closed() => None,
             };
             match second {
-                Some(second) if stream.header("streamtype") == "data" => forward(stream, second, netns).await,
-                Some(second) => forward(second, stream, netns).await,
+                Some(second) if stream.header("streamtype") == "data" => {
+                    forward(stream, second, destination).await
+                }
+                Some(second) => forward(second, stream, destination).await,
                 None => stream.output.finish().await,
             }
         }));
@@ -86,10 +97,10 @@ pub(super) async fn serve(mut acceptor: Acceptor, netns: Option<PathBuf>) {
     while connections.join_next().await.is_some() {}
 }
 
-async fn forward(data: Stream, mut errors: Stream, netns: Option<PathBuf>) {
+async fn forward(data: Stream, mut errors: Stream, destination: Destination) {
     errors.input.close();
     let connected = match (data.header("streamtype"), errors.header("streamtype"), data.header("port")) {
-        ("data", "error", port) => connect(netns, port).await,
+        ("data", "error", port) => connect(destination, port).await,
         _ => Err(Error::Pair),
     };
     match connected {
@@ -131,9 +142,15 @@ async fn relay(stream: Stream, socket: TcpStream) {
     let _ = timeout(CLOSE_DELAY, upload).await;
 }
 
-/// Connects to a port on the loopback interface, over IPv4 or else over IPv6.
-async fn connect(netns: Option<PathBuf>, port: &str) -> Result<TcpStream, Error> {
+/// Connects to a port. On the loopback interface, tries IPv4 and then IPv6.
+async fn connect(destination: Destination, port: &str) -> Result<TcpStream, Error> {
     let port = port.parse().ok().filter(|port| *port != 0).ok_or_else(|| Error::Port(port.to_owned()))?;
+    let netns = match destination {
+        Destination::Loopback(netns) => netns,
+        Destination::Address(ip) => {
+            return connect_to(None, ip, port).await.map_err(|source| Error::Connect { port, source });
+        }
+    };
     match connect_to(netns.clone(), Ipv4Addr::LOCALHOST.into(), port).await {
         Ok(socket) => Ok(socket),
         Err(source) => {
@@ -187,7 +204,7 @@ mod tests {
             received
         };
         let carry = transport::websocket(far, channels(&[port]), router, outbox);
-        let (received, _, ()) = tokio::join!(client, carry, serve(acceptor, None));
+        let (received, _, ()) = tokio::join!(client, carry, serve(acceptor, Destination::Loopback(None)));
         received.map(|bytes| bytes.strip_prefix(&port.to_le_bytes()).unwrap().to_vec())
     }
 

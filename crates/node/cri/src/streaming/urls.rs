@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     fn request() -> Request {
-        Request::PortForward { netns: None, ports: Vec::new() }
+        Request::PortForward { destination: super::super::Destination::Loopback(None), ports: Vec::new() }
     }
 
     #[test]

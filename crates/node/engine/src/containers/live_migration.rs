@@ -166,21 +166,7 @@ impl Containers {
     /// Checkpoints the container and archives the CRIU images with the writable layer. Blocking.
     fn dump(&self, record: &Record, images: &Path, limit: Duration) -> Result<File> {
         let deadline = Instant::now() + limit;
-        check_disk_space(&record.rootfs.upper)?;
-        let mut command = Command::new(&self.context.config.monitor);
-        command.arg("--root").arg(self.context.runtime_root(&record.spec.runtime));
-        command
-            .arg("--criu")
-            .arg(&self.context.config.criu)
-            .arg("checkpoint")
-            .arg("--image-path")
-            .arg(images);
-        command.args(["--leave-running", "--tcp-established", "--file-locks", record.id.as_str()]);
-        command.stdin(self.lock_held(&record.id)?);
-        // The message refers to a log file that is deleted along with the images.
-        let without_log =
-            |reason: String| reason.rsplit_once(" (see ").map_or(&*reason, |(reason, _)| reason).to_owned();
-        run(command, limit).map_err(|error| Conflict::Checkpoint { said: without_log(error.to_string()) })?;
+        self.run_criu(record, images, self.lock_held(&record.id)?.into(), limit)?;
         let layer = images.join(LAYER_ARCHIVE);
         let file = File::create_new(&layer).map_err(io("create", &layer))?;
         write_archive(&record.rootfs.upper, DeadlineWriter { file: &file, deadline }, Whiteouts::Overlay)?;
@@ -191,6 +177,27 @@ impl Containers {
         write_archive(images, DeadlineWriter { file: &archive, deadline }, Whiteouts::Literal)?;
         archive.rewind().map_err(io("read the archive of", images))?;
         Ok(archive)
+    }
+
+    /// Writes CRIU's images of a container that keeps running. Blocking.
+    pub(super) fn run_criu(
+        &self,
+        record: &Record,
+        images: &Path,
+        stdin: Stdio,
+        limit: Duration,
+    ) -> Result<()> {
+        check_disk_space(&record.rootfs.upper)?;
+        let mut command = Command::new(&self.context.config.monitor);
+        command.arg("--root").arg(self.context.runtime_root(&record.spec.runtime));
+        command.arg("--criu").arg(&self.context.config.criu);
+        command.args(["checkpoint", "--image-path"]).arg(images).stdin(stdin);
+        command.args(["--leave-running", "--tcp-established", "--file-locks", record.id.as_str()]);
+        // The message refers to a log file that is deleted along with the images.
+        let without_log =
+            |reason: String| reason.rsplit_once(" (see ").map_or(&*reason, |(reason, _)| reason).to_owned();
+        Ok(run(command, limit)
+            .map_err(|error| Conflict::Checkpoint { said: without_log(error.to_string()) })?)
     }
 
     /// Restores an archive from [`Containers::depart`] into a newly created container, which stays held until
@@ -353,7 +360,7 @@ impl Containers {
 
     /// Creates an empty directory for CRIU's checkpoint images. Only root can access the directory, because
     /// the images contain process memory, which can include secrets.
-    fn fresh_images(&self, record: &Record) -> Result<PathBuf> {
+    pub(super) fn fresh_images(&self, record: &Record) -> Result<PathBuf> {
         let images = self.images_of(record);
         self.context.discard(&images)?;
         DirBuilder::new().mode(0o700).create(&images).map_err(io("create directory", &images))?;
@@ -393,10 +400,10 @@ fn check_disk_space(upper: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A file writer that fails once the resume deadline has passed.
-struct DeadlineWriter<'f> {
-    file: &'f File,
-    deadline: Instant,
+/// A file writer that fails once a deadline has passed.
+pub(super) struct DeadlineWriter<'f> {
+    pub file: &'f File,
+    pub deadline: Instant,
 }
 
 impl Write for DeadlineWriter<'_> {
@@ -413,7 +420,7 @@ impl Write for DeadlineWriter<'_> {
     }
 }
 
-fn write_archive(dir: &Path, file: DeadlineWriter<'_>, whiteouts: Whiteouts) -> Result<()> {
+pub(super) fn write_archive(dir: &Path, file: DeadlineWriter<'_>, whiteouts: Whiteouts) -> Result<()> {
     let mut out = BufWriter::with_capacity(1 << 20, file);
     let packed = pack(&Root::open(dir)?, &mut out, whiteouts).map_err(|e| std::io::Error::other(whole(&e)));
     packed.and_then(|()| out.flush()).map_err(io("create an archive of", dir))

@@ -84,7 +84,15 @@ impl Containers {
         let container = self.index.find(reference)?;
         let Some(run) = container.run() else { return Ok(Stats::default()) };
         let path = self.cgroup_of(&container);
-        blocking("reading statistics", move || read_stats(&path, run.pid)).await
+        let (this, container) = (self.clone(), Arc::clone(&container));
+        blocking("reading statistics", move || {
+            let mut stats = read_stats(&path, run.pid)?;
+            if container.is_in_pod && run.sandboxed_root().is_some() {
+                this.add_sandbox_stats(&container, &mut stats);
+            }
+            Ok(stats)
+        })
+        .await
     }
 
     /// Streams resource usage once per second until the container is removed.

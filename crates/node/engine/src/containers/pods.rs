@@ -9,11 +9,26 @@ use crate::record::{Record, Rootfs};
 use crate::request::CreateRequest;
 use crate::stats::Stats;
 use crate::{devices, monitor, rootfs};
+use gantry_linux::process::output_within;
 use gantry_model::container::Spec;
 use gantry_model::id::ContainerId;
 use std::os::unix::fs::PermissionsExt;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+/// One sandbox that hangs must not hold up the statistics of the whole node.
+const SANDBOX_STATS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Containers {
+    /// Generates a random ID for a pod or a container.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kernel provides no random bytes.
+    pub fn new_id() -> Result<ContainerId> {
+        super::create::new_id()
+    }
+
     /// Creates a container of a pod, with the given ID. `image` is the ID of its image. Without an image, the
     /// root file system is empty.
     ///
@@ -86,6 +101,29 @@ impl Containers {
         let Some(path) = path else { return Ok(()) };
         let reopened = monitor::reopen_log(&run.dir).await.and_then(|()| path.metadata());
         reopened.map(drop).map_err(io("reopen", &path))
+    }
+
+    /// Returns whether a running container is in a sandbox, such as gVisor's.
+    pub fn is_sandboxed(&self, reference: &str) -> bool {
+        self.index.find(reference).ok().and_then(|it| it.run()?.sandboxed_root()).is_some()
+    }
+
+    /// Asks the runtime for the usage of a container in a shared sandbox, whose own cgroup is empty. Leaves
+    /// `stats` unchanged if the runtime does not answer. Blocking.
+    pub(super) fn add_sandbox_stats(&self, container: &Container, stats: &mut Stats) {
+        let name = container.record().spec.runtime.clone();
+        let Some(runtime) = self.context.config.runtimes.get(&name) else { return };
+        let mut command = Command::new(&runtime.path);
+        command.arg("--root").arg(self.context.runtime_root(&name)).stdin(Stdio::null());
+        command.args(["events", "--stats", container.id.as_str()]);
+        let output = output_within(&mut command, SANDBOX_STATS_TIMEOUT).map(|it| it.stdout);
+        let Ok(event) = serde_json::from_slice::<serde_json::Value>(&output.unwrap_or_default()) else {
+            return;
+        };
+        let number = |pointer: &str| event.pointer(pointer).and_then(|it| it.as_u64()).unwrap_or(0);
+        stats.cpu.total = number("/data/cpu/usage/total");
+        stats.memory.usage = number("/data/memory/usage/usage");
+        stats.pids = number("/data/pids/current");
     }
 
     /// Creates an empty cgroup in every hierarchy.

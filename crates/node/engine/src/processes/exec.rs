@@ -265,7 +265,11 @@ impl Processes {
             restore: None,
             queue: None,
             id: exec.id.to_string(),
-            kind: MonitorKind::Exec { container: container.id.to_string(), process: document },
+            kind: MonitorKind::Exec {
+                container: container.id.to_string(),
+                process: document,
+                is_sandboxed: container.run().is_some_and(|run| run.sandboxed_root().is_some()),
+            },
             runtime: self.context.runtime_choice(&runtime)?,
             terminal: exec.spec.tty,
             open_stdin: exec.spec.attach_stdin && client.is_some(),

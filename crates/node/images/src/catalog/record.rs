@@ -42,6 +42,9 @@ pub struct ImageRecord {
     /// `docker.io/library/`).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub remote: BTreeSet<String>,
+    /// Whether only a kubelet has pulled the image. Every other pull, build, load or tag clears this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_kubelets: bool,
 }
 
 impl ImageRecord {

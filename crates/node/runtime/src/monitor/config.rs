@@ -75,6 +75,9 @@ pub enum MonitorKind {
         container: String,
         /// Path of the OCI process JSON file.
         process: PathBuf,
+        /// Whether an external runtime runs the container in a sandbox. See [`super::is_sandboxed`].
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_sandboxed: bool,
     },
 }
 

@@ -51,11 +51,17 @@ pub fn is_sandboxed(rootfs: &Path, pid: i32) -> bool {
     }
 }
 
+/// The annotation that is `sandbox` for a pod's pause container, and `container` for its other containers.
+/// Runtimes such as gVisor's run all of them in the sandbox of the pause container.
+pub const CONTAINER_TYPE_ANNOTATION: &str = "io.kubernetes.cri.container-type";
+
+/// Name of the file with the PID that an exec has inside a sandbox.
+const SANDBOX_PID_FILE: &str = "sandbox-pid";
 /// Name of the console socket in the monitor directory.
 const CONSOLE_SOCKET: &str = "console.sock";
 
 impl External {
-    fn command(&self) -> Command {
+    pub(super) fn command(&self) -> Command {
         let mut command = Command::new(&self.path);
         command.arg("--root").arg(&self.root).arg("--log").arg(self.log()).args(["--log-format", "json"]);
         if self.systemd_cgroup {
@@ -95,15 +101,33 @@ impl External {
     }
 
     /// Runs `exec --detach`. Returns the process's PID and the PTY master, if any.
-    pub fn exec(&self, container: &str, process: &Path, stdio: Stdio) -> Result<(i32, Option<OwnedFd>)> {
+    pub fn exec(
+        &self,
+        container: &str,
+        process: &Path,
+        is_sandboxed: bool,
+        stdio: Stdio,
+    ) -> Result<(i32, Option<OwnedFd>)> {
         self.with_process(
             "exec",
             stdio,
             |command| {
                 command.arg("--detach").arg("--process").arg(process);
+                if is_sandboxed {
+                    command.arg("--internal-pid-file").arg(self.dir.join(SANDBOX_PID_FILE));
+                }
             },
             &[container],
         )
+    }
+
+    /// Kills the process of [`Self::exec`] inside a sandbox, which outlives the host process that represents
+    /// it.
+    pub fn kill_in_sandbox(&self, container: &str) {
+        if let Ok(pid) = fs::read_to_string(self.dir.join(SANDBOX_PID_FILE)) {
+            // The process or its container may have exited.
+            let _ = self.simple("kill", &["--pid", pid.trim(), container, "KILL"], succeeds);
+        }
     }
 
     fn with_process(
@@ -171,7 +195,14 @@ impl External {
         if self.restore.is_some() {
             return Ok(());
         }
-        self.simple("start", &[id], |command| Ok(command.status()?.success()))
+        self.simple("start", &[id], succeeds)
+    }
+
+    /// Runs `start` for a container in a shared sandbox, which gets the standard streams of that command.
+    pub fn start_with(&self, id: &str, [stdin, stdout, stderr]: [OwnedFd; 3]) -> Result<()> {
+        let status = self.command().args(["start", id]).stdin(stdin).stdout(stdout).stderr(stderr).status();
+        let status = status.context(|| format!("run {}", self.path.display()))?;
+        if status.success() { Ok(()) } else { Err(self.failure("start", &status.to_string())) }
     }
 
     /// Runs `delete --force`, and reaps all children of the monitor meanwhile. runsc waits until its helper
@@ -233,4 +264,8 @@ impl External {
             message: message.unwrap_or_else(|| otherwise.to_owned()),
         }
     }
+}
+
+fn succeeds(command: &mut Command) -> io::Result<bool> {
+    Ok(command.status()?.success())
 }

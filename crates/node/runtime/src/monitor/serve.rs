@@ -315,6 +315,9 @@ impl Monitor {
                 if pid.as_raw_nonzero().get() != self.target.pid() {
                     continue;
                 }
+                if status.signaled() {
+                    self.target.after_signal();
+                }
                 let exited = status.exit_status().map(Termination::Exited);
                 self.ended = self.ended.or(exited).or(status.terminating_signal().map(Termination::Signaled));
             }

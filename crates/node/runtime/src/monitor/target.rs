@@ -1,8 +1,12 @@
 //! The process that a monitor supervises: a container or exec, run by the built-in or an external runtime.
 
 use std::{
-    os::fd::{AsFd, OwnedFd},
+    os::{
+        fd::{AsFd, OwnedFd},
+        unix::fs::MetadataExt,
+    },
     path::{Path, PathBuf},
+    process::ChildStdin,
 };
 
 use gantry_linux::{
@@ -14,7 +18,8 @@ use rustix::fs::{FileType, Mode};
 
 use super::{
     MonitorConfig, MonitorKind, Overlay, RuntimeChoice,
-    external::{External, is_sandboxed},
+    external::{CONTAINER_TYPE_ANNOTATION, External, is_sandboxed},
+    proxy,
     stdio::Streams,
     watchdog::Watchdog,
 };
@@ -47,8 +52,12 @@ pub enum Target {
         runtime: External,
         /// Container ID.
         id: String,
-        /// PID of the init process.
+        /// PID of the init process, of its sandbox, or of its proxy if the sandbox is shared.
         pid: i32,
+        /// In a shared sandbox, the container's ends of the standard streams, held until it starts.
+        streams: Option<[OwnedFd; 3]>,
+        /// The pipe whose end tells the proxy that the container has started.
+        proxy: Option<ChildStdin>,
         /// The container's cgroup, used to detect OOM kills.
         group: Option<Cgroup>,
         /// Rootfs mount point that the monitor must unmount, if any.
@@ -62,6 +71,8 @@ pub enum Target {
         container: String,
         /// Path of the OCI process JSON file.
         process: PathBuf,
+        /// Whether the container runs in a sandbox.
+        is_sandboxed: bool,
         /// The process's ends of the standard streams, held until it starts.
         stdio: Option<Stdio>,
         /// PID of the process, or 0 before it starts.
@@ -83,7 +94,7 @@ pub fn make(config: &MonitorConfig, dir: &Path) -> Result<(Target, Streams, Opti
             let manager = if *systemd_cgroup { CgroupManager::Systemd } else { CgroupManager::Files };
             own_container(config, &Store::new(root), bundle, rootfs.clone(), manager, stdio, &mut watchdog)?
         }
-        (MonitorKind::Exec { container, process }, RuntimeChoice::Own { root, .. }) => {
+        (MonitorKind::Exec { container, process, .. }, RuntimeChoice::Own { root, .. }) => {
             own_exec(config, &Store::new(root), container, process, stdio)?
         }
         (kind, RuntimeChoice::External { path, root, systemd_cgroup }) => {
@@ -98,9 +109,9 @@ pub fn make(config: &MonitorConfig, dir: &Path) -> Result<(Target, Streams, Opti
                 MonitorKind::Container { bundle, rootfs } => {
                     external_container(&config.id, runtime, bundle, rootfs.as_ref(), stdio)?
                 }
-                MonitorKind::Exec { container, process } => {
-                    let (container, process) = (container.clone(), process.clone());
-                    (Target::ExternalExec { runtime, container, process, stdio: Some(stdio), pid: 0 }, None)
+                &MonitorKind::Exec { ref container, ref process, is_sandboxed } => {
+                    let (container, process, stdio) = (container.clone(), process.clone(), Some(stdio));
+                    (Target::ExternalExec { runtime, container, process, is_sandboxed, stdio, pid: 0 }, None)
                 }
             }
         }
@@ -222,15 +233,18 @@ fn external_container(
     overlay: Option<&Overlay>,
     stdio: Stdio,
 ) -> CreateResult {
-    let mounted = overlay.map(|overlay| mount_at(bundle, overlay)).transpose()?;
+    let spec = Spec::load(bundle)?;
+    let is_in_pod = spec.annotations.get(CONTAINER_TYPE_ANNOTATION).is_some_and(|kind| kind == "container");
+    let mut streams = None;
+    if let (true, Stdio::Given([stdin, stdout, stderr])) = (is_in_pod, &stdio) {
+        let duplicate = |fd: &OwnedFd| fd.try_clone().context(|| "duplicate a standard stream".to_owned());
+        streams = Some([duplicate(stdin)?, duplicate(stdout)?, duplicate(stderr)?]);
+    }
+    let mounted = overlay.map(|overlay| mount_at(bundle, &spec, overlay)).transpose()?;
     let created = runtime.create(id, bundle, stdio).and_then(|(pid, terminal)| {
-        if !mounted.as_ref().is_some_and(|root| is_sandboxed(root, pid)) {
-            return Ok((pid, terminal));
-        }
-        // A sandbox has its own kernel, and its runtime would silently ignore these settings.
-        let spec = Spec::load(bundle)?;
-        let kinds = [(NamespaceKind::Pid, "a PID"), (NamespaceKind::Ipc, "an IPC")];
-        if let Some((_, name)) = kinds.into_iter().find(|(kind, _)| !creates(&spec, *kind)) {
+        let group = Hierarchies::detect().ok().and_then(|all| Cgroup::of_process(&all, pid).ok());
+        let is_sandboxed = mounted.as_ref().is_some_and(|root| is_sandboxed(root, pid));
+        if let Some(name) = is_sandboxed.then(|| unshareable(&spec, is_in_pod, pid)).flatten() {
             return Err(Error::External {
                 runtime: runtime.path.clone(),
                 command: "create",
@@ -239,12 +253,13 @@ fn external_container(
                 ),
             });
         }
-        Ok((pid, terminal))
+        let (pid, proxy) = if is_sandboxed && is_in_pod { proxy::spawn(&runtime, id)? } else { (pid, None) };
+        Ok((pid, proxy, group, terminal))
     });
     match created {
-        Ok((pid, terminal)) => {
-            let group = Hierarchies::detect().ok().and_then(|all| Cgroup::of_process(&all, pid).ok());
-            Ok((Target::ExternalContainer { runtime, id: id.to_owned(), pid, group, mounted }, terminal))
+        Ok((pid, proxy, group, terminal)) => {
+            let (id, streams) = (id.to_owned(), streams.filter(|_| proxy.is_some()));
+            Ok((Target::ExternalContainer { runtime, id, pid, streams, proxy, group, mounted }, terminal))
         }
         Err(error) => {
             // Ignore cleanup errors so that the original error is reported.
@@ -257,12 +272,28 @@ fn external_container(
     }
 }
 
+/// Returns a namespace that the spec wants to share with something outside the sandbox `pid`. A sandbox has
+/// its own kernel, and its runtime would silently ignore that setting.
+fn unshareable(spec: &Spec, is_in_pod: bool, pid: i32) -> Option<&'static str> {
+    let has = |kind| spec.linux.iter().flat_map(|linux| &linux.namespaces).any(|it| it.kind == kind);
+    let is_inside = |kind| if is_in_pod { has(kind) } else { creates(spec, kind) };
+    let network_of =
+        |process: &str| std::fs::metadata(format!("/proc/{process}/ns/net")).map(|it| it.ino()).ok();
+    match () {
+        () if !is_inside(NamespaceKind::Pid) => Some("a PID"),
+        () if !is_inside(NamespaceKind::Ipc) => Some("an IPC"),
+        () if !has(NamespaceKind::Network) && network_of(&pid.to_string()) != network_of("self") => {
+            Some("the host's network")
+        }
+        () => None,
+    }
+}
+
 /// Mounts the overlay at the bundle's rootfs path for an external runtime.
-fn mount_at(bundle: &Path, overlay: &Overlay) -> Result<PathBuf> {
-    let spec = Spec::load(bundle)?;
-    let path = crate::plan::rootfs_path(bundle, &spec)?;
+fn mount_at(bundle: &Path, spec: &Spec, overlay: &Overlay) -> Result<PathBuf> {
+    let path = crate::plan::rootfs_path(bundle, spec)?;
     let words = || format!("mount root file system to {}", path.display());
-    let tree = crate::plan::mount_overlay(overlay, &spec)?;
+    let tree = crate::plan::mount_overlay(overlay, spec)?;
     std::fs::create_dir_all(&path).context(words)?;
     let flags = rustix::fs::OFlags::PATH | rustix::fs::OFlags::DIRECTORY | rustix::fs::OFlags::CLOEXEC;
     let place = rustix::fs::open(&path, flags, rustix::fs::Mode::empty()).context(words)?;
@@ -298,10 +329,13 @@ impl Target {
                 Ok(())
             }
             Target::Exec(entered) => entered.start(),
-            Target::ExternalContainer { runtime, id, .. } => runtime.start(id),
-            Target::ExternalExec { runtime, container, process, stdio, pid } => {
+            Target::ExternalContainer { runtime, id, streams, proxy, .. } => {
+                let _closed_after_start = proxy.take();
+                streams.take().map_or_else(|| runtime.start(id), |streams| runtime.start_with(id, streams))
+            }
+            Target::ExternalExec { runtime, container, process, is_sandboxed, stdio, pid } => {
                 let stdio = stdio.take().unwrap_or(Stdio::Inherit);
-                let (started, terminal) = runtime.exec(container, process, stdio)?;
+                let (started, terminal) = runtime.exec(container, process, *is_sandboxed, stdio)?;
                 *pid = started;
                 match terminal {
                     Some(master) => join_terminal(streams, master, config),
@@ -317,6 +351,13 @@ impl Target {
             Target::Container { created, .. } => super::oom::has_killed(&created.group),
             Target::ExternalContainer { group, .. } => group.as_ref().is_some_and(super::oom::has_killed),
             Target::Exec(_) | Target::ExternalExec { .. } => false,
+        }
+    }
+
+    /// Ends what is left of the target after a signal has ended its process on the host.
+    pub fn after_signal(&self) {
+        if let Target::ExternalExec { runtime, container, is_sandboxed: true, .. } = self {
+            runtime.kill_in_sandbox(container);
         }
     }
 

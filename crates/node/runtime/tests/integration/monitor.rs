@@ -258,7 +258,8 @@ fn an_exec_has_a_monitor_of_its_own() {
     fs::write(&document, serde_json::to_vec(&process).unwrap()).unwrap();
     let mut config = sandbox.monitor_config();
     config.id = "exec-1".into();
-    config.kind = MonitorKind::Exec { container: sandbox.id.clone(), process: document.clone() };
+    config.kind =
+        MonitorKind::Exec { container: sandbox.id.clone(), process: document.clone(), is_sandboxed: false };
     config.open_stdin = true;
     config.log = None;
     let mut exec = sandbox.monitor("e", &config);
@@ -324,7 +325,8 @@ fn runc_works_behind_a_monitor() {
     process.args = ["/bin/sh", "-c", "echo in exec; exit 5"].map(str::to_owned).to_vec();
     fs::write(&document, serde_json::to_vec(&process).unwrap()).unwrap();
     let mut exec_config = config.clone();
-    exec_config.kind = MonitorKind::Exec { container: sandbox.id.clone(), process: document };
+    exec_config.kind =
+        MonitorKind::Exec { container: sandbox.id.clone(), process: document, is_sandboxed: false };
     exec_config.log = None;
     let mut exec = sandbox.monitor("e", &exec_config);
     exec.created();

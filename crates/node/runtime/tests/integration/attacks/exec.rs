@@ -37,7 +37,7 @@ fn entered(sandbox: &Sandbox, terminal: bool) -> Monitor {
     fs::write(&process, serde_json::to_vec(&document).unwrap()).unwrap();
     let mut config = sandbox.monitor_config();
     config.id = format!("{}-exec", sandbox.id);
-    config.kind = MonitorKind::Exec { container: sandbox.id.clone(), process };
+    config.kind = MonitorKind::Exec { container: sandbox.id.clone(), process, is_sandboxed: false };
     config.terminal = terminal;
     config.log = None;
     let mut monitor = sandbox.monitor("exec", &config);

@@ -162,6 +162,7 @@ async fn pull(daemon: &Arc<Daemon>, principal: &Principal, image: &str, call: &R
         platform: platform(call)?,
         auth: auth(call),
         registries: Arc::clone(daemon.puller.registries()),
+        is_for_kubelet: false,
     };
     let daemon = Arc::clone(daemon);
     progress::run(move |reports| async move {
