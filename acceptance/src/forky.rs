@@ -34,6 +34,20 @@ pub fn minimal(release: &str) -> PathBuf {
     })
 }
 
+/// Returns the command line of a program from `packages` of a release after Debian 12. It runs with the C
+/// library of that release.
+pub fn program(release: &str, packages: &str, path: &str) -> String {
+    let name = format!("{release}-{}", path.rsplit('/').next().unwrap_or(path));
+    let tree = fixtures::built_by(&name, |tree| {
+        let mut command = fixtures::with_private_mounts("mmdebstrap");
+        command.args(["--quiet", "--variant=extract", "--aptopt=Acquire::Check-Valid-Until \"false\""]);
+        command.arg(format!("--include={packages}")).arg(release).arg(tree).arg(mirror());
+        command
+    });
+    let (tree, libraries) = (tree.display(), "usr/lib/x86_64-linux-gnu");
+    format!("{tree}/{libraries}/ld-linux-x86-64.so.2 --library-path {tree}/{libraries} {tree}{path}")
+}
+
 /// Returns a root directory with the files of these packages, without their dependencies.
 pub fn unpacked(name: &str, packages: &[&str]) -> PathBuf {
     fixtures::cached(name, &format!("{SOURCE}{packages:?}"), |root| {

@@ -145,6 +145,13 @@ impl Node {
         fs::write(self.path(name), content).unwrap_or_else(|e| panic!("write {name}: {e}"));
     }
 
+    /// Writes an executable shell script in the node's directory, and returns its path.
+    pub fn write_script(&self, name: &str, script: &str) -> String {
+        self.write(name, format!("#!/bin/sh\n{script}\n"));
+        self.sh(&format!("chmod +x {name}"));
+        self.path(name).display().to_string()
+    }
+
     /// Builds a command that runs in the node's namespaces and directory.
     pub fn command(&self, program: impl AsRef<Path>) -> Command {
         let mut command = Command::new("nsenter");
@@ -345,7 +352,8 @@ fn node_script(dir: &Path, step: &str) -> Command {
     command
 }
 
-fn node_program(name: &str) -> String {
+/// Returns the path of the kubelet, kubeadm or kube-proxy.
+pub fn node_program(name: &str) -> String {
     fixtures::conda(&["kubernetes-node=1.34.3"]).join("bin").join(name).display().to_string()
 }
 

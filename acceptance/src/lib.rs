@@ -46,6 +46,7 @@ pub mod terminal;
 pub mod traffic;
 pub mod volume_archive;
 pub mod wait;
+pub mod wasm;
 
 /// Returns a path for a debugging artifact. `cargo xtask test` empties the directory before each run.
 pub fn artifact(name: &str) -> std::path::PathBuf {

@@ -4,6 +4,7 @@ mod docker_api;
 mod faults;
 mod pods;
 mod protocol;
+mod runtimes;
 mod specifications;
 mod static_pods;
 mod streaming;
@@ -19,6 +20,7 @@ pub fn register(suite: &mut Suite) {
         streaming::CASES,
         pods::CASES,
         protocol::CASES,
+        runtimes::CASES,
         docker_api::CASES,
         specifications::CASES,
         faults::CASES,

@@ -3,7 +3,7 @@
 use acceptance::machine::{Machine, Owner};
 use acceptance::nodes::IMAGE;
 use acceptance::suite::{Case, Suite, case, full};
-use acceptance::{fixtures, forky, image, wait};
+use acceptance::{image, wait, wasm};
 use serde_json::Value;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::time::Duration;
@@ -104,31 +104,10 @@ fn sandbox_refusals(_: &()) {
     }
 }
 
-/// A WASI module whose `_start` writes `hello` with `fd_write`. Each line after the header is a section:
-/// types, imports, functions, memory, exports, code and data.
-const MODULE: &[u8] = b"\0asm\x01\0\0\0\
-    \x01\x0c\x02\x60\x04\x7f\x7f\x7f\x7f\x01\x7f\x60\0\0\
-    \x02\x23\x01\x16wasi_snapshot_preview1\x08fd_write\0\0\
-    \x03\x02\x01\x01\
-    \x05\x03\x01\0\x01\
-    \x07\x13\x02\x06memory\x02\0\x06_start\0\x01\
-    \x0a\x0f\x01\x0d\0\x41\x01\x41\0\x41\x01\x41\x10\x10\0\x1a\x0b\
-    \x0b\x14\x01\0\x41\0\x0b\x0e\x08\0\0\0\x06\0\0\0hello\n";
-
 fn webassembly(_: &()) {
-    // Debian 12's crun and forky's are built without WebAssembly.
-    let tree = fixtures::built_by("trixie-crun", |path| {
-        let mut command = fixtures::with_private_mounts("mmdebstrap");
-        command.args(["--quiet", "--variant=extract", "--aptopt=Acquire::Check-Valid-Until \"false\""]);
-        command.args(["--include=crun,libwasmedge0", "trixie"]).arg(path).arg(forky::mirror());
-        command
-    });
-    let (tree, libraries) = (tree.display(), "usr/lib/x86_64-linux-gnu");
-    let machine = machine_with(&format!(
-        "{tree}/{libraries}/ld-linux-x86-64.so.2 --library-path {tree}/{libraries} {tree}/usr/bin/crun"
-    ));
+    let machine = machine_with(&wasm::crun());
     let mut files = image::Rootfs::with_busybox::<&str>(&[]);
-    files.file("hello.wasm", 0o755, MODULE);
+    files.file("hello.wasm", 0o755, wasm::MODULE);
     image::Image::new(&files.finish()).change(r#"CMD ["/hello.wasm"]"#).import(&machine.docker, "hello");
     let line = "run --rm --runtime other --annotation module.wasm.image/variant=compat hello";
     assert_eq!(machine.cli().ok(line), "hello");

@@ -6,12 +6,11 @@ use acceptance::cluster::WAIT_TIMEOUT;
 use acceptance::nodes::Nodes;
 use acceptance::service::Service;
 use acceptance::suite::{Case, case, full};
-use acceptance::{fixtures, wait};
+use acceptance::wait;
 use gantry_linux::netns::NetNs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
-use std::process::Command;
 
 pub const CASES: &[Case<Nodes>] = &[
     case("a task moves there and back with its memory, files, address and connections", there_and_back),
@@ -28,17 +27,7 @@ pub const CRIU: &str = "criu";
 
 /// Writes the CRIU wrapper script, which runs the shell command `before` first.
 fn set_criu(nodes: &Nodes, before: &str) {
-    let tree = fixtures::built_by("forky-criu", |path| {
-        let mut command = Command::new("sh");
-        let line = "mmdebstrap --quiet --variant=extract --aptopt=\"$(apt-config dump Acquire::Check-Valid-Until)\" \
-                    --include=criu forky \"$0\" http://deb.debian.org/debian";
-        command.args(["-c", line]).arg(path);
-        command
-    });
-    let (tree, libraries) = (tree.display(), "usr/lib/x86_64-linux-gnu");
-    let run = format!(
-        "{tree}/{libraries}/ld-linux-x86-64.so.2 --library-path {tree}/{libraries} {tree}/usr/sbin/criu"
-    );
+    let run = acceptance::forky::program("forky", "criu", "/usr/sbin/criu");
     let new = nodes.path("criu.new");
     std::fs::write(&new, format!("#!/bin/sh\n{before}\nexec {run} \"$@\"\n"))
         .and_then(|()| std::fs::set_permissions(&new, std::fs::Permissions::from_mode(0o755)))

@@ -19,12 +19,8 @@ pub const CASES: &[Case<()>] = &[
     }),
     full("pods_select_runtime_classes_and_pull_secrets", |()| {
         let mut node = Node::first(Runtime::Daemon);
-        node.write(
-            "crun",
-            format!("#!/bin/sh\necho \"$@\" >> {}\nexec crun \"$@\"\n", node.path("calls").display()),
-        );
-        node.sh("chmod +x crun");
-        node.flags = format!("--add-runtime crun={}", node.path("crun").display());
+        let crun = format!("echo \"$@\" >> {}\nexec crun \"$@\"", node.path("calls").display());
+        node.flags = format!("--add-runtime crun={}", node.write_script("crun", &crun));
         let cluster = Cluster::start(vec![node], &json!({}));
         runtime_classes(&cluster);
         pull_secrets(&cluster);

@@ -331,6 +331,7 @@ class Protocol(unittest.TestCase):
             (cri.Exec, {"cmd": ["true"], "stdout": True}),
             (cri.Attach, {"stdout": True}),
             (cri.ReopenContainerLog, {}),
+            (cri.CheckpointContainer, {"location": "/run/checkpoint.tar"}),
         ]:
             self.fails(Code.NOT_FOUND, call, container_id=ABSENT, **fields)
             for container in created, ended:
@@ -340,6 +341,9 @@ class Protocol(unittest.TestCase):
                 self.fails(Code.NOT_FOUND, call, container_id=absent)
             for call in cri.PodSandboxStatus, cri.PodSandboxStats, cri.PortForward, cri.CreateContainer:
                 self.fails(Code.NOT_FOUND, call, pod_sandbox_id=absent)
+            self.fails(Code.NOT_FOUND, cri.UpdatePodSandboxResources, pod_sandbox_id=absent)
+        cri.UpdatePodSandboxResources(pod_sandbox_id=pod, resources={"cpu_shares": 100})
+        self.fails(Code.INVALID_ARGUMENT, cri.CheckpointContainer, container_id=running, location="relative.tar")
         # A pause container is not visible.
         self.fails(Code.NOT_FOUND, status, pod)
         for container in running, ended:
@@ -430,6 +434,10 @@ class Protocol(unittest.TestCase):
         self.assertEqual(own.memory.available_bytes.value + own.memory.working_set_bytes.value, 64 * MIB)
         self.assertEqual([it.attributes.id for it in whole.containers], [container])
         self.assertTrue(whole.network.default_interface.tx_bytes.value > 0 and whole.process.process_count.value > 0)
+        keys = {it.name: it.label_keys for it in cri.ListMetricDescriptors().descriptors}
+        (metrics,) = cri.ListPodSandboxMetrics().pod_metrics
+        samples = [*metrics.metrics, *metrics.container_metrics[0].metrics]
+        self.assertEqual({(it.name, len(it.label_values)) for it in samples}, {(k, len(v)) for k, v in keys.items()})
 
     @unittest.skipUnless(os.path.exists(CADVISOR), "needs cAdvisor's endpoint")
     def test_cadvisor_finds_the_network_of_a_pod_through_a_running_container(self):
@@ -443,6 +451,38 @@ class Protocol(unittest.TestCase):
             container = cri.run(pod, name)
             self.assertEqual([pid()], pids("^sleep 3600"))
             cri.StopContainer(container_id=container)
+
+    @unittest.skipUnless(os.path.exists(CADVISOR), "needs cAdvisor's endpoint")
+    def test_kubeadm_finds_the_pods_to_reset_but_cannot_set_up_a_node_without_the_real_socket(self):
+        def kubeadm(*arguments):
+            return subprocess.run([HERE / "kubeadm", *arguments], capture_output=True, text=True)
+
+        pull = kubeadm("config", "images", "pull", "--kubernetes-version", "1.34.3")
+        self.assertIn("unix:///run/cri.sock", pull.stderr)
+        self.assertEqual(code_of(Client(CADVISOR).RuntimeConfig), Code.FAILED_PRECONDITION)
+        cri.run(cri.pod("reset"))
+        reset = kubeadm("reset", "phase", "cleanup-node")
+        self.assertFalse(cri.ListPodSandbox().items or pids("^sleep 3600"), reset)
+
+    @unittest.skipUnless((HERE / "docker.sock").exists(), "needs Docker's API")
+    def test_a_port_is_either_a_host_port_or_published(self):
+        def docker(path, body=None, method="POST"):
+            curl = ["curl", "-sS", "--unix-socket", HERE / "docker.sock", "-X", method, "--json", json.dumps(body)]
+            return output(*(curl if body else curl[:-2]), f"http://docker/{path}")
+
+        ports = {"port_mappings": [{"container_port": 80, "host_port": 8080}]}
+        pod = cri.pod("owner", **ports)
+        host = {"PortBindings": {"80/tcp": [{"HostPort": "8080"}]}}
+        config = {"Image": IMAGE, "Cmd": ["sleep", "3600"], "ExposedPorts": {"80/tcp": {}}, "HostConfig": host}
+        docker("containers/create?name=web", config)
+        self.assertIn("8080", docker("containers/web/start"))
+        cri.StopPodSandbox(pod_sandbox_id=pod)
+        self.assertEqual(docker("containers/web/start"), "")
+        self.fails(Code.FAILED_PRECONDITION, cri.pod, "late", **ports)
+        docker("containers/web?force=1", method="DELETE")
+        cri.remove(cri.pod("later", **ports))
+        # The first container has created directories and helper processes that stay.
+        self.before = resources()
 
     def test_an_update_changes_only_the_given_limits(self):
         container = cri.run(cri.pod("resized"), resources={"memory_limit_in_bytes": 64 * MIB, "cpu_shares": 100})
@@ -500,6 +540,12 @@ class Protocol(unittest.TestCase):
         cri.PullImage(image={"image": name})
         self.assertEqual([it.repo_tags for it in cri.ListImages().images if it.pinned], [[name]])
         self.fails(Code.FAILED_PRECONDITION, cri.RemoveImage, image={"image": name})
+        for _ in range(10):
+            docker("DELETE", f"images/{name}")
+            with ThreadPoolExecutor() as pool:
+                pulled = pool.submit(cri.PullImage, image={"image": name})
+                docker("POST", f"images/create?fromImage={name}")
+            self.assertTrue(image(pulled.result().image_ref).pinned)
 
     def test_cdi_devices_are_injected(self):
         node = {"path": "/dev/test", "hostPath": "/dev/zero"}

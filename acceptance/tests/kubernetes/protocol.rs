@@ -1,6 +1,6 @@
 //! The CRI without a kubelet: filters, error codes, idempotence, races and cleanup. See `protocol.py`.
 
-use acceptance::kubernetes::{Node, Runtime};
+use acceptance::kubernetes::{Node, Runtime, node_program};
 use acceptance::suite::{Case, full};
 use acceptance::wait;
 use serde_json::json;
@@ -18,6 +18,7 @@ fn check(runtime: Runtime, flags: &str) {
     node.push("numeric:1", &json!({"User": "1000:2000"}));
     node.push("named:1", &json!({"User": "nobody"}));
     node.start_private_registry();
+    node.write_script("kubeadm", &format!("exec {} \"$@\"", node_program("kubeadm")));
     node.write("password", acceptance::private_registry::PASSWORD);
     node.write("cri.proto", include_str!("../../../crates/node/cri/proto/cri.proto"));
     let [program, arguments @ ..] = node.client_script(include_str!("protocol.py"));
