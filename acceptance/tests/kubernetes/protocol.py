@@ -357,6 +357,18 @@ class Protocol(unittest.TestCase):
         self.fails(Code.FAILED_PRECONDITION, cri.StartContainer, container_id=created)
         self.fails(Code.FAILED_PRECONDITION, cri.PortForward, pod_sandbox_id=pod)
 
+    def test_an_exit_code_survives_a_full_run_directory(self):
+        container = cri.run(cri.pod("full"), script="trap 'exit 7' TERM; touch /trapped; sleep 3600 & wait")
+        sh(container, "until [ -e /trapped ]; do usleep 10000; done")
+        used = output("df", "--output=used", "/run").split()[1]
+        subprocess.check_call(["mount", "-o", f"remount,size={used}k", "/run"])
+        try:
+            cri.StopContainer(container_id=container, timeout=60)
+        finally:
+            subprocess.check_call(["mount", "-o", "remount,size=50%", "/run"])
+        self.before |= {it for it in resources() if " /run " in it}
+        self.assertEqual(status(container).exit_code, 7)
+
     def test_a_failed_start_ends_the_container(self):
         container = cri.create(cri.pod("failing"), command=["/absent"])
         self.fails(Code.UNKNOWN, cri.StartContainer, container_id=container)
@@ -472,6 +484,7 @@ class Protocol(unittest.TestCase):
 
         ports = {"port_mappings": [{"container_port": 80, "host_port": 8080}]}
         pod = cri.pod("owner", **ports)
+        self.fails(Code.FAILED_PRECONDITION, cri.pod, "second", **ports)
         host = {"PortBindings": {"80/tcp": [{"HostPort": "8080"}]}}
         config = {"Image": IMAGE, "Cmd": ["sleep", "3600"], "ExposedPorts": {"80/tcp": {}}, "HostConfig": host}
         docker("containers/create?name=web", config)

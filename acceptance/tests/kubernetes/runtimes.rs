@@ -58,6 +58,10 @@ fn gvisor(_: &()) {
     assert_eq!(lines, ["boxed", "hello"]);
     assert!(cluster.exec("boxed", "dmesg").contains("gVisor"));
     assert_eq!(node.count_processes("^runsc-sandbox"), 1);
+    // With `runsc --network=host`, this decides whether a pod can listen on port 80.
+    let sysctl =
+        "nsenter -n -t $(pgrep --full ^runsc-sandbox) cat /proc/sys/net/ipv4/ip_unprivileged_port_start";
+    assert_eq!(node.sh(sysctl), "0");
     let (_, seen) =
         terminal::typed_at(&cluster.kubectl(&["attach", "-it", "boxed", "-c", "screen"]), "", b"keys\n");
     assert!(seen.contains("got keys"), "{seen}");
@@ -93,6 +97,13 @@ fn gvisor(_: &()) {
     cluster.pod_when("crashing", "runs again", |it| {
         is_ready(it) && container_status(it, "main")["restartCount"] == 1
     });
+    // A container ends with its monitor, and a sandbox that hangs can be removed.
+    node.sh("kill -KILL $(ps -o ppid= -p $(pgrep --full '^gantry-runtime proxy'))");
+    cluster.pod_when("crashing", "runs again", |it| {
+        is_ready(it) && container_status(it, "main")["restartCount"] == 2
+    });
+    assert_eq!(node.count_processes("^runsc-gofer"), 2);
+    node.sh("pkill -STOP --full ^runsc-sandbox");
     cluster.ok("delete pod crashing");
 
     for (name, field, namespace) in [("pid", "hostPID", "a PID"), ("net", "hostNetwork", "host's network")] {
@@ -163,8 +174,8 @@ fn checkpoints_and_metrics(_: &()) {
     assert_eq!(node.sh(&format!("stat -c %a {archive}")), "600");
     assert_eq!(node.sh(&format!("tar -xOf {archive} rootfs-diff.tar | tar -xO tmp/file")), "changed");
     let checkpointctl = forky::program("forky", "checkpointctl", "/usr/bin/checkpointctl");
-    let shown = node.sh(&format!("{checkpointctl} inspect --ps-tree {archive}"));
+    let shown = node.sh(&format!("{checkpointctl} inspect --ps-tree --stats {archive}"));
     assert!(["main", "busybox:1", "Process tree"].iter().all(|it| shown.contains(it)), "{shown}");
-    assert!(node.sh(&format!("{checkpointctl} memparse --pid 1 {archive}")).contains("in-memory"));
+    node.sh(&format!("tar -xOf {archive} --wildcards '*checkpoint/pages-*' | grep -ac in-memory"));
     assert_eq!(cluster.exec("web", "cat /tmp/file"), "changed");
 }

@@ -206,8 +206,11 @@ impl Pod {
     /// an init process, a user namespace must own the others, and the OCI runtime validates sysctls. An
     /// external runtime may run the whole pod in the sandbox of the pause container.
     pub fn needs_pause(&self) -> bool {
-        let has_sysctls = self.config.linux.as_ref().is_some_and(|linux| !linux.sysctls.is_empty());
-        self.shares_pid() || self.id_map().is_some() || has_sysctls || self.has_external_runtime
+        self.shares_pid() || self.id_map().is_some() || self.has_own_sysctls() || self.has_external_runtime
+    }
+
+    pub fn has_own_sysctls(&self) -> bool {
+        self.config.linux.as_ref().is_some_and(|linux| !linux.sysctls.is_empty())
     }
 
     /// Returns the namespaces that all containers of the pod join.
@@ -319,7 +322,8 @@ impl Pod {
         let (netns, owner) = (self.path("net"), self.id_map().map(|_| self.path("user")));
         let configure = || -> Result<()> {
             gantry_runtime::network_devices::start_loopback().map_err(unknown)?;
-            let mut sysctls = DEFAULT_SYSCTLS.iter().filter(|_| !self.needs_pause());
+            // The range of groups must be written from inside a user namespace, which the pause container does.
+            let mut sysctls = DEFAULT_SYSCTLS.iter().filter(|_| owner.is_none());
             sysctls.try_for_each(|(name, value)| gantry_linux::sysctl::write(name, value).map_err(unknown))
         };
         NetNs::create_for(owner.as_deref(), &netns, configure).map_err(unknown)?.1?;

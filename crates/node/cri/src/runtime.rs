@@ -295,6 +295,12 @@ impl Runtime {
             let (spec, settings) = spec::pause(self.engine.config(), pod);
             self.handle().create_in_pod(pod.id.clone(), None, spec, settings).await.map_err(error::engine)?;
             self.handle().start(pod.id.as_str()).await.map_err(error::engine)?;
+            if pod.has_own_sysctls() && self.handle().is_sandboxed(pod.id.as_str()) {
+                return Err(Status::invalid_argument(format!(
+                    "runtime handler {:?} runs the pod in a sandbox, which would ignore its sysctls",
+                    pod.handler
+                )));
+            }
         } else if needs_cgroup {
             let cgroup = spec::cgroup(self.engine.config(), pod, &pod.id);
             self.handle().create_cgroup(cgroup).await.map_err(error::engine)?;
@@ -330,11 +336,21 @@ impl Runtime {
     async fn stop_locked(&self, pod: &Arc<Pod>) -> Result<()> {
         let was_ready = pod.is_ready();
         self.with(pod, |pod, _| pod.mark_not_ready()).await?;
+        // A sandbox that hangs would keep its containers from stopping.
+        if self.handle().is_sandboxed(pod.id.as_str()) {
+            self.remove_from_engine(pod.id.as_str()).await?;
+        }
         let containers = self.containers_of(pod);
         try_join_all(containers.iter().map(|(container, _)| self.stop_container(&container.id, 0))).await?;
         self.remove_from_engine(pod.id.as_str()).await?;
-        let cgroup = spec::cgroup(self.engine.config(), pod, &pod.id);
-        self.handle().remove_cgroup(cgroup).await.map_err(error::engine)?;
+        // The runtime of a sandbox that was killed leaves the cgroups of its containers.
+        let others = containers.iter().filter(|_| pod.has_external_runtime).map(|(_, view)| &view.id);
+        for id in Vec::from_iter(others.chain([&pod.id])) {
+            self.handle()
+                .remove_cgroup(spec::cgroup(self.engine.config(), pod, id))
+                .await
+                .map_err(error::engine)?;
+        }
         self.with(pod, Pod::tear_down).await?;
         if was_ready {
             self.publish(pod, pod.id.as_str(), EventKind::Stopped);
@@ -493,7 +509,11 @@ impl Runtime {
             .ok()
             .filter(|it| *it > 0)
             .map_or(Duration::MAX, Duration::from_secs);
-        detached(async move {
+        // With any other code, the kubelet would not count the probe as failed.
+        let timed_out =
+            move || Status::deadline_exceeded(format!("the command timed out after {} s", timeout.as_secs()));
+        let run = detached(async move {
+            let begun = Instant::now();
             let processes = &self.engine.pods.processes;
             let exec = processes.create(&id, spec).await.map_err(error::engine)?;
             let attachment = processes.start(&exec, ExecStart::Attached { console_size: None }).await;
@@ -516,13 +536,15 @@ impl Runtime {
                 output.exit_code = processes.wait(&exec).await.map_err(error::engine)?;
                 Result::Ok(output)
             };
-            tokio::time::timeout(timeout, collect).await.unwrap_or_else(|_| {
-                processes.kill(&exec);
-                // With any other code, the kubelet would not count the probe as failed.
-                Err(Status::deadline_exceeded(format!("the command timed out after {} s", timeout.as_secs())))
-            })
-        })
-        .await
+            tokio::time::timeout(timeout.saturating_sub(begun.elapsed()), collect).await.unwrap_or_else(
+                |_| {
+                    processes.kill(&exec);
+                    Err(timed_out())
+                },
+            )
+        });
+        // Even starting the command can hang, in a sandbox that does. It is killed once it has started.
+        tokio::time::timeout(timeout, run).await.unwrap_or_else(|_| Err(timed_out()))
     }
 
     pub async fn container_usage(

@@ -604,7 +604,7 @@ pub fn run_poststart(spec: &Spec, state: &State) -> Result<()> {
 /// Runs all poststop hooks, printing any failures to stderr.
 fn run_poststop(hooks: Option<&Vec<Hook>>, state: &State) {
     for error in hooks::run_all("poststop", hooks.map(Vec::as_slice).unwrap_or_default(), state) {
-        eprintln!("gantry-runtime: {}", gantry_model::error::chain(&error));
+        crate::log::to_stderr(&gantry_model::error::chain(&error));
     }
 }
 

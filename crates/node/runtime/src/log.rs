@@ -64,7 +64,7 @@ pub fn begin(log: Log) -> Result<()> {
 
 /// Logs a fatal error to both stderr and the log file.
 pub fn error(message: &str) {
-    eprintln!("gantry-runtime: {message}");
+    to_stderr(message);
     write("error", message);
 }
 
@@ -72,7 +72,7 @@ pub fn error(message: &str) {
 pub fn warning(message: &str) {
     match LOG.get().and_then(|(_, file)| file.as_ref()) {
         Some(_) => write("warning", message),
-        None => eprintln!("gantry-runtime: warning: {message}"),
+        None => to_stderr(&format!("warning: {message}")),
     }
 }
 
@@ -83,6 +83,11 @@ pub fn debug(message: impl FnOnce() -> String) {
         Some(_) => write("debug", &message()),
         None => eprint!("{}", line(log.format, "debug", &message(), &crate::clock::now())),
     }
+}
+
+/// Unlike `eprintln!`, does not panic if the disk is full. A monitor must still report its container's exit.
+pub fn to_stderr(message: &str) {
+    let _ = writeln!(std::io::stderr(), "gantry-runtime: {message}");
 }
 
 fn write(level: &str, message: &str) {

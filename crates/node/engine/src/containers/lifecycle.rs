@@ -13,9 +13,12 @@ use crate::request::{Exit, RemoveOptions};
 use crate::run::{LaunchedRun, Run, lost, read_exit};
 use crate::signal;
 use crate::view::HealthStatus;
+use gantry_linux::process::output_within;
 use gantry_model::container::ContainerStatus;
 use gantry_runtime::monitor::ExitStatus;
+use gantry_runtime::monitor::RuntimeChoice;
 use jiff::Timestamp;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::UnixStream;
@@ -24,6 +27,8 @@ use tokio_util::sync::CancellationToken;
 /// The exit code that Docker reports if the host went down while a container was running, so that the real
 /// exit code is unknown.
 pub(crate) const UNKNOWN_EXIT_CODE: i32 = 255;
+
+const RUNTIME_DELETE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 impl Containers {
     /// Runs a container operation in a separate task, so that the operation finishes even if the client
@@ -255,7 +260,15 @@ impl Containers {
         }
         let path = self.cgroup_of(container);
         let scope = container.record().scope().cloned();
+        let (runtime, id) =
+            (self.context.runtime_choice(&container.record().spec.runtime), container.id.clone());
         let done = blocking("killing a container", move || {
+            // In a shared sandbox, only the runtime can end the container. It may not know it any more.
+            if let Ok(RuntimeChoice::External { path, root, .. }) = runtime {
+                let mut delete = Command::new(path);
+                delete.arg("--root").arg(root).args(["delete", "--force", id.as_str()]).stdin(Stdio::null());
+                let _ = output_within(&mut delete, RUNTIME_DELETE_TIMEOUT);
+            }
             let cgroup = devices::cgroup(&path)?;
             cgroup
                 .kill_all()

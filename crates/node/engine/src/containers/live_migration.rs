@@ -360,7 +360,7 @@ impl Containers {
 
     /// Creates an empty directory for CRIU's checkpoint images. Only root can access the directory, because
     /// the images contain process memory, which can include secrets.
-    pub(super) fn fresh_images(&self, record: &Record) -> Result<PathBuf> {
+    fn fresh_images(&self, record: &Record) -> Result<PathBuf> {
         let images = self.images_of(record);
         self.context.discard(&images)?;
         DirBuilder::new().mode(0o700).create(&images).map_err(io("create directory", &images))?;

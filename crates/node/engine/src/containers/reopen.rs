@@ -112,6 +112,16 @@ impl Containers {
             }
             return;
         }
+        // An interrupted checkpoint has left the container's memory on disk.
+        if container.is_in_pod
+            && let Err(error) = self.context.discard(&self.checkpoint_dir(container))
+        {
+            tracing::warn!(
+                container = container.id.short(),
+                error = error.full_message(),
+                "failed to remove a partial checkpoint"
+            );
+        }
         let dir = self.context.run_dir(&container.id);
         let ran = matches!(was, ContainerStatus::Running | ContainerStatus::Paused);
         if let Some(launched) = run::find(&dir).await {

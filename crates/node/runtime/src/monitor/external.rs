@@ -121,12 +121,19 @@ impl External {
         )
     }
 
-    /// Kills the process of [`Self::exec`] inside a sandbox, which outlives the host process that represents
-    /// it.
+    /// Kills the process of [`Self::exec`] inside a sandbox, and its descendants. They outlive the host process
+    /// that represents them.
     pub fn kill_in_sandbox(&self, container: &str) {
-        if let Ok(pid) = fs::read_to_string(self.dir.join(SANDBOX_PID_FILE)) {
+        let Ok(pid) = fs::read_to_string(self.dir.join(SANDBOX_PID_FILE)) else { return };
+        let table = self.command().args(["ps", container]).output().map(|it| it.stdout).unwrap_or_default();
+        let table = String::from_utf8_lossy(&table);
+        // The columns start with UID, PID and PPID.
+        let rows: Vec<Vec<&str>> = table.lines().map(|row| row.split_whitespace().collect()).collect();
+        let mut doomed = vec![pid.trim()];
+        while let Some(parent) = doomed.pop() {
             // The process or its container may have exited.
-            let _ = self.simple("kill", &["--pid", pid.trim(), container, "KILL"], succeeds);
+            let _ = self.simple("kill", &["--pid", parent, container, "KILL"], succeeds);
+            doomed.extend(rows.iter().filter(|row| row.get(2) == Some(&parent)).map(|row| row[1]));
         }
     }
 

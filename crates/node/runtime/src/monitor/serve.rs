@@ -520,7 +520,7 @@ impl Monitor {
         let write = if is_heard { atomic_file::write } else { atomic_file::write_durably };
         if let Err(error) = written.and_then(|bytes| write(&path, &bytes)) {
             // Clients still receive the exit frame. The error can only be logged to monitor.log.
-            eprintln!("gantry-runtime: failed to write {}: {error}", path.display());
+            crate::log::to_stderr(&format!("failed to write {}: {error}", path.display()));
         }
     }
 
