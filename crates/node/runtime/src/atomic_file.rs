@@ -22,6 +22,16 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     }
 }
 
+/// Sets aside one block for the next write of `path`, which then succeeds even if the file system has filled
+/// up.
+///
+/// # Errors
+///
+/// Fails if the temporary sibling cannot be written.
+pub fn reserve(path: &Path) -> io::Result<()> {
+    fs::write(path.with_extension("tmp"), b"\n")
+}
+
 /// Atomically creates or replaces a file and syncs it, so that it survives a power failure.
 ///
 /// # Errors

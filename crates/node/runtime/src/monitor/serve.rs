@@ -83,6 +83,9 @@ pub fn run(dir: &Path, start: Start) -> Result<i32> {
     };
     // The container already has its own score. Lowering ours requires privileges, so ignore failures.
     let _ = init::set_oom_score(std::process::id().cast_signed(), OOM_SCORE);
+    // Without a connected engine, this file is the only record of the exit. If it fails now, it may work
+    // then.
+    let _ = atomic_file::reserve(&dir.join(EXIT_FILE));
     report(&Report::Created { pid: target.pid() });
     let log = Log::open(&config);
     let started_at = String::new();

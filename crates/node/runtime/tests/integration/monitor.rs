@@ -54,6 +54,22 @@ fn without_an_order_the_container_is_undone() {
 }
 
 #[test]
+fn the_exit_code_is_recorded_on_a_full_file_system() {
+    let sandbox = Sandbox::script("exit 42");
+    let dir = sandbox.path("m");
+    fs::create_dir(&dir).unwrap();
+    rustix::mount::mount("tmpfs", &dir, "tmpfs", rustix::mount::MountFlags::empty(), c"size=64k").unwrap();
+    let mut monitor = sandbox.monitor("m", &sandbox.monitor_config());
+    monitor.created();
+    fs::write(dir.join("filler"), vec![0; 1 << 20]).unwrap_err();
+    monitor.start();
+    monitor.child.ended();
+    let status = ExitStatus::read(&dir);
+    rustix::mount::unmount(&dir, rustix::mount::UnmountFlags::DETACH).unwrap();
+    assert_eq!(status.unwrap().map(|status| status.exit_code), Some(42));
+}
+
+#[test]
 fn failures_are_reported_with_their_chain_and_code() {
     let sandbox = Sandbox::new(&["/nope"]);
     let mut monitor = sandbox.monitor("m", &sandbox.monitor_config());
