@@ -44,6 +44,7 @@ mod generic_resource;
 pub mod handover;
 pub mod http_ingress;
 pub mod id;
+pub mod image_transfer;
 pub mod ingress_config;
 pub mod job;
 pub mod json;

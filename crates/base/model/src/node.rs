@@ -115,6 +115,12 @@ impl Node {
         self.spec.labels.get(RESERVE_LABEL).is_some_and(|value| value != "false")
     }
 
+    /// Returns the value of the label `zone`. Nodes in one zone are close to each other, and may fail
+    /// together.
+    pub fn zone(&self) -> Option<&str> {
+        self.spec.labels.get("zone").map(String::as_str)
+    }
+
     /// Returns how many bytes volumes may reserve on the node, or `None` if that is unknown.
     pub fn disk_bytes(&self) -> Option<i64> {
         let set = self.spec.labels.get(DISK_LABEL).and_then(|text| crate::size::parse(text).ok());

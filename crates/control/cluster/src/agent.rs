@@ -15,6 +15,7 @@
 mod cluster_volumes;
 pub mod disk;
 mod heartbeat;
+mod images;
 pub mod lease;
 pub mod logs;
 pub mod networks;
@@ -26,7 +27,7 @@ mod volumes;
 pub mod worker;
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::executor::Executor;
+use crate::executor::{Executor, TrackerClient};
 use crate::identity::keystore::Keystore;
 use crate::identity::tls::Credentials;
 use crate::manager::dispatcher::AttachCall;
@@ -108,6 +109,9 @@ struct Shared {
     addresses: watch::Sender<NodeAddresses>,
     link: watch::Sender<ConnectionState>,
     reports: Arc<Reports>,
+    tracker: TrackerClient,
+    /// Signaled when the image tracker has a new request.
+    image_request: tokio::sync::Notify,
     /// Volume inventory last reported to the managers.
     reported_volumes: tokio::sync::Mutex<Option<(Inventory, VolumeSizes)>>,
     disk: Arc<tokio::sync::Mutex<disk::Disk>>,
@@ -160,6 +164,8 @@ impl Agent {
             addresses: watch::Sender::new(config.addresses.clone()),
             link: watch::Sender::default(),
             reports: Arc::new(Reports::new(saved.map(|saved| saved.statuses).unwrap_or_default())),
+            tracker: TrackerClient::new(config.credentials.clone(), config.calls.clone()),
+            image_request: tokio::sync::Notify::new(),
             reported_volumes: tokio::sync::Mutex::default(),
             disk: Arc::default(),
             stop: CancellationToken::new(),
@@ -167,13 +173,20 @@ impl Agent {
             config,
         };
         let agent = Self { shared: Arc::new(shared) };
+        agent.shared.config.executor.set_image_tracker(Some(agent.tracker().clone()));
         let tasks = &agent.shared.tasks;
+        tasks.spawn(gantry_task::boxed(images::run(agent.clone())));
         tasks.spawn(gantry_task::boxed(worker::run(agent.clone())));
         tasks.spawn(gantry_task::boxed(networks::run(agent.clone())));
         tasks.spawn(gantry_task::boxed(disk::keep(agent.clone())));
         tasks.spawn(gantry_task::boxed(logs::sweep(agent.clone())));
         tasks.spawn(gantry_task::boxed(session::run(agent.clone())));
         Ok(agent)
+    }
+
+    /// Returns the client of the leader's image tracker.
+    pub fn tracker(&self) -> &TrackerClient {
+        &self.shared.tracker
     }
 
     /// Subscribes to this node's desired role, which is `None` until the managers send it.

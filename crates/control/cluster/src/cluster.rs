@@ -12,10 +12,12 @@ pub mod write;
 use crate::backend::LogState;
 use crate::config::{LocalInfo, LocalNodeState};
 use crate::error::{Error, Result};
-use crate::executor::ImageSource;
+use crate::executor::TrackerClient;
 use crate::manager::Manager;
 use crate::manager::events::ClusterEvent;
+use crate::manager::images::Call;
 use crate::node::{ClusterConfig, Layout, Node, Settings};
+use gantry_model::image_transfer::DistributedImage;
 use gantry_model::node::NodeRole;
 use gantry_planner::usage::{self, Descriptions, Scope};
 use gantry_planner::{State, cluster_volume};
@@ -170,13 +172,44 @@ impl Cluster {
         }
     }
 
-    /// Returns a client for fetching images that only the managers have.
+    /// Returns the client of the leader's image tracker.
     ///
     /// # Errors
     ///
     /// Fails if this node is not an active cluster member.
-    pub fn image_source(&self) -> Result<ImageSource> {
-        Ok(ImageSource::new(self.inside()?.agent().calls().clone()))
+    pub fn image_tracker(&self) -> Result<TrackerClient> {
+        Ok(self.inside()?.agent().tracker().clone())
+    }
+
+    /// Lets a node fetch the images of a one-off container from other nodes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not a manager, or the leader does not answer.
+    pub async fn grant_images(
+        &self,
+        node: gantry_model::id::NodeId,
+        spec: gantry_model::service::ContainerSpec,
+    ) -> Result<()> {
+        self.image_tracker()?.call(&Call::Grant { node, spec: Box::new(spec) }).await
+    }
+
+    /// Describes the images that services and rollbacks need, or only those that an application runs now.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node is not a manager, or the leader does not answer.
+    pub async fn distributed_images(&self, application: Option<String>) -> Result<Vec<DistributedImage>> {
+        self.image_tracker()?.call(&Call::Status { application }).await
+    }
+
+    /// Like [`Self::distributed_images`] on the leader. Returns nothing on other nodes.
+    pub fn known_distributed_images(&self) -> Vec<DistributedImage> {
+        self.manager()
+            .ok()
+            .filter(|_| self.is_leader())
+            .map(|manager| manager.image_status(None))
+            .unwrap_or_default()
     }
 
     /// Returns this manager's local copy of the cluster state without waiting. The copy may be stale. If this

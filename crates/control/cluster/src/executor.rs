@@ -15,20 +15,18 @@
 //! called again after a daemon restart.
 
 mod move_client;
+mod tracker_client;
 
 pub use crate::rpc::stream::NodeStream;
 pub use move_client::MoveClient;
+pub use tracker_client::TrackerClient;
 
 use crate::error::{Error, Result};
-use crate::proto::ImageRequest;
-use crate::proto::images_client::ImagesClient;
-use crate::rpc::dial::MAX_MESSAGE_BYTES;
-use crate::rpc::leader::LeaderClient;
 use crate::rpc::stream::StreamHandler;
-use futures_util::StreamExt;
 use gantry_model::cluster_volume::{CsiArguments, CsiOperation, CsiOutcome};
 use gantry_model::http_ingress::{CERTIFICATE_LABEL, CHALLENGE_LABEL, HttpIngressService, application};
 use gantry_model::id::{NodeId, ServiceId, TaskId};
+use gantry_model::image_transfer::Transfer;
 use gantry_model::ingress_config::IngressConfig;
 use gantry_model::job::RunId;
 use gantry_model::load::ServiceLoad;
@@ -36,6 +34,7 @@ use gantry_model::network::Network;
 use gantry_model::node::{Connectivity, NodeDescription};
 use gantry_model::overlay::{OverlayState, Transport};
 use gantry_model::secret::{Config, Secret};
+use gantry_model::service::ContainerSpec;
 use gantry_model::shared::Shared;
 use gantry_model::task::TaskCondition;
 use gantry_model::task::{Task, TaskContainerStatus, TaskState};
@@ -44,6 +43,7 @@ use gantry_model::volume_move::MoveAssignment;
 use gantry_model::volume_standby::StandbyAssignment;
 use gantry_planner::Assignment;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
@@ -80,19 +80,32 @@ pub trait Executor: Send + Sync + 'static {
     /// changes. The next call to [`Executor::follow_overlay`] applies the configuration.
     async fn learn_http_ingress(&self, _front: HttpIngressUpdate) {}
 
-    /// Returns a controller for `task`. Does not create a container or any other resource. The controller
-    /// uses `images` to fetch images that are not in any registry.
-    fn controller(&self, task: TaskContext, images: ImageSource) -> Arc<dyn TaskController>;
+    /// Returns a controller for `task`. Does not create a container or any other resource.
+    fn controller(&self, task: TaskContext) -> Arc<dyn TaskController>;
 
-    /// Exports a local image as an archive to send to another node. The image in the archive is tagged
-    /// `name`. `known` lists the chain IDs of the layers that the receiving node already has.
-    async fn export_image(
-        &self,
-        id: &str,
-        _name: &str,
-        _known: Vec<String>,
-    ) -> Result<ImageArchive, TaskError> {
-        Err(Error::not_found(format!("no such image: {id}")).into())
+    /// Sets the client through which the node exchanges images. Called before the first task is prepared, and
+    /// with `None` when the node leaves the cluster.
+    fn set_image_tracker(&self, _tracker: Option<TrackerClient>) {}
+
+    /// Subscribes to changes of [`Executor::images`], and to the start and end of transfers. With `None`, the
+    /// node reports nothing to the tracker.
+    fn watch_images(&self) -> Option<watch::Receiver<()>> {
+        None
+    }
+
+    /// Returns the [keys](gantry_model::image_transfer) of the node's images.
+    fn images(&self) -> BTreeSet<String> {
+        BTreeSet::new()
+    }
+
+    /// Returns the images that the node is receiving.
+    fn image_transfers(&self) -> Vec<Transfer> {
+        Vec::new()
+    }
+
+    /// Pulls a spec's images as for a task. The future may be dropped.
+    async fn ensure_images(&self, _spec: &ContainerSpec) -> Result<(), TaskError> {
+        Ok(())
     }
 
     /// Serves this node's API on a connection tunneled through a manager.
@@ -258,51 +271,6 @@ impl HttpIngressUpdate {
             certificates: certificates.cloned().collect(),
             challenges: challenges.cloned().collect(),
         }
-    }
-}
-
-/// An image archive as a stream of chunks. An error ends the stream.
-pub type ImageArchive = Pin<Box<dyn futures_util::Stream<Item = std::io::Result<bytes::Bytes>> + Send>>;
-
-/// Client for fetching images from manager nodes.
-#[derive(Clone)]
-pub struct ImageSource {
-    calls: Option<LeaderClient>,
-}
-
-impl ImageSource {
-    pub(crate) fn new(calls: LeaderClient) -> Self {
-        Self { calls: Some(calls) }
-    }
-
-    /// Returns an `ImageSource` that provides no images, for use in executor tests.
-    pub fn none() -> Self {
-        Self { calls: None }
-    }
-
-    /// Fetches an image from the first manager that has it, omitting layers whose chain IDs are in `layers`.
-    ///
-    /// # Errors
-    ///
-    /// Fails if no reachable manager provides the image.
-    pub async fn fetch(&self, id: &str, name: &str, layers: Vec<String>) -> Result<ImageArchive> {
-        let missing = || Error::not_found(format!("no such image: {id}"));
-        let calls = self.calls.as_ref().ok_or_else(missing)?;
-        let request = ImageRequest { id: id.to_owned(), name: name.to_owned(), layers };
-        let answer = calls.ask_each(|channel| {
-            let request = request.clone();
-            async move {
-                let client = ImagesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-                let mut parts = { client }.fetch(request).await?.into_inner();
-                // The first message indicates whether the manager has the image.
-                let first = parts.message().await?;
-                Ok((first, parts))
-            }
-        });
-        let (first, parts) = answer.await?;
-        let first = futures_util::stream::iter(first.map(Ok)).chain(parts);
-        let bytes = first.map(|part| part.map(|part| part.data.into()).map_err(std::io::Error::other));
-        Ok(Box::pin(bytes))
     }
 }
 

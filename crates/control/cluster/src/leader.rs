@@ -2,6 +2,7 @@
 
 mod autoscaler;
 mod ca_rotation;
+mod images;
 mod members;
 mod nodes;
 mod notify;
@@ -18,7 +19,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Registers the built-in controllers.
 pub fn register(controllers: &Controllers) {
-    controllers.register(|_| placement::Placement::default());
+    controllers.register(placement::Placement::new);
+    controllers.register(|_| images::ImageCopies);
     controllers.register(nodes::NodeHealth::new);
     controllers.register(notify::Notifier::new);
     controllers.register(autoscaler::Autoscalers::new);
@@ -51,6 +53,7 @@ pub async fn run(manager: Manager, controllers: Controllers) {
         controllers.run(Term::new(manager.clone()), term_end(&manager)).await;
         manager.sessions.close_all();
         manager.assignments.clear();
+        manager.images.clear();
         manager.store.clocks().clear();
         if stopped.is_cancelled() {
             return;

@@ -86,8 +86,8 @@ pub use config::{
 };
 pub use error::{Error, ErrorKind, Result};
 pub use executor::{
-    Adopted, Executor, HttpIngressUpdate, ImageSource, LogChunk, LogMessage, LogMessages, LogOptions,
-    LogSource, LogStream, MoveClient, NodeStream, TaskContext, TaskController, TaskError, TaskExit,
+    Adopted, Executor, HttpIngressUpdate, LogChunk, LogMessage, LogMessages, LogOptions, LogSource,
+    LogStream, MoveClient, NodeStream, TaskContext, TaskController, TaskError, TaskExit, TrackerClient,
     async_trait,
 };
 pub use gantry_model::store::{ManagerInfo, Recovery, RepairRequest, RestoreRequest, StoreInfo, StoreSpec};

@@ -71,6 +71,8 @@ pub struct Manager {
     pub sessions: Arc<Sessions>,
     /// Computes the per-node assignments.
     pub assignments: Arc<Assignments>,
+    /// Knows which nodes have which images, while this node is the leader.
+    pub images: Arc<images::ImageTracker>,
     /// Timeouts and intervals.
     pub timing: Timing,
     /// The local node's executor.
@@ -102,7 +104,7 @@ pub struct ManagerConfig {
     pub dialer: Dialer,
     /// Timeouts and intervals.
     pub timing: Timing,
-    /// The local node's executor, which provides its images.
+    /// The local node's executor, which takes the streams of other nodes.
     pub executor: Arc<dyn Executor>,
     /// Channel on which cluster events are published.
     pub events: tokio::sync::broadcast::Sender<events::ClusterEvent>,
@@ -123,6 +125,7 @@ impl Manager {
                 dialer: config.dialer,
                 sessions: Arc::new(Sessions::default()),
                 assignments: Arc::default(),
+                images: Arc::default(),
                 timing: config.timing,
                 executor: Arc::clone(&config.executor),
                 invitations: Arc::default(),
@@ -181,10 +184,7 @@ impl Manager {
             .add_service(raft)
             .add_service(control)
             .add_service(dispatcher)
-            .add_service(proto::images_server::ImagesServer::new(images::ImagesService::new(
-                self.clone(),
-                executor,
-            )))
+            .add_service(proto::images_server::ImagesServer::new(images::ImagesService(self.clone())))
             .add_service(proto::tunnels_server::TunnelsServer::new(tunnels::TunnelsService::new(
                 self.clone(),
             )))

@@ -11,21 +11,18 @@ use crate::pull::Puller;
 use crate::{OwnNetworks, RunLogs, cluster_volumes, find, functions, handover, hooks, tcp_sockets};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use gantry_cluster::executor::{
-    Adopted, ImageSource, TaskContext, TaskController, TaskError, TaskExit, async_trait,
-};
+use gantry_cluster::executor::{Adopted, TaskContext, TaskController, TaskError, TaskExit, async_trait};
 use gantry_compose::application::LABEL_PROJECT;
 use gantry_engine::{
     ContainerView, CreateRequest, Engine, ErrorKind, HealthStatus, RemoveOptions, WaitCondition,
 };
 use gantry_model::container::MountSource;
 use gantry_model::container::{ContainerStatus, IpcMode, NetworkMode, PidMode, Port};
-use gantry_model::digest::Digest;
 use gantry_model::error::chain;
 use gantry_model::function::Function;
 use gantry_model::id::ContainerId;
 use gantry_model::overlay::Transport;
-use gantry_model::service::{ContainerSpec, Hooks, Lifecycle, PullPolicy, RestartCondition};
+use gantry_model::service::{ContainerSpec, Hooks, Lifecycle, RestartCondition};
 use gantry_model::task::{TaskCondition, TaskContainerStatus};
 use gantry_router::HttpIngress;
 use gantry_telemetry::span::{self, SpanContext, step};
@@ -36,45 +33,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-
-/// Sources for a task's images.
-pub(crate) struct Images {
-    /// Pulls from registries.
-    pub puller: Arc<Puller>,
-    /// Fetches images that are not in any registry from manager nodes.
-    pub source: ImageSource,
-}
-
-impl Images {
-    /// Ensures that the spec's image is available locally.
-    pub(crate) async fn ensure(&self, spec: &ContainerSpec) -> Result<(), TaskError> {
-        let policy = spec.pull_policy.unwrap_or_default();
-        if spec.image_id.is_empty() {
-            return Ok(self.puller.ensure(&spec.image, policy, spec.pull_auth.as_ref()).await?);
-        }
-        self.fetch(&spec.image_id, &spec.image).await
-    }
-
-    /// Ensures that the image of a mount or an init container is available locally. Images referenced by ID
-    /// are fetched from a manager.
-    pub(crate) async fn ensure_mounted(&self, image: &str, spec: &ContainerSpec) -> Result<(), TaskError> {
-        if Digest::parse(image).is_ok() {
-            return self.fetch(image, "").await;
-        }
-        let policy =
-            spec.pull_policy.filter(|policy| *policy == PullPolicy::Never).unwrap_or(PullPolicy::Missing);
-        // The service's credentials only apply to its main image's registry.
-        Ok(self.puller.ensure(image, policy, None).await?)
-    }
-
-    /// If the image is not on this node, fetches the image from a manager. If `name` is not empty, the
-    /// fetched image is tagged with `name`.
-    async fn fetch(&self, id: &str, name: &str) -> Result<(), TaskError> {
-        let fetched = self.puller.ensure_local(id, |layers| self.source.fetch(id, name, layers)).await;
-        let name = if name.is_empty() { id } else { name };
-        fetched.map_err(|source| Failure::NoImage { name: name.to_owned(), source }.into())
-    }
-}
 
 /// How long to wait for a container to listen on its ports.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -91,7 +49,7 @@ const MAX_NAME_ATTEMPTS: u32 = 7;
 /// Controller for one task's container.
 pub(crate) struct Controller {
     engine: Engine,
-    images: Images,
+    images: Arc<Puller>,
     own_networks: OwnNetworks,
     http_ingress: Arc<HttpIngress>,
     run_logs: RunLogs,
@@ -144,7 +102,7 @@ pub(crate) fn colocated_container(engine: &Engine, service: &str, slot: u64) -> 
 impl Controller {
     pub(crate) fn new(
         engine: Engine,
-        images: Images,
+        images: Arc<Puller>,
         own_networks: OwnNetworks,
         http_ingress: Arc<HttpIngress>,
         run_logs: RunLogs,
@@ -581,7 +539,7 @@ impl Controller {
     async fn make(&self) -> Result<(), TaskError> {
         let spec = self.spec().ok_or_else(|| Failure::NoSpec(self.context.task.id.clone()))?;
         self.check_volumes().await?;
-        self.images.ensure(spec).await?;
+        self.images.ensure_main(spec).await?;
         for image in Vec::from_iter(spec.init_images()) {
             self.images.ensure_mounted(image, spec).await?;
         }

@@ -1,6 +1,5 @@
 //! Task failures other than engine errors. Messages prefixed with `task:` follow SwarmKit.
 
-use crate::pull::PullError;
 use gantry_linux::root::RootError;
 use gantry_model::error::chain;
 use gantry_model::handover::HandoverTrigger;
@@ -14,8 +13,6 @@ use std::time::Duration;
 pub(crate) enum Failure {
     #[error("task {0} has no container spec")]
     NoSpec(TaskId),
-    #[error("image {name} was not found on this node or on any manager")]
-    NoImage { name: String, source: PullError },
     #[error("failed to create network {name} on this node")]
     Network { name: String, source: NetworkError },
     #[error("container:{name} {reason}")]

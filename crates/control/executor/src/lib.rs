@@ -5,7 +5,8 @@
 //!
 //! - `container` converts a task into a container create request, without I/O.
 //! - `controller` manages one task's container, and `hooks` runs its post-start and pre-stop hooks.
-//! - [`pull`] obtains images, and [`attachments`] connects standalone containers to cluster networks.
+//! - [`pull`] obtains images, and `peers` exchanges them with other nodes.
+//! - [`attachments`] connects standalone containers to cluster networks.
 //! - `describe` and [`generic_resources`] build the node description.
 //! - `resident_job` calls the warm containers of jobs, and `run_logs` retains the output of runs.
 //! - `functions` starts a container for each invocation of a function.
@@ -49,6 +50,7 @@ mod http_ingress;
 mod init_containers;
 mod one_off;
 mod operation;
+mod peers;
 mod preflight;
 pub mod pull;
 mod resident_job;
@@ -60,18 +62,19 @@ mod volume_moves;
 mod volume_standbys;
 
 use crate::pull::Puller;
-use controller::{Controller, Images};
+use controller::Controller;
 use failure::Failure;
 use futures_util::StreamExt;
 use gantry_cluster::executor::{
-    Executor, HttpIngressUpdate, ImageArchive, ImageSource, LogChunk, LogOptions, LogSource, LogStream,
-    MoveClient, NodeStream, TaskContext, TaskController, TaskError, async_trait,
+    Executor, HttpIngressUpdate, LogChunk, LogOptions, LogSource, LogStream, MoveClient, NodeStream,
+    TaskContext, TaskController, TaskError, TrackerClient, async_trait,
 };
 use gantry_engine::{ContainerView, CreateRequest, Engine, RemoveOptions, StdStream};
 use gantry_model::cluster_volume::{CsiArguments, CsiOperation, CsiOutcome};
 use gantry_model::container::ContainerStatus;
 use gantry_model::error::chain;
 use gantry_model::id::{NodeId, TaskId};
+use gantry_model::image_transfer::Transfer;
 use gantry_model::job::RunId;
 use gantry_model::load::ServiceLoad;
 use gantry_model::network::Network;
@@ -85,12 +88,11 @@ use gantry_model::volume_standby::StandbyAssignment;
 use gantry_network::Networks;
 use gantry_router::HttpIngress;
 use parking_lot::RwLock;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, watch};
-use tokio_stream::wrappers::ReceiverStream;
 use volume_moves::VolumeMoves;
 use volume_standbys::Standbys;
 
@@ -120,25 +122,6 @@ pub fn single(
     let company = |name: &str| controller::colocated_container(engine, name, 1);
     let socket = engine.config().api_socket.as_deref();
     one_off::request(service, asked, data, hostname, socket, company).map_err(TaskError::from)
-}
-
-/// Pulls a container's image and its mounted images in the same way as for a task.
-///
-/// # Errors
-///
-/// Fails if an image is available from neither a registry nor a manager.
-pub async fn ensure_images(
-    puller: Arc<Puller>,
-    source: ImageSource,
-    spec: &ContainerSpec,
-) -> Result<(), TaskError> {
-    let images = Images { puller, source };
-    images.ensure(spec).await?;
-    let mounted: Vec<&str> = spec.mounted_images().collect();
-    for name in mounted {
-        images.ensure_mounted(name, spec).await?;
-    }
-    Ok(())
 }
 
 /// The [`Executor`] that runs tasks on the local engine.
@@ -287,7 +270,7 @@ impl Executor for NodeExecutor {
         }
     }
 
-    fn controller(&self, task: TaskContext, images: ImageSource) -> Arc<dyn TaskController> {
+    fn controller(&self, task: TaskContext) -> Arc<dyn TaskController> {
         let (engine, run_logs) = (self.engine.clone(), self.run_logs.clone());
         if let Some(call) = task.task.call().cloned() {
             return Arc::new(resident_job::CallController::new(engine, run_logs, task.task, call));
@@ -298,19 +281,28 @@ impl Executor for NodeExecutor {
             return Arc::new(operation::OperationController { engine, slot: task.task.slot, operation });
         }
         let own = OwnNetworks { networks: Arc::clone(&self.networks), known: Arc::clone(&self.own_networks) };
-        let images = Images { puller: Arc::clone(&self.puller), source: images };
+        let images = Arc::clone(&self.puller);
         Arc::new(Controller::new(engine, images, own, Arc::clone(&self.http_ingress), run_logs, task))
     }
 
-    async fn export_image(
-        &self,
-        id: &str,
-        name: &str,
-        known: Vec<String>,
-    ) -> Result<ImageArchive, TaskError> {
-        let (puller, id, name) = (Arc::clone(&self.puller), id.to_owned(), name.to_owned());
-        let archive = gantry_task::spawn_blocking(move || puller.export(&id, &name, &known)).await??;
-        Ok(ReceiverStream::new(archive).boxed())
+    fn set_image_tracker(&self, tracker: Option<TrackerClient>) {
+        self.puller.set_tracker(tracker);
+    }
+
+    fn watch_images(&self) -> Option<watch::Receiver<()>> {
+        Some(self.puller.store().watch())
+    }
+
+    fn images(&self) -> BTreeSet<String> {
+        self.puller.store().image_keys()
+    }
+
+    fn image_transfers(&self) -> Vec<Transfer> {
+        self.puller.store().transfers()
+    }
+
+    async fn ensure_images(&self, spec: &ContainerSpec) -> Result<(), TaskError> {
+        Ok(self.puller.ensure_all(spec).await?)
     }
 
     async fn serve_api(&self, client: UnixStream) {
@@ -323,6 +315,8 @@ impl Executor for NodeExecutor {
             gantry_task::spawn(self.volume_moves.clone().serve(stream));
         } else if stream.service() == volume_standbys::STREAM_SERVICE {
             gantry_task::spawn(self.standbys.clone().serve(stream));
+        } else if stream.service() == peers::STREAM_SERVICE {
+            self.puller.serve(stream);
         }
     }
 

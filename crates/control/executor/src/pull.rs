@@ -1,22 +1,21 @@
 //! Image pulls for tasks: pull policy, registry credentials and fallback to local images.
 
-use bytes::Bytes;
+use crate::peers::ClusterPeers;
 use gantry_api::auth::AuthConfig;
 use gantry_api::auth::decode_auth;
-use gantry_cluster::executor::ImageArchive;
-use gantry_images::{Image, LayerFormat, PullOptions, Registries, RegistryAuth, Store};
-use gantry_model::digest::Digest;
+use gantry_cluster::{NodeStream, TrackerClient};
+use gantry_images::p2p::Peers;
+use gantry_images::{Image, Locks, PullOptions, Registries, RegistryAuth, Store};
+use gantry_model::digest::{Digest, ImageId};
 use gantry_model::error::chain;
 use gantry_model::pull_auth::PullAuth;
 use gantry_model::reference::{InvalidReference, Reference, registry_at};
-use gantry_model::service::PullPolicy;
+use gantry_model::service::{ContainerSpec, PullPolicy};
 use gantry_telemetry::span::{self, step};
 use jiff::Timestamp;
-use std::io;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc::Receiver;
-use tokio_util::io::{StreamReader, SyncIoBridge};
 
 /// Pull timeout when a usable local image exists.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,15 +35,19 @@ pub enum PullError {
     /// Refreshing an existing local image timed out.
     #[error("the registry did not respond within {} s", REGISTRY_TIMEOUT.as_secs())]
     Slow,
-    /// No manager could provide the image.
-    #[error(transparent)]
-    Manager(#[from] gantry_cluster::Error),
-    /// The archive from the manager did not contain the requested image.
-    #[error("the archive sent by the manager does not contain the requested image")]
-    OtherImage,
-    /// Loading was interrupted by daemon shutdown.
-    #[error("failed to load the image")]
-    Interrupted(#[from] tokio::task::JoinError),
+    /// The image belongs to other tenants.
+    #[error(
+        "image {0} was pulled with another service's credentials; name it by its repository, and use --with-registry-auth"
+    )]
+    Private(String),
+    /// An image that no registry has could not be fetched from another node.
+    #[error("image {name} is not on this node")]
+    Missing {
+        /// The image's name, or else its ID.
+        name: String,
+        /// The cause.
+        source: Box<gantry_images::Error>,
+    },
 }
 
 impl From<gantry_images::Error> for PullError {
@@ -57,14 +60,37 @@ impl From<gantry_images::Error> for PullError {
 pub struct Puller {
     images: Arc<Store>,
     registries: Arc<Registries>,
-    /// Serializes fetches from other nodes, so that concurrent tasks do not download the same image.
-    fetching: tokio::sync::Mutex<()>,
+    /// The other nodes, while this node is in a cluster.
+    peers: Mutex<Option<Arc<ClusterPeers>>>,
+    /// A lock for each missing image, by the digest of its name, so that tasks share one pull.
+    pulling: Locks<tokio::sync::Mutex<()>>,
 }
 
 impl Puller {
     /// Creates a puller that stores images in `images`.
     pub fn new(images: Arc<Store>, registries: Registries) -> Self {
-        Self { images, registries: Arc::new(registries), fetching: tokio::sync::Mutex::default() }
+        Self { images, registries: Arc::new(registries), peers: Mutex::default(), pulling: Locks::default() }
+    }
+
+    pub(crate) fn store(&self) -> &Store {
+        &self.images
+    }
+
+    pub(crate) fn set_tracker(&self, tracker: Option<TrackerClient>) {
+        *self.peers.lock() = tracker.map(|tracker| Arc::new(ClusterPeers(tracker)));
+    }
+
+    /// Answers another node's request for an image, in the background.
+    pub(crate) fn serve(&self, stream: NodeStream) {
+        let peers = self.peers.lock().clone();
+        if let Some(peers) = peers {
+            gantry_task::spawn(peers.serve(Arc::clone(&self.images), self.options(None), stream));
+        }
+    }
+
+    fn options(&self, auth: Option<RegistryAuth>) -> PullOptions {
+        let peers = self.peers.lock().clone().map(|peers| peers as Arc<dyn Peers>);
+        PullOptions { auth, registries: Arc::clone(&self.registries), peers, ..PullOptions::default() }
     }
 
     /// Returns the registry configuration.
@@ -72,90 +98,98 @@ impl Puller {
         &self.registries
     }
 
-    /// Looks up a local image and marks the image as recently used. The mark prevents garbage collection from
-    /// removing the image before the task's container is created.
-    fn in_use(&self, name: &str) -> Option<Image> {
-        self.images.record_image_use(&self.images.resolve(name).ok()?, Timestamp::now());
+    /// Looks up a local image that a task with these options may use, and marks it as recently used. The mark
+    /// prevents garbage collection from removing the image before the task's container is created.
+    fn in_use(&self, name: &str, options: &PullOptions) -> Option<Image> {
+        let id = self.images.resolve(name).ok().filter(|id| !self.images.is_private(id, options))?;
+        self.images.record_image_use(&id, Timestamp::now());
         self.images.get(name).ok()
     }
 
-    /// Ensures that image `id`, which is not in any registry, is available locally. If it is missing, calls
-    /// `fetch` to download it from another node.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the archive cannot be fetched or loaded, or does not contain image `id`.
-    pub async fn ensure_local<F>(
-        &self,
-        id: &str,
-        fetch: impl FnOnce(Vec<String>) -> F,
-    ) -> Result<(), PullError>
-    where
-        F: Future<Output = gantry_cluster::Result<ImageArchive>>,
-    {
-        if self.in_use(id).is_some() {
-            return Ok(());
+    /// Waits for another task's pull of the image `name`, or else makes other tasks wait until the result is
+    /// dropped. If that pull fails, the waiting tasks try at the same time, and not one after the other.
+    async fn turn(&self, name: &str) -> Option<tokio::sync::OwnedMutexGuard<()>> {
+        let lock = self.pulling.get(&Digest::from_content(name.as_bytes()));
+        let first = Arc::clone(&lock).try_lock_owned().ok();
+        if first.is_none() {
+            drop(lock.lock().await);
         }
-        step("get image from a manager", &[("container.image.id", id)], self.fetch(id, fetch)).await
+        first
     }
 
-    async fn fetch<F>(&self, id: &str, fetch: impl FnOnce(Vec<String>) -> F) -> Result<(), PullError>
-    where
-        F: Future<Output = gantry_cluster::Result<ImageArchive>>,
-    {
-        let _only = self.fetching.lock().await;
-        if self.images.get(id).is_ok() {
-            return Ok(());
+    /// Ensures that all images of a spec are available locally.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an image is missing, and its reference is invalid, the policy forbids pulling, or neither its
+    /// registry nor another node provides it.
+    pub async fn ensure_all(&self, spec: &ContainerSpec) -> Result<(), PullError> {
+        self.ensure_main(spec).await?;
+        for image in Vec::from_iter(spec.images().skip(1)) {
+            self.ensure_mounted(image, spec).await?;
         }
-        // The archive omits layers that exist locally, so keep them from being evicted.
-        let _shelter = self.images.block_eviction();
-        let known = self.images.known_chains().iter().map(ToString::to_string).collect();
-        let archive = fetch(known).await?;
-        let images = Arc::clone(&self.images);
-        let reader = SyncIoBridge::new(StreamReader::new(archive));
-        gantry_task::spawn_blocking(move || images.load(reader, &[])).await??;
-        self.images.get(id).map(drop).map_err(|_| PullError::OtherImage)
+        Ok(())
     }
 
-    /// Exports a local image as an archive tagged `name`, omitting layers whose chain IDs are in `known`.
-    /// Performs blocking I/O.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the image does not exist or cannot be read from the store.
-    pub fn export(
-        &self,
-        id: &str,
-        name: &str,
-        known: &[String],
-    ) -> Result<Receiver<io::Result<Bytes>>, PullError> {
-        let found = self.images.resolve(id)?;
-        let name = Reference::parse(name).ok().map(Reference::with_default_tag);
-        let known = known.iter().filter_map(|chain| Digest::parse(chain).ok()).collect();
-        self.images
-            .save_as(&[found], &name.into_iter().collect::<Vec<_>>(), LayerFormat::Stored, known)
-            .map_err(PullError::from)
+    /// Ensures that a spec's main image is available locally.
+    pub(crate) async fn ensure_main(&self, spec: &ContainerSpec) -> Result<(), PullError> {
+        if spec.image_id.is_empty() {
+            return self
+                .ensure(&spec.image, spec.pull_policy.unwrap_or_default(), spec.pull_auth.as_ref())
+                .await;
+        }
+        self.ensure_by_id(&spec.image_id, &spec.image).await
     }
 
-    /// Ensures that a task's image is available locally. With [`PullPolicy::Always`], pulls the tag even if a
-    /// local image exists. If that pull fails, uses the local image.
-    ///
-    /// # Errors
-    ///
-    /// Fails if there is no local image and the reference is invalid, the policy forbids pulling, or the pull
-    /// fails.
-    pub async fn ensure(
+    /// Ensures that the image of a mount or an init container is available locally.
+    pub(crate) async fn ensure_mounted(&self, image: &str, spec: &ContainerSpec) -> Result<(), PullError> {
+        let policy =
+            spec.pull_policy.filter(|policy| *policy == PullPolicy::Never).unwrap_or(PullPolicy::Missing);
+        // The service's credentials only apply to its main image's registry.
+        let domain = |image| Reference::parse(image).ok().map(|it| it.domain().to_owned());
+        self.ensure(image, policy, spec.pull_auth.as_ref().filter(|_| domain(image) == domain(&spec.image)))
+            .await
+    }
+
+    /// If the image `id` is missing, gets it from another node. `name` may be empty.
+    async fn ensure_by_id(&self, id: &str, name: &str) -> Result<(), PullError> {
+        let _first = self.turn(id).await;
+        let options = self.options(None);
+        if self.in_use(id, &options).is_some() {
+            return Ok(());
+        } else if self.images.resolve(id).is_ok() {
+            return Err(PullError::Private(id.to_owned()));
+        }
+        let fetch = async {
+            let id = Digest::parse(id).map_err(|_| gantry_images::Error::NoSuchImage(id.to_owned()))?;
+            self.images.pull_by_id(ImageId::new(id), Reference::parse(name).ok(), &options).await
+        };
+        let fetched = step("get image from another node", &[("container.image.id", id)], fetch).await;
+        let name = if name.is_empty() { id } else { name }.to_owned();
+        fetched.map_err(|source| PullError::Missing { name, source: Box::new(source) })
+    }
+
+    /// With [`PullPolicy::Always`], pulls a tag even if a local image exists. If that pull fails, uses the
+    /// local image.
+    async fn ensure(
         &self,
         image: &str,
         policy: PullPolicy,
         auth: Option<&PullAuth>,
     ) -> Result<(), PullError> {
+        if Digest::parse(image).is_ok() {
+            return self.ensure_by_id(image, "").await;
+        }
         let reference = match Reference::parse(image) {
             Ok(reference) => reference.with_default_tag(),
-            // An image ID is not a valid reference and cannot be pulled.
-            Err(error) => return self.in_use(image).map(drop).ok_or_else(|| error.into()),
+            // A bare image ID is not a valid reference and cannot be pulled.
+            Err(error) => {
+                return self.in_use(image, &self.options(None)).map(drop).ok_or_else(|| error.into());
+            }
         };
-        let here = self.in_use(image);
+        let auth = auth.and_then(|auth| decode_auth(auth.header())).filter(|auth| is_for(auth, &reference));
+        let options = self.options(auth.map(registry_auth));
+        let here = self.in_use(image, &options);
         match (policy, &here) {
             (PullPolicy::Missing | PullPolicy::Never, Some(_)) => return Ok(()),
             (PullPolicy::Never, None) => return Err(PullError::Forbidden(image.to_owned())),
@@ -169,13 +203,11 @@ impl Puller {
                 return Ok(());
             }
         }
-        let auth = auth.and_then(|auth| decode_auth(auth.header())).filter(|auth| is_for(auth, &reference));
-        let registries = Arc::clone(&self.registries);
-        let options = PullOptions { auth: auth.map(registry_auth), registries, ..PullOptions::default() };
         let pull = span::pull(image, self.images.pull(&reference, &options, Arc::new(())));
         let pull = async { pull.await.map(drop).map_err(PullError::from) };
         if here.is_none() {
-            return pull.await;
+            let _first = self.turn(image).await;
+            return if self.in_use(image, &options).is_some() { Ok(()) } else { pull.await };
         }
         if let Err(error) = tokio::time::timeout(REGISTRY_TIMEOUT, pull).await.unwrap_or(Err(PullError::Slow))
         {

@@ -5,7 +5,6 @@
 //! follows.
 
 use crate::container::LABEL_TASK_ID;
-use crate::controller::Images;
 use crate::functions::LABEL_HOST;
 use crate::pull::Puller;
 use gantry_cluster::executor::{MoveClient, NodeStream, TaskError};
@@ -169,7 +168,7 @@ impl VolumeMoves {
                 assignment: assignment.clone(),
                 copies,
                 progress: Arc::default(),
-                images: Images { puller: Arc::clone(&self.puller), source: client.images() },
+                images: Arc::clone(&self.puller),
                 client: client.clone(),
                 active: self.active.subscribe(),
                 cancel: cancel.clone(),
@@ -276,7 +275,7 @@ struct Receiver {
     /// One staging copy per volume in the assignment.
     copies: Vec<Arc<Mutex<Staging>>>,
     progress: Arc<TransferProgress>,
-    images: Images,
+    images: Arc<Puller>,
     client: MoveClient,
     active: watch::Receiver<ActiveMoves>,
     cancel: CancellationToken,
@@ -302,7 +301,7 @@ impl Receiver {
             return Err(MoveError::Restarted.into());
         }
         for image in &self.assignment.images {
-            self.images.ensure(image).await?;
+            self.images.ensure_main(image).await?;
         }
         // Each pass copies the changes made during the previous one. Repeat while each takes at most half as
         // long.

@@ -5,6 +5,7 @@
 
 use crate::change::Change;
 use crate::ids::Ids;
+use crate::image_distribution::prefetch::Gate;
 use crate::object::{ClusterNetwork, Object, ObjectRef};
 use crate::state::{LogStamp, Placement, State};
 use crate::table::{Changed, Handle, Keyed, Table};
@@ -52,6 +53,8 @@ pub struct Draft<'p> {
     moment: LogStamp,
     /// ID generator for new objects.
     pub ids: &'p mut Ids,
+    /// Holds updates back until their images are on the nodes.
+    pub prefetch: Gate,
     wake_at: Option<Timestamp>,
     edits: usize,
     bytes: usize,
@@ -69,6 +72,7 @@ impl<'p> Draft<'p> {
             now: now.into(),
             moment: LogStamp { index: base.index() + 1, now: now.into() },
             ids,
+            prefetch: Gate::default(),
             wake_at: None,
             edits: 0,
             bytes: 0,

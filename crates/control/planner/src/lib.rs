@@ -16,6 +16,7 @@
 //! - Workloads: [`application`], [`job`], [`schedule`], [`autoscaler`] and [`live_migration`].
 //! - Stateful services: [`member`], [`plans`], [`plan_spec`] and [`affinity`].
 //! - Volumes: [`volume`], [`volume_move`], [`volume_standby`] and [`cluster_volume`].
+//! - Images: [`image_distribution`].
 //! - Multi-tenancy: [`team`], [`qos_class`] and [`offer`].
 //! - Nodes and managers: [`failure_detector`], [`lease`], [`clock`], [`membership`] and [`maintenance`].
 //! - Gantry-specific resources: [`resource`], [`kinds`], [`acme`], [`fault`] and [`silence`].
@@ -66,6 +67,7 @@ pub mod failure_detector;
 pub mod fault;
 pub mod find;
 pub mod ids;
+pub mod image_distribution;
 pub mod index;
 pub mod init;
 pub mod job;

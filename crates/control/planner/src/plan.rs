@@ -3,6 +3,8 @@
 use crate::allocator::{allocate_endpoint, allocate_networks, number_nodes};
 use crate::draft::{Draft, Plan};
 use crate::ids::Ids;
+use crate::image_distribution::Prefetched;
+use crate::image_distribution::prefetch::Gate;
 use crate::index::TaskGroup;
 use crate::job;
 use crate::maintenance::WindowReconciler;
@@ -31,6 +33,7 @@ pub struct Planner {
     memory: Option<PlanCache>,
     rest: Option<IdleResult>,
     maintenance: WindowReconciler,
+    prefetch: Gate,
     /// The time of the last plan.
     last: Option<Timestamp>,
 }
@@ -90,6 +93,27 @@ impl Wakes {
 }
 
 impl Planner {
+    /// Sets the prefetches that have ended. From the first call on, an update that changes a service's images
+    /// waits for its prefetch, which [`Self::take_prefetches`] asks for.
+    pub fn set_prefetched(&mut self, prefetched: Prefetched) {
+        let before = self.prefetch.prefetched.take().unwrap_or_default();
+        // An update whose entry has gone may have to ask again.
+        let changed =
+            prefetched.keys().chain(before.keys()).filter(|id| before.get(*id) != prefetched.get(*id));
+        for id in changed {
+            self.rest = None;
+            if let Some(memory) = &mut self.memory {
+                memory.unfinished.insert(id.clone());
+            }
+        }
+        self.prefetch.prefetched = Some(prefetched);
+    }
+
+    /// Returns the services whose update was held back since the last call.
+    pub fn take_prefetches(&mut self) -> BTreeSet<ServiceId> {
+        std::mem::take(&mut self.prefetch.waiting)
+    }
+
     /// Computes the next batch of changes for `state` at time `now`.
     pub fn plan(&mut self, state: &State, now: Timestamp, ids: &mut Ids) -> Plan {
         if state.cluster().is_none() {
@@ -110,7 +134,9 @@ impl Planner {
         volume_move::reconcile(&mut draft);
         volume_standby::reconcile(&mut draft);
         cluster_volume::reconcile(&mut draft);
+        draft.prefetch = std::mem::take(&mut self.prefetch);
         self.services(state, &mut draft);
+        self.prefetch = std::mem::take(&mut draft.prefetch);
         reap_attachments(&mut draft);
         open_gates(&mut draft);
         schedule(&mut draft);

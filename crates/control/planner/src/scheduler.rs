@@ -3,7 +3,8 @@
 //! Tasks with the same template are scheduled together. A node must pass every [`filter`]. Tasks are then
 //! [`spread`] over the label values in their placement preferences, favoring nodes with the fewest tasks of
 //! the service and then the fewest tasks overall. A task with a volume must run where its data is
-//! ([`crate::volume`]), and a handover [`successor`] must run on its predecessor's node.
+//! ([`crate::volume`]), and a handover [`successor`] must run on its predecessor's node. A task
+//! with a new image returns to its predecessor's node, which has prefetched it, if that keeps the spread.
 //!
 //! A [`member`] of a stateful service returns to its node. Members are scheduled first, then the tasks of
 //! other services, then jobs by priority. A job that does not fit can [`preempt`] lower-priority jobs.
@@ -32,13 +33,14 @@ pub use quota::waits_for_quota;
 use crate::allocator::TaskNetworks;
 use crate::cluster_volume::Demand;
 use crate::draft::Draft;
+use crate::image_distribution::prefetch::outdated;
 use crate::lease::predecessor;
 use crate::state::State;
 use crate::table::Handle;
 use crate::unallocated::Unallocated;
 use crate::volume::{self, Location};
 use filter::{Failures, Filter, NO_NODE, NodeWithLoad, Requirements};
-use gantry_model::id::ServiceId;
+use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::Node;
 use gantry_model::task::{NetworkAttachment, PendingCause, Task, TaskState};
 use gantry_resources::volume::Volume;
@@ -345,6 +347,7 @@ fn place_free(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId,
         (Requirements::for_task(&draft.state, &first), joining(draft, service, &first));
     needs.forget_owner(&field.owners);
     let placement = first.spec.placement.clone();
+    let prefetched = prefetched_nodes(&draft.state, service, &first);
     let mut allowance = QuotaCheck::for_task(&draft.state, &first);
     drop(first);
     let mut picker = match field.is_hopeless(&needs) {
@@ -365,10 +368,16 @@ fn place_free(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId,
                 continue;
             }
         };
+        let former = prefetched.get(&task.slot).and_then(|node| field.index_of(node));
         let places: Vec<usize> = match &data {
             Some(data) => field.index_of(&data.node.id).into_iter().collect(),
             None => Neighbors::for_task(&draft.state, task)
                 .map(|neighbors| beside(field, &neighbors))
+                .or_else(|| {
+                    Some(vec![former.filter(|it| {
+                        picker.as_mut().is_some_and(|picker| picker.may_stay(draft, field, *it))
+                    })?])
+                })
                 .unwrap_or_default(),
         };
         if let Some(picker) = &mut picker
@@ -400,6 +409,16 @@ fn place_free(draft: &mut Draft<'_>, field: &mut NodeCache, service: &ServiceId,
     if let Some(picker) = picker {
         picker.finish(field);
     }
+}
+
+/// Returns, by slot, the nodes of the tasks that `new` and its siblings replace with other images. These
+/// nodes have prefetched the images.
+fn prefetched_nodes(state: &State, service: &ServiceId, new: &Task) -> BTreeMap<u64, NodeId> {
+    let service = state.service(service).filter(|it| it.is_updating() && it.staged_update.is_none());
+    let old = service.into_iter().flat_map(|service| outdated(state, service));
+    old.filter(|old| old.spec.placement == new.spec.placement)
+        .map(|old| (old.slot, old.node_id.clone()))
+        .collect()
 }
 
 /// Returns the indexes of the nodes that can run all services in `neighbors`. The least loaded nodes come

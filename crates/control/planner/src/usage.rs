@@ -180,6 +180,12 @@ fn referrers(state: &State) -> impl Iterator<Item = Referrer<'_>> {
     current.chain(previous.map(|spec| Referrer { spec, source: Source::Previous })).chain(released)
 }
 
+/// Returns every spec from which containers may be created, and whether a service runs it now. Those come
+/// first.
+pub(crate) fn specs(state: &State) -> impl Iterator<Item = (&ServiceSpec, bool)> {
+    referrers(state).map(|referrer| (referrer.spec, referrer.service().is_some()))
+}
+
 /// Returns the users of a node's images, volumes and local networks. Network names have the form `node/NAME`.
 pub fn all(state: &State, node: &NodeId, names: &BTreeSet<String>) -> Users {
     let mut users = volumes(state, node, names, Scope::All);
@@ -281,12 +287,9 @@ fn images(state: &State, names: &BTreeSet<String>) -> Users {
     let (mut found, mut seen) = (Users::new(), HashSet::new());
     for referrer in referrers(state) {
         let Some(container) = &referrer.spec.task_template.container_spec else { continue };
-        // An image ID takes precedence, since the name may now refer to a newer image.
-        let image = if container.image_id.is_empty() { &container.image } else { &container.image_id };
-        let images = container.mounted_images().chain(container.init_images().map(String::as_str));
         let plans = referrer.service().and_then(|service| state.labels(&service.id).valid_plans());
-        let images = images.chain(plans.into_iter().flat_map(|plans| plans.images()).map(String::as_str));
-        let images = images.chain([image.as_str()]).filter(|image| seen.insert(*image));
+        let of_plans = plans.into_iter().flat_map(|plans| plans.images()).map(String::as_str);
+        let images = container.images().chain(of_plans).filter(|image| seen.insert(*image));
         for name in images.flat_map(forms).filter(|name| names.contains(name)) {
             found.entry(name).or_insert_with(|| referrer.user(state));
         }

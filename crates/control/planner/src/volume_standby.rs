@@ -30,8 +30,6 @@ use std::collections::BTreeMap;
 
 /// Keeps a removed standby in the store while a node still has to promote or set aside data.
 const FINALIZER: &str = "gantry.volume-standby";
-/// The node label whose value should differ between a volume and its copy.
-const ZONE_LABEL: &str = "zone";
 
 type Standby<'s> = Typed<'s, VolumeStandby>;
 type Result<T, E = ValidationError> = std::result::Result<T, E>;
@@ -217,7 +215,7 @@ fn choose(state: &State, name: &str, source: &Node, wanted: Option<&NodeId>) -> 
     nodes.sort_by_cached_key(|node| {
         let here: Vec<Standby<'_>> = all(state).filter(|other| other.status.node_id == node.id).collect();
         let has_group = here.iter().any(|other| group.records.contains(&other.metadata.name));
-        let is_same_zone = node.spec.labels.get(ZONE_LABEL) == source.spec.labels.get(ZONE_LABEL);
+        let is_same_zone = node.zone() == source.zone();
         (!has_group, is_same_zone, node.is_reserve(), here.len())
     });
     let mut first_refusal = None;

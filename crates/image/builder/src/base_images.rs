@@ -115,7 +115,7 @@ impl Builder {
             platform: Some(platform.clone()),
             auth,
             registries: Arc::clone(registries),
-            is_for_kubelet: false,
+            ..PullOptions::default()
         };
         let pulled = images.pull(&name, &options, Arc::new(TransferSink::new(reporter))).await?;
         let images = Arc::clone(images);

@@ -167,6 +167,8 @@ impl Store {
             statements: None,
             remote: Default::default(),
             is_kubelets: false,
+            origins: Default::default(),
+            fetched_as: None,
         };
         Ok(PackedCache { store: Arc::clone(self), config, record, _lease: lease })
     }

@@ -15,7 +15,9 @@ mod unsynced;
 
 pub(crate) use names::lead;
 pub(crate) use record::chain_of;
-pub use record::{ContainerRecord, ImageRecord, LayerRecord, LayerRef, MountedImage, PinRecord, StepRecord};
+pub use record::{
+    ContainerRecord, ImageRecord, LayerRecord, LayerRef, MountedImage, Origin, PinRecord, StepRecord,
+};
 
 use parking_lot::{RwLock, RwLockReadGuard};
 use std::collections::BTreeMap;
@@ -207,6 +209,8 @@ pub struct Catalog {
     flusher: Flusher,
     disk: Arc<Disk>,
     state: RwLock<State>,
+    /// Signaled when an image or a digest reference is added or removed.
+    pub(crate) changed: tokio::sync::watch::Sender<()>,
 }
 
 impl Catalog {
@@ -221,7 +225,7 @@ impl Catalog {
         let state = RwLock::new(load(&disk.database)?);
         let settling = Arc::clone(&disk);
         let flusher = Flusher::start(move || settling.flush()).map_err(CatalogError::Thread)?;
-        Ok(Catalog { flusher, disk, state })
+        Ok(Catalog { flusher, disk, state, changed: Default::default() })
     }
 
     /// Locks the current state for reading.
@@ -294,6 +298,10 @@ impl Catalog {
         });
         keep(&documents.collect::<Result<Vec<Document>>>()?)?;
         let mut state = self.state.write();
+        use Change::{PutImage, PutPin, RemoveImage, RemovePin};
+        if changes.iter().any(|it| matches!(it, PutImage(..) | RemoveImage(_) | PutPin(..) | RemovePin(_))) {
+            self.changed.send_replace(());
+        }
         changes.into_iter().for_each(|change| change.apply(&mut state));
         Ok(result)
     }
@@ -451,6 +459,8 @@ mod tests {
             statements: None,
             remote: Default::default(),
             is_kubelets: false,
+            origins: Default::default(),
+            fetched_as: None,
         };
         let name = |text: &str| text.parse::<Reference>().expect("a name");
         let pin = name("app").with_digest(digest("manifest"));

@@ -22,20 +22,26 @@ use http::header::{
 };
 use http::{Method, StatusCode, Uri};
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
 
 use crate::oci::{DOCKER_INDEX, DOCKER_MANIFEST, Descriptor, MAX_MANIFEST, OCI_INDEX, OCI_MANIFEST};
 
 mod auth;
 mod challenge;
+mod documents;
 mod error;
+mod helper;
 mod login;
 mod peer;
 mod registries;
 mod search;
 mod token;
 
+pub(crate) use auth::Credentials;
 pub use auth::RegistryAuth;
+pub(crate) use documents::Documents;
 pub use error::ClientError;
+pub(crate) use helper::credentials_from;
 pub use login::login;
 pub use peer::{Peer, REPLICATED_HEADER};
 pub use registries::{Mirror, MirrorError, Refusal, Registries};
@@ -77,6 +83,12 @@ pub(crate) struct Client {
     security: Security,
     reference: Reference,
     registries: Arc<Registries>,
+    /// Identifies the credentials that the client was created with.
+    pub credentials: Credentials,
+    /// The documents that were fetched since [`Client::recording`], or those of [`Client::offline`].
+    documents: Option<Mutex<Documents>>,
+    /// Whether the client answers from `documents` and sends no requests.
+    pub is_offline: bool,
 }
 
 struct Request<'a> {
@@ -110,8 +122,50 @@ impl Client {
         Client::at(mirror, reference, Access::Pull, None, registries).await
     }
 
-    /// Returns whether this client talks to a mirror.
+    /// Creates a client that has only the manifests, configuration and signatures that another node has sent.
+    /// They are verified like a registry's.
+    pub fn offline(reference: &Reference, documents: Documents, registries: &Arc<Registries>) -> Client {
+        let endpoint = registries.origin(reference.domain());
+        Client {
+            authorizer: Authorizer::new(None, None, Access::Pull, endpoint.security),
+            base: endpoint.host.clone(),
+            security: endpoint.security,
+            transport: Transport::new(endpoint, &registries.http),
+            reference: reference.clone(),
+            registries: Arc::clone(registries),
+            credentials: Credentials::of(None),
+            documents: Some(Mutex::new(documents)),
+            is_offline: true,
+        }
+    }
+
+    /// Makes the client keep the manifests, referrers and small blobs that it fetches.
+    pub fn recording(mut self) -> Client {
+        self.documents.get_or_insert_default();
+        self
+    }
+
+    /// Returns the documents of an offline or recording client.
+    pub fn documents(&self) -> Documents {
+        self.documents.as_ref().map(|all| all.lock().clone()).unwrap_or_default()
+    }
+
+    fn record(&self, add: impl FnOnce(&mut Documents)) {
+        if let Some(documents) = &self.documents {
+            add(&mut documents.lock());
+        }
+    }
+
+    /// Returns the documents if the client is offline.
+    fn replayed(&self) -> Option<parking_lot::MutexGuard<'_, Documents>> {
+        self.documents.as_ref().filter(|_| self.is_offline).map(Mutex::lock)
+    }
+
+    /// Returns whether this client talks to a mirror, or has its documents from another node.
     pub fn is_of_mirror(&self) -> bool {
+        if self.is_offline {
+            return true;
+        }
         let host = self.base.split_once("://").map(|(_, host)| host);
         self.registries
             .before(self.reference.domain())
@@ -136,9 +190,20 @@ impl Client {
         let transport = Transport::new(endpoint, &registries.http);
         let base = format!("{}://{host}", transport.scheme().await?);
         let plain_only_at = registries.has_tenants.load(Ordering::Relaxed).then(|| format!("{base}/"));
+        let credentials = Credentials::of(auth.as_ref());
         let authorizer = Authorizer::new(auth, scope, access, security).with_plain_only_at(plain_only_at);
         let (reference, registries) = (reference.clone(), Arc::clone(registries));
-        Ok(Client { transport, authorizer, base, security, reference, registries })
+        Ok(Client {
+            transport,
+            authorizer,
+            base,
+            security,
+            reference,
+            registries,
+            credentials,
+            documents: None,
+            is_offline: false,
+        })
     }
 
     /// Requests pull access to another repository as a source for blob mounts.
@@ -186,6 +251,10 @@ impl Client {
     }
 
     async fn send(&self, request: &Request<'_>, authorization: Option<HeaderValue>) -> Result<HttpResponse> {
+        if self.is_offline {
+            let what = "the other node has sent an incomplete manifest".to_owned();
+            return Err(ClientError::Protocol { url: shown(&request.url), what });
+        }
         let mut headers = request.headers.clone();
         if let Some(value) = authorization {
             headers.insert(AUTHORIZATION, value);
@@ -248,6 +317,11 @@ impl Client {
 
     /// Fetches a manifest or index by tag or digest. Content fetched by digest is verified.
     pub async fn manifest(&self, selector: &str) -> Result<FetchedManifest> {
+        if let Some(documents) = self.replayed() {
+            let message = "the other node has not sent it".to_owned();
+            let reference = self.reference.familiar();
+            return documents.manifest(selector).ok_or(ClientError::NotFound { reference, message });
+        }
         let mut headers = HeaderMap::new();
         let accept = format!("{OCI_INDEX}, {DOCKER_INDEX}, {OCI_MANIFEST}, {DOCKER_MANIFEST}");
         headers.insert(ACCEPT, header(&accept));
@@ -263,7 +337,9 @@ impl Client {
             let what = format!("the manifest does not match its digest: expected {wanted}, got {digest}");
             return Err(ClientError::Protocol { url: shown(&url), what });
         }
-        Ok(FetchedManifest { media_type, digest, content })
+        let fetched = FetchedManifest { media_type, digest, content };
+        self.record(|documents| documents.add_manifest(selector, &fetched));
+        Ok(fetched)
     }
 
     /// Lists all tags in the order that the registry returns them.
@@ -302,6 +378,9 @@ impl Client {
     /// referrers API.
     pub async fn referrers(&self, subject: &Digest) -> Result<Option<Vec<Vec<u8>>>> {
         const MAX_PAGES: usize = 10;
+        if let Some(documents) = self.replayed() {
+            return Ok(documents.referrers(subject));
+        }
         let (mut pages, mut next) = (Vec::new(), Some(self.url(&format!("referrers/{subject}"))));
         while let Some(url) = next.filter(|_| pages.len() < MAX_PAGES) {
             let answer = match self.follow(&url, HeaderMap::new()).await {
@@ -312,6 +391,7 @@ impl Client {
             next = next_page(answer.headers()).map(|next| self.page(&next, &url)).transpose()?;
             pages.push(read_limited(answer, MAX_MANIFEST, &url, &self.transport).await?);
         }
+        self.record(|documents| documents.add_referrers(subject, &pages));
         Ok(Some(pages))
     }
 
@@ -396,6 +476,11 @@ impl Client {
 
     /// Reads a whole small blob and verifies it.
     pub async fn small_blob(&self, digest: &Digest, limit: u64) -> Result<Vec<u8>> {
+        if let Some(documents) = self.replayed() {
+            let blob = documents.blob(digest).filter(|blob| blob.len() as u64 <= limit);
+            return blob
+                .ok_or_else(|| ClientError::NoBlob { digest: *digest, repository: self.repository() });
+        }
         let url = self.url(&format!("blobs/{digest}"));
         let mut attempt = 0;
         loop {
@@ -404,7 +489,10 @@ impl Client {
                 Err(error) => Err(error),
             };
             match result {
-                Ok(content) if Digest::from_content(&content) == *digest => return Ok(content),
+                Ok(content) if Digest::from_content(&content) == *digest => {
+                    self.record(|documents| documents.add_blob(&content));
+                    return Ok(content);
+                }
                 Ok(content) => {
                     let what = format!(
                         "the blob does not match its digest: expected {digest}, got {}",

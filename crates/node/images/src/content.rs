@@ -402,6 +402,11 @@ impl Ingest {
         self.length
     }
 
+    /// Opens the file for reading while it is written. The handle stays valid after the commit.
+    pub(crate) fn reader(&self) -> Result<File> {
+        File::open(&self.path).map_err(io_error("open", &self.path))
+    }
+
     /// Returns the digest of the data written so far.
     pub fn digest(&self) -> Digest {
         self.hasher.clone().finish()

@@ -319,6 +319,8 @@ impl Store {
             statements: self.keep_statements(&id, statements)?,
             remote: Default::default(),
             is_kubelets: false,
+            origins: Default::default(),
+            fetched_as: None,
         };
         let id = ImageId::new(id);
         self.put_image(id, record, name)?;
@@ -364,9 +366,11 @@ impl Store {
             let stored = known.map_or(record.stored, |known| known.stored);
             let tagged = if name.is_some() { Some(Timestamp::now()) } else { tagged };
             let remote = known.map(|known| known.remote.clone()).unwrap_or_default();
+            let mut origins = known.map(|known| known.origins.clone()).unwrap_or_default();
+            origins.values_mut().for_each(|origin| origin.is_for_tasks = false);
             let known = known.and_then(|known| known.statements.clone());
             let statements = record.statements.clone().or(known);
-            let record = ImageRecord { tagged, stored, statements, remote, ..record };
+            let record = ImageRecord { tagged, stored, statements, remote, origins, ..record };
             let mut changes = vec![Change::PutImage(id.digest(), Box::new(record))];
             if let Some(name) = name.filter(|name| name.digest().is_none()) {
                 // Keep only the tag changes: the image update in them is based on the old record.

@@ -29,6 +29,32 @@ pub enum Error {
     /// The ID prefix matches multiple images.
     #[error("image ID {0:?} is ambiguous: it matches multiple images")]
     Ambiguous(String),
+    /// No other node has provided an image. The reason is that of the last node that was tried.
+    #[error("failed to get image {image} from another node: {reason}")]
+    NoPeer {
+        /// The image's ID, or its name and digest.
+        image: String,
+        /// What went wrong.
+        reason: String,
+    },
+    /// Other nodes were tried for an image, and then its registry.
+    #[error("failed to get the image from other nodes ({reason}), and from the registry")]
+    NoSource {
+        /// What went wrong with the last node.
+        reason: String,
+        /// What went wrong with the registry.
+        source: Box<Error>,
+    },
+    /// A credential helper has failed.
+    #[error("failed to get credentials for {registry} from {}: {reason}", program.display())]
+    CredentialHelper {
+        /// The helper's executable.
+        program: PathBuf,
+        /// The registry's host.
+        registry: String,
+        /// What went wrong.
+        reason: String,
+    },
     /// The image reference is invalid.
     #[error(transparent)]
     Reference(#[from] InvalidReference),
@@ -200,6 +226,7 @@ impl Error {
             | Error::ContainerId(_)
             | Error::Archive { .. } => ErrorKind::Invalid,
             Error::Client(error) => error.kind(),
+            Error::NoSource { source, .. } => source.kind(),
             Error::Content(ContentError::Missing(_)) => ErrorKind::NotFound,
             _ => ErrorKind::Internal,
         }

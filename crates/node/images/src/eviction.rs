@@ -83,12 +83,6 @@ pub struct Victim {
     pub used: Timestamp,
 }
 
-/// A guard that blocks all eviction until it is dropped.
-#[derive(Debug)]
-pub struct EvictionGuard {
-    _lease: Lease,
-}
-
 impl Store {
     /// Sets the callback that frees disk space for pulls. Later calls have no effect.
     pub fn set_reclaimer(&self, room: Arc<dyn SpaceReclaimer>) {
@@ -98,12 +92,6 @@ impl Store {
     /// Returns the number of bytes that in-progress pulls are expected to write.
     pub fn pending_bytes(&self) -> u64 {
         self.leases.lock().pending_bytes()
-    }
-
-    /// Prevents eviction until the returned guard is dropped. For example, a node that has sent a list of its
-    /// content to a peer holds the guard to keep the listed content available.
-    pub fn block_eviction(self: &Arc<Self>) -> EvictionGuard {
-        EvictionGuard { _lease: self.lease() }
     }
 
     /// Prepares the store to pull `layers`. Adds the layers to `lease`, then waits until disk space has been

@@ -12,6 +12,7 @@
 //! - Images: [`images`] finds, tags and removes images, and [`oci`] defines their documents.
 //! - Registries: [`client`] implements the protocol, [`signature`] enforces the signature policy, and
 //!   [`attestation`] stores and exports provenance and SBOMs.
+//! - Clusters: [`p2p`] pulls images from other nodes, and serves them.
 //! - Consumers: [`rootfs`] and [`changes`] serve containers, and [`steps`] serves builds.
 //!
 //! # Invariants
@@ -53,6 +54,7 @@ mod inherit;
 pub mod layer;
 pub mod load;
 pub mod oci;
+pub mod p2p;
 pub mod pack;
 mod plain_layers;
 mod platforms;

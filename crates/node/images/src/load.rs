@@ -253,7 +253,7 @@ impl Store {
             if name.digest().is_some() { Err(Error::TagWithDigest(tag.clone())) } else { Ok(name) }
         });
         let names: Vec<Reference> = names.collect::<Result<_>>()?;
-        // The archive may omit layers that this store already has; see `Store::save_as`.
+        // The archive may omit layers that this store already has, as in a migration from Docker.
         let blobs: Vec<Option<StoredBlob>> = image.layers.iter().map(|path| files.find(path)).collect();
         let chains = chain_ids(&self.config_document(&config.digest)?.rootfs.diff_ids);
         for ((path, blob), chain) in image.layers.iter().zip(&blobs).zip(chains) {
@@ -358,6 +358,8 @@ impl Store {
             statements: None,
             remote: Default::default(),
             is_kubelets: false,
+            origins: Default::default(),
+            fetched_as: None,
         };
         let image = ImageId::new(config.digest);
         self.put_image(image, record.clone(), None)?;
@@ -376,7 +378,7 @@ impl Store {
     }
 
     /// Finds a layer by chain ID in any local image.
-    fn known_layer(&self, chain: &Digest) -> Option<LayerRef> {
+    pub(crate) fn known_layer(&self, chain: &Digest) -> Option<LayerRef> {
         let state = self.catalog.read();
         state.images.values().find_map(|record| {
             let place = record.chain().iter().position(|known| known == chain)?;

@@ -6,8 +6,10 @@
 
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use gantry_model::digest::{Digest, ImageId};
+use gantry_model::image_transfer::is_id;
 use gantry_model::json;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
@@ -16,17 +18,22 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use crate::catalog::{Change, FLUSH_IMMEDIATELY, ImageRecord, LayerRef, chain_of, lead, source_changes};
-use crate::client::{Access, Client, FetchedManifest, Registries, RegistryAuth};
+use crate::client::{
+    Access, Client, ClientError, Credentials, FetchedManifest, Registries, RegistryAuth, credentials_from,
+};
 use crate::error::{Error, Result};
 use crate::oci::{
     DOCKER_INDEX, DOCKER_MANIFEST, Descriptor, ImageConfig, Index, MAX_CONFIG, MAX_LAYERS, Manifest,
-    OCI_INDEX, OCI_MANIFEST, chain_ids, is_index,
+    OCI_INDEX, OCI_MANIFEST, is_index,
 };
+use crate::p2p::{Peers, Resolved, Session};
 use crate::progress::{LayerStatus, Progress, ProgressSink};
 use crate::store::Store;
+use crate::store::lease::Lease;
 
 mod cache;
 mod download;
+mod from_peers;
 mod layout;
 mod plugin;
 mod verify;
@@ -53,6 +60,8 @@ pub struct PullOptions {
     pub registries: Arc<Registries>,
     /// Whether a kubelet asks for the image. See [`ImageRecord::is_kubelets`].
     pub is_for_kubelet: bool,
+    /// The other nodes, if the image is for a task. Such a pull also uses the node's credential helpers.
+    pub peers: Option<Arc<dyn Peers>>,
 }
 
 /// The result of a pull.
@@ -145,80 +154,26 @@ impl Store {
         some(client.tags().await?)
     }
 
-    /// Tries to pull the whole image from each mirror in turn. If no mirror succeeds, pulls from the upstream
-    /// registry.
+    /// Tries to pull the whole image from other nodes, then from each mirror in turn, and finally from the
+    /// upstream registry. Even with a registry's manifest, layers come from other nodes if possible.
     async fn pull_from_any(
         self: &Arc<Self>,
         reference: &Reference,
         options: &PullOptions,
         progress: &Arc<dyn ProgressSink>,
     ) -> Result<(PullOutcome, String)> {
-        let registries = &options.registries;
-        for mirror in registries.before(reference.domain()) {
-            let host = mirror.host.clone();
-            let result = match Client::at_mirror(mirror, reference, registries).await {
-                Ok(client) => self.pull_from(client, reference, options, progress).await,
-                Err(error) => Err(error.into()),
-            };
-            match result {
-                Err(error) if next_may_do_better(&error) => log_mirror_failure(&host, reference, &error),
-                other => return other,
+        let mut pull = Pull { store: self, reference, options, progress, session: None };
+        if let Some(pulled) = pull.without_registry(false).await {
+            return Ok(pulled);
+        }
+        let pulled = pull.with_any_registry().await;
+        match (pulled, pull.session.take().and_then(|session| session.last_error())) {
+            // A slow peer is better than none.
+            (Err(error), Some(reason)) => {
+                pull.without_registry(true).await.ok_or(Error::NoSource { reason, source: Box::new(error) })
             }
+            (pulled, _) => pulled,
         }
-        let client = Client::open(reference, Access::Pull, options.auth.clone(), registries).await?;
-        self.pull_from(client, reference, options, progress).await
-    }
-
-    async fn pull_from(
-        self: &Arc<Self>,
-        client: Client,
-        reference: &Reference,
-        options: &PullOptions,
-        progress: &Arc<dyn ProgressSink>,
-    ) -> Result<(PullOutcome, String)> {
-        let lease = self.narrow_lease();
-        let selector = reference.selector();
-        let top = client.manifest(&selector).await?;
-        let platform = options.platform.clone().unwrap_or_else(Platform::host);
-        let (fetched, manifest) = choose_at(&client, reference, &top, &platform).await?;
-        verify::admit(&client, reference, (&top, &fetched), &options.registries).await?;
-        check_is_image(reference, &manifest)?;
-        lease.claim([top.digest, fetched.digest, manifest.config.digest]);
-        let (config, raw) = self.fetch_config(&client, reference, &manifest).await?;
-        check_layers(reference, &manifest, &config)?;
-        if manifest_is_direct(&top, &fetched)
-            && options.platform.as_ref().is_some_and(|wanted| !runs(wanted, &config))
-        {
-            return Err(Error::OtherPlatform {
-                reference: reference.familiar(),
-                found: config.platform().to_string(),
-                wanted: platform.to_string(),
-            });
-        }
-        let client = Arc::new(client);
-        let manifest = with_sizes(&client, manifest).await?;
-        let pairs = manifest.layers.iter().cloned().zip(config.rootfs.diff_ids.iter().copied());
-        let wanted: Vec<LayerRef> = pairs.map(|(blob, diff_id)| LayerRef { blob, diff_id }).collect();
-        self.reserve_space(&lease, &wanted).await;
-        let layers = self.pull_layers(client, reference, &manifest, &config, progress).await?;
-        let runs_here = runs(&Platform::host(), &config);
-        let pulled = FinishedPull {
-            reference: reference.clone(),
-            top,
-            fetched,
-            manifest,
-            raw,
-            layers,
-            runs_here,
-            is_for_kubelet: options.is_for_kubelet,
-        };
-        let store = Arc::clone(self);
-        blocking("recording the image", move || {
-            // Move the lease into the task, which keeps running if the pull is canceled.
-            let _lease = lease;
-            store.finish(pulled)
-        })
-        .await
     }
 
     /// Looks up an image in its registry without pulling the image. Used by `docker manifest` and to pin a
@@ -306,45 +261,19 @@ impl Store {
         Ok((config, raw))
     }
 
-    async fn pull_layers(
-        self: &Arc<Self>,
-        client: Arc<Client>,
-        reference: &Reference,
+    /// Returns `original` if the store has all of its blobs. A layer that was rebuilt from an older one has
+    /// the same diff ID but no blob, and needs a manifest that says so.
+    fn manifest_for(
+        &self,
+        original: Descriptor,
         manifest: &Manifest,
-        config: &ImageConfig,
-        progress: &Arc<dyn ProgressSink>,
-    ) -> Result<Vec<LayerRef>> {
-        let chain = chain_ids(&config.rootfs.diff_ids);
-        let in_flight = Arc::new(Semaphore::new(LAYER_CONCURRENCY));
-        let mut tasks = JoinSet::new();
-        let pairs = manifest.layers.iter().zip(&config.rootfs.diff_ids);
-        for (index, ((descriptor, diff_id), chain)) in pairs.zip(chain).enumerate() {
-            let task = LayerTask {
-                store: Arc::clone(self),
-                client: Arc::clone(&client),
-                descriptor: descriptor.clone(),
-                diff_id: *diff_id,
-                chain,
-                progress: Arc::clone(progress),
-            };
-            // Clients such as Ansible take this status to mean that the image has changed.
-            if !self.catalog.read().layers.contains_key(&chain) {
-                task.report(LayerStatus::PullingFsLayer, 0);
-            }
-            let in_flight = Arc::clone(&in_flight);
-            tasks.spawn(async move {
-                let _turn = in_flight.acquire_owned().await.map_err(|_| Error::Interrupted("the pull"))?;
-                task.run().await.map(|layer| (index, layer))
-            });
+        config_size: u64,
+        layers: &[LayerRef],
+    ) -> Result<Descriptor> {
+        match manifest.layers.iter().map(|it| it.digest).eq(layers.iter().map(|it| it.blob.digest)) {
+            true => Ok(original),
+            false => self.make_manifest(manifest.config.digest, config_size, layers),
         }
-        tracing::debug!(image = %reference, layers = manifest.layers.len(), "pulling layers");
-        let mut layers: Vec<Option<LayerRef>> = vec![None; manifest.layers.len()];
-        while let Some(done) = tasks.join_next().await {
-            // Returning on the first failure drops the set, which aborts the remaining tasks.
-            let (index, layer) = done.map_err(|_| Error::Interrupted("pulling a layer"))??;
-            layers[index] = Some(layer);
-        }
-        Ok(layers.into_iter().flatten().collect())
     }
 
     /// Stores the manifests and config, and records the image and its names. Performs blocking I/O.
@@ -355,8 +284,15 @@ impl Store {
         self.content.put(&done.top.content)?;
         let image = ImageId::new(id);
         let media_type = done.fetched.media_type.as_str();
+        let original = Descriptor::new(media_type, done.fetched.digest, done.fetched.content.len() as u64);
+        let manifest = self.manifest_for(original, &done.manifest, done.raw.len() as u64, &done.layers)?;
+        let Resolved { documents, credentials, .. } = &*done.resolved;
+        let documents = match documents.has_signatures() || manifest.digest != done.fetched.digest {
+            true => Some(self.content.put(&serde_json::to_vec(documents).unwrap_or_default())?),
+            false => None,
+        };
         let record = ImageRecord {
-            manifest: Descriptor::new(media_type, done.fetched.digest, done.fetched.content.len() as u64),
+            manifest,
             config_size: done.raw.len() as u64,
             layers: done.layers,
             stored: Timestamp::now(),
@@ -365,6 +301,8 @@ impl Store {
             statements: None,
             remote: Default::default(),
             is_kubelets: false,
+            origins: Default::default(),
+            fetched_as: None,
         };
         let reference = &done.reference;
         let blobs: Vec<Digest> = done.manifest.layers.iter().map(|layer| layer.digest).collect();
@@ -385,7 +323,15 @@ impl Store {
             let mut remote = known.map(|known| known.remote.clone()).unwrap_or_default();
             remote.insert(name.familiar());
             let is_kubelets = done.is_for_kubelet && known.is_none_or(|known| known.is_kubelets);
-            let record = ImageRecord { parent, stored, statements, remote, is_kubelets, ..record.clone() };
+            let mut origins = known.map(|known| known.origins.clone()).unwrap_or_default();
+            let origin = origins.entry(pin.familiar()).or_default();
+            origin.accept(credentials);
+            origin.documents = documents.or(origin.documents);
+            let is_for_tasks = done.is_for_task
+                && known.is_none_or(|known| known.origins.values().any(|origin| origin.is_for_tasks));
+            origins.values_mut().for_each(|origin| origin.is_for_tasks = is_for_tasks);
+            let record =
+                ImageRecord { parent, stored, statements, remote, is_kubelets, origins, ..record.clone() };
             let mut changes = vec![Change::PutImage(id, Box::new(record))];
             changes.extend(lead(state, &pin, &images));
             if name != &pin {
@@ -395,6 +341,199 @@ impl Store {
             Ok::<_, Error>((changes, up_to_date))
         })?;
         Ok((PullOutcome { image, digest: done.top.digest, up_to_date }, reference.familiar()))
+    }
+}
+
+/// One pull, which may try several sources.
+struct Pull<'a> {
+    store: &'a Arc<Store>,
+    reference: &'a Reference,
+    options: &'a PullOptions,
+    progress: &'a Arc<dyn ProgressSink>,
+    /// Exists once the image's digest is known, if the pull has peers.
+    session: Option<Arc<Session>>,
+}
+
+impl Pull<'_> {
+    fn credential_helper(&self) -> Option<std::path::PathBuf> {
+        self.options.peers.as_ref()?;
+        self.options.registries.credential_helpers.get(self.reference.domain()).cloned()
+    }
+
+    fn has_tenants(&self) -> bool {
+        self.options.registries.has_tenants.load(Ordering::Relaxed)
+    }
+
+    /// Returns the credentials that this pull could present to a registry.
+    fn credentials(&self) -> Vec<Credentials> {
+        let helper = self.credential_helper().map(|_| Credentials::of_helper());
+        [None, self.options.auth.as_ref()].map(Credentials::of).into_iter().chain(helper).collect()
+    }
+
+    async fn with_any_registry(&mut self) -> Result<(PullOutcome, String)> {
+        let Pull { reference, options, .. } = *self;
+        let registries = &options.registries;
+        for mirror in registries.before(reference.domain()) {
+            let host = mirror.host.clone();
+            let result = match Client::at_mirror(mirror, reference, registries).await {
+                Ok(client) => self.with_registry(client).await,
+                Err(error) => Err(error.into()),
+            };
+            match result {
+                Err(error) if next_may_do_better(&error) => log_mirror_failure(&host, reference, &error),
+                other => return other,
+            }
+        }
+        let helper = self.credential_helper();
+        let has_auth = options.auth.as_ref().is_some_and(|auth| !auth.is_empty());
+        if has_auth || helper.is_none() {
+            let client = Client::open(reference, Access::Pull, options.auth.clone(), registries).await?;
+            match self.with_registry(client).await {
+                // The service's token may have expired.
+                Err(Error::Client(ClientError::Denied { .. })) if helper.is_some() => {}
+                other => return other,
+            }
+        }
+        let (program, registry) = (helper.unwrap_or_default(), reference.domain().to_owned());
+        let auth =
+            blocking("running a credential helper", move || credentials_from(&program, &registry)).await?;
+        let mut client = Client::open(reference, Access::Pull, Some(auth), registries).await?;
+        client.credentials = Credentials::of_helper();
+        self.with_registry(client).await
+    }
+
+    async fn with_registry(&mut self, client: Client) -> Result<(PullOutcome, String)> {
+        let credentials = client.credentials;
+        self.with_documents(client.recording(), |key| vec![credentials.for_image(key)]).await
+    }
+
+    /// `accepted` returns the fingerprints that the registry has accepted for the image with a given key.
+    async fn with_documents(
+        &mut self,
+        client: Client,
+        accepted: impl FnOnce(&str) -> Vec<Digest>,
+    ) -> Result<(PullOutcome, String)> {
+        let Pull { store, reference, options, .. } = *self;
+        let lease = store.narrow_lease();
+        let top = client.manifest(&reference.selector()).await?;
+        let platform = options.platform.clone().unwrap_or_else(Platform::host);
+        let (fetched, manifest) = choose_at(&client, reference, &top, &platform).await?;
+        verify::admit(&client, reference, (&top, &fetched), &options.registries).await?;
+        check_is_image(reference, &manifest)?;
+        lease.claim([top.digest, fetched.digest, manifest.config.digest]);
+        let (config, raw) = store.fetch_config(&client, reference, &manifest).await?;
+        check_layers(reference, &manifest, &config)?;
+        if manifest_is_direct(&top, &fetched)
+            && options.platform.as_ref().is_some_and(|wanted| !runs(wanted, &config))
+        {
+            return Err(Error::OtherPlatform {
+                reference: reference.familiar(),
+                found: config.platform().to_string(),
+                wanted: platform.to_string(),
+            });
+        }
+        let manifest = with_sizes(&client, manifest).await?;
+        let key = reference.with_digest(top.digest).familiar();
+        let credentials = accepted(&key);
+        if let Some(peers) =
+            options.peers.as_ref().filter(|_| self.session.as_ref().is_none_or(|it| it.key != key))
+        {
+            self.session = Some(Session::new(store, key, peers));
+        }
+        let (layers, resolved) = self.layers(client, &lease, &manifest, (&config, &raw), credentials).await?;
+        let (runs_here, is_for_kubelet) = (runs(&Platform::host(), &config), options.is_for_kubelet);
+        let reference = reference.clone();
+        let pulled = FinishedPull {
+            reference,
+            top,
+            fetched,
+            manifest,
+            raw,
+            layers,
+            runs_here,
+            is_for_kubelet,
+            is_for_task: options.peers.is_some(),
+            resolved,
+        };
+        let store = Arc::clone(store);
+        blocking("recording the image", move || {
+            // Move the lease into the task, which keeps running if the pull is canceled.
+            let _lease = lease;
+            store.finish(pulled)
+        })
+        .await
+    }
+
+    /// Gets the layers of a verified manifest, and offers the image to other nodes meanwhile.
+    async fn layers(
+        &self,
+        client: Client,
+        lease: &Lease,
+        manifest: &Manifest,
+        (config, raw): (&ImageConfig, &[u8]),
+        credentials: Vec<Digest>,
+    ) -> Result<(Vec<LayerRef>, Arc<Resolved>)> {
+        let pairs = manifest.layers.iter().cloned().zip(config.rootfs.diff_ids.iter().copied());
+        let wanted: Vec<LayerRef> = pairs.map(|(blob, diff_id)| LayerRef { blob, diff_id }).collect();
+        let (chain, mut documents) = (chain_of(&wanted), client.documents());
+        documents.add_blob(raw);
+        let layers = chain.iter().copied().zip(wanted.iter().map(|layer| layer.blob.size)).collect();
+        let resolved = Arc::new(Resolved { documents, credentials, layers });
+        self.session.iter().for_each(|session| session.set_resolved(Arc::clone(&resolved)));
+        let previous = self.previous_layers(lease, &manifest.config.digest);
+        self.store.reserve_space(lease, &wanted).await;
+        let (client, in_flight) = (Arc::new(client), Arc::new(Semaphore::new(LAYER_CONCURRENCY)));
+        let mut tasks = JoinSet::new();
+        for (index, (layer, chain)) in wanted.iter().zip(chain).enumerate() {
+            // Instructions may have been added before or after this layer's.
+            let places = [Some(index), (index + previous.len()).checked_sub(wanted.len())];
+            let task = LayerTask {
+                store: Arc::clone(self.store),
+                client: Arc::clone(&client),
+                descriptor: layer.blob.clone(),
+                diff_id: layer.diff_id,
+                chain,
+                progress: Arc::clone(self.progress),
+                session: self.session.clone(),
+                may_reuse: self.may_reuse(&layer.diff_id),
+                older: places.into_iter().filter_map(|place| previous.get(place?).copied()).collect(),
+            };
+            // Clients such as Ansible take this status to mean that the image has changed.
+            if !self.store.catalog.read().layers.contains_key(&chain) {
+                task.report(LayerStatus::PullingFsLayer, 0);
+            }
+            let in_flight = Arc::clone(&in_flight);
+            tasks.spawn(async move {
+                let _turn = in_flight.acquire_owned().await.map_err(|_| Error::Interrupted("the pull"))?;
+                task.run().await.map(|layer| (index, layer))
+            });
+        }
+        tracing::debug!(image = %self.reference, layers = wanted.len(), "pulling layers");
+        let mut layers: Vec<Option<LayerRef>> = vec![None; wanted.len()];
+        while let Some(done) = tasks.join_next().await {
+            // Returning on the first failure drops the set, which aborts the remaining tasks.
+            let (index, layer) = done.map_err(|_| Error::Interrupted("pulling a layer"))??;
+            layers[index] = Some(layer);
+        }
+        Ok((layers.into_iter().flatten().collect(), resolved))
+    }
+
+    /// Returns whether a local copy of a layer can replace its download.
+    ///
+    /// Digests are not secret, and a tenant's own registry can name any of them. With tenants, the layer must
+    /// therefore belong to an image that this pull has access to anyway.
+    fn may_reuse(&self, diff_id: &Digest) -> bool {
+        if !self.has_tenants() || self.session.as_ref().is_some_and(|session| is_id(&session.key)) {
+            return true;
+        }
+        let (state, credentials) = (self.store.catalog.read(), self.credentials());
+        let has_layer = |record: &&ImageRecord| record.layers.iter().any(|layer| layer.diff_id == *diff_id);
+        let mut origins = state.images.values().filter(has_layer).flat_map(|record| &record.origins);
+        let repository = format!("{}@", self.reference.familiar_name());
+        origins.any(|(key, origin)| {
+            key.starts_with(&repository)
+                || credentials.iter().any(|it| origin.credentials.contains(&it.for_image(key)))
+        })
     }
 }
 
@@ -451,6 +590,8 @@ struct FinishedPull {
     layers: Vec<LayerRef>,
     runs_here: bool,
     is_for_kubelet: bool,
+    is_for_task: bool,
+    resolved: Arc<Resolved>,
 }
 
 /// Queries the registry for layer sizes missing from the manifest.

@@ -102,7 +102,14 @@ impl Store {
                 }
                 for (id, known) in images.iter().filter_map(|id| state.images.get_key_value(&id.digest())) {
                     let mut record = Box::new(known.clone());
-                    if record.remote.insert(reference.familiar()) {
+                    let pin = reference.with_digest(digest).familiar();
+                    record
+                        .origins
+                        .entry(pin.clone())
+                        .or_default()
+                        .accept(&[client.credentials.for_image(&pin)]);
+                    record.remote.insert(reference.familiar());
+                    if *record != *known {
                         changes.push(Change::PutImage(*id, record));
                     }
                 }

@@ -45,7 +45,7 @@ impl Store {
     pub fn save(self: &Arc<Self>, names: &[String], out: &mut dyn Write) -> Result<()> {
         let lease = self.lease();
         let groups = self.convert_groups(self.choose_saved(names, &[])?, LayerFormat::Uniform, &lease)?;
-        self.write_archive(&groups, &BTreeSet::new(), out)
+        self.write_archive(&groups, out)
     }
 
     /// Streams an archive like [`Store::save`], restricted to `platforms` unless that is empty. Dropping the
@@ -64,11 +64,11 @@ impl Store {
         // written.
         let lease = self.lease();
         let chosen = self.choose_saved(names, platforms)?;
-        Ok(self.stream(chosen, LayerFormat::Uniform, BTreeSet::new(), lease))
+        Ok(self.stream(chosen, LayerFormat::Uniform, lease))
     }
 
     /// Streams an archive that contains one multi-platform image. `images` lists the platform variants, and
-    /// `names` lists the tags. If a layer's chain ID is in `known`, the layer is left out of the archive.
+    /// `names` lists the tags.
     ///
     /// # Errors
     ///
@@ -79,7 +79,6 @@ impl Store {
         images: &[ImageId],
         names: &[Reference],
         format: LayerFormat,
-        known: BTreeSet<Digest>,
     ) -> Result<mpsc::Receiver<io::Result<Bytes>>> {
         let lease = self.lease();
         let choose = |id: &ImageId| {
@@ -87,14 +86,13 @@ impl Store {
             Ok(SelectedImage { id: *id, record: self.image(id)?.record, names })
         };
         let chosen = images.iter().map(choose).collect::<Result<Group>>()?;
-        Ok(self.stream(vec![chosen], format, known, lease))
+        Ok(self.stream(vec![chosen], format, lease))
     }
 
     fn stream(
         self: &Arc<Self>,
         chosen: Vec<Group>,
         format: LayerFormat,
-        known: BTreeSet<Digest>,
         lease: Lease,
     ) -> mpsc::Receiver<io::Result<Bytes>> {
         // Narrow the lease so that a slow reader does not block the eviction of other images.
@@ -104,7 +102,7 @@ impl Store {
         let store = Arc::clone(self);
         in_chunks(move |out| {
             let groups = store.convert_groups(chosen, format, &narrow);
-            let written = groups.and_then(|groups| store.write_archive(&groups, &known, out));
+            let written = groups.and_then(|groups| store.write_archive(&groups, out));
             written.map_err(|error| io::Error::other(gantry_model::error::chain(&error)))
         })
     }
@@ -165,23 +163,21 @@ impl Store {
         Ok(vec![(self.resolve(name)?, None)])
     }
 
-    /// Writes the archive, omitting layers whose chain IDs are in `known`.
-    fn write_archive(&self, groups: &[Group], known: &BTreeSet<Digest>, out: &mut dyn Write) -> Result<()> {
+    fn write_archive(&self, groups: &[Group], out: &mut dyn Write) -> Result<()> {
         write_dir(out, "blobs", 0).map_err(failed)?;
         write_dir(out, "blobs/sha256", 0).map_err(failed)?;
         let mut written = BTreeSet::new();
         let (mut index, mut list) = (Vec::new(), Vec::new());
         for image in groups.iter().flatten() {
             let chains = image.record.chain();
-            let needed = chains.iter().zip(&image.record.layers).filter(|(chain, _)| !known.contains(chain));
-            for (chain, layer) in needed.clone() {
+            for (chain, layer) in chains.iter().zip(&image.record.layers) {
                 if self.is_plain(layer) && written.insert(layer.diff_id) {
                     write_head(out, &blob_path(&layer.diff_id), layer.blob.size).map_err(failed)?;
                     self.write_plain(chain, layer, out)?;
                     write_padding(out, layer.blob.size).map_err(failed)?;
                 }
             }
-            let blobs = needed.map(|(_, layer)| &layer.blob.digest);
+            let blobs = image.record.layers.iter().map(|layer| &layer.blob.digest);
             for digest in blobs.chain([&image.id.digest(), &image.record.manifest.digest]) {
                 if written.insert(*digest) {
                     let (size, mut blob) = (self.content.size(digest)?, self.content.open_blob(digest)?);

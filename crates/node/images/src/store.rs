@@ -54,6 +54,7 @@ pub struct Store {
     pub(crate) limits: Limits,
     pub(crate) leases: Mutex<Leases>,
     pub(crate) reclaimer: OnceLock<Arc<dyn SpaceReclaimer>>,
+    pub(crate) in_progress: crate::p2p::InProgress,
     /// Per-blob locks, held for the duration of a download.
     downloads: Locks<tokio::sync::Mutex<()>>,
     /// Per-layer locks, held while unpacking. These are blocking mutexes, because Tokio's mutex would panic
@@ -123,7 +124,7 @@ impl Store {
         let content = ContentStore::open(&dir)?;
         content.expire_partials(SystemTime::now() - PARTIAL_TTL)?;
         let catalog = Catalog::open(&dir.join("catalog.redb"))?;
-        let (leases, reclaimer, downloads, chains) = Default::default();
+        let (leases, reclaimer, in_progress, downloads, chains) = Default::default();
         let store = Store {
             dir,
             content,
@@ -132,6 +133,7 @@ impl Store {
             limits,
             leases,
             reclaimer,
+            in_progress,
             downloads,
             chains,
             _lock: guard,
@@ -510,6 +512,7 @@ impl LiveSet {
             live.chains.extend(record.chain());
             live.blobs.extend([*id, record.manifest.digest]);
             live.blobs.extend(record.layers.iter().map(|layer| layer.blob.digest));
+            live.blobs.extend(record.origins.values().filter_map(|origin| origin.documents));
             live.blobs.extend(record.statements.iter().flat_map(BTreeMap::values));
         }
         // Keep the indexes that digest references point to.

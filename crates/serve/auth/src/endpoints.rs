@@ -115,7 +115,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ("GET /services/{id}/logs", On(Logs, ResourceParam::Service)),
     ("DELETE /services/{id}", On(Delete, ResourceParam::Service)),
     ("POST /gantry/services/{id}/promote /gantry/services/{id}/abort", On(Update, ResourceParam::Service)),
-    ("GET /gantry/plans", Any(Read, Kind::Service)),
+    ("GET /gantry/plans /gantry/images", Any(Read, Kind::Service)),
     (
         "GET /gantry/services/{id}/members /gantry/services/{id}/plans /gantry/services/{id}/backups",
         On(Read, ResourceParam::Service),
@@ -132,7 +132,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ("POST /gantry/applications/{name}/check /gantry/applications/{name}/lock", Any(Read, Kind::Service)),
     // Reveals which files and devices exist on the host.
     ("POST /gantry/tasks/check", Everything),
-    // Can fetch any image from the managers under any name.
+    // Can fetch any image from other nodes under any name.
     ("POST /gantry/tasks/images", Everything),
     ("POST /gantry/settled", Any(Read, Kind::Service)),
     ("GET /gantry/applications/{name} /gantry/applications/{name}/secret-key", Any(Read, Kind::Service)),

@@ -21,7 +21,6 @@ use gantry_linux::root::Root;
 use gantry_model::digest::Digest;
 use gantry_model::reference::Reference;
 use jiff::Timestamp;
-use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -160,7 +159,7 @@ impl Export<'_> {
     ) -> Result<Option<Digest>> {
         let lent =
             self.node.store_temporary(self.pass, images, &attest::wanted(self.client.options())?).await?;
-        let content = self.node.images.save_as(&lent.ids, names, LayerFormat::Gzip, BTreeSet::new())?;
+        let content = self.node.images.save_as(&lent.ids, names, LayerFormat::Gzip)?;
         self.send_file(number, content).await?;
         Ok(lent.ids.first().map(|id| id.digest()))
     }
@@ -170,8 +169,7 @@ impl Export<'_> {
         let session = self.build.session().await.map_err(|error| of_session(&error))?;
         let lent =
             self.node.store_temporary(self.pass, images, &attest::wanted(self.client.options())?).await?;
-        blobs::send(self.node.images.save_as(&lent.ids, names, LayerFormat::Gzip, BTreeSet::new())?, session)
-            .await
+        blobs::send(self.node.images.save_as(&lent.ids, names, LayerFormat::Gzip)?, session).await
     }
 
     async fn send_file(&self, number: u32, content: mpsc::Receiver<io::Result<Bytes>>) -> Result<()> {

@@ -1,9 +1,10 @@
-//! Builds, signatures, OCI artifacts, and the node's registry.
+//! Builds, image distribution, signatures, OCI artifacts, and the node's registry.
 
 use crate::content::{Bytes, Json, JsonLines};
 use gantry_api::artifact::Artifact;
 use gantry_api::build::{BuildBody, BuildMessage};
 use gantry_api::signature::VerifiedImage;
+use gantry_model::image_transfer::DistributedImage;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +18,13 @@ endpoints! {
 
     /// Describes the node's builder.
     InspectBuilder: GET "/gantry/builder" {} -> 200 Json<BuilderInfo>;
+
+    /// Lists the images that services and rollbacks need, with the nodes that have them or are receiving
+    /// them. An image that a service names by a tag alone is listed only during a transfer. Managers only.
+    ListDistributedImages: GET "/gantry/images" {
+        /// Lists only the images that this application runs now.
+        application: Option<String>,
+    } -> 200 Json<Vec<DistributedImage>>;
 
     /// Verifies a registry image's signatures against this node's policy. Pass credentials in the
     /// `X-Registry-Auth` header.

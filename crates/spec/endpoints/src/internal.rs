@@ -34,7 +34,7 @@ endpoints! {
     /// task cannot run.
     CheckTask: POST "/gantry/tasks/check" {} body(Value) -> 200 Json<Option<String>>;
 
-    /// Pulls a container spec's images to this node from registries or managers.
+    /// Pulls a container spec's images to this node from registries or other nodes.
     EnsureImages: POST "/gantry/tasks/images" {} body(Value) -> 200 Json<()>;
 
     /// Creates a one-off container on this node, using secrets and configs resolved by a manager.

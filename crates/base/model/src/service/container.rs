@@ -148,6 +148,13 @@ impl ContainerSpec {
         self.mounts.iter().filter(|mount| mount.r#type == "image").map(|mount| mount.source.as_str())
     }
 
+    /// Returns the names or IDs of all images that the container needs, the main image first.
+    pub fn images(&self) -> impl Iterator<Item = &str> {
+        // An image ID takes precedence, since the name may now refer to a newer image.
+        let main = if self.image_id.is_empty() { &self.image } else { &self.image_id };
+        [main.as_str()].into_iter().chain(self.mounted_images()).chain(self.init_images().map(String::as_str))
+    }
+
     /// Returns the init containers, in the order in which they run.
     pub fn init_containers(&self) -> &[super::InitContainer] {
         self.hooks.as_ref().map_or(&[], |hooks| &hooks.pre_start)

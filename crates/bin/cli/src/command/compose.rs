@@ -49,6 +49,7 @@ mod run;
 mod scale;
 mod single_container;
 mod stop;
+mod transfers;
 mod unsupported;
 pub mod up;
 mod volumes;

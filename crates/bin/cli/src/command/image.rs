@@ -8,6 +8,7 @@ pub mod pull;
 pub mod push;
 pub mod rm;
 pub mod save;
+pub mod status;
 pub mod tag;
 pub mod verify;
 
@@ -51,6 +52,8 @@ pub enum Image {
     Rm(rm::Arguments),
     /// Save one or more images to a tar archive (streamed to STDOUT by default)
     Save(save::Arguments),
+    /// Show which nodes have the images of services, and the transfers in progress
+    Status(status::Arguments),
     /// Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE
     Tag(tag::Arguments),
     /// Verify an image's registry signatures against the daemon's policy
@@ -72,6 +75,7 @@ impl Image {
             Image::Push(arguments) => push::run(arguments, context).await,
             Image::Rm(arguments) => rm::run(arguments, context).await,
             Image::Save(arguments) => save::run(arguments, context).await,
+            Image::Status(arguments) => status::run(arguments, context).await,
             Image::Tag(arguments) => tag::run(arguments, context).await,
             Image::Verify(arguments) => verify::run(arguments, context).await,
         }

@@ -93,7 +93,7 @@ fn flatten(key: &str, value: &Value, pairs: &mut Vec<Pair>, warnings: &mut Vec<S
                 pairs.push((key.to_owned(), text));
             }
         }
-        ("gc", Value::Object(settings)) => {
+        ("gc" | "credential-helpers", Value::Object(settings)) => {
             for (name, value) in settings.iter().filter(|(_, value)| !value.is_null()) {
                 let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
                 pairs

@@ -289,6 +289,12 @@ fn registries() -> Vec<Arg> {
         .id("insecure-registries"),
         option("registry-mirror", "URL", "URL of a Docker Hub mirror, repeatable").id("registry-mirrors"),
         option(
+            "credential-helper",
+            "HOST=NAME",
+            "Get the credentials for tasks' pulls from a registry from the program docker-credential-NAME, repeatable",
+        )
+        .id("credential-helpers"),
+        option(
             "signature-policy",
             "FILE",
             "Path to the image signature policy, reloaded on every pull (docs/guides/image-signatures.md)",

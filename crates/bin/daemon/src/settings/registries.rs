@@ -4,6 +4,8 @@ use super::{SettingsError, bad};
 use gantry_http_client::{Config, InsecureHosts, Proxies};
 use gantry_images::signature::Policy;
 use gantry_images::{Mirror, Registries};
+use gantry_model::reference::registry_at;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// Settings for connecting to remote registries.
@@ -15,6 +17,8 @@ pub struct RegistryAccess {
     pub certificates: Vec<PathBuf>,
     /// Mirrors of Docker Hub.
     pub mirrors: Vec<Mirror>,
+    /// Executables of credential helpers by registry host.
+    credential_helpers: BTreeMap<String, PathBuf>,
     /// Path of the policy that specifies the required image signatures.
     pub signature_policy: Option<PathBuf>,
     /// Proxies from flags or daemon.json.
@@ -42,6 +46,17 @@ impl RegistryAccess {
             "insecure-registries" => self.insecure.push(value.to_owned()),
             "certs-dir" => self.certificates.push(value.into()),
             "signature-policy" => self.signature_policy = Some(value.into()),
+            "credential-helpers" => {
+                let parts =
+                    value.split_once('=').filter(|(host, helper)| !host.is_empty() && !helper.is_empty());
+                let (host, helper) = parts.ok_or_else(|| bad(name, value, "HOST=NAME or HOST=/PATH"))?;
+                let program = if helper.starts_with('/') {
+                    helper.to_owned()
+                } else {
+                    format!("docker-credential-{helper}")
+                };
+                self.credential_helpers.insert(registry_at(host).to_owned(), program.into());
+            }
             "registry-mirrors" => {
                 let mirror = Mirror::parse(value);
                 self.mirrors
@@ -98,6 +113,7 @@ impl RegistryAccess {
                 ..Config::default()
             },
             mirrors: self.mirrors.clone(),
+            credential_helpers: self.credential_helpers.clone(),
             signature_policy: self.signature_policy.clone(),
             ..Registries::default()
         };

@@ -186,6 +186,9 @@ fn take(agent: &Agent, channel: &Channel, mut message: SessionMessage, period: &
             tracing::error!(%error, "failed to decode the new assignment from the leader, so this node keeps the previous assignment")
         }
     }
+    if message.has_image_request {
+        agent.shared.image_request.notify_one();
+    }
     if message.settled > 0 {
         agent.shared.settled.send_replace(message.settled);
     }

@@ -3,7 +3,7 @@
 use super::cluster_volumes::ClusterVolumes;
 use super::runner::{Runner, RunnerContext, SettledIndex, StoppingWriters};
 use super::{Agent, AgentConfig, ReceivedAssignment, disk};
-use crate::executor::{HttpIngressUpdate, ImageSource, MoveClient, TaskContext};
+use crate::executor::{HttpIngressUpdate, MoveClient, TaskContext};
 use gantry_model::id::{ConfigId, SecretId, TaskId};
 use gantry_model::overlay::OverlayState;
 use gantry_model::secret::{Config, Secret};
@@ -80,6 +80,7 @@ fn move_client(config: &AgentConfig, stop: CancellationToken) -> MoveClient {
 
 /// Removes all of the cluster's tasks and networks from this node.
 pub async fn clear(config: &AgentConfig) {
+    config.executor.set_image_tracker(None);
     config.executor.retain(&[]).await;
     config.executor.forget_runs(config.executor.logged_runs().await).await;
     let client = move_client(config, CancellationToken::new());
@@ -209,8 +210,7 @@ impl Worker {
             secrets: secrets.map(|secret| Secret::clone(secret)).collect(),
             configs: configs.map(|config| Config::clone(config)).collect(),
         };
-        let images = ImageSource::new(self.agent.shared.config.calls.clone());
-        let controller = self.agent.shared.config.executor.controller(context, images);
+        let controller = self.agent.shared.config.executor.controller(context);
         let reports = self.agent.shared.reports.clone();
         let everywhere = SettledIndex(self.agent.shared.settled.subscribe());
         let (lease, writers) = (self.agent.shared.lease.clone(), self.writers.clone());

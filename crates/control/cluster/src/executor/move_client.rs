@@ -1,6 +1,5 @@
 //! Cluster operations that an executor needs for volume moves and standby copies.
 
-use super::ImageSource;
 use crate::error::{Error, Result};
 use crate::identity::tls::Credentials;
 use crate::proto::Payload;
@@ -68,11 +67,6 @@ impl MoveClient {
             async move { DispatcherClient::new(channel).report_standby(request).await }
         });
         tokio::time::timeout(REPORT_TIMEOUT, sent).await.map_err(|_| Error::no_leader())?.map(drop)
-    }
-
-    /// Returns a client for fetching images that are not in any registry.
-    pub fn images(&self) -> ImageSource {
-        ImageSource::new(self.calls.clone())
     }
 
     /// Returns a new token that is canceled when the agent stops.

@@ -1,13 +1,23 @@
 //! Applies the [`Planner`]'s decisions to create, place, update and remove tasks.
 
-use crate::controller::{Controller, Step, Term};
+use crate::controller::{Controller, Step, StoreWatch, Term};
 use crate::error::Result;
+use gantry_planner::image_distribution::Prefetched;
 use gantry_planner::{Ids, Planner, State};
 use jiff::Timestamp;
 use std::convert::Infallible;
+use tokio::sync::watch;
 
-#[derive(Default)]
-pub struct Placement(Planner);
+pub struct Placement {
+    planner: Planner,
+    prefetched: watch::Receiver<Prefetched>,
+}
+
+impl Placement {
+    pub fn new(term: &Term) -> Self {
+        Self { planner: Planner::default(), prefetched: term.manager.images.prefetched() }
+    }
+}
 
 impl Controller for Placement {
     const NAME: &'static str = "placement";
@@ -18,10 +28,23 @@ impl Controller for Placement {
 
     async fn observe(&mut self, term: &Term) -> Result<Ids> {
         term.clocks_synced().await;
+        self.planner.set_prefetched(self.prefetched.borrow_and_update().clone());
         term.ids()
     }
 
     fn plan(&mut self, state: &State, mut ids: Ids, now: Timestamp) -> Step<Infallible> {
-        self.0.plan(state, now, &mut ids).into()
+        self.planner.plan(state, now, &mut ids).into()
+    }
+
+    async fn apply(&mut self, term: &Term, _: Vec<Infallible>) -> Result<()> {
+        self.planner.take_prefetches().iter().for_each(|service| term.manager.prefetch_images(service));
+        Ok(())
+    }
+
+    async fn changed(&mut self, store: &mut StoreWatch) {
+        tokio::select! {
+            () = store.changed() => {}
+            Ok(()) = self.prefetched.changed() => {}
+        }
     }
 }

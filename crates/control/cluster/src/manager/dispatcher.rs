@@ -160,7 +160,7 @@ impl Manager {
 
     /// Returns the node with the given ID. Fails if this manager is not the leader or if the node is not in
     /// the cluster.
-    fn admit(&self, id: &NodeId) -> Result<Arc<Node>, Status> {
+    pub(super) fn admit(&self, id: &NodeId) -> Result<Arc<Node>, Status> {
         if !self.store.leads() {
             return Err(self.not_leading());
         }

@@ -22,6 +22,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between HTTP/2 keepalive pings, and the timeout for their acknowledgment.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout on a connection that carries a byte stream, where a ping waits behind the buffered data.
+const STREAM_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum gRPC message size, large enough for an assignment or Raft entry with many secrets.
 pub const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
@@ -77,6 +79,15 @@ impl Dialer {
 
     /// Opens a new connection immediately.
     pub async fn connect(&self, addr: &str, callee: &Callee) -> io::Result<Channel> {
+        self.connect_with(addr, callee, KEEP_ALIVE_TIMEOUT).await
+    }
+
+    /// Like [`Self::connect`], for a connection that carries a byte stream.
+    pub async fn connect_for_stream(&self, addr: &str, callee: &Callee) -> io::Result<Channel> {
+        self.connect_with(addr, callee, STREAM_KEEP_ALIVE_TIMEOUT).await
+    }
+
+    async fn connect_with(&self, addr: &str, callee: &Callee, keep_alive: Duration) -> io::Result<Channel> {
         let place = self.addr_of(addr, callee);
         let (endpoint, name) = target(&place, callee)?;
         let (config, target) = (self.credentials.current().client.clone(), place.clone());
@@ -84,7 +95,7 @@ impl Dialer {
             let (place, name, config) = (target.clone(), name.clone(), config.clone());
             async move { connect(&place, name, config).await.map(TokioIo::new) }
         });
-        let connected = endpoint.connect_with_connector(connector).await;
+        let connected = endpoint.keep_alive_timeout(keep_alive).connect_with_connector(connector).await;
         connected.map_err(|e| {
             io::Error::other(format!("failed to connect to {place}: {}", crate::error::chain(&e)))
         })

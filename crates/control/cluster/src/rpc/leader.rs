@@ -76,29 +76,11 @@ impl LeaderClient {
         Ok(channel)
     }
 
-    /// Opens a dedicated connection to `manager`.
+    /// Opens a dedicated connection to `manager`, for a byte stream.
     pub async fn connect(&self, manager: &RemoteManager) -> Result<Channel> {
-        let connected = self.dialer.connect(&manager.addr, &Callee::Node(manager.node_id.clone())).await;
+        let connected =
+            self.dialer.connect_for_stream(&manager.addr, &Callee::Node(manager.node_id.clone())).await;
         connected.map_err(|e| Error::from_cause(format!("reach manager {}", manager.addr), &e))
-    }
-
-    /// Tries each manager, leader or not, and returns the first successful response.
-    pub async fn ask_each<T, F, Fut>(&self, ask: F) -> Result<T>
-    where
-        F: Fn(Channel) -> Fut,
-        Fut: Future<Output = Result<T, Status>>,
-    {
-        let mut last = Error::unavailable("this node has no known swarm managers");
-        for manager in self.managers() {
-            match ask(self.channel(&manager)?).await {
-                Ok(answer) => return Ok(answer),
-                Err(status) => {
-                    let (error, _) = error_of(&status);
-                    last = Error::new(error.kind, format!("manager {}: {}", manager.addr, error.message));
-                }
-            }
-        }
-        Err(last)
     }
 
     /// Sends an RPC to the leader, following redirects and skipping unreachable managers. A rejection by the

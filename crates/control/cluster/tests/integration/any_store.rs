@@ -453,10 +453,20 @@ async fn a_read_at_any_manager_sees_what_was_acknowledged_at_another(store: Stor
 async fn a_removed_node_cannot_fetch_images(store: Store) {
     let manager = Machine::init("manager", store).await;
     let worker = Machine::worker("worker", &manager).await;
-    let source = worker.cluster.image_source().expect("image source");
-    let fetch = async || source.fetch("missing", "", Vec::new()).await.err().expect("an error").message;
-    assert!(fetch().await.contains("no such image"));
+    let (own, other) = (
+        worker.cluster.image_tracker().expect("a client"),
+        manager.cluster.image_tracker().expect("a client"),
+    );
+    assert_eq!(own.locate("sha256:missing", &[]).await.expect("locate"), None);
+    assert!(!other.authorize(&worker.id(), "sha256:missing").await.expect("authorize"));
+    assert!(own.authorize(&manager.id(), "sha256:missing").await.expect("authorize"));
+    let refused = worker
+        .cluster
+        .grant_images(worker.id(), Default::default())
+        .await
+        .expect_err("a worker grants nothing");
+    assert!(refused.message.contains("is not a manager"), "{refused}");
     manager.cluster.remove_node(worker.id().as_str(), true).await.expect("remove");
-    let error = fetch().await;
-    assert!(error.contains("was removed from this swarm"), "{error}");
+    let error = own.locate("sha256:missing", &[]).await.expect_err("the node is removed").message;
+    assert!(error.contains("is not in this swarm"), "{error}");
 }

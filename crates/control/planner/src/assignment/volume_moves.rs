@@ -1,5 +1,6 @@
 //! Per-node assignments for volume moves.
 
+use crate::image_distribution::images_of;
 use crate::index::is_live;
 use crate::state::State;
 use gantry_model::id::NodeId;
@@ -42,12 +43,5 @@ fn images(state: &State, status: &VolumeMoveStatus) -> Vec<ContainerSpec> {
     let running = services.filter(|service| {
         status.phase == MovePhase::Copying && state.tasks_of_service(&service.id).any(|task| is_live(task))
     });
-    let image = |container: &ContainerSpec| ContainerSpec {
-        image: container.image.clone(),
-        image_id: container.image_id.clone(),
-        pull_policy: container.pull_policy,
-        pull_auth: container.pull_auth.clone(),
-        ..ContainerSpec::default()
-    };
-    running.filter_map(|service| service.spec.task_template.container_spec.as_ref()).map(image).collect()
+    running.filter_map(|service| service.spec.task_template.container_spec.as_ref()).map(images_of).collect()
 }

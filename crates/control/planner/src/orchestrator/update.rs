@@ -115,7 +115,7 @@ pub fn advance(draft: &mut Draft<'_>, service: &Service, slots: &BTreeMap<SlotKe
         return set_status(draft, service, UpdateState::Paused, &message);
     }
     // A plan updates the members of a stateful service.
-    if service.members.is_empty() {
+    if service.members.is_empty() && !draft.prefetch.holds(&draft.state, service) {
         start_batch(draft, service, &config, slots, dirty);
     }
 }

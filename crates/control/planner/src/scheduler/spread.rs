@@ -132,6 +132,18 @@ impl<'r> Picker<'r> {
         places.into_iter().find(|place| self.allows(draft, field, *place))
     }
 
+    /// Returns whether a task may replace one on the same node, because no other node would be a better
+    /// choice once that one is gone.
+    pub fn may_stay(&mut self, draft: &Draft<'_>, field: &NodeCache, place: usize) -> bool {
+        let others = self.history.tasks[place].saturating_sub(1);
+        let mut emptier = (0..field.nodes.len()).filter(|_| others > 0);
+        !field.reserve.has(place)
+            && !self.history.troubled.contains(&place)
+            && !emptier.any(|it| {
+                self.history.tasks[it] < others && !field.reserve.has(it) && self.allows(draft, field, it)
+            })
+    }
+
     /// Records a placement made without [`Picker::next`].
     pub fn placed_apart(&mut self, draft: &Draft<'_>, field: &mut NodeCache, place: usize) {
         self.placed(field, place);

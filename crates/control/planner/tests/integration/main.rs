@@ -10,6 +10,7 @@ mod controllers;
 mod disk;
 mod failure_detector;
 mod handover;
+mod image_distribution;
 mod job_chaos;
 mod jobs;
 mod labels;

@@ -4,6 +4,7 @@ mod attestations;
 mod connections;
 mod credentials;
 mod faulty_registry;
+mod p2p;
 mod platforms;
 mod protocol;
 mod round_trip;

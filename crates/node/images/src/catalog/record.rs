@@ -45,6 +45,37 @@ pub struct ImageRecord {
     /// Whether only a kubelet has pulled the image. Every other pull, build, load or tag clears this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_kubelets: bool,
+    /// What other nodes need to pull the image from this one, for each `NAME@DIGEST` that a registry has.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub origins: BTreeMap<String, Origin>,
+    /// The repository in which a service names an image that came from another node by its ID. It only
+    /// selects the base of a delta transfer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fetched_as: Option<String>,
+}
+
+/// How an image was pulled from, or pushed to, one repository.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Origin {
+    /// Fingerprints of the credentials that the registry has accepted, newest first.
+    pub credentials: Vec<Digest>,
+    /// A blob with the image's signatures and original manifest, if the store does not otherwise keep those.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub documents: Option<Digest>,
+    /// Whether nothing but pulls for tasks has stored the image.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_for_tasks: bool,
+}
+
+impl Origin {
+    /// Adds fingerprints. Short-lived tokens would make the list grow without limit, so the oldest are
+    /// dropped.
+    pub(crate) fn accept(&mut self, credentials: &[Digest]) {
+        self.credentials.retain(|known| !credentials.contains(known));
+        self.credentials.splice(0..0, credentials.iter().copied());
+        self.credentials.truncate(16);
+    }
 }
 
 impl ImageRecord {

@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use gantry_model::digest::Digest;
 use http::header::HeaderValue;
 use serde::{Deserialize, Serialize};
 
@@ -67,6 +68,37 @@ impl RegistryAuth {
     pub(super) fn basic_header(&self) -> Option<HeaderValue> {
         let (user, password) = self.user()?;
         secret(&format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))))
+    }
+}
+
+/// Identifies credentials without containing them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Credentials(Digest);
+
+impl std::fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Credentials")
+    }
+}
+
+impl Credentials {
+    /// `None` stands for anonymous access.
+    pub fn of(auth: Option<&RegistryAuth>) -> Self {
+        let auth = auth.cloned().unwrap_or_default();
+        let (user, password) = auth.user().unwrap_or_default();
+        Self(Digest::from_content(
+            [user, password, auth.identity_token, auth.registry_token].join("\0").as_bytes(),
+        ))
+    }
+
+    /// Stands for whatever the nodes' credential helpers return.
+    pub fn of_helper() -> Self {
+        Self(Digest::from_content(b"helper"))
+    }
+
+    /// Returns the fingerprint that is stored with the image `key`. It differs for each image.
+    pub fn for_image(&self, key: &str) -> Digest {
+        Digest::from_content(format!("{key} {}", self.0).as_bytes())
     }
 }
 

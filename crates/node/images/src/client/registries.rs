@@ -17,6 +17,8 @@ pub struct Registries {
     pub http: Config,
     /// Mirrors to try, in order, before Docker Hub.
     pub mirrors: Vec<Mirror>,
+    /// Executables of Docker's credential helpers by registry host. Only pulls for tasks use them.
+    pub credential_helpers: std::collections::BTreeMap<String, PathBuf>,
     /// Path of the signature policy file.
     pub signature_policy: Option<PathBuf>,
     /// Channel that is notified of each pull rejected by the signature policy.

@@ -152,6 +152,9 @@ impl Store {
                     diff_id: layer.diff_id,
                     chain: last,
                     progress: Arc::clone(progress),
+                    session: None,
+                    may_reuse: true,
+                    older: Default::default(),
                 };
                 task.run().await?;
             }

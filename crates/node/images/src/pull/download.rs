@@ -1,5 +1,6 @@
 //! Downloads, verifies, stores and unpacks one layer in a single pass, resuming after a broken connection.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,20 +11,25 @@ use http_body_util::BodyExt;
 use tokio::sync::{mpsc, oneshot};
 
 use super::blocking;
+use super::from_peers::Attempts;
 use crate::catalog::LayerRef;
 use crate::client::{Client, ClientError, MAX_RETRIES, backoff};
+use crate::content::Ingest;
 use crate::error::{Error, Result};
 use crate::layer::{Expected, LayerError, store_layer, take_layer};
 use crate::oci::Descriptor;
+use crate::p2p::Session;
+use crate::p2p::wire::Form;
 use crate::progress::{LayerStatus, Progress, ProgressSink, Throttle};
 use crate::store::Store;
 
 /// How long a download may stall before it is retried.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Number of chunks buffered between the network and the disk.
-const QUEUE_DEPTH: usize = 32;
+pub(super) const QUEUE_DEPTH: usize = 32;
 
 /// One layer to pull.
+#[derive(Clone)]
 pub(super) struct LayerTask {
     pub store: Arc<Store>,
     pub client: Arc<Client>,
@@ -31,6 +37,12 @@ pub(super) struct LayerTask {
     pub diff_id: Digest,
     pub chain: Digest,
     pub progress: Arc<dyn ProgressSink>,
+    /// The pull's session with other nodes, if it has peers.
+    pub session: Option<Arc<Session>>,
+    /// Whether a local copy of the layer can replace its download.
+    pub may_reuse: bool,
+    /// Chain IDs of the layers that are probably older versions of this one.
+    pub older: BTreeSet<Digest>,
 }
 
 impl LayerTask {
@@ -43,47 +55,79 @@ impl LayerTask {
     }
 
     pub async fn run(self) -> Result<LayerRef> {
-        let blob = self.descriptor.digest;
-        // Wait for any concurrent download of the same blob and reuse its result.
-        let blob_lock = self.store.download_lock(&blob).lock_owned().await;
-        let unpacked = self.store.catalog.read().layers.contains_key(&self.chain);
-        let stored = self.store.content.size(&blob).is_ok_and(|size| size == self.descriptor.size);
-        let layer = LayerRef { blob: self.descriptor.clone(), diff_id: self.diff_id };
-        if unpacked && stored && self.store.knows_pair(&layer) {
-            self.report(LayerStatus::AlreadyExists, 0);
-            return Ok(layer);
-        }
-        if stored {
-            self.report(LayerStatus::Extracting, self.descriptor.size);
-            let (store, chain, diff_id) = (Arc::clone(&self.store), self.chain, self.diff_id);
-            let guard = blob_lock;
-            blocking("unpacking a layer", move || {
-                let _guard = guard;
-                store.unpack_blob(&chain, &blob, &diff_id)
-            })
-            .await?;
-            self.report(LayerStatus::PullComplete, 0);
-            return Ok(layer);
-        }
-        self.download(blob_lock).await?;
+        self.session.iter().for_each(|session| session.set_forwarded(self.chain, self.may_reuse));
+        let (blob, mut attempts) = (self.descriptor.digest, Attempts::default());
+        let layer = loop {
+            // Wait for any concurrent download of the same blob and reuse its result.
+            let blob_lock = self.store.download_lock(&blob).lock_owned().await;
+            if let Some(layer) = self.existing() {
+                self.report(LayerStatus::AlreadyExists, 0);
+                self.set_received(&layer);
+                return Ok(layer);
+            }
+            if self.may_reuse && self.is_stored() {
+                self.report(LayerStatus::Extracting, self.descriptor.size);
+                let (store, chain, diff_id) = (Arc::clone(&self.store), self.chain, self.diff_id);
+                blocking("unpacking a layer", move || {
+                    let _guard = blob_lock;
+                    store.unpack_blob(&chain, &blob, &diff_id)
+                })
+                .await?;
+                break self.layer();
+            }
+            if let Some(session) = &self.session {
+                if let Some(peer) = session.source().await {
+                    drop(blob_lock);
+                    match self.receive_from(session, &peer, &mut attempts).await? {
+                        Some(layer) => break layer,
+                        None => continue,
+                    }
+                } else if self.client.is_offline {
+                    return Err(session.error());
+                }
+            }
+            self.download(blob_lock).await?;
+            break self.layer();
+        };
         self.report(LayerStatus::PullComplete, 0);
+        self.set_received(&layer);
         Ok(layer)
+    }
+
+    fn layer(&self) -> LayerRef {
+        LayerRef { blob: self.descriptor.clone(), diff_id: self.diff_id }
+    }
+
+    fn is_stored(&self) -> bool {
+        self.store.content.size(&self.descriptor.digest).is_ok_and(|size| size == self.descriptor.size)
+    }
+
+    pub fn set_received(&self, layer: &LayerRef) {
+        self.session.iter().for_each(|session| session.set_received(self.chain, layer.clone()));
+    }
+
+    /// Returns the layer if nothing is left to do. For a task, the layer need not have the manifest's blob.
+    pub fn existing(&self) -> Option<LayerRef> {
+        let own = self.session.as_ref().and_then(|session| session.received(&self.chain));
+        if own.is_some() || !self.may_reuse || !self.store.catalog.read().layers.contains_key(&self.chain) {
+            return own;
+        }
+        if self.is_stored() && self.store.knows_pair(&self.layer()) {
+            return Some(self.layer());
+        }
+        let session = self.session.as_ref()?;
+        session.received_by_any(&self.chain).or_else(|| self.store.known_layer(&self.chain))
     }
 
     /// Streams the download to a blocking thread that hashes, stores and unpacks it.
     async fn download(&self, guard: tokio::sync::OwnedMutexGuard<()>) -> Result<()> {
         let (pieces, incoming) = mpsc::channel(QUEUE_DEPTH);
         let (offset, offset_known) = oneshot::channel();
-        let sink = Sink {
-            store: Arc::clone(&self.store),
-            descriptor: self.descriptor.clone(),
-            diff_id: self.diff_id,
-            chain: self.chain,
-        };
+        let this = self.clone();
         let worker = gantry_task::spawn_blocking(move || {
             // Hold the lock until this thread stops using the files, even if the pull is canceled.
             let _guard = guard;
-            sink.take(incoming, offset)
+            this.take(incoming, offset)
         });
         let fed = match offset_known.await {
             Ok(offset) => self.source().feed(offset, &pieces).await,
@@ -121,7 +165,7 @@ impl Source<'_> {
         take: impl FnOnce(&mut dyn Read) -> Result<()> + Send + 'static,
     ) -> Result<()> {
         let (pieces, incoming) = mpsc::channel(QUEUE_DEPTH);
-        let mut incoming = ChunkReader { incoming, piece: Bytes::new(), ended: false };
+        let mut incoming = ChunkReader::new(incoming);
         let feed = async move {
             self.feed(0, &pieces).await?;
             let _ = pieces.send(Chunk::End).await;
@@ -228,21 +272,14 @@ enum FeedOutcome {
     ReceiverGone,
 }
 
-enum Chunk {
+pub(super) enum Chunk {
     Data(Bytes),
     End,
 }
 
-/// The half of a layer download that verifies, stores and unpacks the received data.
-struct Sink {
-    store: Arc<Store>,
-    descriptor: Descriptor,
-    diff_id: Digest,
-    chain: Digest,
-}
-
-impl Sink {
-    fn take(self, incoming: mpsc::Receiver<Chunk>, offset: oneshot::Sender<u64>) -> Result<()> {
+/// The half of a layer download that verifies, stores and unpacks the received data. Blocking.
+impl LayerTask {
+    fn take(&self, incoming: mpsc::Receiver<Chunk>, offset: oneshot::Sender<u64>) -> Result<()> {
         let name = self.descriptor.digest.hex();
         let result = self.take_into(&name, incoming, offset);
         if result.as_ref().is_err_and(is_damage) {
@@ -267,22 +304,34 @@ impl Sink {
         let ingest = content.resume(name, |_| Ok(()))?;
         let earlier = std::fs::File::open(&path).map_err(Error::io("open", &path))?.take(ingest.length());
         let _ = offset.send(ingest.length());
-        let source = earlier.chain(ChunkReader { incoming, piece: Bytes::new(), ended: false });
+        let source = earlier.chain(ChunkReader::new(incoming));
+        self.take_blob(source, ingest).map(drop)
+    }
+
+    /// `source` must start at the beginning of the blob, even if `ingest` already holds a prefix.
+    pub fn take_blob(&self, source: impl Read + Send, ingest: Ingest) -> Result<LayerRef> {
         let expected = Expected {
             digest: Some(self.descriptor.digest),
             size: Some(self.descriptor.size),
             diff_id: Some(self.diff_id),
         };
-        let failed = |source| Error::Layer { layer: self.descriptor.digest.to_string(), source };
         let chain_lock = self.store.chain_lock(&self.chain);
         let _guard = chain_lock.lock();
-        if self.store.catalog.read().layers.contains_key(&self.chain) {
-            // Only the blob is missing.
-            return store_layer(source, ingest, &expected, &self.store.limits).map_err(failed);
-        }
+        let spool = self.spool(Form::Blob(self.descriptor.digest), &ingest)?;
+        self.unpack(source, ingest, &expected)?;
+        spool.complete();
+        Ok(self.layer())
+    }
+
+    /// Stores a blob, and unpacks it unless the layer exists. The caller must hold the chain lock.
+    pub fn unpack(&self, source: impl Read + Send, ingest: Ingest, expected: &Expected) -> Result<()> {
+        let failed = |source| Error::Layer { layer: self.descriptor.digest.to_string(), source };
         let limits = &self.store.limits;
+        if self.store.catalog.read().layers.contains_key(&self.chain) {
+            return store_layer(source, ingest, expected, limits).map_err(failed);
+        }
         let make = |diff: &std::path::Path| {
-            take_layer(source, Some(ingest), diff, &expected, limits).map(|(layer, _)| layer).map_err(failed)
+            take_layer(source, Some(ingest), diff, expected, limits).map(|(layer, _)| layer).map_err(failed)
         };
         self.store.make_layer(&self.chain, make).map(drop)
     }
@@ -299,10 +348,16 @@ fn is_damage(error: &Error) -> bool {
 }
 
 /// A blocking reader for downloaded chunks. Fails if the channel closes before [`Chunk::End`].
-struct ChunkReader {
+pub(super) struct ChunkReader {
     incoming: mpsc::Receiver<Chunk>,
     piece: Bytes,
     ended: bool,
+}
+
+impl ChunkReader {
+    pub fn new(incoming: mpsc::Receiver<Chunk>) -> Self {
+        Self { incoming, piece: Bytes::new(), ended: false }
+    }
 }
 
 impl Read for ChunkReader {

@@ -117,25 +117,21 @@ fn saved_images_load_as_they_were() {
 }
 
 #[test]
-fn layers_that_the_reader_has_stay_out_of_the_archive() {
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+fn an_archive_may_omit_layers_that_the_store_has() {
     let (_a, from) = store();
     let (_b, to) = store();
     let top = Archive::new().file("app", b"version 2").done();
     let id = image(&from, vec![base(), top], Some("app:2"));
     image(&to, vec![base()], Some("app:1"));
-    let archive = |known| {
-        let _inside = runtime.enter();
-        let mut parts = from
-            .save_as(&[id], &[reference("app:2")], gantry_images::LayerFormat::Stored, known)
-            .expect("save");
-        let mut whole = Vec::new();
-        while let Some(part) = parts.blocking_recv() {
-            whole.extend_from_slice(&part.expect("a part"));
+    let (mut whole, mut part) = (Vec::new(), tar::Builder::new(Vec::new()));
+    from.save(&["app:2".to_owned()], &mut whole).expect("save");
+    let omitted = from.image(&id).expect("image").record.layers[0].blob.digest.hex();
+    for entry in tar::Archive::new(whole.as_slice()).entries().expect("entries").flatten() {
+        if !entry.path().expect("a path").ends_with(&omitted) {
+            part.append(&entry.header().clone(), entry).expect("append");
         }
-        whole
-    };
-    let (whole, part) = (archive(Default::default()), archive(to.known_chains()));
+    }
+    let part = part.into_inner().expect("an archive");
     assert_eq!(files_of(&whole).len(), files_of(&part).len() + 1);
     let (_c, empty) = store();
     let refused = empty.load(Cursor::new(&part), &[]).expect_err("a layer is missing");

@@ -6,6 +6,7 @@
 
 mod artifact;
 mod attestations;
+mod distribution;
 pub(super) mod filter;
 mod manifests;
 mod search;
@@ -46,6 +47,7 @@ pub(super) fn routes() -> Routes {
         .route("/images/{*rest}", any(by_name))
         .route("/distribution/{*rest}", get(transfer::distribution))
         .route("/commit", post(transfer::commit))
+        .endpoint(distribution::list)
         .endpoint(verify::verify)
         .endpoint(artifact::pull)
         .endpoint(artifact::push)

@@ -21,6 +21,7 @@ export const PATHS = {
   InspectGroup: "/gantry/groups/{name}",
   GetUsageHistory: "/gantry/history",
   ListRoutes: "/gantry/hosts",
+  ListDistributedImages: "/gantry/images",
   ListInjections: "/gantry/injections",
   ListJobs: "/gantry/jobs",
   InspectJob: "/gantry/jobs/{id}",
@@ -111,6 +112,7 @@ export interface Operations {
   InspectGroup: { parameters: { name: string; }; response: GroupView };
   GetUsageHistory: { parameters: { span?: string; container?: string; service?: string; volume?: string; }; response: Charts };
   ListRoutes: { parameters: {  }; response: Array<IngressRoute> };
+  ListDistributedImages: { parameters: { application?: string; }; response: Array<DistributedImage> };
   ListInjections: { parameters: {  }; response: ActiveInjections };
   ListJobs: { parameters: { filters?: string; }; response: Array<Job> };
   InspectJob: { parameters: { id: string; }; response: Job };
@@ -245,6 +247,7 @@ export type DeviceRequest = { Capabilities: Array<Array<string>> | null; Count: 
 export type DeviceRequestInput = { Capabilities?: Array<Array<string>> | null; Count?: number; DeviceIDs?: Array<string> | null; Driver?: string; Options?: Record<string, string> | null; };
 export type DiscreteResource = { Kind?: string; Value?: number; };
 export type DiscreteResourceInput = { Kind?: string; Value?: number; };
+export type DistributedImage = { Error: string; Image: string; LacksCopies: boolean; Nodes: Array<string>; Services: Array<string>; Transfers: Array<TransferStatus>; };
 export type DnsConfig = { Nameservers?: Array<string>; Options?: Array<string>; Search?: Array<string>; };
 export type DnsConfigInput = { Nameservers?: Array<string>; Options?: Array<string>; Search?: Array<string>; };
 export type Document = { Annotations: Record<string, string>; Data: string; MediaType: string; };
@@ -452,6 +455,7 @@ export type TopologyInput = { Segments?: Record<string, string>; };
 export type TopologyRequirementInput = { Preferred?: Array<TopologyInput>; Requisite?: Array<TopologyInput>; };
 export type Transfer = { Ask: HandoverTrigger; Start: number; Timeout: number; };
 export type TransferInput = { Ask: HandoverTriggerInput; Start: number; Timeout: number; };
+export type TransferStatus = { Node: string; Received: number; Source: string; Total: number; };
 export type Transport = "tcp" | "udp" | "sctp";
 export type TransportInput = "tcp" | "udp" | "sctp";
 export type Ulimit = { Hard: number; Name: string; Soft: number; };

@@ -6,6 +6,7 @@ use super::rules::Rules;
 use super::{Alert, ServiceCounts, Severity, certificates};
 use crate::Monitor;
 use gantry_model::duration;
+use gantry_model::image_transfer::DistributedImage;
 use gantry_model::job::{JobProblem, JobProblemKind, Run, RunState};
 use gantry_model::node::{Availability, Node, NodeState, Reachability};
 use gantry_model::service::{Lifecycle, Service, ServiceMode, ServiceStatus, UpdateState};
@@ -48,6 +49,7 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
         alerts.extend(invalid_resources(&state));
         alerts.extend(super::volumes::evaluate(&state, monitor.cluster.now()));
         alerts.extend(super::plans::evaluate(&state, monitor.cluster.now()));
+        alerts.extend(monitor.cluster.known_distributed_images().iter().filter_map(image_at_risk));
         alerts.extend(invalid_services(&state));
         alerts.extend(jobs(&state, monitor.cluster.now()));
         let mut loops = monitor.alerts.crash_loops.lock();
@@ -72,6 +74,27 @@ pub fn evaluate(monitor: &Monitor, rules: &Rules) -> Vec<Alert> {
     }
     alerts.retain(|alert| rules.has(&alert.rule));
     alerts
+}
+
+fn image_at_risk(
+    DistributedImage { image, services, nodes, lacks_copies, error, .. }: &DistributedImage,
+) -> Option<Alert> {
+    let service = services.first().filter(|_| *lacks_copies)?;
+    let alert = Alert::new("ImageAtRisk", Severity::Warning, image).after(120);
+    Some(match nodes.first() {
+        None => alert
+            .summary(format!("No available node has an image that service {service} or its rollback needs."))
+            .advice("Bring back a node that had the image, or build and deploy it again".to_owned()),
+        Some(node) => alert
+            .summary(
+                format!(
+                    "Only node {node} has an image that service {service} or its rollback needs. {error}"
+                )
+                .trim_end()
+                .to_owned(),
+            )
+            .advice("Do not remove that node yet. See `gantry image status`".to_owned()),
+    })
 }
 
 fn invalid_resources(state: &State) -> impl Iterator<Item = Alert> {

@@ -55,6 +55,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("StandbyOverdue", "A volume's standby copy is older than twice its interval plus one minute, or cannot be made"),
     ("VolumeMoveFailed", "A volume move has failed in the last hour"),
     ("ClusterVolumeFails", "The CSI driver of a cluster volume is missing, fails or does not respond"),
+    ("ImageAtRisk", "An image that no registry has, and that a service or a rollback needs, has been on fewer than two available nodes for 2 minutes. Only the leader raises this alert"),
     ("DrainBlocked", "A member of a stateful service has kept running on a drained node for one minute, because stopping it would exceed the disruption budget"),
     ("PlanFailed", "A step of a plan has failed"),
     ("PlanStalled", "A step of a plan has been waiting for 10 minutes"),

@@ -2,6 +2,7 @@
 
 use super::project::{self, key};
 use super::report::Report;
+use super::transfers::Transfers;
 use crate::command::service::converge;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -219,6 +220,7 @@ impl<'a> Deployments<'a> {
 
     async fn wait(&self, generation: u64) -> Result<DeploymentStatus> {
         let (mut report, begun) = (Report::new(self.is_quiet), Instant::now());
+        let mut transfers = Transfers::new(self.name, self.context);
         loop {
             let found = self.poll().await?.deployments.into_iter().find(|it| it.generation == generation);
             let deployment = found.ok_or_else(|| {
@@ -234,9 +236,13 @@ impl<'a> Deployments<'a> {
                 .progress
                 .iter()
                 .for_each(|(key, progress)| report.say(key, &progress.message, progress.done));
+            if deployment.state == DeploymentState::Succeeded {
+                transfers.await_copies(&mut report).await;
+            }
             if deployment.state != DeploymentState::Running {
                 return Ok(deployment);
             }
+            transfers.show(&mut report).await;
             tokio::time::sleep((begun.elapsed() / 10).clamp(POLL_INTERVALS[0], POLL_INTERVALS[1])).await;
         }
     }

@@ -135,7 +135,7 @@ pub async fn find_mounted(
 ///
 /// A service spec carries registry credentials only for the service's main image, so nodes cannot pull a
 /// private image for a mount. If the user has credentials for the mounted image's registry, the image is
-/// therefore pinned by ID. Nodes then fetch the image from a manager.
+/// therefore pinned by ID. Nodes then fetch the image from each other.
 fn to_mount(name: &str, found: &Value, context: &Context) -> Result<Image> {
     let mut image = image(name, found);
     if context.config()?.header_for(name)?.is_some() {

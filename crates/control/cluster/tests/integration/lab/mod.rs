@@ -8,9 +8,8 @@ pub mod etcd;
 use etcd::Etcd;
 use futures_util::StreamExt;
 use gantry_cluster::{
-    Adopted, Cluster, ClusterConfig, Error, Executor, ImageSource, InitRequest, JoinRequest, LogChunk,
-    LogOptions, LogSource, LogStream, StoreSpec, TaskContext, TaskController, TaskError, TaskExit, Timing,
-    async_trait,
+    Adopted, Cluster, ClusterConfig, Error, Executor, InitRequest, JoinRequest, LogChunk, LogOptions,
+    LogSource, LogStream, StoreSpec, TaskContext, TaskController, TaskError, TaskExit, Timing, async_trait,
 };
 use gantry_model::id::{NodeId, ReportedContainerId, TaskId};
 use gantry_model::node::{Connectivity, NodeDescription, NodePlatform, NodeResources, NodeRole, PathProblem};
@@ -106,7 +105,7 @@ impl Executor for FakeExecutor {
 
     async fn learn_networks(&self, _: &[gantry_model::network::Network]) {}
 
-    fn controller(&self, task: TaskContext, _: ImageSource) -> Arc<dyn TaskController> {
+    fn controller(&self, task: TaskContext) -> Arc<dyn TaskController> {
         Arc::new(FakeController { context: task, containers: self.containers.clone() })
     }
 

@@ -176,6 +176,9 @@ impl Runner<'_, '_> {
             return Progress::Done;
         }
         let Some(next) = new.first() else {
+            if draft.prefetch.holds(&draft.state, service) {
+                return Progress::Waiting("pulling the new image on the members' nodes".to_owned());
+            }
             let began = service.plans[self.index].step_started_at;
             let has_failed =
                 |task: &&Arc<Task>| task.status.state == TaskState::Rejected && task.created_at >= began;

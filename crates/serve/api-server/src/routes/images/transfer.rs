@@ -162,7 +162,7 @@ async fn pull(daemon: &Arc<Daemon>, principal: &Principal, image: &str, call: &R
         platform: platform(call)?,
         auth: auth(call),
         registries: Arc::clone(daemon.puller.registries()),
-        is_for_kubelet: false,
+        ..PullOptions::default()
     };
     let daemon = Arc::clone(daemon);
     progress::run(move |reports| async move {
@@ -361,7 +361,7 @@ pub(super) async fn save(
     let pieces = if call.query.flag("index") {
         let format = if call.query.flag("stored") { LayerFormat::Stored } else { LayerFormat::Gzip };
         let ids = names.iter().map(|name| daemon.images.resolve(name)).collect::<Result<Vec<_>, _>>()?;
-        daemon.images.save_as(&ids, &[], format, Default::default())?
+        daemon.images.save_as(&ids, &[], format)?
     } else {
         daemon.images.save_stream(&names, &platforms(call)?)?
     };

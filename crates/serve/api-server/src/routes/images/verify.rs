@@ -19,7 +19,7 @@ pub(super) async fn verify(
     let registries = Arc::clone(daemon.puller.registries());
     let platform = platform.as_deref().map(Platform::parse).transpose();
     let platform = platform.map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let options = PullOptions { platform, auth: auth(&call), registries, is_for_kubelet: false };
+    let options = PullOptions { platform, auth: auth(&call), registries, ..PullOptions::default() };
     let found = daemon.images.verify(&parse(&name)?, &options).await?;
     let signature = |AcceptedSignature { signer, format, digest }| Signature {
         signer,

@@ -29,7 +29,6 @@ use http::{Request, StatusCode, header};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use tokio::net::UnixStream;
 
 /// The maximum size in bytes of a node's response, which contains only an ID and warnings.
@@ -126,16 +125,9 @@ async fn forward(
     resolved: &Resolved,
 ) -> Result<OneOffCreated, ApiError> {
     if let Some(container) = &resolved.body.service.task_template.container_spec {
-        // Omit the name if the ID is known. Otherwise the node would tag the image, which the client may lack
-        // permission to do.
-        let image = if container.image_id.is_empty() { container.image.clone() } else { String::new() };
+        daemon.cluster.grant_images(node.id.clone(), container.clone()).await?;
         let connection = daemon.cluster.connect(node.id.as_str()).await?;
-        post::<()>(
-            connection,
-            EnsureImages::OPERATION.path,
-            encode(&ContainerSpec { image, ..container.clone() })?,
-        )
-        .await?;
+        post::<()>(connection, EnsureImages::OPERATION.path, encode(container)?).await?;
     }
     let mut connection = daemon.cluster.connect(node.id.as_str()).await?;
     forwarded_identity::forward_identity(&daemon.authorizer, principal, &mut connection).await?;
@@ -170,9 +162,7 @@ async fn post<T: DeserializeOwned>(connection: UnixStream, path: &str, body: Vec
 }
 
 async fn ensure_images(daemon: Shared, Json(container): Json<ContainerSpec>) -> Reply {
-    let (puller, source) = (Arc::clone(&daemon.puller), daemon.cluster.image_source()?);
-    let ensured = gantry_executor::ensure_images(puller, source, &container).await;
-    ensured.map_err(|error| ApiError::unavailable(error.to_string()))?;
+    daemon.puller.ensure_all(&container).await.map_err(|error| ApiError::unavailable(chain(&error)))?;
     stream::json(&())
 }
 

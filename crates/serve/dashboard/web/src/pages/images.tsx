@@ -1,6 +1,6 @@
 // Image list and detail pages, and disk cleanup.
 
-import { act, filters, get, type Json } from "../api";
+import { act, filters, get, read as call, type Json } from "../api";
 import { client, ContainerLink, fromNodes, NodeLink, Remove, useEverywhere, type Place } from "../everywhere";
 import { lost, reachable } from "../live";
 import { to } from "../route";
@@ -27,11 +27,33 @@ export function Images() {
     <Page title="Images">
       <Trouble text={error || (answer?.silent ?? "") || lost.value} />
       <CleanUp />
+      <Distribution />
       <Registries />
       <Card title={rows ? many(rows.length, "image") : "Images"}>
         <List label="images" none="No images." head={["Name", "Size", "Created", "Node", "Actions"]} rows={rows} />
       </Card>
     </Page>
+  );
+}
+
+/** Shows which nodes have the images of services, and the transfers in progress. */
+function Distribution() {
+  const [all] = usePolled((signal) => call("here", "ListDistributedImages", {}, signal), 2_000);
+  if (!all?.length) return null;
+  return (
+    <Card title="Images of services">
+      <List label="images of services" none="" head={["Image", "Services", "Nodes", "Status"]}
+        rows={all.map((one) => ({
+          key: one.Image,
+          text: `${one.Image} ${one.Services.join(" ")} ${one.Nodes.join(" ")}`,
+          cells: [image(one.Image), one.Services.join(", "), one.Nodes.length > 5 ? many(one.Nodes.length, "node") : one.Nodes.join(", "),
+            <>
+              {one.LacksCopies && <><State state={one.Nodes.length ? "needs another copy" : "unavailable"} as="bad" /> {one.Error}</>}
+              {one.Transfers.slice(0, 20).map(({ Node: node, Source: source, Received: received, Total: total }) =>
+                <div key={node}>{node}: {bytes(received)} of {bytes(total)} from {source || "the registry"}</div>)}
+            </>],
+        }))} />
+    </Card>
   );
 }
 

@@ -1,0 +1,73 @@
+//! `gantry image status`
+
+use crate::command::settings::Listing;
+use crate::context::Context;
+use crate::error::Result;
+use crate::table::List;
+use crate::units;
+use clap::Args;
+use gantry_endpoints::images::ListDistributedImages;
+use gantry_model::image_transfer::{DistributedImage, TransferStatus};
+
+/// Arguments of `gantry image status`.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    listing: Listing,
+    /// Show only the images that this application runs now
+    application: Option<String>,
+}
+
+/// Lists the images that services and rollbacks need.
+pub async fn run(Arguments { listing, application }: Arguments, context: &Context) -> Result<()> {
+    let columns = [("IMAGE", "Name"), ("SERVICES", "Services"), ("NODES", "Nodes"), ("STATUS", "Status")];
+    let mut list = List::new(&columns, "Image").with_fields(&[("IMAGE", "Image")]);
+    for image in context.client.call(ListDistributedImages { application }).await? {
+        let transfers = image.transfers.iter().map(|it| format!("{} {}", it.node, progress(it)));
+        let status: Vec<String> = risk(&image).into_iter().chain(transfers).collect();
+        list.push([
+            ("Name", short_name(&image.image)),
+            ("Services", some_of(&image.services, ", ")),
+            ("Nodes", some_of(&image.nodes, ", ")),
+            ("Status", some_of(&status, "; ")),
+            ("Image", image.image),
+        ]);
+    }
+    list.print(&listing.shape())
+}
+
+/// Joins the first few items, because a cluster may have thousands of nodes.
+fn some_of(items: &[String], separator: &str) -> String {
+    match items.split_at_checked(5) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(separator), rest.len()),
+        _ => items.join(separator),
+    }
+}
+
+/// Shortens the digest in an image's key.
+pub fn short_name(image: &str) -> String {
+    match image.split_once('@') {
+        Some((name, digest)) => format!("{name}@{}", units::short_id(digest)),
+        None => units::short_id(image),
+    }
+}
+
+/// Describes a transfer, as in `receiving from node2 (40% of 80MB)`.
+pub fn progress(transfer: &TransferStatus) -> String {
+    let source = if transfer.source.is_empty() { "the registry" } else { &transfer.source };
+    match transfer.received.saturating_mul(100).checked_div(transfer.total) {
+        Some(percent) => {
+            format!("receiving from {source} ({percent}% of {})", units::size(transfer.total.cast_signed()))
+        }
+        None => format!("receiving from {source}"),
+    }
+}
+
+/// Says why an image would not survive the loss of a node, if that is so.
+pub fn risk(image: &DistributedImage) -> Option<String> {
+    image.lacks_copies.then(|| match image.error.as_str() {
+        _ if image.nodes.is_empty() => "no available node has it".to_owned(),
+        "" => "needs another copy".to_owned(),
+        error => format!("needs another copy: {error}"),
+    })
+}

@@ -1,0 +1,24 @@
+//! Which nodes have the images of services.
+
+use crate::daemon::Shared;
+use gantry_auth::Principal;
+use gantry_auth::resource::sees_service;
+use gantry_endpoints::images::ListDistributedImages;
+use gantry_http_server::ApiError;
+use gantry_model::image_transfer::DistributedImage;
+
+pub(super) async fn list(
+    daemon: Shared,
+    principal: Principal,
+    request: ListDistributedImages,
+) -> Result<Vec<DistributedImage>, ApiError> {
+    let state = daemon.cluster.state().await?;
+    let mut images = daemon.cluster.distributed_images(request.application).await?;
+    if !principal.is_unlimited() {
+        let is_visible =
+            |name: &String| state.service_named(name).is_some_and(|it| sees_service(&principal, &it.spec));
+        images.iter_mut().for_each(|image| image.services.retain(is_visible));
+        images.retain(|image| !image.services.is_empty());
+    }
+    Ok(images)
+}
