@@ -23,6 +23,7 @@ pub mod plugins;
 pub mod previous_build;
 pub mod qos_classes;
 pub mod rbac;
+pub mod rollout;
 pub mod rootless;
 pub mod router;
 pub mod runtime;

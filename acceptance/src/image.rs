@@ -72,6 +72,19 @@ impl Rootfs {
     }
 }
 
+/// Builds a root filesystem with BusyBox and `files` incompressible files. One in a hundred depends on
+/// `version`.
+pub fn filled_rootfs(files: usize, file_bytes: usize, version: u64) -> Vec<u8> {
+    let mut rootfs = Rootfs::with_busybox(APPLETS);
+    for index in 0..files as u64 {
+        let mut random =
+            crate::random::Random::new(if index % 100 == 0 { version << 32 | index } else { index });
+        let words = (0..file_bytes / 8).map(|_| random.below(u64::MAX).to_le_bytes());
+        rootfs.file(&format!("lib/{}/{index}", index / 50), 0o644, Vec::from_iter(words).as_flattened());
+    }
+    rootfs.finish()
+}
+
 /// Builds a root filesystem containing only the sample server.
 pub fn server_rootfs() -> Vec<u8> {
     let mut archive = tar::Builder::new(Vec::new());

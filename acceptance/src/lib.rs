@@ -38,6 +38,7 @@ pub mod plugin;
 pub mod private_registry;
 pub mod random;
 pub mod recorder;
+pub mod registry_link;
 pub mod request;
 pub mod sandbox;
 pub mod service;

@@ -198,6 +198,16 @@ impl Nodes {
         inside(&netns, || TcpStream::connect(address))
     }
 
+    /// Returns how many bytes a node has received from the network.
+    pub fn received_bytes(&self, number: usize) -> u64 {
+        let counters = self.sh(number, "cat /proc/net/dev");
+        let own = counters
+            .lines()
+            .find_map(|line| line.trim_start().strip_prefix(self.uplink(number))?.strip_prefix(':'));
+        own.and_then(|own| own.split_whitespace().next()?.parse().ok())
+            .unwrap_or_else(|| panic!("read {counters}"))
+    }
+
     /// Imports the sample image under [`IMAGE`] on node `number`.
     pub fn import_sample(&self, number: usize) {
         self.import(number, &[]);

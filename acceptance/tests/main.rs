@@ -18,6 +18,7 @@ mod gc;
 mod handover;
 mod hosts;
 mod http_ingress;
+mod image_distribution;
 mod ipv6_cluster;
 mod isolation;
 mod jobs;
@@ -58,6 +59,7 @@ fn main() -> std::process::ExitCode {
     gantry_cli::register(&mut suite);
     handover::register(&mut suite);
     hosts::register(&mut suite);
+    image_distribution::register(&mut suite);
     ipv6_cluster::register(&mut suite);
     isolation::register(&mut suite);
     jobs::register(&mut suite);

@@ -50,7 +50,8 @@ const USAGE: &str = "cargo xtask COMMAND
                    qos-classes, memory, router, functions, handover, autoscaling, jobs, idle-jobs (100,000 jobs), services, burst,
                    plugins, cri, rbac, status, volumes, volume-move, decisions, planner, cluster, hundred-nodes, starts (--count N containers,
                    default 10000), docker (or its parts docker-pulls, docker-logs, docker-idle), syslog, s3 (or s3-pulls, s3-pushes);
-                   only if named: thousand-services (with 5000 tasks), previous-build (compares with the binary at GANTRY_BEFORE)
+                   only if named: rollout (or its part rollout-time, --count N files in the image),
+                   thousand-services (with 5000 tasks), previous-build (compares with the binary at GANTRY_BEFORE)
   mutants          Check that the model-based volume test fails when any safety guard is disabled
   fuzz [TARGET…]   Fuzz the parsers of untrusted input, --seconds N for each target (default 60)";
 
@@ -246,8 +247,17 @@ fn bench_example((name, package, example): &Example) -> Outcome {
 fn bench_system(args: &[String]) -> Outcome {
     need_root()?;
     packages::install(packages::FOR_BENCHMARKS)?;
-    let built = build::all(build::Profile::Release)?;
+    // The cached older build is not optimized, so the other side must not be either.
+    let is_against_cached = args.first().is_some_and(|name| name.starts_with("rollout"))
+        && std::env::var_os("GANTRY_BEFORE").is_none();
+    let built = build::all(if is_against_cached { build::Profile::Dev } else { build::Profile::Release })?;
     let mut command = Command::new(built.directory.join("gantry-bench"));
+    if is_against_cached {
+        // The same arguments as in `build::all`, so that no crate is compiled again.
+        run(cargo().args(["build", "--workspace", "--bin", "gantry-bench", "--test", "life"]))?;
+        command = Command::new(build::target().join("debug/gantry-bench"));
+        command.env("GANTRY_BEFORE", previous_build::gantry()?);
+    }
     built.export(&mut command);
     run(command.args(args))
 }

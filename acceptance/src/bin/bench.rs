@@ -3,7 +3,7 @@
 use acceptance::bench::{
     applications, autoscaling, build, burst, cri, docker_comparison, engine, functions, handover,
     hundred_nodes, images, jobs, memory, network, overlay, plugins, previous_build, qos_classes, rbac,
-    rootless, router, runtime, s3, services, starts, status, syslog, volume_move, volumes,
+    rollout, rootless, router, runtime, s3, services, starts, status, syslog, volume_move, volumes,
 };
 use std::process::ExitCode;
 
@@ -46,6 +46,8 @@ const ALL: &[Bench] = &[
 /// minutes.
 const OPT_IN: &[Bench] = &[
     ("previous-build", previous_build::run),
+    ("rollout", || rollout::run(count(rollout::DEFAULT_FILES)?)),
+    ("rollout-time", || rollout::time(count(rollout::DEFAULT_FILES)?)),
     ("thousand-services", services::thousand),
     ("docker-pulls", docker_comparison::pulls),
     ("docker-logs", docker_comparison::logs),

@@ -3,8 +3,9 @@
 mod fixture;
 
 use acceptance::nodes::{IMAGE, Nodes};
+use acceptance::registry_link::{self, RegistryLink};
 use acceptance::suite::{Case, case, full};
-use acceptance::{fixtures, plugin, wait};
+use acceptance::{cluster, fixtures, plugin, wait};
 use fixture::Fixture;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -15,6 +16,7 @@ pub const CASES: &[Case<Nodes>] = &[
     full("signatures_of_notation_count_until_they_expire", signatures_of_notation),
     full("no_way_to_pull_fetches_a_layer_without_signatures", no_way_to_pull_without_signatures),
     full("signatures_are_needed_of_plugins_caches_applications_and_mirrors_too", plugins_caches_and_mirrors),
+    full("signatures_are_needed_of_images_from_other_nodes_too", other_nodes).requires(fixtures::micromamba),
 ];
 
 const LEGACY_FORMAT_FLAG: &str = "--new-bundle-format=false";
@@ -235,4 +237,29 @@ fn plugins_caches_and_mirrors(_: &Nodes) {
     assert!(fixture.nodes.cli(1).ok(&show).contains(&app));
     assert_eq!(build(&format!("--cache-from {cache}")), pushed);
     docker.ok("pull app:1");
+}
+
+fn other_nodes(_: &Nodes) {
+    let fixture = Fixture::with_nodes(3, &[registry_link::FLAG]);
+    let (nodes, link) = (&fixture.nodes, RegistryLink::start(&fixture.nodes, 1000));
+    fixture.cosign("import-key-pair --key anna.key --output-key-prefix sealed");
+    fixture.cosign(&format!("sign {} --key sealed.key {}", fixture::OFFLINE, fixture.push("app")));
+    fixture.needs(json!([{"key": "anna.pub"}]));
+    let label =
+        |number| nodes.docker(1).ok(&format!("node update --label-add web=yes {}", nodes.hostname(number)));
+    label(1);
+    let create = "service create -d --name web --mode global --constraint node.labels.web==yes";
+    nodes.docker(1).ok(&format!("{create} {}/app:1", link.host));
+    cluster::running(nodes, 1, "web", 1);
+    link.set_down(true);
+    label(2);
+    cluster::running(nodes, 1, "web", 2);
+
+    fixture.needs(json!([{"key": "bert.pub"}]));
+    label(3);
+    wait::until("the third node rejects the image", cluster::WAIT_TIMEOUT, || {
+        let tasks = nodes.docker(1).ok("service ps --no-trunc web");
+        wait::that(tasks.contains("was rejected"), tasks)
+    });
+    assert_eq!(nodes.docker(3).ok("images -aq"), "");
 }

@@ -29,11 +29,15 @@ impl Fixture {
     }
 
     pub fn with_flags(flags: &[&str]) -> Fixture {
+        Fixture::with_nodes(1, flags)
+    }
+
+    pub fn with_nodes(count: usize, flags: &[&str]) -> Fixture {
         let dir = tempfile::tempdir().expect("a folder");
         let policy = dir.path().join("policy.json");
         std::fs::write(&policy, r#"{"rules": []}"#).expect("a policy");
         let nodes =
-            Setup::new(1).flags(&[&format!("--signature-policy={}", policy.display())]).flags(flags).up();
+            Setup::new(count).flags(&[&format!("--signature-policy={}", policy.display())]).flags(flags).up();
         nodes.import_quick_to_stop(1);
         let fixture = Fixture { nodes, dir };
         fixture.make_keys();
