@@ -5,8 +5,8 @@
 
 use crate::change::Change;
 use crate::ids::Ids;
-use crate::image_distribution::prefetch::Gate;
 use crate::object::{ClusterNetwork, Object, ObjectRef};
+use crate::prefetch_gate::Gate;
 use crate::state::{LogStamp, Placement, State};
 use crate::table::{Changed, Handle, Keyed, Table};
 use crate::unallocated::Unallocated;

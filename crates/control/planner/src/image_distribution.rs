@@ -11,11 +11,11 @@
 //! Images are identified by their [keys](gantry_model::image_transfer).
 
 mod copies;
-pub(crate) mod prefetch;
+mod prefetch;
 mod sources;
 mod status;
 
-pub use prefetch::Prefetched;
+pub use crate::prefetch_gate::Prefetched;
 
 use crate::state::State;
 use gantry_model::id::{NodeId, ServiceId};
@@ -32,6 +32,40 @@ use std::collections::{BTreeMap, BTreeSet};
 const TRANSFER_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
 /// How long a node may fetch the images of a one-off container.
 const GRANT_LIFETIME: SignedDuration = SignedDuration::from_hours(1);
+
+/// A request to the tracker. Each variant names the type of its reply.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Call {
+    /// [`Requests`]
+    Report(Report),
+    /// The result of [`Tracker::locate`].
+    Locate {
+        /// The image's key.
+        image: String,
+        /// The peers that have failed in this pull.
+        excluded: Vec<NodeId>,
+    },
+    /// The result of [`Tracker::may_fetch`].
+    Authorize {
+        /// The node that asks for the image.
+        node: NodeId,
+        /// The image's key.
+        image: String,
+    },
+    /// `()`. Managers only.
+    Grant {
+        /// The node that will run a one-off container.
+        node: NodeId,
+        /// The container's spec.
+        spec: Box<ContainerSpec>,
+    },
+    /// The result of [`Tracker::status`]. Managers only.
+    Status {
+        /// Limits the result to one application.
+        application: Option<String>,
+    },
+}
 
 /// What a node tells the tracker.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -85,6 +85,7 @@ mod orchestrator;
 pub mod plan;
 pub mod plan_spec;
 mod plan_status;
+mod prefetch_gate;
 pub mod qos_class;
 mod quota;
 pub mod radix;

@@ -3,12 +3,11 @@
 use crate::allocator::{allocate_endpoint, allocate_networks, number_nodes};
 use crate::draft::{Draft, Plan};
 use crate::ids::Ids;
-use crate::image_distribution::Prefetched;
-use crate::image_distribution::prefetch::Gate;
 use crate::index::TaskGroup;
 use crate::job;
 use crate::maintenance::WindowReconciler;
 use crate::orchestrator::{mark_orphans, open_gates, orchestrate, reap_attachments, reap_removed_service};
+use crate::prefetch_gate::{Gate, Prefetched};
 use crate::resource::Resources;
 use crate::scheduler::schedule;
 use crate::state::State;

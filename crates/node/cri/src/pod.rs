@@ -322,7 +322,8 @@ impl Pod {
         let (netns, owner) = (self.path("net"), self.id_map().map(|_| self.path("user")));
         let configure = || -> Result<()> {
             gantry_runtime::network_devices::start_loopback().map_err(unknown)?;
-            // The range of groups must be written from inside a user namespace, which the pause container does.
+            // The range of groups must be written from inside a user namespace, which the pause container
+            // does.
             let mut sysctls = DEFAULT_SYSCTLS.iter().filter(|_| owner.is_none());
             sysctls.try_for_each(|(name, value)| gantry_linux::sysctl::write(name, value).map_err(unknown))
         };

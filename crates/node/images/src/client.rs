@@ -30,7 +30,6 @@ mod auth;
 mod challenge;
 mod documents;
 mod error;
-mod helper;
 mod login;
 mod peer;
 mod registries;
@@ -41,7 +40,6 @@ pub(crate) use auth::Credentials;
 pub use auth::RegistryAuth;
 pub(crate) use documents::Documents;
 pub use error::ClientError;
-pub(crate) use helper::credentials_from;
 pub use login::login;
 pub use peer::{Peer, REPLICATED_HEADER};
 pub use registries::{Mirror, MirrorError, Refusal, Registries};
@@ -133,7 +131,7 @@ impl Client {
             transport: Transport::new(endpoint, &registries.http),
             reference: reference.clone(),
             registries: Arc::clone(registries),
-            credentials: Credentials::of(None),
+            credentials: Credentials::new(None),
             documents: Some(Mutex::new(documents)),
             is_offline: true,
         }
@@ -190,7 +188,7 @@ impl Client {
         let transport = Transport::new(endpoint, &registries.http);
         let base = format!("{}://{host}", transport.scheme().await?);
         let plain_only_at = registries.has_tenants.load(Ordering::Relaxed).then(|| format!("{base}/"));
-        let credentials = Credentials::of(auth.as_ref());
+        let credentials = Credentials::new(auth.as_ref());
         let authorizer = Authorizer::new(auth, scope, access, security).with_plain_only_at(plain_only_at);
         let (reference, registries) = (reference.clone(), Arc::clone(registries));
         Ok(Client {

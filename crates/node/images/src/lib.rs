@@ -54,7 +54,6 @@ mod inherit;
 pub mod layer;
 pub mod load;
 pub mod oci;
-pub mod p2p;
 pub mod pack;
 mod plain_layers;
 mod platforms;
@@ -89,4 +88,5 @@ pub use pull::{
 pub use push::PushOutcome;
 pub use rootfs::{ContainerSize, Rootfs};
 pub use steps::{BuildLease, Draft};
+pub use store::p2p;
 pub use store::{Locks, Store};

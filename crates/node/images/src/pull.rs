@@ -18,9 +18,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use crate::catalog::{Change, FLUSH_IMMEDIATELY, ImageRecord, LayerRef, chain_of, lead, source_changes};
-use crate::client::{
-    Access, Client, ClientError, Credentials, FetchedManifest, Registries, RegistryAuth, credentials_from,
-};
+use crate::client::{Access, Client, ClientError, Credentials, FetchedManifest, Registries, RegistryAuth};
 use crate::error::{Error, Result};
 use crate::oci::{
     DOCKER_INDEX, DOCKER_MANIFEST, Descriptor, ImageConfig, Index, MAX_CONFIG, MAX_LAYERS, Manifest,
@@ -32,6 +30,7 @@ use crate::store::Store;
 use crate::store::lease::Lease;
 
 mod cache;
+mod credential_helper;
 mod download;
 mod from_peers;
 mod layout;
@@ -39,6 +38,7 @@ mod plugin;
 mod verify;
 
 pub use cache::RemoteCache;
+use credential_helper::credentials_from;
 use download::LayerTask;
 pub use layout::LayoutImage;
 pub use plugin::{PluginPackage, RemotePlugin};
@@ -366,8 +366,8 @@ impl Pull<'_> {
 
     /// Returns the credentials that this pull could present to a registry.
     fn credentials(&self) -> Vec<Credentials> {
-        let helper = self.credential_helper().map(|_| Credentials::of_helper());
-        [None, self.options.auth.as_ref()].map(Credentials::of).into_iter().chain(helper).collect()
+        let helper = self.credential_helper().map(|_| Credentials::from_helper());
+        [None, self.options.auth.as_ref()].map(Credentials::new).into_iter().chain(helper).collect()
     }
 
     async fn with_any_registry(&mut self) -> Result<(PullOutcome, String)> {
@@ -398,7 +398,7 @@ impl Pull<'_> {
         let auth =
             blocking("running a credential helper", move || credentials_from(&program, &registry)).await?;
         let mut client = Client::open(reference, Access::Pull, Some(auth), registries).await?;
-        client.credentials = Credentials::of_helper();
+        client.credentials = Credentials::from_helper();
         self.with_registry(client).await
     }
 

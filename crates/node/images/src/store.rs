@@ -16,6 +16,7 @@
 //! Unrecorded files left by a crash are removed, except for resumable downloads.
 
 pub(crate) mod lease;
+pub mod p2p;
 
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -54,7 +55,7 @@ pub struct Store {
     pub(crate) limits: Limits,
     pub(crate) leases: Mutex<Leases>,
     pub(crate) reclaimer: OnceLock<Arc<dyn SpaceReclaimer>>,
-    pub(crate) in_progress: crate::p2p::InProgress,
+    pub(crate) in_progress: p2p::InProgress,
     /// Per-blob locks, held for the duration of a download.
     downloads: Locks<tokio::sync::Mutex<()>>,
     /// Per-layer locks, held while unpacking. These are blocking mutexes, because Tokio's mutex would panic

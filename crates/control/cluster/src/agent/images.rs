@@ -4,8 +4,7 @@
 //! lists all open requests, so a lost message is made up for by the next.
 
 use super::{Agent, ConnectionState};
-use crate::manager::images::Call;
-use gantry_planner::image_distribution::{Report, Requests};
+use gantry_planner::image_distribution::{Call, Report, Requests};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

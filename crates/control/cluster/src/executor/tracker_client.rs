@@ -2,7 +2,6 @@
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::identity::tls::Credentials;
-use crate::manager::images::Call;
 use crate::proto::Payload;
 use crate::proto::images_client::ImagesClient;
 use crate::rpc::dial::MAX_MESSAGE_BYTES;
@@ -11,6 +10,7 @@ use crate::rpc::status;
 use crate::rpc::stream::{NodeStream, StreamDialer};
 use gantry_model::id::NodeId;
 use gantry_model::image_transfer::Peer;
+use gantry_planner::image_distribution::Call;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 

@@ -8,31 +8,13 @@ use crate::proto::{Payload, SessionMessage};
 use crate::rpc::status::{self, status};
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::image_transfer::DistributedImage;
-use gantry_model::service::ContainerSpec;
-use gantry_planner::image_distribution::{Prefetched, Report, Tracker};
+use gantry_planner::image_distribution::{Call, Prefetched, Tracker};
 use gantry_planner::{State, usage};
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
-
-/// A request to the tracker. The comments name the type of the reply.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Call {
-    /// `Requests`
-    Report(Report),
-    /// `Option<Peer>`
-    Locate { image: String, excluded: Vec<NodeId> },
-    /// `bool`: whether `node` may have the image.
-    Authorize { node: NodeId, image: String },
-    /// `()`. Managers only.
-    Grant { node: NodeId, spec: Box<ContainerSpec> },
-    /// `Vec<DistributedImage>`. Managers only.
-    Status { application: Option<String> },
-}
 
 /// The tracker of the current term.
 #[derive(Default)]

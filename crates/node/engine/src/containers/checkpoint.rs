@@ -26,7 +26,8 @@ impl Containers {
     /// # Errors
     ///
     /// Fails if the container does not exist, is not running, or has an external runtime or a shared PID or
-    /// user namespace. Also fails if CRIU does, `path` exists, the archive cannot be written, or all that takes longer than `timeout`. No archive is left then.
+    /// user namespace. Also fails if CRIU does, `path` exists, the archive cannot be written, or all that
+    /// takes longer than `timeout`. No archive is left then.
     pub async fn checkpoint(&self, reference: &str, path: PathBuf, timeout: Duration) -> Result<()> {
         let (this, container) = (self.clone(), self.index.find(reference)?);
         // Without the operation lock, because stopping the container must not wait for minutes.

@@ -83,7 +83,7 @@ impl std::fmt::Debug for Credentials {
 
 impl Credentials {
     /// `None` stands for anonymous access.
-    pub fn of(auth: Option<&RegistryAuth>) -> Self {
+    pub fn new(auth: Option<&RegistryAuth>) -> Self {
         let auth = auth.cloned().unwrap_or_default();
         let (user, password) = auth.user().unwrap_or_default();
         Self(Digest::from_content(
@@ -92,7 +92,7 @@ impl Credentials {
     }
 
     /// Stands for whatever the nodes' credential helpers return.
-    pub fn of_helper() -> Self {
+    pub fn from_helper() -> Self {
         Self(Digest::from_content(b"helper"))
     }
 

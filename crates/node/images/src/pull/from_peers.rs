@@ -72,7 +72,8 @@ impl Store {
         }
         let state = self.catalog.read();
         let Some(record) = state.images.get(&id.digest()) else { return false };
-        let own = [Credentials::of(None), Credentials::of(options.auth.as_ref()), Credentials::of_helper()];
+        let own =
+            [Credentials::new(None), Credentials::new(options.auth.as_ref()), Credentials::from_helper()];
         let is_open = |(key, origin): (&String, &Origin)| {
             !origin.is_for_tasks || own.iter().any(|it| origin.credentials.contains(&it.for_image(key)))
         };

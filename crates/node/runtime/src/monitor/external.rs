@@ -121,8 +121,8 @@ impl External {
         )
     }
 
-    /// Kills the process of [`Self::exec`] inside a sandbox, and its descendants. They outlive the host process
-    /// that represents them.
+    /// Kills the process of [`Self::exec`] inside a sandbox, and its descendants. They outlive the host
+    /// process that represents them.
     pub fn kill_in_sandbox(&self, container: &str) {
         let Ok(pid) = fs::read_to_string(self.dir.join(SANDBOX_PID_FILE)) else { return };
         let table = self.command().args(["ps", container]).output().map(|it| it.stdout).unwrap_or_default();

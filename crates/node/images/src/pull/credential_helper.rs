@@ -9,7 +9,7 @@ use gantry_linux::process::finish_within;
 use gantry_model::reference::DEFAULT_DOMAIN;
 use serde::Deserialize;
 
-use super::RegistryAuth;
+use crate::client::RegistryAuth;
 use crate::error::{Error, Result};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -24,7 +24,7 @@ struct Answer {
 }
 
 /// Asks the helper `program` for the credentials of a registry. Blocking.
-pub(crate) fn credentials_from(program: &Path, registry: &str) -> Result<RegistryAuth> {
+pub(super) fn credentials_from(program: &Path, registry: &str) -> Result<RegistryAuth> {
     let failed = |reason: String| Error::CredentialHelper {
         program: program.to_owned(),
         registry: registry.to_owned(),

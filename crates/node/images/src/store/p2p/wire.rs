@@ -98,6 +98,10 @@ pub fn invalid(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the peer has sent {what}"))
 }
 
+fn slow(reason: String) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, reason)
+}
+
 /// The receiving end of a response, which fails if the peer is silent or slow.
 pub struct Response {
     stream: Box<dyn Stream>,
@@ -117,7 +121,7 @@ struct Pace {
 
 impl Pace {
     /// Takes a frame that arrived after `waited`. Fails with the reason to give up on the peer.
-    fn record(&mut self, kind: Kind, length: usize, waited: Duration) -> Result<(), String> {
+    fn record(&mut self, kind: Kind, length: usize, waited: Duration) -> io::Result<()> {
         for (time, bytes) in [&mut self.rate, &mut self.progress] {
             *time += waited;
             *bytes += if kind == Kind::Data { length as u64 } else { 0 };
@@ -125,7 +129,7 @@ impl Pace {
         if self.progress.1 >= DATA_FRAME_BYTES as u64 {
             self.progress = Default::default();
         } else if self.progress.0 > MAX_WAIT {
-            return Err("the peer makes no progress".to_owned());
+            return Err(slow("the peer makes no progress".to_owned()));
         }
         if kind == Kind::Wait {
             self.rate = Default::default();
@@ -133,7 +137,7 @@ impl Pace {
             let (time, bytes) = std::mem::take(&mut self.rate);
             let rate = bytes / time.as_secs();
             if rate < self.min_rate {
-                return Err(format!("the peer sends only {rate} bytes per second"));
+                return Err(slow(format!("the peer sends only {rate} bytes per second")));
             }
         }
         Ok(())
@@ -170,7 +174,6 @@ impl Response {
     }
 
     async fn frame(&mut self) -> io::Result<(Kind, Bytes)> {
-        let slow = |reason: String| io::Error::new(io::ErrorKind::TimedOut, reason);
         loop {
             // Only time spent here counts, because the receiver's disk may be the bottleneck.
             let begun = Instant::now();
@@ -185,7 +188,7 @@ impl Response {
                 let text = String::from_utf8_lossy(&content[..content.len().min(500)]);
                 return Err(io::Error::other(text.replace(char::is_control, " ")));
             }
-            self.pace.record(kind, content.len(), begun.elapsed()).map_err(slow)?;
+            self.pace.record(kind, content.len(), begun.elapsed())?;
             if kind != Kind::Wait {
                 return Ok((kind, content));
             }
@@ -203,7 +206,7 @@ mod tests {
         let waited = Duration::from_secs(1) / frames.len() as u32;
         (1..=600).find_map(|second| {
             let recorded = frames.iter().try_for_each(|(kind, length)| pace.record(*kind, *length, waited));
-            Some((second, recorded.err()?))
+            Some((second, recorded.err()?.to_string()))
         })
     }
 
