@@ -19,6 +19,8 @@ const CASES: &[Case<()>] = &[
     full("a slow peer is replaced, and stays a ready node", slow_peer),
     full("a peer with a slow registry is replaced", slow_root),
     full("with RBAC, neither the digest nor the ID gives a service a private image", private_image),
+    full("with RBAC, a team cannot use the private image that another has deployed", teams),
+    full("up on another manager keeps the deployed build", other_manager),
     full("a rollout outlives the leader that pulls from the registry", lost_root),
     full("a manager relays an image between nodes that cannot reach each other", relayed),
 ];
@@ -307,7 +309,7 @@ fn private_image((): &()) {
     for (number, image, reason) in [
         (2, &pinned, "pull access denied"),
         (3, &pinned, "pull access denied"),
-        (2, &id, "another service's credentials"),
+        (2, &id, "someone else's credentials"),
         (3, &id, "the image is private"),
     ] {
         let constraint = format!("--constraint node.hostname=={}", nodes.hostname(number));
@@ -321,4 +323,80 @@ fn private_image((): &()) {
     drop(registry);
     label(&nodes, 3);
     running(&nodes, 1, "web", 2);
+}
+
+fn teams((): &()) {
+    let nodes = up(2);
+    let (registry, name) = private_registry(&nodes);
+    let root = nodes.cli(1);
+    let member = |user: &str, grant: &str| {
+        let created = root
+            .with_input(&format!("user create {user} --grant {grant} --password-stdin"), b"a long password");
+        assert_eq!(created.code, 0, "{}", created.err);
+        let token = root.ok(&format!("token create --user {user}"));
+        let config = nodes.path(user).display().to_string();
+        nodes.cli(1).with("GANTRY_TOKEN", token).with("DOCKER_CONFIG", config)
+    };
+    member("ada", "administrator");
+    let [anna, bert] = ["anna", "bert"].map(|user| member(user, "deployer,label=team=shop"));
+    let eve = member("eve", "deployer,label=team=blog");
+    let login = format!("login -u anna --password-stdin {}", registry.host);
+    for user in [&anna, &bert] {
+        let answer = user.with_input(&login, PASSWORD.as_bytes());
+        assert_eq!(answer.code, 0, "{}", answer.err);
+    }
+    let (file, context) = (nodes.path("compose.yaml"), nodes.path("context"));
+    std::fs::write(&file, format!("services: {{web: {{image: '{name}'}}}}")).expect("write");
+    std::fs::create_dir(&context).expect("mkdir");
+    let project = format!("-p shop -f {}", file.display());
+    anna.ok(&format!("up {project}"));
+
+    let pinned = root.ok("service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} shop_web");
+    let id = root.ok(&format!("image inspect -f {{{{.Id}}}} {name}"));
+    assert_eq!(eve.ok("images -aq"), "");
+    for image in [&name, &pinned, &id] {
+        std::fs::write(context.join("Dockerfile"), format!("FROM {image}")).expect("write");
+        eve.fails(&format!("build {}", context.display()));
+        eve.fails(&format!("image inspect {image}"));
+        eve.fails(&format!("create {image}"));
+        eve.fails(&format!("save -o /dev/null {image}"));
+        eve.fails(&format!("tag {image} mine"));
+        let on_manager = format!("--constraint node.hostname=={}", nodes.hostname(1));
+        let service = eve.ok(&format!("service create -d --no-resolve-image {on_manager} {image}"));
+        wait::until("the task is rejected", WAIT_TIMEOUT, || {
+            let tasks = root.ok(&format!("service ps {service}"));
+            wait::that(tasks.contains("Rejected"), tasks)
+        });
+        eve.ok(&format!("service rm {service}"));
+    }
+    anna.ok(&format!("build {}", context.display()));
+    anna.ok(&format!("save -o /dev/null {name}"));
+    bert.ok("service scale shop_web=2");
+    bert.ok(&format!("compose {project} run --rm web /bin/sleep 0"));
+
+    // An administrator shares an image by pulling it.
+    root.ok(&format!("pull {name}"));
+    eve.ok(&format!("create {name}"));
+}
+
+fn other_manager((): &()) {
+    let nodes = up(3);
+    let file = nodes.path("compose.yaml");
+    std::fs::write(nodes.path(".dockerignore"), "*").expect("write");
+    std::fs::write(&file, "services: {web: {build: .}}").expect("write");
+    let project = format!("-p shop -f {}", file.display());
+    import(&nodes, "base:1", 1);
+    let image = "service inspect -f {{.Spec.TaskTemplate.ContainerSpec.GantryImageID}} shop_web";
+    for version in ["v1", "v2"] {
+        std::fs::write(nodes.path("Dockerfile"), format!("FROM base:1\nRUN echo {version} > /v"))
+            .expect("write");
+        nodes.cli(1).ok(&format!("up --build {project}"));
+        let built = nodes.cli(1).ok(image);
+        for number in [2, 3] {
+            nodes.cli(number).ok(&format!("up {project}"));
+            assert_eq!(nodes.cli(number).ok(image), built);
+            assert_eq!(nodes.cli(number).ok(&format!("compose {project} run --rm web cat /v")), version);
+        }
+    }
+    assert!(nodes.cli(2).fails("image status nothing").err.contains("no such application"));
 }

@@ -37,7 +37,7 @@ pub enum PullError {
     Slow,
     /// The image belongs to other tenants.
     #[error(
-        "image {0} was pulled with another service's credentials; name it by its repository, and use --with-registry-auth"
+        "image {0} was pulled with someone else's credentials; name it by its repository, and use --with-registry-auth"
     )]
     Private(String),
     /// An image that no registry has could not be fetched from another node.
@@ -90,7 +90,18 @@ impl Puller {
 
     fn options(&self, auth: Option<RegistryAuth>) -> PullOptions {
         let peers = self.peers.lock().clone().map(|peers| peers as Arc<dyn Peers>);
-        PullOptions { auth, registries: Arc::clone(&self.registries), peers, ..PullOptions::default() }
+        PullOptions {
+            auth,
+            registries: Arc::clone(&self.registries),
+            peers,
+            is_private: true,
+            ..PullOptions::default()
+        }
+    }
+
+    fn options_for(&self, image: &Reference, auth: Option<&PullAuth>) -> PullOptions {
+        let auth = auth.and_then(|auth| decode_auth(auth.header())).filter(|auth| is_for(auth, image));
+        self.options(auth.map(registry_auth))
     }
 
     /// Returns the registry configuration.
@@ -131,8 +142,23 @@ impl Puller {
         Ok(())
     }
 
+    /// Lets `user` use the spec's main image if a task with this spec could.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the image store cannot be written.
+    pub fn share_with(&self, spec: &ContainerSpec, user: &str) -> Result<(), PullError> {
+        let Ok(reference) = Reference::parse(&spec.image) else { return Ok(()) };
+        let image = self.in_use(&spec.image, &self.options_for(&reference, spec.pull_auth.as_ref()));
+        Ok(image.map_or(Ok(()), |image| self.images.share_with(&image.id, user))?)
+    }
+
     /// Ensures that a spec's main image is available locally.
-    pub(crate) async fn ensure_main(&self, spec: &ContainerSpec) -> Result<(), PullError> {
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::ensure_all`].
+    pub async fn ensure_main(&self, spec: &ContainerSpec) -> Result<(), PullError> {
         if spec.image_id.is_empty() {
             return self
                 .ensure(&spec.image, spec.pull_policy.unwrap_or_default(), spec.pull_auth.as_ref())
@@ -187,8 +213,7 @@ impl Puller {
                 return self.in_use(image, &self.options(None)).map(drop).ok_or_else(|| error.into());
             }
         };
-        let auth = auth.and_then(|auth| decode_auth(auth.header())).filter(|auth| is_for(auth, &reference));
-        let options = self.options(auth.map(registry_auth));
+        let options = self.options_for(&reference, auth);
         let here = self.in_use(image, &options);
         match (policy, &here) {
             (PullPolicy::Missing | PullPolicy::Never, Some(_)) => return Ok(()),

@@ -56,7 +56,7 @@ impl Builder {
         let title = format!("[internal] load metadata for {}", name.clone().with_default_tag());
         let entry = progress.begin(&title, &platform.to_string());
         let find = async {
-            let (image, layers) = match self.local_image(name, platform).await? {
+            let (image, layers) = match self.local_image(name, platform, inputs).await? {
                 Some(found) if !pull => found,
                 _ => self.pull_image(name, platform, inputs, entry.reporter()).await?,
             };
@@ -107,26 +107,37 @@ impl Builder {
             // Pull by digest so that the tag keeps pointing to the image for the host platform.
             let remote = images.remote(&name, auth.clone(), registries).await?;
             name = name.with_digest(remote.digest);
-            if let Some(found) = self.local_image(&name, platform).await? {
+            if let Some(found) = self.local_image(&name, platform, inputs).await? {
                 return Ok(found);
             }
         }
-        let options = PullOptions {
-            platform: Some(platform.clone()),
-            auth,
-            registries: Arc::clone(registries),
-            ..PullOptions::default()
-        };
+        let options = PullOptions { platform: Some(platform.clone()), auth, ..self.pull_options(inputs) };
         let pulled = images.pull(&name, &options, Arc::new(TransferSink::new(reporter))).await?;
         let images = Arc::clone(images);
         blocking("reading a base image", move || read(&images, &pulled.image)).await
     }
 
+    fn pull_options(&self, inputs: &dyn Inputs) -> PullOptions {
+        let (registries, user) = (Arc::clone(&self.inner.config.registries), inputs.policy().tenant().id());
+        PullOptions { registries, is_private: user.is_some(), user, ..PullOptions::default() }
+    }
+
+    /// Looks up a local image. Another tenant's private image counts as missing.
     pub(crate) async fn local_image(
         &self,
         name: &Reference,
         platform: &Platform,
+        inputs: &dyn Inputs,
     ) -> Result<Option<UnpackedImage>> {
+        let (found, options) = (self.any_local_image(name, platform).await?, self.pull_options(inputs));
+        let is_hidden = |id| options.user.is_some() && self.inner.images.is_private(id, &options);
+        Ok(match &found {
+            Some((image, _)) if is_hidden(&image.id) => None,
+            _ => found,
+        })
+    }
+
+    async fn any_local_image(&self, name: &Reference, platform: &Platform) -> Result<Option<UnpackedImage>> {
         let (images, name, platform) = (Arc::clone(&self.inner.images), name.to_string(), platform.clone());
         blocking("reading a base image", move || {
             let found = images

@@ -76,6 +76,11 @@ impl Tenant {
         self.0.is_none()
     }
 
+    /// Returns a string that identifies this tenant, or `None` for the node's owner.
+    pub fn id(&self) -> Option<String> {
+        self.0.clone()
+    }
+
     /// Prefixes a storage key with this tenant's namespace.
     pub fn key(&self, key: &str) -> String {
         self.0.as_ref().map_or_else(|| key.to_owned(), |name| format!("{name} {key}"))

@@ -93,8 +93,11 @@ impl BuildState {
     /// Returns the inline cache of the local image named by `source`, if the policy allows using that image.
     async fn cache_here(&self, source: &CacheSource) -> Option<(RemoteCache, Image)> {
         let CacheSource::Registry(name) = source else { return None };
-        let (image, layers) =
-            self.builder.local_image(name, &self.request.options.target_platform).await.ok()??;
+        let (image, layers) = self
+            .builder
+            .local_image(name, &self.request.options.target_platform, &*self.inputs)
+            .await
+            .ok()??;
         let cache = RemoteCache::in_image(&layers, &image.config);
         (!cache.is_empty() && self.inputs.policy().use_image(name, &image).is_ok()).then_some((cache, image))
     }

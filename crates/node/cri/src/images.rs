@@ -138,7 +138,7 @@ impl api::image_service_server::ImageService for Images {
             registry_token: it.registry_token,
         });
         let registries = Arc::clone(&self.registries);
-        let options = PullOptions { platform: None, auth, registries, is_for_kubelet: true, peers: None };
+        let options = PullOptions { auth, registries, is_for_kubelet: true, ..PullOptions::default() };
         let image = self.store.pull(&reference, &options, Arc::new(())).await.map_err(pull_error)?.image;
         Ok(Response::new(Id { id: image.to_string() }))
     }

@@ -12,7 +12,6 @@ use futures_util::future::BoxFuture;
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
-use jiff::Timestamp;
 use tokio::io::AsyncRead;
 
 use crate::catalog::{Change, ImageRecord, LayerRef, StepRecord};
@@ -157,19 +156,7 @@ impl Store {
             ..ImageConfig::default()
         };
         let (config, config_size) = self.put_config(&config)?;
-        let record = ImageRecord {
-            manifest: self.make_manifest(config, config_size, &layers)?,
-            config_size,
-            layers,
-            stored: Timestamp::now(),
-            tagged: None,
-            parent: None,
-            statements: None,
-            remote: Default::default(),
-            is_kubelets: false,
-            origins: Default::default(),
-            fetched_as: None,
-        };
+        let record = ImageRecord::new(self.make_manifest(config, config_size, &layers)?, config_size, layers);
         Ok(PackedCache { store: Arc::clone(self), config, record, _lease: lease })
     }
 }

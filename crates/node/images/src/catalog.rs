@@ -460,6 +460,7 @@ mod tests {
             remote: Default::default(),
             is_kubelets: false,
             origins: Default::default(),
+            private_to: None,
             fetched_as: None,
         };
         let name = |text: &str| text.parse::<Reference>().expect("a name");

@@ -310,17 +310,9 @@ impl Store {
             None => (self.make_manifest(id, config_size, &layers)?, layers),
         };
         let record = ImageRecord {
-            manifest,
-            config_size,
-            layers,
-            stored: Timestamp::now(),
-            tagged: None,
             parent,
             statements: self.keep_statements(&id, statements)?,
-            remote: Default::default(),
-            is_kubelets: false,
-            origins: Default::default(),
-            fetched_as: None,
+            ..ImageRecord::new(manifest, config_size, layers)
         };
         let id = ImageId::new(id);
         self.put_image(id, record, name)?;
@@ -366,8 +358,7 @@ impl Store {
             let stored = known.map_or(record.stored, |known| known.stored);
             let tagged = if name.is_some() { Some(Timestamp::now()) } else { tagged };
             let remote = known.map(|known| known.remote.clone()).unwrap_or_default();
-            let mut origins = known.map(|known| known.origins.clone()).unwrap_or_default();
-            origins.values_mut().for_each(|origin| origin.is_for_tasks = false);
+            let origins = known.map(|known| known.origins.clone()).unwrap_or_default();
             let known = known.and_then(|known| known.statements.clone());
             let statements = record.statements.clone().or(known);
             let record = ImageRecord { tagged, stored, statements, remote, origins, ..record };

@@ -12,7 +12,6 @@ use gantry_model::digest::{Digest, ImageId};
 use gantry_model::json;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
-use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{ImageRecord, LayerRef};
@@ -348,19 +347,7 @@ impl Store {
             Some(descriptor) => descriptor.clone(),
             None => self.make_manifest(config.digest, config.size, &layers)?,
         };
-        let record = ImageRecord {
-            manifest,
-            config_size: config.size,
-            layers,
-            stored: Timestamp::now(),
-            tagged: None,
-            parent: None,
-            statements: None,
-            remote: Default::default(),
-            is_kubelets: false,
-            origins: Default::default(),
-            fetched_as: None,
-        };
+        let record = ImageRecord::new(manifest, config.size, layers);
         let image = ImageId::new(config.digest);
         self.put_image(image, record.clone(), None)?;
         let mut shown = Vec::new();

@@ -5,11 +5,10 @@
 //! downloads.
 
 use futures_util::future::BoxFuture;
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use gantry_model::digest::{Digest, ImageId};
-use gantry_model::image_transfer::is_id;
 use gantry_model::json;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
@@ -35,6 +34,7 @@ mod download;
 mod from_peers;
 mod layout;
 mod plugin;
+mod private;
 mod verify;
 
 pub use cache::RemoteCache;
@@ -62,6 +62,11 @@ pub struct PullOptions {
     pub is_for_kubelet: bool,
     /// The other nodes, if the image is for a task. Such a pull also uses the node's credential helpers.
     pub peers: Option<Arc<dyn Peers>>,
+    /// Whether other tenants must show that they have access before they can use the image. See
+    /// [`Store::is_private`].
+    pub is_private: bool,
+    /// Identifies the restricted user who asks for the image, if any.
+    pub user: Option<String>,
 }
 
 /// The result of a pull.
@@ -292,17 +297,8 @@ impl Store {
             false => None,
         };
         let record = ImageRecord {
-            manifest,
-            config_size: done.raw.len() as u64,
-            layers: done.layers,
-            stored: Timestamp::now(),
             tagged: Some(Timestamp::now()),
-            parent: None,
-            statements: None,
-            remote: Default::default(),
-            is_kubelets: false,
-            origins: Default::default(),
-            fetched_as: None,
+            ..ImageRecord::new(manifest, done.raw.len() as u64, done.layers)
         };
         let reference = &done.reference;
         let blobs: Vec<Digest> = done.manifest.layers.iter().map(|layer| layer.digest).collect();
@@ -327,11 +323,22 @@ impl Store {
             let origin = origins.entry(pin.familiar()).or_default();
             origin.accept(credentials);
             origin.documents = documents.or(origin.documents);
-            let is_for_tasks = done.is_for_task
-                && known.is_none_or(|known| known.origins.values().any(|origin| origin.is_for_tasks));
-            origins.values_mut().for_each(|origin| origin.is_for_tasks = is_for_tasks);
-            let record =
-                ImageRecord { parent, stored, statements, remote, is_kubelets, origins, ..record.clone() };
+            let private_to = match known {
+                _ if !done.is_private => None,
+                Some(known) => known.private_to.clone(),
+                None => Some(BTreeSet::new()),
+            };
+            let private_to = private_to.map(|users| users.into_iter().chain(done.user.clone()).collect());
+            let record = ImageRecord {
+                parent,
+                stored,
+                statements,
+                remote,
+                is_kubelets,
+                origins,
+                private_to,
+                ..record.clone()
+            };
             let mut changes = vec![Change::PutImage(id, Box::new(record))];
             changes.extend(lead(state, &pin, &images));
             if name != &pin {
@@ -355,21 +362,6 @@ struct Pull<'a> {
 }
 
 impl Pull<'_> {
-    fn credential_helper(&self) -> Option<std::path::PathBuf> {
-        self.options.peers.as_ref()?;
-        self.options.registries.credential_helpers.get(self.reference.domain()).cloned()
-    }
-
-    fn has_tenants(&self) -> bool {
-        self.options.registries.has_tenants.load(Ordering::Relaxed)
-    }
-
-    /// Returns the credentials that this pull could present to a registry.
-    fn credentials(&self) -> Vec<Credentials> {
-        let helper = self.credential_helper().map(|_| Credentials::from_helper());
-        [None, self.options.auth.as_ref()].map(Credentials::new).into_iter().chain(helper).collect()
-    }
-
     async fn with_any_registry(&mut self) -> Result<(PullOutcome, String)> {
         let Pull { reference, options, .. } = *self;
         let registries = &options.registries;
@@ -384,7 +376,7 @@ impl Pull<'_> {
                 other => return other,
             }
         }
-        let helper = self.credential_helper();
+        let helper = options.credential_helper(reference).cloned();
         let has_auth = options.auth.as_ref().is_some_and(|auth| !auth.is_empty());
         if has_auth || helper.is_none() {
             let client = Client::open(reference, Access::Pull, options.auth.clone(), registries).await?;
@@ -452,7 +444,8 @@ impl Pull<'_> {
             layers,
             runs_here,
             is_for_kubelet,
-            is_for_task: options.peers.is_some(),
+            is_private: options.is_private,
+            user: options.user.clone(),
             resolved,
         };
         let store = Arc::clone(store);
@@ -517,24 +510,6 @@ impl Pull<'_> {
         }
         Ok((layers.into_iter().flatten().collect(), resolved))
     }
-
-    /// Returns whether a local copy of a layer can replace its download.
-    ///
-    /// Digests are not secret, and a tenant's own registry can name any of them. With tenants, the layer must
-    /// therefore belong to an image that this pull has access to anyway.
-    fn may_reuse(&self, diff_id: &Digest) -> bool {
-        if !self.has_tenants() || self.session.as_ref().is_some_and(|session| is_id(&session.key)) {
-            return true;
-        }
-        let (state, credentials) = (self.store.catalog.read(), self.credentials());
-        let has_layer = |record: &&ImageRecord| record.layers.iter().any(|layer| layer.diff_id == *diff_id);
-        let mut origins = state.images.values().filter(has_layer).flat_map(|record| &record.origins);
-        let repository = format!("{}@", self.reference.familiar_name());
-        origins.any(|(key, origin)| {
-            key.starts_with(&repository)
-                || credentials.iter().any(|it| origin.credentials.contains(&it.for_image(key)))
-        })
-    }
 }
 
 /// Selects the manifest for `platform`. If `top` is an index, returns the listed manifest that best matches
@@ -590,7 +565,8 @@ struct FinishedPull {
     layers: Vec<LayerRef>,
     runs_here: bool,
     is_for_kubelet: bool,
-    is_for_task: bool,
+    is_private: bool,
+    user: Option<String>,
     resolved: Arc<Resolved>,
 }
 

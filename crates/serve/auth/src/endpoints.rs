@@ -120,6 +120,7 @@ const TABLE: &[(&str, Requirement)] = &[
         "GET /gantry/services/{id}/members /gantry/services/{id}/plans /gantry/services/{id}/backups",
         On(Read, ResourceParam::Service),
     ),
+    ("POST /gantry/services/{id}/pull", On(Operate, ResourceParam::Service)),
     ("POST /gantry/services/{id}/plans/{name}/{command}", On(Operate, ResourceParam::Service)),
     ("POST /gantry/services/{id}/members/{member}/replace", On(Update, ResourceParam::Service)),
     // The backups may be those of a removed service that had the same name.

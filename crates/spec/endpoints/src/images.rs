@@ -1,6 +1,6 @@
 //! Builds, image distribution, signatures, OCI artifacts, and the node's registry.
 
-use crate::content::{Bytes, Json, JsonLines};
+use crate::content::{Bytes, Empty, Json, JsonLines};
 use gantry_api::artifact::Artifact;
 use gantry_api::build::{BuildBody, BuildMessage};
 use gantry_api::signature::VerifiedImage;
@@ -25,6 +25,13 @@ endpoints! {
         /// Lists only the images that this application runs now.
         application: Option<String>,
     } -> 200 Json<Vec<DistributedImage>>;
+
+    /// Gets a service's image onto this node in the same way as a task would, from other nodes if possible.
+    /// Managers only.
+    PullServiceImage: POST "/gantry/services/{id}/pull" {
+        /// The name or ID of the service.
+        id: String,
+    } -> 204 Empty;
 
     /// Verifies a registry image's signatures against this node's policy. Pass credentials in the
     /// `X-Registry-Auth` header.

@@ -318,6 +318,7 @@ async fn with_tenants_a_digest_alone_gives_no_access() {
     let by = |user: &str, sources: &[&Arc<Node>]| PullOptions {
         auth: Some(RegistryAuth::basic(user, "password")),
         registries: Arc::clone(&registries),
+        is_private: true,
         ..from(sources)
     };
     first.pull(&private, by("anna", &[])).await.expect("pull");

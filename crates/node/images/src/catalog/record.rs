@@ -48,6 +48,10 @@ pub struct ImageRecord {
     /// What other nodes need to pull the image from this one, for each `NAME@DIGEST` that a registry has.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub origins: BTreeMap<String, Origin>,
+    /// If nothing but private pulls has stored the image, the users who have shown that they have access to
+    /// it. See [`Store::is_private`](crate::Store::is_private).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub private_to: Option<BTreeSet<String>>,
     /// The repository in which a service names an image that came from another node by its ID. It only
     /// selects the base of a delta transfer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -63,9 +67,6 @@ pub struct Origin {
     /// A blob with the image's signatures and original manifest, if the store does not otherwise keep those.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub documents: Option<Digest>,
-    /// Whether nothing but pulls for tasks has stored the image.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_for_tasks: bool,
 }
 
 impl Origin {
@@ -79,6 +80,24 @@ impl Origin {
 }
 
 impl ImageRecord {
+    /// Creates the record of an image that is stored now and has no names.
+    pub(crate) fn new(manifest: Descriptor, config_size: u64, layers: Vec<LayerRef>) -> Self {
+        Self {
+            manifest,
+            config_size,
+            layers,
+            stored: Timestamp::now(),
+            tagged: None,
+            parent: None,
+            statements: None,
+            remote: BTreeSet::new(),
+            is_kubelets: false,
+            origins: BTreeMap::new(),
+            private_to: None,
+            fetched_as: None,
+        }
+    }
+
     /// Returns the chain IDs of the layers, base layer first.
     pub fn chain(&self) -> Vec<Digest> {
         chain_of(&self.layers)

@@ -2,19 +2,17 @@
 
 use std::io::{self, Read};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use gantry_model::digest::{Digest, ImageId};
 use gantry_model::error::chain;
 use gantry_model::image_transfer::Peer;
 use gantry_model::reference::Reference;
-use jiff::Timestamp;
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
 use super::download::{Chunk, ChunkReader, LayerTask, QUEUE_DEPTH};
 use super::{Pull, PullOptions, PullOutcome, blocking, check_is_image, check_layers, media_type_of, parse};
-use crate::catalog::{ImageRecord, LayerRef, Origin};
-use crate::client::{Client, Credentials};
+use crate::catalog::{ImageRecord, LayerRef};
+use crate::client::Client;
 use crate::content::Ingest;
 use crate::error::{Error, Result};
 use crate::layer::{Expected, LayerError, take_plain};
@@ -63,26 +61,6 @@ impl Store {
         }
         Err(session.error())
     }
-
-    /// Returns whether a task with these options must not use an image. With tenants, that is so if the image
-    /// is here only because other tasks have pulled it with other credentials.
-    pub fn is_private(&self, id: &ImageId, options: &PullOptions) -> bool {
-        if !options.registries.has_tenants.load(Ordering::Relaxed) {
-            return false;
-        }
-        let state = self.catalog.read();
-        let Some(record) = state.images.get(&id.digest()) else { return false };
-        let own =
-            [Credentials::new(None), Credentials::new(options.auth.as_ref()), Credentials::from_helper()];
-        let is_open = |(key, origin): (&String, &Origin)| {
-            !origin.is_for_tasks || own.iter().any(|it| origin.credentials.contains(&it.for_image(key)))
-        };
-        // A user who tags the image has chosen to share it.
-        let mut tags = state.tags.iter().filter(|(_, image)| *image == id).map(|(name, _)| name.familiar());
-        !record.origins.is_empty()
-            && !record.origins.iter().any(is_open)
-            && tags.all(|name| record.remote.contains(&name))
-    }
 }
 
 impl Pull<'_> {
@@ -90,14 +68,14 @@ impl Pull<'_> {
     /// needed, and leaves reporting an error to that attempt.
     pub(super) async fn without_registry(&mut self, is_last_resort: bool) -> Option<(PullOutcome, String)> {
         let key = self.reference.with_digest(self.reference.digest()?).familiar();
-        let credentials: Vec<Digest> = self.credentials().iter().map(|it| it.for_image(&key)).collect();
+        let credentials: Vec<Digest> = self.options.fingerprints(&key);
         let session = Session::new(self.store, key, self.options.peers.as_ref()?);
         if is_last_resort {
             session.accept_slow_peers();
         }
         self.session = Some(Arc::clone(&session));
         while let Some((peer, Offer { documents, credentials })) = session.documents(&credentials).await {
-            if credentials.is_empty() && self.has_tenants() {
+            if credentials.is_empty() && self.options.has_tenants() {
                 session.exclude(&peer, "it has pulled the image with other credentials");
                 continue;
             }
@@ -149,18 +127,10 @@ impl Pull<'_> {
             let (_lease, config_size) = (lease, raw.len() as u64);
             store.content.put(&raw)?;
             store.content.put(&fetched.content)?;
+            let manifest = store.manifest_for(original, &manifest, config_size, &layers)?;
             let record = ImageRecord {
-                manifest: store.manifest_for(original, &manifest, config_size, &layers)?,
-                config_size,
-                layers,
-                stored: Timestamp::now(),
-                tagged: None,
-                parent: None,
-                statements: None,
-                remote: Default::default(),
-                is_kubelets: false,
-                origins: Default::default(),
                 fetched_as: name.map(|name| name.familiar_name()),
+                ..ImageRecord::new(manifest, config_size, layers)
             };
             store.put_image(id, record, None)
         })

@@ -48,6 +48,7 @@ pub(super) fn routes() -> Routes {
         .route("/distribution/{*rest}", get(transfer::distribution))
         .route("/commit", post(transfer::commit))
         .endpoint(distribution::list)
+        .endpoint(distribution::pull)
         .endpoint(verify::verify)
         .endpoint(artifact::pull)
         .endpoint(artifact::push)
@@ -104,6 +105,7 @@ async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Rep
     let mut found = blocking(&daemon, move |_| Ok(filter::select(&images, &filters))).await??;
     found.retain(|image| {
         admission::may(&principal, Verb::Read, &image.id.to_string(), &image.repo_tags, &image.labels)
+            && !admission::is_hidden(&daemon.authorizer, &principal, &image.id)
     });
     let parents: Vec<ImageId> = found.iter().filter_map(|image| image.parent).collect();
     // Intermediate images are listed only on request.

@@ -4,9 +4,11 @@
 use crate::Authorizer;
 use crate::Principal;
 use gantry_http_server::ApiError;
-use gantry_images::Image;
+use gantry_images::{Image, PullOptions};
+use gantry_model::digest::ImageId;
 use gantry_model::reference::Reference;
 use gantry_rbac::{Kind, Labels, Operation, Verb};
+use std::sync::Arc;
 
 /// The length of the short image IDs that clients display.
 const SHORT_ID_LEN: usize = 12;
@@ -25,6 +27,17 @@ pub fn may(principal: &Principal, verb: Verb, id: &str, names: &[String], labels
         .any(|name| principal.may(&Operation::new(verb, Kind::Image, name, labels)))
 }
 
+/// Returns the options for a pull by the principal. What a restricted principal pulls is private.
+pub fn pull_options(authorizer: &Authorizer, principal: &Principal) -> PullOptions {
+    let (registries, user) = (Arc::clone(&authorizer.node.registries), super::build::tenant(principal).id());
+    PullOptions { registries, is_private: user.is_some(), user, ..PullOptions::default() }
+}
+
+/// Returns whether an image is another tenant's private image, which does not exist for the principal.
+pub fn is_hidden(authorizer: &Authorizer, principal: &Principal, id: &ImageId) -> bool {
+    !principal.is_unlimited() && authorizer.node.images.is_private(id, &pull_options(authorizer, principal))
+}
+
 /// Returns whether the principal may remove an image and all of its tags.
 pub fn may_remove(principal: &Principal, image: &Image, labels: &Labels) -> bool {
     let may = |name: &String| principal.may(&Operation::new(Verb::Delete, Kind::Image, name, labels));
@@ -39,8 +52,25 @@ pub fn may_remove(principal: &Principal, image: &Image, labels: &Labels) -> bool
 ///
 /// # Errors
 ///
-/// Returns 403 if the principal lacks the permission.
+/// Returns 403 if the principal lacks the permission. Returns 404 if the image [is hidden](is_hidden), which
+/// makes clients pull it with their own credentials.
 pub fn require(
+    authorizer: &Authorizer,
+    principal: &Principal,
+    verb: Verb,
+    reference: &str,
+) -> Result<String, ApiError> {
+    let name = require_grant(authorizer, principal, verb, reference)?;
+    match authorizer.node.images.resolve(&name) {
+        Ok(id) if is_hidden(authorizer, principal, &id) => {
+            Err(gantry_images::Error::NoSuchImage(reference.to_owned()).into())
+        }
+        _ => Ok(name),
+    }
+}
+
+/// Like [`require`], but for a service, whose nodes decide on private images by the service's credentials.
+pub(super) fn require_grant(
     authorizer: &Authorizer,
     principal: &Principal,
     verb: Verb,

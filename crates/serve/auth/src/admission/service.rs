@@ -311,7 +311,7 @@ pub fn template(
     add_label_guards(principal, container, &job_images)?;
     let images = container.init_images().chain(job_images).chain([&container.image, &container.image_id]);
     for name in images.filter(|name| !name.is_empty()) {
-        image::require(authorizer, principal, Verb::Use, name)?;
+        image::require_grant(authorizer, principal, Verb::Use, name)?;
     }
     for mount in &mut container.mounts {
         if mount.is_cluster() {
@@ -330,7 +330,9 @@ pub fn template(
             MountSource::Image { name, .. } if name.contains("{{") => {
                 principal.require(&Operation::on_all(Verb::Use, Kind::Image))?
             }
-            MountSource::Image { name, .. } => drop(image::require(authorizer, principal, Verb::Use, &name)?),
+            MountSource::Image { name, .. } => {
+                drop(image::require_grant(authorizer, principal, Verb::Use, &name)?)
+            }
             MountSource::Bind { .. } | MountSource::Tmpfs { .. } => {}
         }
     }

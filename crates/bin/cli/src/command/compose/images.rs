@@ -2,8 +2,9 @@
 
 use super::build_args::words;
 use super::json_progress::{self, Operation, Status};
-use crate::client::frames::{self, Documents};
-use crate::client::{Call, image_path};
+use super::project;
+use crate::client::frames::Documents;
+use crate::client::{Query, image_path};
 use crate::command::{build, image::pull, parse};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -12,6 +13,7 @@ use crate::progress::{self, ProgressOutput};
 use gantry_compose::application::{Facts, Image};
 use gantry_compose::model::{MountKind, PullPolicy};
 use gantry_compose::{Project, Service};
+use gantry_endpoints::images::PullServiceImage;
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
@@ -36,6 +38,8 @@ pub struct ImageOptions {
     pub quiet_pull: bool,
     /// Suppress build progress.
     pub quiet_build: bool,
+    /// Whether each image must have its tag on this node, so that a deployed image is no substitute.
+    pub needs_tags: bool,
 }
 
 impl ImageOptions {
@@ -169,18 +173,20 @@ pub async fn present(
     Ok(missing)
 }
 
+/// Returns the keys of the services whose images a service's build uses.
+fn bases(service: &Service) -> impl Iterator<Item = &str> {
+    let contexts = service.build.iter().flat_map(|build| build.additional_contexts.values());
+    contexts.filter_map(|context| context.strip_prefix("service:"))
+}
+
 /// Returns the service keys in build order. If one service's build uses another service's image, the service
 /// that provides the image comes first.
 pub fn order(project: &Project) -> Vec<String> {
-    let uses = |service: &Service| -> Vec<String> {
-        let contexts = service.build.iter().flat_map(|build| build.additional_contexts.values());
-        contexts.filter_map(|context| Some(context.strip_prefix("service:")?.to_owned())).collect()
-    };
-    let (mut order, mut placed) = (Vec::new(), BTreeSet::new());
+    let (mut order, mut placed) = (Vec::new(), BTreeSet::<String>::new());
     while order.len() < project.services.len() {
         let is_due = |(key, service): &(&String, &Service)| {
-            let known = |name: &String| placed.contains(name) || !project.services.contains_key(name);
-            !placed.contains(*key) && uses(service).iter().all(known)
+            let known = |name: &str| placed.contains(name) || !project.services.contains_key(name);
+            !placed.contains(*key) && bases(service).all(known)
         };
         let due: Vec<String> = project.services.iter().filter(is_due).map(|(key, _)| key.clone()).collect();
         if due.is_empty() {
@@ -223,9 +229,18 @@ async fn one(
         if let Some(found) = here.filter(|_| !wanted) {
             return Ok(found);
         }
-        if !wanted && let Some(found) = fetch(name, &service.platform, options.hides_pulls(), context).await?
-        {
+        if !wanted && let Some(found) = deployed(project, name, &service.platform, options, context).await? {
             return Ok(found);
+        }
+        // A build finds the images of other services by their tags, which a deployed image does not get.
+        let with_tags = ImageOptions { needs_tags: true, pull: options.pull.clone(), ..*options };
+        for (base, service) in bases(service).filter_map(|base| project.services.get_key_value(base)) {
+            let name = self::name(project, base);
+            if !is_here(&name, context).await
+                && order(project).iter().take_while(|it| *it != key).any(|it| it == base)
+            {
+                Box::pin(one(project, base, service, &name, &with_tags, context)).await?;
+            }
         }
         build(project, key, options.hides_builds(), &[], context).await?;
     } else {
@@ -245,11 +260,11 @@ async fn one(
             return Err(Error::invalid(format!("{key}: image {name} {reason}")));
         }
         if policy != Some(PullPolicy::Always)
-            && let Some(found) = fetch(name, &service.platform, options.hides_pulls(), context).await?
+            && let Some(found) = deployed(project, name, &service.platform, options, context).await?
         {
             return Ok(found);
         }
-        let pulled = pull(name, &service.platform, options.hides_pulls(), context).await;
+        let pulled = pull(project, name, &service.platform, options.hides_pulls(), context).await;
         pulled.map_err(|error| error.about(&format!("{key}: failed to pull {name}")))?;
     }
     inspect_image(name, context)
@@ -257,41 +272,43 @@ async fn one(
         .ok_or_else(|| Error::Stream(format!("image {name} was removed right after it was built or pulled")))
 }
 
-/// Returns a context for each of the other managers.
-async fn others(context: &Context) -> Vec<Context> {
-    let info: Value = context.client.get("/info").await.unwrap_or_default();
-    if info.int("Swarm.Managers") < 2 {
-        return Vec::new();
+/// Gets the image that the application already runs under `name`, if there is one. That image may have been
+/// built or pulled on another manager, and building or pulling it again would replace the containers.
+async fn deployed(
+    project: &Project,
+    name: &str,
+    platform: &str,
+    options: &ImageOptions,
+    context: &Context,
+) -> Result<Option<Value>> {
+    if options.needs_tags || context.client.get::<Value>("/info").await?.int("Swarm.Managers") < 2 {
+        return Ok(None);
     }
-    let nodes: Value = context.client.get("/nodes").await.unwrap_or_default();
-    let managers = nodes.list("").iter().filter(|node| !node.at("ManagerStatus").is_null());
-    let managers = managers.map(|node| node.text("ID")).filter(|id| *id != info.text("Swarm.NodeID"));
-    managers.map(|id| context.on_node(id)).collect()
-}
-
-/// Searches the other managers for the image `name`. If a manager has the image, pulls or copies that exact
-/// image to this node. As a result, `name` refers to the same image on both nodes.
-async fn fetch(name: &str, platform: &str, quiet: bool, context: &Context) -> Result<Option<Value>> {
-    for there in others(context).await {
-        // Skip unreachable managers.
-        let Ok(Some(found)) = inspect_image(name, &there).await else { continue };
-        let known = image(name, &found);
-        if known.id.is_empty() {
-            // The image is pinned by registry digest, so pull it from the registry.
-            pull(&known.reference, platform, quiet, context).await?;
-            return Ok(Some(found));
+    for service in project::services(&project.name, context).await? {
+        let container = service.at("Spec.TaskTemplate.ContainerSpec");
+        let (image, id) = (container.text("Image"), container.text("GantryImageID"));
+        if !is_pinned_as(name, image) {
+            continue;
+        } else if !id.is_empty() {
+            match context.client.call(PullServiceImage { id: service.text("ID").to_owned() }).await {
+                Ok(()) => return inspect_image(id, context).await,
+                Err(error) => message!("WARNING: cannot reuse the deployed image: {error}"),
+            }
+        } else if image.contains('@') {
+            if !is_here(image, context).await {
+                pull(project, image, platform, options.hides_pulls(), context).await?;
+            }
+            return inspect_image(image, context).await;
         }
-        if !quiet {
-            message!("fetching image {name} from another manager");
-        }
-        let archive = there.client.send(Call::get(format!("/images/{}/get", image_path(name)))).await?;
-        let archive = frames::reader(archive);
-        let call = Call::post("/images/load").stream(archive, "application/x-tar");
-        let documents = Documents::new(context.client.send(call).await?.into_body());
-        progress::follow(documents, ProgressOutput::Nothing, |_| {}).await?;
-        return inspect_image(name, context).await;
     }
     Ok(None)
+}
+
+/// Returns whether `pinned` is `name`, apart from a digest that `up` has added.
+fn is_pinned_as(name: &str, pinned: &str) -> bool {
+    let tag = |name: &str| Reference::parse(name).ok().map(Reference::with_default_tag);
+    let unpinned = pinned.split_once('@').map_or(pinned, |(name, _)| name);
+    name == pinned || tag(name).is_some_and(|name| Some(name) == tag(unpinned))
 }
 
 /// Builds the image of a service.
@@ -315,9 +332,17 @@ pub async fn build(
 }
 
 /// Pulls an image and prints progress to stderr.
-pub async fn pull(name: &str, platform: &str, quiet: bool, context: &Context) -> Result<()> {
+pub async fn pull(
+    project: &Project,
+    name: &str,
+    platform: &str,
+    quiet: bool,
+    context: &Context,
+) -> Result<()> {
     let platform = Some(platform).filter(|text| !text.is_empty());
-    let call: Call = pull::call(context, name, platform)?;
+    // Tasks have credentials only for their main image, so a mounted one must be shared. See `to_mount`.
+    let is_private = !mounted(project).into_keys().any(|mounted| is_pinned_as(mounted, name));
+    let call = pull::call_with(Query::new().set("private", is_private.to_string()), context, name, platform)?;
     let documents = Documents::new(context.client.send(call).await?.into_body());
     if json_progress::is_enabled() {
         return json_progress::follow_pull(name, documents).await;
@@ -365,6 +390,14 @@ fn own(found: &Value) -> Vec<Platform> {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn a_deployed_image_is_recognized_by_its_name() {
+        let pinned = format!("nginx:latest@sha256:{}", "a".repeat(64));
+        assert!(is_pinned_as("nginx", &pinned) && is_pinned_as("docker.io/library/nginx", &pinned));
+        assert!(is_pinned_as("shop-web", "shop-web") && is_pinned_as(&pinned, &pinned));
+        assert!(!is_pinned_as("nginx:1", &pinned) && !is_pinned_as(&pinned.replace(":a", ":b"), &pinned));
+    }
 
     #[test]
     fn an_image_is_pinned_by_what_the_nodes_can_find() {

@@ -90,7 +90,7 @@ pub async fn export(arguments: Export, files: Files, context: &Context) -> Resul
     }
     let recorder = Recorder::default();
     let project = gantry_compose::load(&files.request(Vec::new())?, &recorder)?.project;
-    let options = ImageOptions { quiet: arguments.quiet, ..ImageOptions::default() };
+    let options = ImageOptions { quiet: arguments.quiet, needs_tags: true, ..ImageOptions::default() };
     images::find(&project, &options, context).await?;
     let mounted = images::find_mounted(&project, &options, context).await?.into_keys();
     let output = arguments.output.unwrap_or_else(|| PathBuf::from(format!("{}.tar", project.name)));

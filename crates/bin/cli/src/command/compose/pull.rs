@@ -134,7 +134,7 @@ pub async fn pull(arguments: Pull, files: Files, context: &Context) -> Result<()
             preview::print(Operation::Pull, "Image", image);
             return Ok(());
         }
-        let pulled = images::pull(image, platform, is_quiet, context).await;
+        let pulled = images::pull(&project, image, platform, is_quiet, context).await;
         pulled.map_err(|error| ImageError { image: image.clone(), error })
     };
     all(images, pull, arguments.ignore_pull_failures).await

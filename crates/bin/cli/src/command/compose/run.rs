@@ -127,6 +127,7 @@ pub async fn run(arguments: Arguments, files: Files, context: &Context) -> Resul
         quiet: is_quiet,
         quiet_pull: arguments.quiet_pull,
         quiet_build: arguments.quiet_build,
+        needs_tags: false,
     };
     let mut application = up::prepare(&mut project, &options, context).await?;
     let mut spec = application.services.remove(service).unwrap_or_default();

@@ -493,6 +493,7 @@ impl Arguments {
             build: self.build,
             no_build: self.no_build,
             pull: images::policy(self.pull.as_deref())?,
+            needs_tags: false,
             quiet: self.quiet,
             quiet_pull: self.quiet_pull,
             quiet_build: self.quiet_build,

@@ -60,8 +60,13 @@ fn has_tag(image: &str) -> bool {
 
 /// Builds the request to pull an image.
 pub fn call(context: &Context, image: &str, platform: Option<&str>) -> Result<Call> {
+    call_with(Query::new(), context, image, platform)
+}
+
+/// Like [`call`], with additional query parameters.
+pub fn call_with(query: Query, context: &Context, image: &str, platform: Option<&str>) -> Result<Call> {
     let reference = Reference::parse(image).map_err(|e| Error::invalid(e.to_string()))?.with_default_tag();
-    let query = Query::new()
+    let query = query
         .set("fromImage", reference.familiar_name())
         .set("tag", reference.selector())
         .option("platform", platform);

@@ -1,8 +1,9 @@
 //! `gantry image status`
 
+use crate::command::compose::project;
 use crate::command::settings::Listing;
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::table::List;
 use crate::units;
 use clap::Args;
@@ -22,6 +23,11 @@ pub struct Arguments {
 pub async fn run(Arguments { listing, application }: Arguments, context: &Context) -> Result<()> {
     let columns = [("IMAGE", "Name"), ("SERVICES", "Services"), ("NODES", "Nodes"), ("STATUS", "Status")];
     let mut list = List::new(&columns, "Image").with_fields(&[("IMAGE", "Image")]);
+    if let Some(name) = &application
+        && project::services(name, context).await?.is_empty()
+    {
+        return Err(Error::invalid(format!("no such application: {name}. `gantry compose ls` lists them")));
+    }
     for image in context.client.call(ListDistributedImages { application }).await? {
         let transfers = image.transfers.iter().map(|it| format!("{} {}", it.node, progress(it)));
         let status: Vec<String> = risk(&image).into_iter().chain(transfers).collect();

@@ -3,9 +3,11 @@
 use crate::daemon::Shared;
 use gantry_auth::Principal;
 use gantry_auth::resource::sees_service;
-use gantry_endpoints::images::ListDistributedImages;
+use gantry_endpoints::images::{ListDistributedImages, PullServiceImage};
 use gantry_http_server::ApiError;
+use gantry_model::error::chain;
 use gantry_model::image_transfer::DistributedImage;
+use gantry_planner::find;
 
 pub(super) async fn list(
     daemon: Shared,
@@ -21,4 +23,11 @@ pub(super) async fn list(
         images.retain(|image| !image.services.is_empty());
     }
     Ok(images)
+}
+
+pub(super) async fn pull(daemon: Shared, _: Principal, request: PullServiceImage) -> Result<(), ApiError> {
+    let state = daemon.cluster.state().await?;
+    let service = find::service(&state, &request.id).map_err(gantry_cluster::Error::from)?;
+    let Some(container) = &service.spec.task_template.container_spec else { return Ok(()) };
+    daemon.puller.ensure_main(container).await.map_err(|error| ApiError::unavailable(chain(&error)))
 }

@@ -17,7 +17,7 @@ use gantry_http_client::fetch;
 use gantry_http_server::progress::{self, ProgressSender};
 use gantry_http_server::{ApiError, Json, Reply, RequestContext, body, stream};
 use gantry_images::oci::{IndexPlatform, RunConfig};
-use gantry_images::{LayerFormat, LayerStatus, Progress, ProgressSink, PullOptions, RegistryAuth, Store};
+use gantry_images::{LayerFormat, LayerStatus, Progress, ProgressSink, RegistryAuth, Store};
 use gantry_model::container::ProcessConfig;
 use gantry_model::error::chain;
 use gantry_model::platform::Platform;
@@ -158,12 +158,12 @@ async fn pull(daemon: &Arc<Daemon>, principal: &Principal, image: &str, call: &R
     };
     admission::pull(&daemon.authorizer, principal, &reference)?;
     let all = reference.tag().is_none() && reference.digest().is_none();
-    let options = PullOptions {
-        platform: platform(call)?,
-        auth: auth(call),
-        registries: Arc::clone(daemon.puller.registries()),
-        ..PullOptions::default()
-    };
+    let mut options = admission::pull_options(&daemon.authorizer, principal);
+    (options.platform, options.auth) = (platform(call)?, auth(call));
+    // This parameter is Gantry's own. `gantry up` uses it.
+    if call.query.text("private").is_some() {
+        options.is_private = call.query.flag("private");
+    }
     let daemon = Arc::clone(daemon);
     progress::run(move |reports| async move {
         let lines = Lines::sink(&reports);

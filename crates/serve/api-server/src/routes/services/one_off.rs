@@ -100,6 +100,10 @@ async fn create_here(
     principal: &Principal,
     Resolved { name, body, data }: Resolved,
 ) -> Result<OneOffCreated, ApiError> {
+    let user = admission::build::tenant(principal).id();
+    if let Some((user, container)) = user.zip(body.service.task_template.container_spec.as_ref()) {
+        daemon.puller.share_with(container, &user).map_err(|error| ApiError::unavailable(chain(&error)))?;
+    }
     let CreateBody { config, host_config, .. } = body.container;
     let asked = CreateRequest {
         name,
