@@ -1,15 +1,16 @@
 //! Backend services, their tasks, and load balancing between the tasks.
 
 use crate::backend_tls::BackendTls;
-use crate::protocol::{Metrics, NodeConfig, RELAY_PORT};
+use crate::protocol::{Metrics, NodeConfig, RELAY_PORT, RouteMetrics};
 use gantry_model::http_ingress::HttpIngressService;
 use gantry_model::id::{ServiceId, TaskId};
+use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 /// How long a task is avoided after a connection failure. During this time, it is only used if no other task
@@ -127,6 +128,41 @@ pub struct Counts {
     pub micros: AtomicU64,
     /// Number of requests waiting for a task.
     pub waiting: AtomicU64,
+    /// The counters of the service's routes, by rule. The routing table owns them.
+    routes: Mutex<BTreeMap<String, Weak<RouteCounts>>>,
+}
+
+impl Counts {
+    /// Returns the counters of a route, which last as long as any routing table has the route.
+    pub fn of_route(&self, rule: &str) -> Arc<RouteCounts> {
+        let mut routes = self.routes.lock();
+        routes.retain(|_, counts| counts.strong_count() > 0);
+        let counts = routes.get(rule).and_then(Weak::upgrade).unwrap_or_default();
+        routes.insert(rule.to_owned(), Arc::downgrade(&counts));
+        counts
+    }
+}
+
+/// The request counters of one route to one service.
+#[derive(Debug, Default)]
+pub struct RouteCounts {
+    answers: [AtomicU64; 5],
+    micros: AtomicU64,
+}
+
+impl RouteCounts {
+    /// Counts a response. `class` is 0 for 1xx and 4 for 5xx, and `micros` is the time to its headers.
+    pub fn add(&self, class: usize, micros: u64) {
+        self.answers[class].fetch_add(1, Ordering::Relaxed);
+        self.micros.fetch_add(micros, Ordering::Relaxed);
+    }
+
+    fn metrics(&self) -> RouteMetrics {
+        RouteMetrics {
+            answers: std::array::from_fn(|class| self.answers[class].load(Ordering::Relaxed)),
+            seconds: Duration::from_micros(self.micros.load(Ordering::Relaxed)).as_secs_f64(),
+        }
+    }
 }
 
 /// The destination of a backend connection.
@@ -245,7 +281,12 @@ impl Service {
     /// Returns a snapshot of the service's counters.
     pub fn metrics(&self) -> Metrics {
         let counts = &self.counts;
+        let routes = counts.routes.lock();
         Metrics {
+            routes: routes
+                .iter()
+                .filter_map(|(rule, it)| Some((rule.clone(), it.upgrade()?.metrics())))
+                .collect(),
             service: self.id.clone(),
             at_once: counts.at_once.load(Ordering::Relaxed),
             answers: std::array::from_fn(|digit| counts.answers[digit].load(Ordering::Relaxed)),

@@ -140,6 +140,18 @@ pub struct Metrics {
     pub seconds: f64,
     /// Number of requests waiting for a task.
     pub waiting: u64,
+    /// The metrics of each route that leads to the service, by the rule as written in the labels.
+    pub routes: std::collections::BTreeMap<String, RouteMetrics>,
+}
+
+/// The requests that one route has forwarded to one service.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RouteMetrics {
+    /// Number of responses per status class, from 1xx to 5xx.
+    pub answers: [u64; 5],
+    /// Sum over all requests of the time spent waiting for response headers, in seconds.
+    pub seconds: f64,
 }
 
 /// The TCP port for connections relayed between nodes. Docker already reserves this port for its gossip

@@ -245,10 +245,13 @@ impl ProxyRequest {
     ) -> Result<Response<ResponseBody>, LocalResponse> {
         let counts = &share.service.counts;
         let asked = self.ask_tasks(request, host, share, seat.as_deref()).await;
+        let micros = u64::try_from(self.begun.elapsed().as_micros()).unwrap_or(u64::MAX);
         let (mut response, new_seat, lease) = asked.map_err(|failure| {
             // An oversized body is a client error (413).
             let is_client_error = matches!(&failure, Failure::Broken(error) if is_too_large(&**error));
-            counts.answers[if is_client_error { 3 } else { 4 }].fetch_add(1, Ordering::Relaxed);
+            let digit = if is_client_error { 3 } else { 4 };
+            counts.answers[digit].fetch_add(1, Ordering::Relaxed);
+            share.counts.add(digit, micros);
             match failure {
                 Failure::NoTask(port) => {
                     let name = &share.service.name;
@@ -273,8 +276,8 @@ impl ProxyRequest {
         })?;
         let digit = usize::from(response.status().as_u16() / 100).clamp(1, 5) - 1;
         counts.answers[digit].fetch_add(1, Ordering::Relaxed);
-        let micros = u64::try_from(self.begun.elapsed().as_micros()).unwrap_or(u64::MAX);
         counts.micros.fetch_add(micros, Ordering::Relaxed);
+        share.counts.add(digit, micros);
         if let Some((name, seat)) = share.target.sticky.as_deref().zip(new_seat) {
             let secure = if self.client.entry_point == EntryPoint::Secure { "; Secure" } else { "" };
             let cookie = format!("{name}={seat}; Path=/; HttpOnly; SameSite=Lax{secure}");

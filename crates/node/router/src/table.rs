@@ -1,6 +1,6 @@
 //! The routing table. It is immutable, and is rebuilt on every configuration change.
 
-use crate::backend::{Load, Service};
+use crate::backend::{Load, RouteCounts, Service};
 use crate::entry_points::Defaults;
 use crate::labels::{self, EntryPoints, NamedMiddlewares, Route, ServiceRoutes, Target, TcpRoute};
 use crate::middleware::Middleware;
@@ -126,6 +126,8 @@ pub struct RouteEntry {
 pub struct WeightedService {
     /// The backend service.
     pub service: Arc<Service>,
+    /// The requests that the route has forwarded to the service.
+    pub counts: Arc<RouteCounts>,
     /// The forwarding settings, including the weight.
     pub target: Target,
     /// The middleware to apply, in order.
@@ -190,6 +192,7 @@ impl Table {
         for (route, service) in routes {
             let key = format!("{} {:?} {:?}", route.priority, route.entry_points, route.rule);
             let share = WeightedService {
+                counts: service.counts.of_route(&route.text),
                 service,
                 target: route.target.clone(),
                 middlewares: route.middlewares.clone(),

@@ -10,6 +10,7 @@
 mod file;
 
 mod machine;
+mod routes;
 mod volumes;
 
 pub use volumes::measure_volumes;
@@ -105,6 +106,8 @@ pub enum Subject {
     Service(String),
     /// A volume, by name. Its size is stored as the first value of each sample.
     Volume(String),
+    /// A route of the reverse proxy, by service name and rule. `routes` defines the values of its samples.
+    Route(String, String),
 }
 
 impl Subject {
@@ -158,6 +161,15 @@ impl Series {
     fn unfinished(&self) -> Option<Point> {
         let time = self.hour.back().filter(|_| self.count > 0)?.time;
         Some(Point { time, values: self.sum.map(|sum| sum / f32::from(self.count)) })
+    }
+
+    fn points(&self, span: TimeRange) -> impl Iterator<Item = Point> {
+        let (points, first) = match span {
+            TimeRange::Hour => (&self.hour, 0),
+            TimeRange::Day => (&self.day, 0),
+            TimeRange::Now => (&self.hour, self.hour.len().saturating_sub(1)),
+        };
+        points.iter().skip(first).copied().chain(self.unfinished().filter(|_| span == TimeRange::Day))
     }
 
     /// Drops expired points, and returns whether any remain.
@@ -237,26 +249,20 @@ impl History {
         let tracks = self.lock();
         let mut charts = Charts::default();
         let Some(track) = tracks.get(subject) else { return charts };
-        let (points, first) = match span {
-            TimeRange::Hour => (&track.hour, 0),
-            TimeRange::Day => (&track.day, 0),
-            TimeRange::Now => (&track.hour, track.hour.len().saturating_sub(1)),
-        };
-        let unfinished = track.unfinished().filter(|_| span == TimeRange::Day);
-        let points = points.iter().skip(first).chain(&unfinished);
+        let points = track.points(span);
         if matches!(subject, Subject::Volume(_)) {
             (charts.times, charts.size) = points.map(|point| (point.time, point.values[0])).unzip();
             return charts;
         }
         for Point { time, values: [cpu, memory, received, sent, read, written, processes] } in points {
-            charts.times.push(*time);
-            charts.cpu.push(*cpu);
-            charts.memory.push(*memory);
-            charts.received.push(*received);
-            charts.sent.push(*sent);
-            charts.read.push(*read);
-            charts.written.push(*written);
-            charts.processes.push(*processes);
+            charts.times.push(time);
+            charts.cpu.push(cpu);
+            charts.memory.push(memory);
+            charts.received.push(received);
+            charts.sent.push(sent);
+            charts.read.push(read);
+            charts.written.push(written);
+            charts.processes.push(processes);
         }
         charts
     }
@@ -280,9 +286,11 @@ impl History {
 pub async fn record(monitor: Arc<Monitor>, stop: CancellationToken) {
     let mut readings: u16 = 0;
     let mut pause = Duration::ZERO;
+    let mut routes = routes::Sampler::default();
     while stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
         let begun = Instant::now();
         read_all(&monitor).await;
+        routes.sample(&monitor).await;
         readings += 1;
         if readings == SAMPLES_PER_POINT {
             readings = 0;
@@ -337,7 +345,7 @@ fn take(
             track.age(now.1);
             known.contains(id)
         }
-        Subject::Service(_) | Subject::Volume(_) => track.age(now.1),
+        Subject::Service(_) | Subject::Volume(_) | Subject::Route(..) => track.age(now.1),
     });
     let mut services: HashMap<Subject, Values> = HashMap::new();
     for (id, service, reading) in running {

@@ -30,6 +30,14 @@ endpoints! {
         volume: Option<String>,
     } -> 200 Json<Charts>;
 
+    /// Returns the requests over time of each route of this node's reverse proxy.
+    ListRouteHistory: GET "/gantry/history/routes" {
+        /// The time range: `hour` (the default), `day`, or `now` for the latest sample.
+        span: Option<String>,
+        /// The names of the services whose routes to return. By default, all routes are returned.
+        service: Vec<String>,
+    } -> 200 Json<Vec<RouteHistory>>;
+
     /// Tests this node's networking with real traffic from temporary network namespaces, and reports the
     /// ports that the host's firewall blocks. Takes up to a few seconds.
     DiagnoseNetwork: POST "/gantry/diagnostics/network" {} -> 200 Json<Vec<NetworkCheck>>;
@@ -195,6 +203,27 @@ pub struct Charts {
     /// The size of a volume in bytes. Volumes have only this series.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub size: Vec<f32>,
+}
+
+/// The requests that one route has forwarded to one service. Each series has one value per element of
+/// `Times`, and can be summed over nodes.
+#[derive(Debug, Default, PartialEq, Serialize, JsonSchema)]
+#[serde(rename_all = "PascalCase")]
+pub struct RouteHistory {
+    /// The name of the service.
+    pub service: String,
+    /// The rule, as written in the service's labels.
+    pub route: String,
+    /// Sample times, in seconds since the Unix epoch.
+    pub times: Vec<u32>,
+    /// Requests per second.
+    pub requests: Vec<f32>,
+    /// Responses with a 4xx status per second.
+    pub client_errors: Vec<f32>,
+    /// Responses with a 5xx status per second.
+    pub server_errors: Vec<f32>,
+    /// Seconds spent waiting for response headers, per second. Divide by `Requests` for the mean latency.
+    pub seconds: Vec<f32>,
 }
 
 /// The connections of one container.

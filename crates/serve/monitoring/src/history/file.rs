@@ -13,6 +13,8 @@ const MAGIC: &[u8] = b"gantry history 1\n";
 const SERVICE_PREFIX: &str = "service ";
 /// The name prefix for volume series.
 const VOLUME_PREFIX: &str = "volume ";
+/// The name prefix for route series. The service name and the rule follow, separated by a space.
+const ROUTE_PREFIX: &str = "route ";
 
 fn name(subject: &Subject) -> String {
     match subject {
@@ -20,12 +22,16 @@ fn name(subject: &Subject) -> String {
         Subject::Container(id) => id.clone(),
         Subject::Service(name) => format!("{SERVICE_PREFIX}{name}"),
         Subject::Volume(name) => format!("{VOLUME_PREFIX}{name}"),
+        Subject::Route(service, rule) => format!("{ROUTE_PREFIX}{service} {rule}"),
     }
 }
 
 fn subject(name: &str) -> Subject {
     if let Some(volume) = name.strip_prefix(VOLUME_PREFIX) {
         return Subject::Volume(volume.to_owned());
+    }
+    if let Some((service, rule)) = name.strip_prefix(ROUTE_PREFIX).and_then(|rest| rest.split_once(' ')) {
+        return Subject::Route(service.to_owned(), rule.to_owned());
     }
     match name.strip_prefix(SERVICE_PREFIX) {
         Some(service) => Subject::Service(service.to_owned()),

@@ -1,0 +1,104 @@
+//! The request history of each route of this node's reverse proxy.
+
+use super::{History, Point, Subject, TimeRange, Values};
+use crate::Monitor;
+use crate::metrics::number;
+use gantry_endpoints::monitoring::RouteHistory;
+use gantry_router::protocol::RouteMetrics;
+use jiff::Timestamp;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// The maximum number of routes with a history. Each takes 21 KB.
+const MAX_ROUTES: usize = 1_000;
+/// The maximum length of a rule with a history, in bytes.
+const MAX_RULE_LEN: usize = 1_024;
+
+/// Turns the reverse proxy's counters into samples.
+#[derive(Debug, Default)]
+pub struct Sampler {
+    last: Option<(Instant, HashMap<Subject, RouteMetrics>)>,
+}
+
+impl Sampler {
+    /// Records a sample for each route that has ever had a request.
+    pub async fn sample(&mut self, monitor: &Monitor) {
+        let ingress = Arc::clone(&monitor.http_ingress);
+        let mut counters = HashMap::new();
+        for metrics in gantry_task::spawn_blocking(move || ingress.metrics()).await.unwrap_or_default() {
+            let Some(service) = monitor.http_ingress.name_of(&metrics.service) else { continue };
+            let routes = metrics.routes.into_iter().filter(|(rule, _)| rule.len() <= MAX_RULE_LEN);
+            counters.extend(routes.map(|(rule, own)| (Subject::Route(service.clone(), rule), own)));
+        }
+        // The proxy outlives the daemon, and may have failed to respond. Its next counters are a baseline.
+        if counters.is_empty() {
+            self.last = None;
+            return;
+        }
+        let now = Instant::now();
+        let Some((then, before)) = self.last.replace((now, counters.clone())) else { return };
+        let time = u32::try_from(Timestamp::now().as_second()).unwrap_or_default();
+        let mut tracks = monitor.history.lock();
+        let mut count = tracks.keys().filter(|subject| matches!(subject, Subject::Route(..))).count();
+        for (subject, new) in counters {
+            if !tracks.contains_key(&subject) {
+                if count >= MAX_ROUTES || new == RouteMetrics::default() {
+                    continue;
+                }
+                count += 1;
+            }
+            let old = before.get(&subject).copied().unwrap_or_default();
+            tracks.entry(subject).or_default().add(time, rates(old, new, (now - then).as_secs_f64()));
+        }
+    }
+}
+
+/// Returns the requests, 4xx responses, 5xx responses and seconds of waiting, each per second. `f32` is
+/// precise enough for charts.
+#[allow(clippy::cast_possible_truncation)]
+fn rates(old: RouteMetrics, new: RouteMetrics, seconds: f64) -> Values {
+    // The counters reset when the reverse proxy restarts.
+    let has_reset = new.answers.iter().zip(old.answers).any(|(new, old)| *new < old);
+    let old = if has_reset { RouteMetrics::default() } else { old };
+    let more: [f64; 5] = std::array::from_fn(|class| number(new.answers[class] - old.answers[class]));
+    let waited = (new.seconds - old.seconds).max(0.0);
+    [more.iter().sum(), more[3], more[4], waited, 0.0, 0.0, 0.0].map(|sum| (sum / seconds.max(0.001)) as f32)
+}
+
+impl History {
+    /// Returns the history of the routes to the named `services`, or of all routes if there are no names.
+    pub fn routes(&self, services: &[String], span: TimeRange) -> Vec<RouteHistory> {
+        let mut all = Vec::new();
+        for (subject, track) in self.lock().iter() {
+            let Subject::Route(service, route) = subject else { continue };
+            if !services.is_empty() && !services.contains(service) {
+                continue;
+            }
+            let mut own =
+                RouteHistory { service: service.clone(), route: route.clone(), ..RouteHistory::default() };
+            for Point { time, values: [requests, client, server, seconds, ..] } in track.points(span) {
+                own.times.push(time);
+                own.requests.push(requests);
+                own.client_errors.push(client);
+                own.server_errors.push(server);
+                own.seconds.push(seconds);
+            }
+            all.push(own);
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn route_rates_survive_a_restart_of_the_proxy() {
+        let old = RouteMetrics { answers: [0, 100, 0, 0, 10], seconds: 5.0 };
+        let new = RouteMetrics { answers: [0, 130, 0, 10, 30], seconds: 10.0 };
+        assert_eq!(rates(old, new, 10.0)[..4], [6.0, 1.0, 2.0, 0.5]);
+        assert_eq!(rates(new, old, 10.0)[..4], [11.0, 0.0, 1.0, 0.5]);
+    }
+}
