@@ -4,10 +4,12 @@
 //! dashboard and in `GET /gantry/alerts`, and webhooks are notified when one fires or resolves. A rules file
 //! customizes the rules.
 
+mod application_metrics;
 mod certificates;
 mod cluster;
 mod crash_loops;
 mod custom;
+mod fleet;
 mod http_errors;
 mod node;
 mod plans;
@@ -134,6 +136,8 @@ pub struct Alerts {
     invalid_routes: Mutex<routes::InvalidRoutes>,
     crash_loops: Mutex<crash_loops::CrashLoops>,
     certificates: Mutex<certificates::CertificateCache>,
+    /// The alerts from the last scrape of the containers' own metrics.
+    scraped: Mutex<Vec<Alert>>,
     /// The service counts from the last cluster evaluation, or `None` before the first evaluation.
     service_counts: Mutex<Option<ServiceCounts>>,
 }
@@ -260,6 +264,12 @@ impl Alerts {
 
 /// Evaluates the rules periodically and sends notifications until `stop` is canceled.
 pub async fn watch(monitor: Arc<Monitor>, stop: CancellationToken) {
+    // Scraping is separate, so that a slow container cannot delay the other alerts.
+    let scraping = stop.run_until_cancelled(application_metrics::watch(&monitor));
+    tokio::join!(scraping, evaluate_periodically(Arc::clone(&monitor), &stop));
+}
+
+async fn evaluate_periodically(monitor: Arc<Monitor>, stop: &CancellationToken) {
     let mut current = ActiveRules::default();
     let mut http_errors = http_errors::HttpErrors::default();
     let rebooted_at = reboot::detect(&monitor);
@@ -270,6 +280,7 @@ pub async fn watch(monitor: Arc<Monitor>, stop: CancellationToken) {
         let refused = current.refresh(monitor.settings.alert_rules.as_deref(), &monitor.name);
         let mut found = http_errors.evaluate(&monitor, current.rules.limits.http_errors).await;
         found.extend(reboot::alert(&monitor.name, rebooted_at, now));
+        found.extend(monitor.alerts.scraped.lock().iter().cloned());
         found.retain(|alert| current.rules.has(&alert.rule));
         let had_leader = monitor.cluster.has_leader();
         found.extend(evaluate(&monitor, &current.rules).into_iter().chain(refused));

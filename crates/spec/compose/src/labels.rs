@@ -266,6 +266,14 @@ pub const GROUPS: &[Group] = &[
         label("gantry.handover.timeout", &["handover.timeout"], "2s",
             "Time allowed for the state transfer. Default: `10s`"),
     ] },
+    Group { title: "Alerts on application metrics", applies_to: "containers", guide: "guides/alerts.md", labels: &[
+        label("gantry.metrics.port", &[], "9090",
+            "Container port that serves metrics in the Prometheus text format. Required for alert rules"),
+        label("gantry.metrics.path", &[], "/stats",
+            "Path of the metrics. Default: `/metrics`"),
+        label("gantry.alert.NAME", &[], "queue_depth > 100 for 5m",
+            "Defines the alert NAME as `EXPRESSION OPERATOR NUMBER [for DURATION] [critical]`"),
+    ] },
     Group { title: "Lifecycle", applies_to: "services", guide: "concepts/applications.md", labels: &[
         label("gantry.lifecycle", &["lifecycle"], "swarm",
             "Selects how restarts, health checks and rollbacks work. Services deployed with `gantry up` \
@@ -283,6 +291,12 @@ pub const GROUPS: &[Group] = &[
     Group { title: "Reserve nodes", applies_to: "nodes", guide: "guides/autoscaling.md", labels: &[
         label("gantry.reserve", &[], "true",
             "Schedule tasks on this node only if no other node has capacity"),
+    ] },
+    Group { title: "Node pools", applies_to: "nodes", guide: "guides/node-pools.md", labels: &[
+        label("gantry.pool", &[], "NAME", "The pool that has created this node. Gantry sets this label"),
+    ] },
+    Group { title: "Manager replacement", applies_to: "nodes", guide: "guides/self-forming-clusters.md", labels: &[
+        label("gantry.manager-eligible", &[], "true", "Promote this worker if a manager is lost"),
     ] },
     Group { title: "Disk capacity", applies_to: "nodes", guide: "guides/volumes.md", labels: &[
         label("gantry.disk", &[], "SIZE",

@@ -49,6 +49,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("InvalidResource", "A stored resource or a service's labels cannot be parsed"),
     ("InvalidRoute", "A service's routing labels have been invalid for 30 seconds, so its route is disabled"),
     ("HttpErrors", "In the last minute, the percentage of a service's requests that got a 5xx response reached the limit. The alert only fires if there were at least 10 requests. The alert is critical if 50% or more of the requests failed"),
+    ("MetricRuleFails", "A container's `gantry.alert.*` label is invalid, or its metrics have been unavailable for one minute"),
     ("VolumeUnavailable", "A service cannot start because its volume is unavailable"),
     ("VolumeDuplicated", "A service uses a volume on one node, and a different node has an unused volume with the same name"),
     ("VolumeFull", "The percentage of free space in a btrfs volume is below the configured limit"),
@@ -57,6 +58,9 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("ClusterVolumeFails", "The CSI driver of a cluster volume is missing, fails or does not respond"),
     ("ImageAtRisk", "An image that no registry has, and that a service or a rollback needs, has been on fewer than two available nodes for 2 minutes. Only the leader raises this alert"),
     ("DrainBlocked", "A member of a stateful service has kept running on a drained node for one minute, because stopping it would exceed the disruption budget"),
+    ("NodePoolFails", "A node pool's provider cannot list its machines, or a machine could not be created in the last 3 minutes"),
+    ("MachineNotDeleted", "A machine of a node pool has been due for deletion for 10 minutes, or is unknown to its pool"),
+    ("NodeRolloutFailed", "The latest `gantry cluster upgrade` or `gantry cluster reboot` has stopped at a failure"),
     ("PlanFailed", "A step of a plan has failed"),
     ("PlanStalled", "A step of a plan has been waiting for 10 minutes"),
     ("BackupFailed", "The last backup of a service or of the cluster state has failed"),
@@ -307,7 +311,7 @@ impl TryFrom<RawRule> for Rule {
     }
 }
 
-fn is_built_in(name: &str) -> bool {
+pub(super) fn is_built_in(name: &str) -> bool {
     BUILT_IN.iter().any(|(known, _)| *known == name)
 }
 
