@@ -142,9 +142,14 @@ impl HttpIngress {
         }
     }
 
+    /// Returns the listen address for HTTP and the one for HTTPS, each if it is enabled.
+    pub fn listeners(&self) -> [Option<SocketAddr>; 2] {
+        [self.config.plain, self.config.secure]
+    }
+
     /// Returns the configured HTTP and HTTPS listen addresses.
     pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> + use<> {
-        [self.config.plain, self.config.secure].into_iter().flatten()
+        self.listeners().into_iter().flatten()
     }
 
     /// Returns the reverse proxy's process ID, or `None` if it is not running.

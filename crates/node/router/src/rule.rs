@@ -157,6 +157,15 @@ impl Rule {
         }
     }
 
+    /// Returns the path or path prefix that every matching request has, if the rule requires one.
+    pub fn path(&self) -> Option<&str> {
+        match self {
+            Self::Path(path) | Self::PathPrefix(path) | Self::Below(path) => Some(path),
+            Self::All(rules) => rules.iter().find_map(Self::path),
+            _ => None,
+        }
+    }
+
     /// Returns whether the rule contains the hostname `host` or a pattern that matches `host`. Patterns that
     /// match every hostname are ignored.
     pub fn names(&self, host: &str) -> bool {

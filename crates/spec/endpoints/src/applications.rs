@@ -6,6 +6,7 @@ use gantry_model::id::{NodeId, TaskId};
 use gantry_model::service::ServiceSpec;
 use gantry_resources::application::api::{DeployRequest, DeployResponse};
 use gantry_resources::application::{ApplicationStatus, SecretKey};
+use gantry_resources::release::ReleaseFiles;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,15 @@ endpoints! {
         /// The name of the application.
         name: String,
     } -> 200 Json<SecretKey>;
+
+    /// Returns the Compose file and the build log of a release. Requires the permission to update the
+    /// application.
+    GetReleaseFiles: GET "/gantry/applications/{name}/releases/{number}/files" {
+        /// The name of the application.
+        name: String,
+        /// The number of the release.
+        number: String,
+    } -> 200 Json<ReleaseFiles>;
 
     /// Promotes a service's blue-green or canary update, so that the new version replaces the old one. Fails
     /// unless the update awaits promotion and all of its new tasks are running.
@@ -112,6 +122,9 @@ pub struct OneOffCreated {
 pub struct IngressRoute {
     /// Rule that selects the requests for this route, as written in the service's labels.
     pub route: String,
+    /// The URLs at which the route is served. Empty for wildcards and TCP routes.
+    #[serde(rename = "URLs", default)]
+    pub urls: Vec<String>,
     /// The name of the service.
     pub service: String,
     /// Container port to which requests are forwarded.

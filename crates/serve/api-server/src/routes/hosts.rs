@@ -11,7 +11,8 @@ use gantry_model::http_ingress::HttpIngressService;
 use gantry_planner::State;
 use gantry_planner::acme::{self, Problem};
 use gantry_planner::assignment::{http_ingress_services, ingress_config};
-use gantry_router::labels::{self, NamedMiddlewares};
+use gantry_router::labels::{self, EntryPoints, NamedMiddlewares, Route};
+use std::net::SocketAddr;
 
 pub(super) fn routes() -> Routes {
     Routes::default().endpoint(list)
@@ -22,6 +23,24 @@ fn why_no_task(state: &State, service: &HttpIngressService) -> Option<String> {
     let all = state.tasks_of_service(&service.id).filter(|task| !task.status.err.is_empty());
     let last = all.max_by_key(|task| task.created_at).filter(|_| service.tasks.is_empty())?;
     Some(format!("no running tasks: {}", last.status.err))
+}
+
+/// Returns the URL of a route for one of its hostnames. `listeners` are the HTTP and HTTPS addresses.
+fn url(
+    route: &Route,
+    host: &str,
+    has_certificate: bool,
+    listeners: [Option<SocketAddr>; 2],
+) -> Option<String> {
+    let is_secure = match route.entry_points {
+        EntryPoints::Plain => false,
+        EntryPoints::Secure => true,
+        _ => listeners[1].is_some() && (has_certificate || listeners[0].is_none()),
+    };
+    let (scheme, usual_port) = if is_secure { ("https", 443) } else { ("http", 80) };
+    let port = listeners[usize::from(is_secure)]?.port();
+    let port = if port == usual_port { String::new() } else { format!(":{port}") };
+    Some(format!("{scheme}://{host}{port}{}", route.rule.path().unwrap_or_default()))
 }
 
 async fn list(daemon: Shared, principal: Principal, _: ListRoutes) -> Result<Vec<IngressRoute>, ApiError> {
@@ -37,6 +56,7 @@ async fn list(daemon: Shared, principal: Principal, _: ListRoutes) -> Result<Vec
         let problem = acme::problem(&state, &certificates, host, daemon.cluster.now())?;
         (problem != Problem::Local).then(|| format!("certificate for {host}: {problem}"))
     };
+    let listeners = daemon.monitor.http_ingress.listeners();
     let mut rows = Vec::new();
     for service in services.iter().filter(|http_ingress| {
         state.service(&http_ingress.id).is_some_and(|it| sees_service(&principal, &it.spec))
@@ -55,14 +75,17 @@ async fn list(daemon: Shared, principal: Principal, _: ListRoutes) -> Result<Vec
                 certificate_until: hosts.iter().filter_map(certified_until).min(),
                 trouble: Vec::from_iter(problems).join("; "),
                 route,
+                urls: Vec::new(),
             }
         };
         let parsed = labels::read(service, &named);
         for route in parsed.routes {
             let hosts = route.tls_hosts(service);
             let backend = route.backend.as_ref().and_then(|id| services.iter().find(|other| other.id == *id));
+            let url = |host: &str| url(&route, host, certified_until(&host.to_owned()).is_some(), listeners);
+            let urls = route.rule.hosts().into_iter().flatten().filter_map(url).collect();
             let (backend, problem) = (backend.unwrap_or(service), route.closed.or(route.unresolved));
-            rows.push(row(backend, route.text, route.target.port, hosts, problem));
+            rows.push(IngressRoute { urls, ..row(backend, route.text, route.target.port, hosts, problem) });
         }
         for route in parsed.tcp {
             let rule = format!("HostSNI(`{}`)", route.names.join("`, `"));

@@ -1,11 +1,13 @@
-//! Reports the addresses of an application's published ports.
+//! Reports the URLs and published ports of an application.
 
 use super::project::{self, key};
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::JsonPath;
+use gantry_endpoints::applications::ListRoutes;
 use gantry_model::service::{PortConfig, PublishMode};
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 fn is_of_host(port: &PortConfig) -> bool {
     port.publish_mode == PublishMode::Host
@@ -29,9 +31,17 @@ fn bracketed(host: &str) -> String {
     if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }
 
-/// Prints the published addresses of an application's services.
+/// Prints the URLs of an application's routes, and then the published addresses of its services.
 pub async fn report_addresses(name: &str, context: &Context) -> Result<()> {
-    let (services, host) = tokio::try_join!(project::services(name, context), host(context))?;
+    let routes = context.client.call(ListRoutes {});
+    let (services, host, routes) = tokio::try_join!(project::services(name, context), host(context), routes)?;
+    for service in &services {
+        let own = routes.iter().filter(|route| route.service == service.text("Spec.Name"));
+        let urls: BTreeSet<&str> = own.flat_map(|route| &route.urls).map(String::as_str).collect();
+        if !urls.is_empty() {
+            message!("{} is available at {}", key(service), Vec::from_iter(urls).join(", "));
+        }
+    }
     for service in &services {
         if let Some(text) = addresses(&read_all(service.list("Endpoint.Ports")).collect::<Vec<_>>(), &host) {
             message!("{} is available at {text}", key(service));
