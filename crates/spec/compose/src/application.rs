@@ -17,7 +17,7 @@ mod single_node;
 mod tests;
 
 pub use addons::url_secret;
-pub use data::LABEL_PATH;
+pub use data::{LABEL_KEY, LABEL_PATH};
 pub use diff::diff;
 pub use gantry_resources::application::{LABEL_HASH, LABEL_NEEDS, LABEL_SCALE, LABEL_SERVICE, LABEL_STACK};
 pub use mounts::is_nameless_volume;

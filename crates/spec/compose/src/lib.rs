@@ -113,5 +113,5 @@ pub use portable::{Portable, portable};
 pub use project::{LoadedProject, load};
 pub use raw::{Raw, Variable, raw};
 pub use request::{Host, Request, Skip, UnusedResources};
-pub use schema::keys;
+pub use schema::{json_schema, keys};
 pub use suggest::Hint;

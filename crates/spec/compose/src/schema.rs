@@ -17,5 +17,11 @@ pub fn keys() -> std::collections::BTreeSet<String> {
     found
 }
 
+/// Returns the keys and types of a Compose file as a JSON Schema. It is less strict than the loader, which
+/// also checks the syntax of values.
+pub fn json_schema() -> serde_json::Value {
+    resources::FILE.to_json()
+}
+
 #[cfg(test)]
 pub use service::SERVICE_KEYS;

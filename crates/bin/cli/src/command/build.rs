@@ -26,6 +26,8 @@ mod source;
 mod subrequest;
 pub(super) mod unpack;
 
+pub use progress::take_log;
+
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;

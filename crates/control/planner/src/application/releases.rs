@@ -43,7 +43,8 @@ fn removal(release: &Typed<'_, Release>) -> Change {
 }
 
 /// Records a release and returns its number. If the latest release succeeded or is staged, and has the same
-/// services, returns that release's number without recording a new release.
+/// services, returns that release's number without recording a new release. That release takes over the new
+/// Compose file, which may differ in comments or variables.
 pub(super) fn record(
     state: &State,
     submission: &Submission,
@@ -55,6 +56,12 @@ pub(super) fn record(
     if let Some(last) = all.last().filter(|last| has_same_services(last.spec, new))
         && matches!(status_of(state, *last).state, ReleaseState::Succeeded | ReleaseState::Staged)
     {
+        if new.files.compose.is_some() && new.files.compose != last.spec.files.compose {
+            let mut edited = last.spec.clone();
+            edited.files.compose.clone_from(&new.files.compose);
+            let spec = RawResource::new(Release::KIND, &last.metadata.name, &edited).spec;
+            changes.push(Change::replace(RawResource { spec, ..last.raw.clone() }.into()));
+        }
         return last.spec.number;
     }
     // The new release may still fail, so successful releases are not pruned until `finish`.

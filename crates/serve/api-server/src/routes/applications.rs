@@ -5,18 +5,20 @@ use super::settings::{missing, state};
 use crate::daemon::Shared;
 use crate::routing::Routes;
 use gantry_auth::{Principal, admission};
-use gantry_endpoints::applications::{CancelDeployment, GetSecretKey, InspectApplication};
+use gantry_endpoints::applications::{CancelDeployment, GetReleaseFiles, GetSecretKey, InspectApplication};
 use gantry_endpoints::internal::LockApplication;
 use gantry_http_server::ApiError;
 use gantry_planner::application;
 use gantry_rbac::{Kind, Verb};
 use gantry_resources::Resource;
 use gantry_resources::application::{Application, ApplicationStatus, SecretKey};
+use gantry_resources::release::ReleaseFiles;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
         .endpoint(inspect)
         .endpoint(secret_key)
+        .endpoint(release_files)
         .endpoint(deploy::check)
         .endpoint(deploy::submit)
         .endpoint(cancel)
@@ -44,6 +46,21 @@ async fn secret_key(
     principal.require_some(Verb::Create, Kind::Secret)?;
     admission::application::require(&principal, &state, &name, Verb::Update)?;
     Ok(application::secret_key(&state, &name))
+}
+
+async fn release_files(
+    daemon: Shared,
+    principal: Principal,
+    GetReleaseFiles { name, number }: GetReleaseFiles,
+) -> Result<ReleaseFiles, ApiError> {
+    let state = state(&daemon).await?;
+    admission::application::require(&principal, &state, &name, Verb::Update)?;
+    let releases = application::releases(&state, &name);
+    let release = releases.iter().find(|release| number.parse() == Ok(release.spec.number));
+    let release =
+        release.ok_or_else(|| ApiError::not_found(format!("application {name} has no release {number}")))?;
+    admission::application::require_release(&principal, &state, &name, release.spec.number)?;
+    Ok(release.spec.files.clone())
 }
 
 /// Cancels the running deployment, if there is one.

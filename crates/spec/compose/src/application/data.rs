@@ -12,7 +12,7 @@ use gantry_model::service::{ConfigReference, FileTarget, LogDriver, SecretRefere
 use std::collections::BTreeMap;
 
 /// Label that holds the Compose key of a secret or config.
-const LABEL_KEY: &str = "com.docker.compose.key";
+pub const LABEL_KEY: &str = "com.docker.compose.key";
 
 /// Label that holds a file's relative path when a secret or config is sourced from a directory.
 pub const LABEL_PATH: &str = "gantry.path";

@@ -1,5 +1,6 @@
 //! Building blocks of the schema.
 
+use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
 /// Bit set of allowed scalar types.
@@ -78,6 +79,33 @@ pub const COMMAND: Shape = Shape::Either(&[NOTHING, TEXT, TEXTS]);
 pub const HOSTS: Shape = Shape::Either(&[Shape::Map(&TEXT_OR_LIST), SET]);
 
 impl Shape {
+    /// Converts the shape to a JSON Schema.
+    pub fn to_json(&self) -> Value {
+        match self {
+            Shape::Scalar(Kinds(kinds)) => {
+                let all =
+                    [(NULL, "null"), (BOOL, "boolean"), (INTEGER | NUMBER, "number"), (STRING, "string")];
+                let allowed = all.iter().filter(|(kind, _)| kinds & kind != 0);
+                json!({"type": Vec::from_iter(allowed.map(|(_, name)| name))})
+            }
+            Shape::Word(words) => json!({"type": "string", "enum": words}),
+            Shape::Like(..) => json!({"type": "string"}),
+            Shape::Range(..) => json!({"type": ["number", "string"]}),
+            Shape::List(item) | Shape::Distinct(item) => json!({"type": "array", "items": item.to_json()}),
+            Shape::Map(value) | Shape::Names(value) => {
+                json!({"type": "object", "additionalProperties": value.to_json()})
+            }
+            Shape::Either(shapes) => json!({"anyOf": Vec::from_iter(shapes.iter().map(Shape::to_json))}),
+            Shape::Keys(keys) => json!({
+                "type": "object",
+                "properties": Map::from_iter(keys.known.iter().map(|(key, it)| ((*key).to_owned(), it.to_json()))),
+                "patternProperties": if keys.extensible { json!({"^x-": {}}) } else { json!({}) },
+                "additionalProperties": false,
+                "required": keys.required,
+            }),
+        }
+    }
+
     /// Adds the paths of all nested keys to `found`, omitting user-defined names.
     pub fn collect(&self, path: &str, found: &mut BTreeSet<String>) {
         match self {

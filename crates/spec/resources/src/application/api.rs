@@ -1,6 +1,7 @@
 //! Request and response types for the endpoints under `/gantry/applications`.
 
 use super::{Component, SecretKey};
+use crate::release::ReleaseFiles;
 use gantry_model::network::NetworkSpec;
 use gantry_model::secret::DataSpec;
 use schemars::JsonSchema;
@@ -27,6 +28,10 @@ pub struct DeployRequest {
     /// If this field is set, the deployment records `services` as a new release. The value describes where
     /// the release came from, such as a directory or a commit.
     pub release_source: Option<String>,
+    /// The Compose file and build log to store with the release. A rollback keeps the Compose file of the
+    /// release that it restores.
+    #[serde(skip_serializing_if = "ReleaseFiles::is_empty")]
+    pub release_files: ReleaseFiles,
     /// For a rollback, the number of the release to restore. If a network, secret or config that the services
     /// use has been recreated since that release, the new object must have the same owner as the original.
     /// With `ReleaseSource`, blue-green and canary services get a rolling update, which needs no promotion.

@@ -10,7 +10,9 @@ mod status;
 use crate::error::{Error, Result};
 use crate::terminal;
 use gantry_model::build::Event;
+use gantry_resources::release::MAX_BUILD_LOG_LEN;
 use jiff::{SignedDuration, Timestamp};
+use parking_lot::Mutex;
 use plain::Plain;
 use record::{Record, StepState, shown};
 use screen::{Extent, Renderer, Size, picture};
@@ -24,6 +26,20 @@ pub const REDRAW_INTERVAL: std::time::Duration = std::time::Duration::from_milli
 const FAILURE_TAIL_LINES: usize = 10;
 /// Fallback size for a terminal that does not report one.
 const DEFAULT_SIZE: Size = Size { rows: 24, columns: 80 };
+
+/// The end of the plain output of this process's builds, whatever their display mode.
+static LOG: Mutex<String> = Mutex::new(String::new());
+
+/// Returns the output of the builds since the last call, or its last [`MAX_BUILD_LOG_LEN`] bytes.
+pub fn take_log() -> String {
+    let mut log = std::mem::take(&mut *LOG.lock());
+    keep_end(&mut log);
+    log
+}
+
+fn keep_end(log: &mut String) {
+    log.drain(..log.ceil_char_boundary(log.len().saturating_sub(MAX_BUILD_LOG_LEN)));
+}
 
 /// The progress output type selected by `--progress`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +77,8 @@ impl Mode {
 pub struct Progress {
     record: Record,
     view: View,
+    /// Renders the events for [`LOG`].
+    log: Plain,
     begun: Timestamp,
 }
 
@@ -87,18 +105,21 @@ impl Progress {
             Mode::Json => View::Json,
             Mode::Quiet => View::Quiet,
         };
-        Ok(Progress { record: Record::default(), view, begun: Timestamp::now() })
+        Ok(Progress { record: Record::default(), view, log: Plain::default(), begun: Timestamp::now() })
     }
 
     /// Records and displays a build event.
     pub fn take(&mut self, event: &Event) {
         let now = Timestamp::now();
-        let lines = self.record.take(event);
+        let lines: Vec<String> = self.record.take(event).iter().map(ToString::to_string).collect();
+        let mut log = LOG.lock();
+        log.push_str(&self.log.render(&self.record, event, &lines, now));
+        if log.len() > 2 * MAX_BUILD_LOG_LEN {
+            keep_end(&mut log);
+        }
+        drop(log);
         match &mut self.view {
-            View::Plain(plain) => {
-                let lines: Vec<String> = lines.iter().map(ToString::to_string).collect();
-                write(&plain.render(&self.record, event, &lines, now));
-            }
+            View::Plain(plain) => write(&plain.render(&self.record, event, &lines, now)),
             View::Picture { .. } => self.draw(now, Extent::Screen),
             View::Json => write(&status::line(event, now)),
             View::Quiet => {}

@@ -3,31 +3,34 @@
 //! The client loads the files, builds or pulls the images, and asks the managers to validate the deployment.
 //! It then creates networks, secrets and configs, submits the deployment, and follows its progress.
 
+mod arguments;
+
+pub use arguments::Arguments;
+
 use super::create::without_containers;
 use super::deployment::{Deployments, IfRunning, summary};
-use super::exit_condition::ExitCondition;
 use super::images::{self, ImageOptions};
 use super::json_progress::{Operation, Status};
 use super::labels::{dependencies, mark, mark_network};
-use super::output::Output;
 use super::project::{self, key};
 use super::releases::Origin;
 use super::stop::give_containers;
 use super::{
-    Files, grace_period, models, ports, preview, provider, resources, rm, unsupported::refuse, watch,
+    Files, compose_file, grace_period, models, ports, preview, provider, resources, rm, unsupported::refuse,
+    watch,
 };
 use crate::command::service::update::read_spec;
-use crate::command::{fault, parse};
+use crate::command::{build, fault, parse};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
-use clap::Args;
 use gantry_compose::Project;
 use gantry_compose::application::{Application, Facts, application};
 use gantry_model::secret::DataSpec;
 use gantry_model::service::ServiceSpec;
 use gantry_resources::application::api::{DeployRequest, DeployResponse, ServiceChange};
 use gantry_resources::application::{Component, Recreate, SecretKey};
+use gantry_resources::release::ReleaseFiles;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -35,100 +38,19 @@ use std::collections::BTreeMap;
 /// request size limit.
 const MAX_DATA_SIZE: usize = 4 << 20;
 
-/// Arguments of `gantry up`.
-#[derive(Debug, Args)]
-pub struct Arguments {
-    /// Build images before starting containers, even if they exist
-    #[arg(long)]
-    build: bool,
-    /// Don't build images, even if they are missing
-    #[arg(long, conflicts_with = "build")]
-    no_build: bool,
-    /// Pull images before running: always, missing or never [default: each service's pull_policy]
-    #[arg(long, value_name = "WHEN")]
-    pull: Option<String>,
-    /// Recreate containers even if their configuration and image haven't changed
-    #[arg(long)]
-    force_recreate: bool,
-    /// Also recreate the containers of the selected services' dependencies
-    #[arg(long)]
-    always_recreate_deps: bool,
-    /// Don't start the selected services' dependencies
-    #[arg(long)]
-    no_deps: bool,
-    /// Remove services not defined in the Compose file
-    #[arg(long)]
-    remove_orphans: bool,
-    /// Scale SERVICE to NUMBER replicas, overriding the Compose file
-    #[arg(long, value_name = "SERVICE=NUMBER")]
-    scale: Vec<String>,
-    /// Recreate anonymous volumes instead of keeping their data
-    #[arg(short = 'V', long)]
-    renew_anon_volumes: bool,
-    /// Shutdown timeout in seconds for replaced containers [default: each service's stop_grace_period]
-    #[arg(short, long, value_name = "SECONDS", allow_hyphen_values = true)]
-    timeout: Option<i64>,
-    /// Maximum duration in seconds to wait for all services to be running. Without this flag, the command
-    /// fails after a service has been unhealthy or restarting for 60 seconds
-    #[arg(long, value_name = "SECONDS")]
-    wait_timeout: Option<u64>,
-    /// Fail if a deployment of the application is running, instead of waiting for it
-    #[arg(long)]
-    no_wait_for_others: bool,
-    /// Cancel a running deployment of the application, instead of waiting for it
-    #[arg(long, conflicts_with = "no_wait_for_others")]
-    replace: bool,
-    /// Only print errors
-    #[arg(short, long)]
-    quiet: bool,
-    /// Pull without printing progress information
-    #[arg(long)]
-    quiet_pull: bool,
-    /// Suppress the build output
-    #[arg(long)]
-    quiet_build: bool,
-    /// Accepted for compatibility; applications always run in the background
-    #[arg(short, long, hide = true)]
-    detach: bool,
-    /// Accepted for compatibility; the command always waits for services to be running
-    #[arg(long, hide = true)]
-    wait: bool,
-    /// Don't start the services after creating them
-    #[arg(long)]
-    pub no_start: bool,
-    /// Only create missing services and leave existing ones unchanged
-    #[arg(long, conflicts_with = "force_recreate")]
-    no_recreate: bool,
-    /// Accepted for compatibility; the command never prompts
-    #[arg(short, long, hide = true)]
-    yes: bool,
-    /// Accepted for compatibility; output is never colored
-    #[arg(long, hide = true)]
-    no_color: bool,
-    #[arg(long, hide = true)]
-    menu: bool,
-    /// Watch source code and rebuild or refresh containers when files are updated
-    #[arg(short, long, conflicts_with_all = ["detach", "wait", "no_start"])]
-    watch: bool,
-    #[command(flatten)]
-    output: Output,
-    #[command(flatten)]
-    until: ExitCondition,
-    /// Show what would change without applying it
-    #[arg(long)]
-    dry_run: bool,
-    /// Services to deploy, along with their dependencies [default: all]
-    #[arg(value_name = "SERVICE")]
-    services: Vec<String>,
-}
-
 /// Deploys or updates an application.
 pub async fn run(mut arguments: Arguments, files: Files, context: &Context) -> Result<()> {
     let menu = "not supported. To sync file changes, use --watch. To open a web UI, run `gantry dashboard`";
     refuse(&[(arguments.menu, "--menu", menu)])?;
     arguments.quiet |= files.is_quiet();
-    let project = project::read(files.clone(), arguments.services.clone(), context).await?;
-    let origin = Origin { text: project.dir.clone(), has_made_file: false };
+    let (project, source) = if arguments.json_input {
+        let (project, input) = compose_file::read(files.clone(), context).await?;
+        arguments.input = Some(input);
+        (project, Some("dashboard".to_owned()))
+    } else {
+        (project::read(files.clone(), arguments.services.clone(), context).await?, None)
+    };
+    let origin = Origin { text: source.unwrap_or_else(|| project.dir.clone()), has_made_file: false };
     let (until, output) = (std::mem::take(&mut arguments.until), std::mem::take(&mut arguments.output));
     let shown = output.services(&project)?;
     if !until.is_never() && !arguments.dry_run {
@@ -152,16 +74,10 @@ pub async fn run(mut arguments: Arguments, files: Files, context: &Context) -> R
     tokio::try_join!(watched, followed).map(drop)
 }
 
-/// Deploys an application from source, always rebuilding its images.
-pub async fn deploy_source(files: Files, quiet: bool, origin: Origin, context: &Context) -> Result<()> {
+/// Deploys exactly the services of a loaded project, always rebuilding their images.
+pub async fn deploy_project(project: Project, quiet: bool, origin: Origin, context: &Context) -> Result<()> {
     let mut words = vec!["--build".to_owned(), "--remove-orphans".to_owned()];
     words.extend(quiet.then(|| "--quiet".to_owned()));
-    let mut project = project::read(files, Vec::new(), context).await?;
-    if origin.has_made_file {
-        // Do not record the generated Compose file, which is temporary.
-        project.files.clear();
-        project.dir.clone_from(&origin.text);
-    }
     run_project(parse(words)?, project, origin, context).await
 }
 
@@ -194,9 +110,11 @@ async fn run_project(
     if arguments.dry_run {
         return dry_run(&arguments, &mut project, &deployments, context).await;
     }
+    let loaded = project.clone();
     let facts = gather_facts(&mut project, &arguments.image_options()?, context).await?;
+    let (arguments, origin, build_log) = (&arguments, &origin, build::take_log());
     let mut up =
-        Up { arguments: &arguments, project, facts, origin: &origin, deployments: &deployments, context };
+        Up { arguments, loaded, project, facts, build_log, origin, deployments: &deployments, context };
     let Submitted { response, application, existing, removed } = loop {
         if let Some(submitted) = up.submit().await? {
             break submitted;
@@ -228,8 +146,11 @@ fn report_changes(status: Status, plan: &DeployResponse, existing: &[Value], rem
 /// State of a `gantry up` run after its images are resolved.
 struct Up<'a> {
     arguments: &'a Arguments,
+    /// The project before credentials, models and providers were added to it.
+    loaded: Project,
     project: Project,
     facts: Facts,
+    build_log: String,
     origin: &'a Origin,
     deployments: &'a Deployments<'a>,
     context: &'a Context,
@@ -284,6 +205,9 @@ impl Up<'_> {
         }
         if let Some(source) = &mut request.release_source {
             source.clone_from(&self.origin.text);
+            let (given, files) = (arguments.input.as_ref(), &self.facts.files);
+            let compose = compose_file::to_store(&self.loaded, given, files, &application.secrets);
+            request.release_files = ReleaseFiles { compose, build_log: self.build_log.clone() };
         }
         let Some(response) = deployments.submit(DeployRequest { generation, secret_key, ..request }).await?
         else {
@@ -350,7 +274,8 @@ async fn load_secret_key(
     facts: &mut Facts,
     deployments: &Deployments<'_>,
 ) -> Result<SecretKey> {
-    if project.secrets.values().all(|secret| secret.external) {
+    // A secret that is kept from the last release has a variable. The names of configs depend on the key too.
+    if project.secrets.values().all(|secret| secret.external && secret.environment.is_empty()) {
         return Ok(SecretKey::default());
     }
     let stored = deployments.secret_key().await?;

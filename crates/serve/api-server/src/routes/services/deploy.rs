@@ -32,7 +32,7 @@ use gantry_resources::application::{
     Application, Component, LABEL_HASH, LABEL_SERVICE, LABEL_STACK, Recreate, Write, is_other_mode,
     is_part_of, without_added_labels,
 };
-use gantry_resources::release::{MAX_SOURCE_LEN, Release};
+use gantry_resources::release::{MAX_BUILD_LOG_LEN, MAX_FILE_SIZE, MAX_SOURCE_LEN, Release, ReleaseFiles};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -199,6 +199,16 @@ fn check_request(name: &str, request: &DeployRequest) -> Result<(), ApiError> {
     if let Some(source) = &request.release_source {
         if source.len() > MAX_SOURCE_LEN {
             return invalid("ReleaseSource".to_owned(), &format!("expected at most {MAX_SOURCE_LEN} bytes"));
+        }
+        let ReleaseFiles { compose, build_log } = &request.release_files;
+        if build_log.len() > MAX_BUILD_LOG_LEN
+            || serde_json::to_vec(compose).unwrap_or_default().len() > MAX_FILE_SIZE
+        {
+            let limits = format!(
+                "expected a Compose file of at most {MAX_FILE_SIZE} bytes and a build log of at most \
+                 {MAX_BUILD_LOG_LEN} bytes"
+            );
+            return invalid("ReleaseFiles".to_owned(), &limits);
         }
         if services.is_empty() && remove_first.is_empty() && remove_last.is_empty() {
             return invalid("Services".to_owned(), "a release must deploy or remove at least one service");
@@ -592,9 +602,16 @@ impl<'a> Admission<'a> {
                 .find(|it| is_up_to_date(self.before, stored, it));
             requested.spec.clone_from(released.unwrap_or(stored));
         }
+        let files = match earlier.iter().find(|it| Some(it.spec.number) == request.rollback_to) {
+            // At feature version 0, releases are configs, which other users can read.
+            _ if self.before.feature_version() == 0 => ReleaseFiles::default(),
+            Some(restored) => ReleaseFiles { build_log: String::new(), ..restored.spec.files.clone() },
+            None => request.release_files,
+        };
         let release = request.release_source.map(|source| Release {
             user: principal.name(),
             source,
+            files,
             ..release(request.services, &spec)
         });
         let is_removable = |kind, data: &DataSpec| {
