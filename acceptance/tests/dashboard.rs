@@ -1,8 +1,9 @@
 //! Tests of the dashboard in a real browser against three nodes. The browser steps are in
-//! `crates/serve/dashboard/web/test/browser.mjs`.
+//! `crates/serve/dashboard/web/test/cases`.
 
 mod access;
 mod collector;
+mod forms;
 mod manager_failure;
 mod metrics;
 
@@ -203,6 +204,8 @@ const WORKLOAD_SCRIPT: &str = "cat /sample-server > /notes/$SLOT; echo ERROR nee
 /// Populates the cluster with a second release, a job with a secret and a config, a registry image, a failing
 /// container, a pending task, long logs, an unused volume, a modified node and a broken network path.
 fn things(bench: &Fixture) {
+    // Docker's CLI does not pin images, so every node needs the tag.
+    (2..=3).for_each(|node| bench.nodes.import_quick_to_stop(node));
     let docker = bench.nodes.docker(1);
     let talker = "service create -d --no-resolve-image --name talker --replicas 2 --env SLOT={{.Task.Slot}} --mount src=notes,dst=/notes \
         sample:1 sh -c";
@@ -249,6 +252,7 @@ fn things(bench: &Fixture) {
 
 /// Covers one application made of services and one made of Docker Compose containers on another node.
 fn ends(bench: &Fixture) {
+    bench.nodes.import_quick_to_stop(2);
     let docker = bench.nodes.docker(2);
     let label = "--label com.docker.compose.project=wiki";
     docker.ok(&format!("network create {label} wiki_default"));
@@ -290,4 +294,5 @@ fn hostile(bench: &Fixture) {
 /// Registers the tests of this area.
 pub fn register(suite: &mut Suite) {
     suite.add("dashboard", Fixture::new, &[CASES]);
+    suite.add("dashboard forms", forms::node, &[forms::CASES]);
 }

@@ -261,6 +261,9 @@ struct ServiceRow<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     application: &'a str,
     image: &'a str,
+    /// The ID to which the image is pinned. Nodes that fetched it from a peer do not know its name.
+    #[serde(rename = "ImageID", skip_serializing_if = "str::is_empty")]
+    image_id: &'a str,
     mode: &'static str,
     /// Whether the service is a Gantry job, whose executions are recorded as runs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -297,6 +300,7 @@ fn service_row(service: &Service) -> ServiceRow<'_> {
         name: &spec.name,
         application: APPLICATION_LABELS.iter().find_map(label).unwrap_or_default(),
         image: spec.task_template.container_spec.as_ref().map_or("", |container| &container.image),
+        image_id: spec.task_template.container_spec.as_ref().map_or("", |container| &container.image_id),
         mode: spec.mode.as_str(),
         has_runs: job::is_job(spec),
         is_stateful: spec.is_stateful(),

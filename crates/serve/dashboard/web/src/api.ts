@@ -97,6 +97,13 @@ export async function act(node: string, path: string, body?: unknown, method = "
   return text ? JSON.parse(text.split("\n")[0] ?? "null") : null;
 }
 
+/** Applies a change to a service's current spec. */
+export async function updateService(id: string, change: (spec: Json) => void, query = ""): Promise<void> {
+  const service = await get("here", `/services/${id}`);
+  change(service.Spec);
+  await act("here", `/services/${id}/update?version=${service.Version.Index}${query}`, service.Spec);
+}
+
 /** Logs in with a login link token or a password. */
 export async function enter(key: Record<string, unknown>): Promise<void> {
   const answer = await (await ask("/session", { method: "POST", body: key })).json();

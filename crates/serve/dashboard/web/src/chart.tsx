@@ -24,16 +24,20 @@ const CLOCK = new Intl.DateTimeFormat("sv", { hour: "2-digit", minute: "2-digit"
 const colourOf = (place: number) => COLOURS[place % COLOURS.length] ?? "";
 const dashOf = (place: number) => (place < COLOURS.length ? [] : [5, 4]);
 
-interface Kind {
+interface Scale {
   title: string;
-  /** The usage history series to plot. */
-  names: (keyof Charts)[];
   unit: (value: number) => string;
   /** Minimum y-axis range, so that tiny values do not look large. */
   least: number;
 }
 
-function Chart({ kind: { title, unit, least }, times, lines, span }: { kind: Kind; times: number[]; lines: Line[]; span: string }) {
+interface Kind extends Scale {
+  /** The usage history series to plot. */
+  names: (keyof Charts)[];
+}
+
+/** Plots lines over `times`, in Unix seconds. The caption shows the sum of the lines. */
+export function Chart({ kind: { title, unit, least }, times, lines, span }: { kind: Scale; times: number[]; lines: Line[]; span: string }) {
   const place = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>();
   const [pointed, setPointed] = useState<number | null>();
@@ -135,7 +139,7 @@ const KINDS: Kind[] = [
 ];
 
 /** Returns a lookup of values at multiples of `step`. Busy nodes sample less often, so values carry forward for two steps. */
-function aligned(times: number[], values: number[], step: number): (time: number) => number | undefined {
+export function aligned(times: number[], values: number[], step: number): (time: number) => number | undefined {
   const at = new Map(times.map((time, place) => [Math.round(time / step) * step, values[place]]));
   return (time) => at.get(time) ?? at.get(time - step) ?? at.get(time - 2 * step);
 }

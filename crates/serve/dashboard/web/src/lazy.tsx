@@ -10,7 +10,7 @@ export function lazy<P extends object>(load: () => Promise<{ default: ComponentT
     useEffect(() => {
       load().then((part) => setPart(() => part.default), (reason) => setError(String(reason)));
     }, []);
-    if (error) return <p class="error" role="alert">{error}</p>;
+    if (error) return <p class="error" role="alert">Failed to load this page. Reload it to try again. {error}</p>;
     return Part ? <Part {...props} /> : <p class="quiet">Loading…</p>;
   };
 }

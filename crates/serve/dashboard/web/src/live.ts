@@ -46,6 +46,7 @@ export interface Service {
   Name: string;
   Application?: string;
   Image: string;
+  ImageID?: string;
   Mode: string;
   HasRuns?: boolean;
   IsStateful?: boolean;

@@ -21,7 +21,7 @@ function lines(value: Json, path = "", found = new Map<string, string>()): Map<s
   return found;
 }
 
-const SECRET = /PASS|PWD|SECRET|TOKEN|KEY|CREDENTIAL|AUTH|SALT|COOKIE|SIGNATURE|PRIVATE|(?:^|_)(?:SK|PW|PIN)(?:_|$)/i;
+export const SECRET = /PASS|PWD|SECRET|TOKEN|KEY|CREDENTIAL|AUTH|SALT|COOKIE|SIGNATURE|PRIVATE|(?:^|_)(?:SK|PW|PIN)(?:_|$)/i;
 const HIDDEN = "••••••";
 
 /** Redacts likely secrets in a string: values of sensitive names and flags, and URL passwords. */
@@ -76,7 +76,7 @@ interface Version {
   isPartial?: boolean;
 }
 
-export type Release = Required<ReleaseInput> & ReleaseStatus & { Created: string };
+export type Release = Required<Omit<ReleaseInput, "Files">> & ReleaseStatus & { Created: string };
 
 /** Fetches an application's releases, newest first. */
 export async function releases(application: string, signal?: AbortSignal): Promise<Release[]> {

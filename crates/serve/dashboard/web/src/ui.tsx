@@ -3,8 +3,9 @@
 import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
+import { compare, sortKey } from "./order";
 import { route, to } from "./route";
-import { mood, type Mood } from "./words";
+import { many, mood, type Mood } from "./words";
 
 type Children = { children?: ComponentChildren };
 
@@ -55,6 +56,40 @@ export interface Row {
   cells: ComponentChildren[];
   /** Searchable text. */
   text?: string;
+  /** A word for the state filter. Sorting by the State column uses it too. */
+  state?: string;
+  /** The object's name. Only rows with a name can be selected for a bulk action. */
+  name?: string;
+}
+
+/** An action on the selected rows of a list. */
+export interface Bulk {
+  verb: string;
+  text?: string;
+  isDangerous?: boolean;
+  command: (row: Row) => string;
+  run: (row: Row) => Promise<unknown>;
+  then?: () => void;
+}
+
+/** Confirms a bulk action, and runs it on every row even if some fail. `done` receives each row that succeeded. */
+function askForAll({ verb, text, isDangerous, command, run, then }: Bulk, rows: Row[], done: (row: Row) => void): void {
+  let left = rows;
+  ask({
+    title: `${verb} ${many(rows.length, "item")}`, verb, isDangerous,
+    text: <>{text && <p>{text}</p>}<ul class="dots">{rows.map((row) => <li key={row.key}>{row.name}</li>)}</ul></>,
+    command: () => rows.map(command).join("\n"),
+    run: async (_, __, say) => {
+      const failures = new Map<Row, string>();
+      for (const row of left) {
+        say(row.name ?? "");
+        await run(row).then(() => done(row), (reason) => failures.set(row, `${row.name}: ${reason.message}`));
+      }
+      left = [...failures.keys()];
+      then?.();
+      if (left.length > 0) throw new Error([...failures.values()].join("\n"));
+    },
+  });
 }
 
 const AT_ONCE = 200;
@@ -68,30 +103,69 @@ function isEmpty(cell: ComponentChildren): boolean {
   return cell === undefined || cell === null || cell === false || cell === "";
 }
 
-/** A searchable table. Long tables initially show only the first rows. */
-export function List({ head, rows, none, label }: { head: string[]; rows: Row[] | undefined; none: string; label: string }) {
+/** A table that can be searched, filtered by state and sorted. Long tables initially show only the first rows. */
+export function List({ head, rows, none, label, bulk }: { head: string[]; rows: Row[] | undefined; none: string; label: string; bulk?: Bulk[] }) {
   const [search, setSearch] = useState("");
+  const [state, setState] = useState("");
+  const [order, setOrder] = useState<{ place: number; sign: number }>();
+  const [selected, setSelected] = useState<string[]>([]);
   const [limit, setLimit] = useState(AT_ONCE);
   if (!rows) return <p class="quiet">Loading…</p>;
   const words = search.toLowerCase().split(/\s+/);
-  const found = rows.filter((row) => words.every((word) => (row.text ?? row.key).toLowerCase().includes(word)));
+  let found = rows.filter((row) => (!state || row.state === state) && words.every((word) => (row.text ?? row.key).toLowerCase().includes(word)));
+  if (order) {
+    const keyed = found.map((row) => ({ row, key: (head[order.place] === "State" && row.state) || sortKey(row.cells[order.place]) }));
+    found = keyed.sort((a, b) => order.sign * compare(a.key, b.key)).map(({ row }) => row);
+  }
+  const shown = found.slice(0, limit);
   // Hide empty columns.
   const columns = head.flatMap((name, place) => (rows.some((row) => !isEmpty(row.cells[place])) ? [{ name, place }] : []));
+  const states = [...new Set([state, ...rows.map((row) => row.state)])].filter(Boolean).sort();
+  // An action never applies to a row that a filter hides.
+  const selectable = bulk ? shown.filter((row) => row.name) : [];
+  const chosen = selectable.filter((row) => selected.includes(row.key));
+  const select = (those: Row[], isOn: boolean) => setSelected((keys) => [...keys.filter((key) => !those.some((row) => row.key === key)), ...(isOn ? those.map((row) => row.key) : [])]);
+  const box = (name: string, those: Row[]) => those.length > 0 && (
+    <input type="checkbox" aria-label={`Select ${name}`} checked={those.every((row) => chosen.includes(row))} onChange={(event) => select(those, event.currentTarget.checked)} />
+  );
+  const hasSearch = rows.length > 8 || search !== "";
+  const hasFilter = states.length > 1 || state !== "";
   return (
     <>
-      {rows.length > 8 && (
-        <input type="search" class="search" placeholder={`Search ${label}`} aria-label={`Search ${label}`} value={search}
-          onInput={(event) => setSearch(event.currentTarget.value)} />
+      {(hasSearch || hasFilter || selectable.length > 0) && (
+        <div class="tools">
+          {hasSearch && <input type="search" class="search" placeholder={`Search ${label}`} aria-label={`Search ${label}`} value={search} onInput={(event) => setSearch(event.currentTarget.value)} />}
+          {hasFilter && (
+            <select aria-label={`State of ${label}`} value={state} onChange={(event) => setState(event.currentTarget.value)}>
+              <option value="">All states</option>
+              {states.map((one) => <option key={one}>{one}</option>)}
+            </select>
+          )}
+          {selectable.length > 0 && bulk?.map((one) => (
+            <button key={one.verb} type="button" class={one.isDangerous ? "small danger" : "small"} disabled={chosen.length === 0}
+              onClick={() => askForAll(one, chosen, (row) => select([row], false))}>{one.verb} selected</button>
+          ))}
+        </div>
       )}
       {found.length === 0 ? <p class="quiet">{rows.length === 0 ? withCode(none) : "No results."}</p> : (
         <div class="scroll" tabIndex={0} role="region" aria-label={label}>
           <table>
             <thead>
-              <tr>{columns.map(({ name }) => <th key={name} scope="col">{name}</th>)}</tr>
+              <tr>
+                {columns.map(({ name, place }) => {
+                  const sign = order?.place === place ? order.sign : 0;
+                  return (
+                    <th key={name} scope="col" aria-sort={sign === 0 ? undefined : sign > 0 ? "ascending" : "descending"}>
+                      {place === 0 && box(`all ${label}`, selectable)}
+                      {name === "Actions" || rows.length < 2 ? name : <button type="button" onClick={() => setOrder(sign < 0 ? undefined : { place, sign: sign ? -1 : 1 })}>{name}</button>}
+                    </th>
+                  );
+                })}
+              </tr>
             </thead>
             <tbody>
-              {found.slice(0, limit).map((row) => (
-                <tr key={row.key}>{columns.map(({ name, place }) => <td key={name} data-label={name}>{row.cells[place]}</td>)}</tr>
+              {shown.map((row) => (
+                <tr key={row.key}>{columns.map(({ name, place }) => <td key={name} data-label={name}>{place === 0 && bulk && row.name && box(row.name, [row])}{row.cells[place]}</td>)}</tr>
               ))}
             </tbody>
           </table>
@@ -144,6 +218,9 @@ export interface Question {
   input?: { label: string; value: string; type?: string; min?: number };
   /** An opt-in checkbox. */
   option?: { label: string; details: string[] } | false;
+  /** Further input fields, which `askForm` in `form.tsx` provides. */
+  fields?: (changed: () => void) => ComponentChildren;
+  /** The equivalent command, or an empty string if there is none. */
   command: (value: string, isChosen: boolean) => string;
   /** Runs the action, optionally reporting progress. A returned string replaces the default success message. */
   run: (value: string, isChosen: boolean, say: (words: string) => void) => Promise<unknown>;
@@ -176,13 +253,14 @@ export function Overlays() {
 }
 
 function Dialog({ question: own }: { question: Question }) {
-  const { title, text, verb, isDangerous, input, option, command, run } = own;
+  const { title, text, verb, isDangerous, input, option, fields, command, run } = own;
   const dialog = useRef<HTMLDialogElement>(null);
   const [value, setValue] = useState(input?.value ?? "");
   const [isChosen, setChosen] = useState(false);
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState("");
   const [progress, setProgress] = useState("");
+  const [, setEdits] = useState(0);
   useEffect(() => dialog.current?.showModal(), []);
   const submit = async (event: Event) => {
     event.preventDefault();
@@ -218,13 +296,13 @@ function Dialog({ question: own }: { question: Question }) {
             <ul class="dots quiet">{option.details.map((detail) => <li key={detail}>{detail}</li>)}</ul>
           </div>
         )}
-        <p class="quiet">Equivalent command:</p>
-        <Command text={command(value, isChosen)} />
+        {fields?.(() => setEdits((edits) => edits + 1))}
+        {command(value, isChosen) && <><p class="quiet">Equivalent command:</p><Command text={command(value, isChosen)} /></>}
         {error && <p class="error" role="alert">{error}</p>}
         {isBusy && progress && <p class="quiet" role="status">{progress}</p>}
         <div class="buttons">
           <button type="button" onClick={() => dialog.current?.close()}>{isBusy ? "Close" : "Cancel"}</button>
-          <button type="submit" class={isDangerous ? "danger" : "main"} disabled={isBusy} autofocus={!input}>{isBusy ? "Working…" : verb}</button>
+          <button type="submit" class={isDangerous ? "danger" : "main"} disabled={isBusy} autofocus={!input && !fields}>{isBusy ? "Working…" : verb}</button>
         </div>
       </form>
     </dialog>
@@ -232,7 +310,7 @@ function Dialog({ question: own }: { question: Question }) {
 }
 
 /** Labels for tabs whose display text differs from their route name. */
-const TAB_LABELS: Record<string, string> = { Parts: "Workloads", Log: "Logs", Specification: "Spec" };
+const TAB_LABELS: Record<string, string> = { Parts: "Workloads", Log: "Logs", Specification: "Spec", Audit: "Audit log" };
 
 /** Page tabs. The last URL segment selects the active tab. */
 export function Tabs({ names, page }: { names: string[]; page: string[] }) {

@@ -1,17 +1,21 @@
 // Application list and detail pages.
 
-import { filters, get, type Json } from "../api";
-import { carryOut, ofContainers, ofServices } from "../application";
+import { filters } from "../api";
+import { ofContainers, ofServices } from "../application";
 import { Curves, ofContainer, ofService } from "../chart";
 import { applicationOf, ContainerLink, ImageLink, NodeLink, useContainers, type Member } from "../everywhere";
+import { lazy } from "../lazy";
 import { count, services, type Service } from "../live";
 import { Logs } from "../logs";
 import { to } from "../route";
-import { releases, type Release } from "../specification";
-import { ask, Card, Facts, List, Page, State, Tabs, chosenTab, Trouble, usePolled } from "../ui";
-import { ago, many, quoted } from "../words";
+import { Addresses, useRoutes } from "../routes";
+import { Card, Facts, List, Page, State, Tabs, chosenTab, Trouble } from "../ui";
+import { many } from "../words";
 import { Happened, isAbout } from "./events";
 import { ServiceList } from "./services";
+
+const Domains = lazy(() => import("./domains"));
+const Releases = lazy(() => import("./releases"));
 
 /** Polls containers created by docker compose, excluding task containers. */
 function useOwnContainers(label: string): { all: Member[] | undefined; trouble: string } {
@@ -38,10 +42,16 @@ export function Applications() {
   };
   for (const service of services.value.values()) if (service.Application) of(service.Application).own.push(service);
   for (const member of all ?? []) of(applicationOf(member.container.Labels)).containers.push(member);
-  const rows = [...names].sort(([a], [b]) => a.localeCompare(b)).map(([name, { own, containers }]) => ({
+  const routes = useRoutes([...services.value.values()]);
+  const routesTo = (own: Service[]) => routes.filter((route) => own.some((service) => service.Name === route.Service));
+  const isOn = (name: string) => of(name).own.some((service) => service.Wanted !== 0) || of(name).containers.some(({ container }) => container.State === "running");
+  const rows = [...names].sort(([a], [b]) => Number(isOn(b)) - Number(isOn(a)) || a.localeCompare(b)).map(([name, { own, containers }]) => ({
     key: name,
+    text: [name, ...routesTo(own).map((route) => route.Route)].join(" "),
+    state: isOn(name) ? "started" : "stopped",
     cells: [
       <a href={to("applications", name)}>{name}</a>,
+      routesTo(own).length > 0 && <Addresses of={routesTo(own)} />,
       <Whole own={own} containers={containers} />,
       [own.length > 0 && many(own.length, "service"), containers.length > 0 && many(containers.length, "container")].filter(Boolean).join(", "),
     ],
@@ -50,13 +60,13 @@ export function Applications() {
     <Page title="Applications" actions={<a class="button main" href={to("deploy")}>Deploy</a>}>
       <Trouble text={trouble} />
       <Card title={many(rows.length, "application")}>
-        <List label="applications" none="No applications yet. Run `gantry up` to deploy one from a Compose file." head={["Name", "State", "Workloads"]} rows={rows} />
+        <List label="applications" none="No applications yet. Run `gantry up` to deploy one from a Compose file." head={["Name", "Address", "State", "Workloads"]} rows={rows} />
       </Card>
     </Page>
   );
 }
 
-const TABS = ["Parts", "Releases", "Log", "Usage", "Events"];
+const TABS = ["Parts", "Domains", "Releases", "Log", "Usage", "Events"];
 
 export function ApplicationPage({ name }: { name: string }) {
   const page = ["applications", name];
@@ -64,17 +74,18 @@ export function ApplicationPage({ name }: { name: string }) {
   const own = [...services.value.values()].filter((service) => service.Application === name).sort((a, b) => a.Name.localeCompare(b.Name));
   const { all, trouble } = useOwnContainers(`com.docker.compose.project=${name}`);
   const containers = all ?? [];
+  const routes = useRoutes(own);
   if (own.length + containers.length === 0) {
     return <Page kind="Application" title={name}><Trouble text={trouble} /><p>{all ? "This application has no services or containers." : "Loading…"}</p></Page>;
   }
-  // Only services have releases.
-  const tabs = own.length > 0 ? TABS : TABS.filter((name) => name !== "Releases");
+  // Only services have routes and releases.
+  const tabs = own.length > 0 ? TABS : TABS.filter((name) => name !== "Domains" && name !== "Releases");
   const short = (service: Service) => service.Name.replace(`${name}_`, "");
   const called = ({ container }: Member) => container.Names[0]?.slice(1) ?? container.Id;
   return (
     <Page kind="Application" title={name} actions={own.length > 0 ? ofServices(name, own) : ofContainers(name, containers)}>
       <Trouble text={trouble} />
-      <Facts facts={[["State", <Whole own={own} containers={containers} />]]} />
+      <Facts facts={[["Address", routes.length > 0 && <Addresses of={routes} />], ["State", <Whole own={own} containers={containers} />]]} />
       <Tabs names={tabs} page={page} />
       {tab === "Parts" && own.length > 0 && <Card title={many(own.length, "service")}><ServiceList isOfOne of={own} label="services" none="" /></Card>}
       {tab === "Parts" && containers.length > 0 && (
@@ -88,6 +99,7 @@ export function ApplicationPage({ name }: { name: string }) {
             }))} />
         </Card>
       )}
+      {tab === "Domains" && <Domains routes={routes} />}
       {tab === "Releases" && <Releases name={name} />}
       {tab === "Log" && <Logs of={[
         ...own.map((service) => ({ way: "here", path: `/services/${service.ID}/logs`, name: short(service), isService: true })),
@@ -99,59 +111,5 @@ export function ApplicationPage({ name }: { name: string }) {
         ...containers.map((member) => ofContainer(member.place.way, member.container.Id, called(member))),
       ]} />}
     </Page>
-  );
-}
-
-/** Lists the services changed by a release. */
-function changes(release: Release, before: Release | undefined): string {
-  const old = before?.Services ?? {};
-  const changed = Object.keys(release.Services).filter((key) => JSON.stringify(release.Services[key]) !== JSON.stringify(old[key]));
-  const gone = Object.keys(old).filter((key) => !release.Services[key]);
-  return [...changed, ...gone.map((key) => `${key} removed`)].join(", ");
-}
-
-const hasSucceeded = (release: Release) => release.State === "succeeded";
-
-/** Lists the release's services that have been removed, or that serve the version of another deployment. */
-function replaced(release: Release, deployed: Json[]): string[] {
-  const hash = (spec: Json) => spec.Labels?.["com.docker.compose.config-hash"];
-  const serving = deployed.map((service) => service.GantryStagedUpdate?.StableSpec ?? service.Spec);
-  const isServed = (spec: Json) => serving.some((other) => other.Name === spec.Name && hash(other) === hash(spec));
-  return Object.keys(release.Services).filter((key) => !isServed(release.Services[key]));
-}
-
-/** The state of a release as `gantry releases` shows it, with its reason. */
-function state(release: Release, all: Release[], deployed: Json[]): string {
-  if (release === all.find(hasSucceeded)) {
-    const keys = replaced(release, deployed);
-    return keys.length > 0 ? `modified: ${keys.join(", ")}` : "current";
-  }
-  return release.State === "running" ? "deploying" : [release.State, release.Reason].filter(Boolean).join(": ");
-}
-
-function Releases({ name }: { name: string }) {
-  const own = filters({ label: [`com.docker.stack.namespace=${name}`] });
-  const [found, error, again] = usePolled((signal) => Promise.all([releases(name, signal), get("here", `/services?${own}`, signal)]), 5_000, name);
-  const [all, deployed] = found ?? [];
-  const back = async (number: number, say: (words: string) => void) => {
-    await carryOut({ Name: name, Act: "rollback", Release: number }, say);
-    again();
-  };
-  return (
-    <Card title={all ? many(all.length, "release") : "Releases"}>
-      <Trouble text={error} />
-      <List label="releases" none="No releases yet. `gantry up` creates a release whenever it applies changes." head={["Release", "State", "Created", "User", "Source", "Changes", "Actions"]}
-        rows={all?.map((release, place) => ({
-          key: String(release.Number),
-          cells: [String(release.Number), state(release, all, deployed), ago(release.Created), release.User, release.Source,
-            changes(release, all.slice(place + 1).find(hasSucceeded)), place > 0 && hasSucceeded(release) && (
-            <button type="button" class="small" onClick={() => ask({
-              title: `Roll back ${name} to release ${release.Number}`, verb: "Roll back", text: "All services will revert to the selected release. This creates a new release.",
-              command: () => `gantry rollback --project-name ${quoted(name)} ${release.Number}`,
-              run: (_, __, say) => back(release.Number, say),
-            })}>Roll back</button>
-          )],
-        }))} />
-    </Card>
   );
 }

@@ -8,7 +8,7 @@ import { lost, reachable } from "../live";
 import { Logs } from "../logs";
 import { to } from "../route";
 import { Document } from "../specification";
-import { ask, Card, Command, Facts, List, Page, State, Tabs, chosenTab, Trouble, usePolled, type Row } from "../ui";
+import { ask, Card, Command, Facts, List, Page, State, Tabs, chosenTab, Trouble, usePolled, type Bulk, type Row } from "../ui";
 import { ago, bytes, container as short, many, quoted } from "../words";
 import { Happened, isAbout } from "./events";
 
@@ -42,15 +42,18 @@ export function ContainerList() {
   const places = reachable.value;
   const key = places.map((place) => place.way).join();
   const read = (signal: AbortSignal) => fromNodes(places, (place) => get(place.way, "/containers/json?all=1", signal));
-  const [answer, error] = usePolled(read, 3_000, key);
+  const [answer, error, again] = usePolled(read, 3_000, key);
   const all = answer?.found.flatMap(([place, own]) => own.map((container: Json) => ({ place, container })));
-  all?.sort((a, b) => (a.container.Names[0] ?? "").localeCompare(b.container.Names[0] ?? "") || a.place.name.localeCompare(b.place.name));
+  const isOver = ({ container }: { container: Json }) => Number(!["running", "restarting", "paused"].includes(container.State));
+  all?.sort((a, b) => isOver(a) - isOver(b) || (a.container.Names[0] ?? "").localeCompare(b.container.Names[0] ?? "") || a.place.name.localeCompare(b.place.name));
   const rows: Row[] | undefined = all?.map(({ place, container }) => {
     const name = container.Names[0]?.slice(1) ?? container.Id;
     // Strip the redundant state from "Up 3 minutes" and "Exited (1) 3 minutes ago".
     const since = container.Status.replace(/^(?:Up|Created|Exited \(0\)) ?/, "").replace(/^Exited \((\d+)\)/, "code $1,").replace(/ ?\((?:un)?healthy\)/, "").replace("About", "about");
     return {
       key: container.Id,
+      name,
+      state: container.State,
       text: [name, container.Image, container.State, place.name].join(" "),
       cells: [
         <a href={to("containers", place.way, container.Id)} title={name}>{short(name)}</a>,
@@ -61,11 +64,19 @@ export function ContainerList() {
       ],
     };
   });
+  const wayOf = ({ key }: Row) => all?.find(({ container }) => container.Id === key)?.place.way ?? "here";
+  const bulk = [["Start", "start"], ["Stop", "stop"], ["Restart", "restart"], ["Remove", "rm -f"]].map(([verb = "", word]): Bulk => ({
+    verb, isDangerous: verb === "Remove", then: again,
+    command: (row) => `${client(wayOf(row))} ${word} ${quoted(row.name ?? "")}`,
+    run: (row) => (verb === "Remove" ? act(wayOf(row), `/containers/${row.key}?force=1`, undefined, "DELETE") : act(wayOf(row), `/containers/${row.key}/${word}`))
+      // Status 304: the container was already in that state.
+      .catch((reason) => reason.status === 304 || Promise.reject(reason)),
+  }));
   return (
     <>
       <Trouble text={error || (answer?.silent ?? "") || lost.value} />
       <Card title={rows ? many(rows.length, "container") : "Containers"}>
-        <List label="containers" none="No containers. Use `gantry run` to start one." head={["Name", "State", "Image", "Node", "Ports"]} rows={rows} />
+        <List label="containers" none="No containers. Use `gantry run` to start one." head={["Name", "State", "Image", "Node", "Ports"]} rows={rows} bulk={bulk} />
       </Card>
     </>
   );

@@ -1,72 +1,161 @@
-// Previews and deploys an application from a Compose file.
+// Edits, previews and deploys the Compose file of an application.
 
-import { useState } from "preact/hooks";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { ask, filters, get, read } from "../api";
 import { order } from "../application";
+import { diagnose, type Schema } from "../editor/schema";
+import { Settings, type Draft } from "../editor/settings";
+import { Diff, Editor } from "../editor/view";
 import { ApplicationLink } from "../everywhere";
-import { here } from "../live";
+import { here, services } from "../live";
+import type { ComposeFile } from "../schema";
+import { hide, releases, type Release } from "../specification";
 import { Card, Command, Page, tell, Trouble } from "../ui";
 import { quoted } from "../words";
+import { replaced } from "./releases";
 
-const EXAMPLE = `services:
-  web:
-    image: nginx
-    ports: ["8080:80"]
-    restart: unless-stopped
-`;
+/** What an edit starts from. */
+interface Base {
+  /** The release that is running. */
+  release?: Release;
+  file?: ComposeFile;
+  /** The keys of the services that have changed since that release. */
+  modified: string[];
+}
 
-/** The deploy page for a new or existing application. */
-export function Deploy({ known = "" }: { known?: string }) {
+const running = (all: Release[]) => all.find((release) => ["succeeded", "staged"].includes(release.State)) ?? all[0];
+
+async function readBase(name: string): Promise<Base> {
+  const release = name ? running(await releases(name)) : undefined;
+  if (!release) return { modified: [] };
+  const [files, deployed] = await Promise.all([
+    read("here", "GetReleaseFiles", { name, number: String(release.Number) }),
+    get("here", `/services?${filters({ label: [`com.docker.stack.namespace=${name}`] })}`),
+  ]);
+  return { release, file: files.Compose ?? undefined, modified: release.State === "succeeded" ? replaced(release, deployed) : [] };
+}
+
+/** The deploy page for a new application, or for the `known` one. */
+export default function Deploy({ known = "" }: { known?: string }) {
+  const [start, setStart] = useState<[Schema, Base]>();
+  const [error, setError] = useState("");
+  useEffect(() => void Promise.all([ask("/compose-schema").then((answer) => answer.json()), readBase(known)]).then(setStart, (reason) => setError(reason.message)), []);
+  return (
+    <Page kind={known && "Application"} title={known ? `Edit ${known}` : "Deploy"}>
+      <Trouble text={error} />
+      {start ? <Form known={known} schema={start[0]} first={start[1]} /> : !error && <p class="quiet">Loading…</p>}
+    </Page>
+  );
+}
+
+const draftOf = ({ file }: Base): Draft => ({ text: file?.Text ?? "", variables: file?.Variables ?? {} });
+
+/** The edits that have not been deployed, by application. They outlast a visit to another page. */
+const unsaved = new Map<string, Draft>();
+addEventListener("beforeunload", (event) => unsaved.size > 0 && event.preventDefault());
+
+function Form({ known, schema, first }: { known: string; schema: Schema; first: Base }) {
   const [name, setName] = useState(known);
-  const [file, setFile] = useState("");
+  const [base, setBase] = useState(first);
+  const [draft, setDraft] = useState(unsaved.get(known) ?? draftOf(first));
   const [output, setOutput] = useState("");
   const [error, setError] = useState("");
-  const [isBusy, setBusy] = useState(false);
-  const [seen, setSeen] = useState("");
-  /** The most recently deployed application. */
-  const [runs, setRuns] = useState("");
-  const run = async (isPreview: boolean) => {
-    setBusy(true);
-    setRuns("");
+  const [step, setStep] = useState<"editing" | "previewing" | "previewed" | "deploying" | "deployed">("editing");
+  /** The name and draft that `step` refers to. Any edit calls for a new preview. */
+  const [submitted, setSubmitted] = useState("");
+  const review = useRef<HTMLDivElement>(null);
+  const problems = useMemo(() => diagnose(draft.text, schema), [draft.text]);
+  const current = JSON.stringify([name, draft]);
+  const isBusy = step === "previewing" || step === "deploying";
+  const isPreviewed = step === "previewed" && submitted === current;
+  const isChanged = JSON.stringify(draft) !== JSON.stringify(draftOf(base));
+  useEffect(() => void (isChanged ? unsaved.set(known, draft) : unsaved.delete(known)), [draft, isChanged]);
+  useEffect(() => void (step !== "editing" && review.current?.scrollIntoView({ block: "nearest" })), [step]);
+
+  const submit = async (event: Event) => {
+    event.preventDefault();
+    setStep(isPreviewed ? "deploying" : "previewing");
+    setSubmitted(current);
     setError("");
     setOutput("");
     try {
-      const isDone = await order({ Name: name, Act: isPreview ? "preview" : "up", File: file }, setOutput);
-      if (!isDone) setError(isPreview ? "This file cannot be deployed. No changes were made." : "Deployment failed.");
-      else if (isPreview) setSeen(`${name}\n${file}`);
-      else {
+      // A node that is not in a cluster yet has no releases.
+      const now = here.value?.Swarm === "inactive" ? base : await readBase(name);
+      setBase(now);
+      if (isPreviewed && now.release?.Number !== base.release?.Number) throw new Error("Another release was deployed after the preview. Preview the changes again.");
+      const isDone = await order({ Name: name, Act: isPreviewed ? "up" : "preview", File: draft.text, Variables: draft.variables, Secrets: now.file?.Secrets }, setOutput);
+      if (!isDone) throw new Error(isPreviewed ? "Deployment failed." : "This file cannot be deployed. No changes were made.");
+      if (isPreviewed) {
         tell(`Deployed ${name}`);
-        setRuns(name);
+        unsaved.delete(known);
+        const next = await readBase(name);
+        setBase(next);
+        // Forget the values of secrets, unless the user has gone on editing.
+        setDraft((latest) => (latest === draft && next.file ? draftOf(next) : latest));
       }
+      setStep(isPreviewed ? "deployed" : "previewed");
     } catch (reason) {
       setError(reason instanceof Error ? reason.message : String(reason));
+      setStep("editing");
     }
-    setBusy(false);
   };
-  const isSeen = seen === `${name}\n${file}`;
+
+  const exists = [...services.value.values()].some((service) => service.Application === name);
+  const button = <button type="submit" form="compose" class="main" disabled={isBusy || !draft.text.trim()}>{isBusy ? "Working…" : isPreviewed ? "Deploy" : "Preview changes"}</button>;
   return (
-    <Page title="Deploy">
-      <Card title="Compose file">
-        <form onSubmit={(event) => {
-          event.preventDefault();
-          void run(!isSeen);
-        }}>
-          <label>Application name
-            <input value={name} required pattern="[a-z0-9][a-z0-9_\-]*" title="Lowercase letters, digits, hyphens and underscores" placeholder="shop" onInput={(event) => setName(event.currentTarget.value)} />
-          </label>
-          <label>File
-            <textarea rows={16} required spellcheck={false} placeholder={EXAMPLE} value={file} onInput={(event) => setFile(event.currentTarget.value)} />
-          </label>
+    <>
+      {exists && !base.file && step !== "deployed" && <p class="banner">{known ? `The Compose file of ${name} is not stored.` : `Application ${name} already exists.`} The file below will replace all of its services.</p>}
+      {base.modified.length > 0 && <p class="banner">These services were changed after release {base.release?.Number}: {base.modified.join(", ")}. Deploying the file restores its settings.</p>}
+      <div class="editing">
+        <Card title="Compose file" aside={base.release && <span class="quiet">Release {base.release.Number}, from {base.release.Source}</span>}>
+          <form id="compose" onSubmit={submit}>
+            {!known && (
+              <label>Application name
+                <input value={name} required pattern="[a-z0-9][a-z0-9_\-]*" title="Lowercase letters, digits, hyphens and underscores" placeholder="shop" onInput={(event) => setName(event.currentTarget.value)} />
+              </label>
+            )}
+          </form>
+          <Editor text={draft.text} schema={schema} onChange={(text) => setDraft((draft) => (text === draft.text ? draft : { ...draft, text }))} />
+          {problems.length > 0 && (
+            <ul class="error" aria-label="Problems">
+              {problems.slice(0, 5).map(({ from, message }) => <li key={`${from} ${message}`}>Line {draft.text.slice(0, from).split("\n").length}: {message}</li>)}
+            </ul>
+          )}
           <div class="buttons">
-            <button type="submit" class="main" disabled={isBusy}>{isBusy ? "Working…" : isSeen ? "Deploy" : "Preview changes"}</button>
+            <small class="quiet">Ctrl+Space completes keys. Esc, then Tab leaves the editor.</small>
+            {isChanged && <button type="button" disabled={isBusy} onClick={() => setDraft(draftOf(base))}>Discard changes</button>}
+            {!isPreviewed && button}
           </div>
-        </form>
-        <Trouble text={error} />
-        {runs && !isBusy && !error && <p>Deployment complete. View <ApplicationLink name={runs} />.</p>}
-        {output && <pre class="document" role="status">{output}</pre>}
-        {here.value?.User && <p class="quiet">Unless you are an administrator, the file must be self-contained: it cannot reference other files, build contexts or variables.</p>}
-        <p class="quiet">Equivalent command:</p>
-        <Command text={`gantry up --project-name ${quoted(name || "NAME")} --file compose.yaml`} />
-      </Card>
-    </Page>
+        </Card>
+        <Settings draft={draft} kept={Object.keys(base.file?.Secrets ?? {})} onChange={setDraft} />
+      </div>
+      <div ref={review}>
+        {(output || error) && (
+          <Card title={step === "deploying" || step === "deployed" ? "Deployment" : "Changes"}>
+            <Trouble text={error} />
+            {isPreviewed && base.file && <Changes old={base.file} draft={draft} />}
+            {output && <pre class="document" role="status">{output}</pre>}
+            {step === "deployed" && <p>Deployment complete. View <ApplicationLink name={name} />.</p>}
+            {error && here.value?.User && <p class="quiet">Unless you are an administrator, the file cannot refer to other files or build contexts.</p>}
+            {isPreviewed && <><Command text={`gantry up --project-name ${quoted(name)} --remove-orphans`} /><div class="buttons">{button}</div></>}
+          </Card>
+        )}
+      </div>
+    </>
+  );
+}
+
+/** Shows how the file and its variables differ from those of the running release. */
+function Changes({ old, draft }: { old: ComposeFile; draft: Draft }) {
+  const names = Object.keys({ ...old.Variables, ...draft.variables }).filter((name) => old.Variables[name] !== draft.variables[name]).sort();
+  // A variable that the release does not have may be the value of a secret, whatever its name.
+  const shown = (name: string, value: string | undefined) => (value === undefined ? "unset" : name in old.Variables ? hide(value, name) : "set");
+  return (
+    <>
+      {old.Text !== draft.text && <Diff old={old.Text} text={draft.text} />}
+      <ul class="changes">
+        {names.map((name) => <li key={name}><code>{name}</code><del>{shown(name, old.Variables[name])}</del><ins>{shown(name, draft.variables[name])}</ins></li>)}
+      </ul>
+    </>
   );
 }

@@ -115,20 +115,22 @@ async function read(way: string, name: string, places: Place[], signal: AbortSig
     get(way, "/containers/json?all=1", signal),
     fromNodes(places, (place) => get(place.way, `${path(one.Id)}/json`, signal)),
   ]);
-  return { one, history, users: containers.filter((container: Json) => container.ImageID === one.Id), holders: elsewhere.found.map(([place]) => place) };
+  // A node that fetched the image from a peer has no tag for it.
+  const [title = one.Id] = [one, ...elsewhere.found.map(([, copy]) => copy)].flatMap((copy) => copy.RepoTags ?? []);
+  return { one, title, history, users: containers.filter((container: Json) => container.ImageID === one.Id), holders: elsewhere.found.map(([place]) => place) };
 }
 
 export function ImagePage({ way, name }: { way: string; name: string }) {
   const places = reachable.value;
   const [answer, error] = usePolled((signal) => read(way, name, places, signal), 10_000, way, name, places.map((place) => place.way).join());
   if (!answer) return <Page title="Image">{error ? <Trouble text={error} /> : <p class="quiet">Loading…</p>}</Page>;
-  const { one, history, users, holders } = answer;
+  const { one, title, history, users, holders } = answer;
   const tag = one.RepoTags?.[0] ?? one.Id;
   const platform = (of: Json) => [of.Os ?? of.os, of.Architecture ?? of.architecture, of.Variant ?? of.variant].filter(Boolean).join("/");
   const others = (one.Manifests ?? []).filter((part: Json) => part.Kind === "image").map((part: Json) => platform(part.ImageData?.Platform ?? part.Descriptor?.platform ?? {}));
   const remove = <Remove way={way} path={`/images/${encodeURIComponent(tag)}`} name={image(tag)} command={`rmi ${image(tag)}`} then={() => (location.hash = to("images"))} />;
   return (
-    <Page kind="Image" title={image(tag)} actions={remove}>
+    <Page kind="Image" title={image(title)} actions={remove}>
       <Trouble text={error} />
       <Facts facts={[
         ["Tags", (one.RepoTags ?? []).map(image).join(", ")],

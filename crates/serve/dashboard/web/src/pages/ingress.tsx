@@ -1,7 +1,12 @@
 // HTTP ingress: the routes, and the cluster-wide configuration that applies to them.
 
-import { get, read } from "../api";
+import { filters, get, read, type Json } from "../api";
+import { Remove } from "../everywhere";
+import { askForm } from "../form";
 import { Card, Facts, List, Page, Trouble, usePolled } from "../ui";
+import { ago, quoted } from "../words";
+import Domains, { until } from "./domains";
+import { create } from "./secrets";
 
 /** The stored spec, which may omit any field. */
 interface Config {
@@ -17,7 +22,6 @@ type EntryPoint = Partial<Record<"Names" | "Middlewares" | "TrustedProxies" | "P
 
 const readRoutes = (signal: AbortSignal) => read("here", "ListRoutes", {}, signal);
 const readConfig = async (signal: AbortSignal): Promise<Config> => (await get("here", "/gantry/resources/ingress-config", signal))[0]?.Spec ?? {};
-const until = (seconds?: number | null) => (seconds ? `until ${new Date(seconds * 1000).toISOString().slice(0, 10)}` : "");
 const joined = (list?: string[]) => list?.join(", ") || "None";
 
 export function Ingress() {
@@ -26,14 +30,8 @@ export function Ingress() {
   return (
     <Page title="Ingress">
       <Trouble text={routesError || configError} />
-      <Card title="Routes">
-        <List label="routes" none="No service has a route." head={["Route", "Service", "Port", "Tasks", "Certificate", "Problem"]}
-          rows={routes?.map((route, index) => ({
-            key: String(index),
-            text: `${route.Route} ${route.Service}`,
-            cells: [route.Route, route.Service, String(route.Port), String(route.Tasks), until(route.CertificateUntil), route.Trouble],
-          }))} />
-      </Card>
+      <Domains routes={routes} />
+      <Certificates />
       {config && (
         <>
           <Card title="Defaults">
@@ -55,5 +53,42 @@ export function Ingress() {
         </>
       )}
     </Page>
+  );
+}
+
+const CERTIFICATE = "gantry.http.certificate";
+
+/** Lists the certificates from ACME and the uploaded ones. */
+function Certificates() {
+  const [ordered = []] = usePolled((signal) => read("here", "ListCertificateResources", {}, signal), 10_000);
+  const [secrets, error, again] = usePolled<Json[]>((signal) => get("here", `/secrets?${filters({ label: [CERTIFICATE] })}`, signal), 10_000);
+  const add = () => askForm({
+    title: "Add a certificate", verb: "Add", text: "Gantry serves it for the hostnames that it covers.",
+    fields: {
+      name: { label: "Name", isRequired: true },
+      chain: { label: "Certificate chain (PEM)", type: "lines", isRequired: true },
+      key: { label: "Private key (PEM)", type: "lines", isRequired: true },
+    },
+    command: ({ name }) => `cat site.crt site.key | gantry secret create --label ${CERTIFICATE}= ${quoted(name || "NAME")} -`,
+    run: ({ name, chain, key }) => {
+      if (!chain.includes("-----BEGIN CERTIFICATE-----")) throw new Error("The certificate chain is not in PEM format.");
+      if (!/-----BEGIN (?:RSA |EC )?PRIVATE KEY-----/.test(key)) throw new Error("The private key must be in PEM format, without a passphrase.");
+      return create("secret", name, `${chain.trim()}\n${key.trim()}\n`, { [CERTIFICATE]: "" }).then(again);
+    },
+  });
+  const uploaded = secrets?.filter((secret) => !("gantry.http.acme" in secret.Spec.Labels));
+  const rows = uploaded && [
+    ...ordered.map(({ Metadata: { Name: name, UpdatedAt: updated }, Status: status }) => ({
+      key: `acme ${name}`, cells: [name, "ACME", until(Date.parse(status?.NotAfter ?? "") / 1000), ago(updated ?? undefined), status?.Error],
+    })),
+    ...uploaded.map(({ ID: id, UpdatedAt: updated, Spec: { Name: name } }) => ({
+      key: name, cells: [name, "Uploaded", "", ago(updated), "", <Remove isSmall way="here" path={`/secrets/${id}`} name={name} command={`secret rm ${name}`} then={again} />],
+    })),
+  ];
+  return (
+    <Card title="Certificates" aside={<button type="button" onClick={add}>Add certificate</button>}>
+      <Trouble text={error} />
+      {(rows || !error) && <List label="certificates" none="No certificates. Set `acme-email` to order them automatically." head={["Name", "Source", "Valid", "Modified", "Problem", "Actions"]} rows={rows} />}
+    </Card>
   );
 }

@@ -2,6 +2,8 @@
 
 import { act, read } from "../api";
 import type { Service } from "../live";
+import { to } from "../route";
+import type { Plan } from "../schema";
 import { ask, Card, List, State, Trouble, usePolled } from "../ui";
 import { ago } from "../words";
 
@@ -59,13 +61,21 @@ export function Plans({ service: { ID: id, Name: name } }: { service: Service })
         <Trouble text={error} />
         <List label="plans" none="No plans." head={["Name", "State", "Steps", "Last success", "Message", "Actions"]} rows={rows} />
       </Card>
-      {backup && <Backups id={id} name={name} latest={backup.SucceededAt} />}
+      {backup && <Backups id={id} name={name} plan={backup} />}
     </>
   );
 }
 
-/** Lists the backups, and reloads them when the time of the `latest` one changes. */
-function Backups({ id, name, latest }: { id: string; name: string; latest?: string | null }) {
+/** Shows the backups of a service, which include its volumes. */
+export function ServiceBackups({ service: { ID: id, Name: name } }: { service: Service }) {
+  const [all] = usePolled((signal) => read("here", "ListServicePlans", { id }, signal), 2_000, id);
+  const plan = all?.find((view) => view.Plan.Name === "backup")?.Plan;
+  if (plan) return <Backups id={id} name={name} plan={plan} />;
+  return all ? <Card title={`Backups of ${name}`}><p class="quiet">Backups are off. To turn them on, add the label <code>gantry.backup=true</code> to <a href={to("services", id)}>the service</a>.</p></Card> : null;
+}
+
+/** Lists the backups, and reloads them whenever the backup plan succeeds. */
+function Backups({ id, name, plan: { SucceededAt: latest, State: state, Message: message } }: { id: string; name: string; plan: Plan }) {
   // Poll infrequently: each request opens the restic repository.
   const [all, error] = usePolled((signal) => read("here", "ListBackups", { id }, signal), 30_000, id, latest);
   // A backup has one snapshot for each replica, and is restored as a whole.
@@ -76,9 +86,13 @@ function Backups({ id, name, latest }: { id: string; name: string; latest?: stri
     command: () => `gantry backup restore ${name} ${backup}`,
     run: () => act("here", `/gantry/services/${id}/restore?backup=${encodeURIComponent(backup)}`),
   });
+  const start = () => ask({
+    title: `Back up ${name}`, verb: "Back up", command: () => `gantry plan start ${name} backup`,
+    run: () => act("here", `/gantry/services/${id}/plans/backup/start`).then(() => `Started a backup of ${name}`),
+  });
   return (
-    <Card title="Backups">
-      <Trouble text={error} />
+    <Card title={`Backups of ${name}`} aside={<button type="button" disabled={state === "running"} onClick={start}>{state === "running" ? "Backing up…" : "Back up now"}</button>}>
+      <Trouble text={error || (state === "failed" ? `The last backup failed: ${message}` : "")} />
       <List label="backups" none="No backups yet." head={["ID", "State", "Sources", "Taken", "Actions"]}
         rows={backups?.map((backup) => ({
           key: backup.ID,

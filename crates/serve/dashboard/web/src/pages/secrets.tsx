@@ -1,36 +1,59 @@
 // Secret and config list and detail pages. Secret values are never shown.
 
-import { get, type Json } from "../api";
+import { act, get, type Json } from "../api";
 import { ApplicationLink, applicationOf, Remove } from "../everywhere";
+import { askForm, LABELS, lines, pair } from "../form";
 import { to } from "../route";
 import { Document, Fixed, settings } from "../specification";
 import { Card, Facts, List, Page, Trouble, usePolled } from "../ui";
-import { ago, many } from "../words";
+import { ago, many, quoted } from "../words";
 import { Happened, isAbout } from "./events";
 
 type Kind = "secret" | "config";
 
-export function Secrets() {
-  const read = async (signal: AbortSignal) => Promise.all([get("here", "/secrets", signal), get("here", "/configs", signal)]);
-  const [answer, error, again] = usePolled(read, 10_000);
-  const list = (all: Json[] | undefined, kind: Kind) => (
-    <Card title={all ? many(all.length, kind) : kind === "secret" ? "Secrets" : "Configs"}>
-      <List label={`${kind}s`} none={`No ${kind}s.`} head={["Name", "Application", "Modified", "Actions"]}
-        rows={all?.map((one) => ({
+/** Creates a secret or config from text. */
+export function create(kind: Kind, name: string, text: string, labels: Record<string, string>): Promise<unknown> {
+  const data = btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(""));
+  return act("here", `/${kind}s/create`, { Name: name, Labels: labels, Data: data });
+}
+
+/** The labels of objects in which Gantry keeps its own records. */
+const INTERNAL = ["gantry.release", "gantry.release.attempt", "gantry.http.acme", "gantry.http.challenge", "gantry.quota", "gantry.class", "gantry.maintenance", "gantry.fault"];
+
+function isInternal({ Spec: { Name: name, Labels: labels = {}, Driver: driver } }: Json): boolean {
+  return INTERNAL.some((label) => label in labels) || name === `${applicationOf(labels)}.key` || driver?.Name === "gantry.resource";
+}
+
+function DataList({ kind, services }: { kind: Kind; services: Json[] }) {
+  const [found, error, again] = usePolled<Json[]>((signal) => get("here", `/${kind}s`, signal), 10_000);
+  const all = found?.filter((one) => !isInternal(one)).map((one) => ({ one, used: new Set(users(services, kind, one.ID).map(({ service }) => service.Spec.Name)) }));
+  all?.sort((a, b) => Number(b.used.size > 0) - Number(a.used.size > 0) || a.one.Spec.Name.localeCompare(b.one.Spec.Name));
+  const add = () => askForm({
+    title: `Create a ${kind}`, verb: "Create", text: kind === "secret" && "The value cannot be displayed again.",
+    fields: { name: { label: "Name", isRequired: true }, text: { label: kind === "secret" ? "Value" : "Content", type: "lines", isRequired: true }, labels: LABELS },
+    command: ({ name, labels }) => [`gantry ${kind} create`, ...lines(labels).map((label) => `--label ${quoted(label)}`), quoted(name || "NAME"), "FILE"].join(" "),
+    run: ({ name, text, labels }) => create(kind, name, text, Object.fromEntries(lines(labels).map(pair))).then(again),
+  });
+  return (
+    <Card title={all ? many(all.length, kind) : kind === "secret" ? "Secrets" : "Configs"} aside={<button type="button" onClick={add}>Create {kind}</button>}>
+      <Trouble text={error} />
+      {(all || !error) && <List label={`${kind}s`} none={`No ${kind}s.`} head={["Name", "Application", "Used by", "Modified", "Actions"]}
+        bulk={[{ verb: "Remove", isDangerous: true, then: again, command: ({ name }) => `gantry ${kind} rm ${name}`, run: ({ key }) => act("here", `/${kind}s/${key}`, undefined, "DELETE") }]}
+        rows={all?.map(({ one, used }) => ({
           key: one.ID,
+          name: one.Spec.Name,
           text: one.Spec.Name,
-          cells: [<a href={to(`${kind}s`, one.ID)}>{one.Spec.Name}</a>, applicationOf(one.Spec.Labels) && <ApplicationLink name={applicationOf(one.Spec.Labels)} />, ago(one.UpdatedAt),
-            <Remove isSmall way="here" path={`/${kind}s/${one.ID}`} name={one.Spec.Name} command={`${kind} rm ${one.Spec.Name}`} then={again} />],
-        }))} />
+          state: used.size > 0 ? "in use" : "unused",
+          cells: [<a href={to(`${kind}s`, one.ID)}>{one.Spec.Name}</a>, applicationOf(one.Spec.Labels) && <ApplicationLink name={applicationOf(one.Spec.Labels)} />, [...used].join(", "), ago(one.UpdatedAt),
+            used.size === 0 && <Remove isSmall way="here" path={`/${kind}s/${one.ID}`} name={one.Spec.Name} command={`${kind} rm ${one.Spec.Name}`} then={again} />],
+        }))} />}
     </Card>
   );
-  return (
-    <Page title="Secrets and configs">
-      <Trouble text={error} />
-      {list(answer?.[0], "secret")}
-      {list(answer?.[1], "config")}
-    </Page>
-  );
+}
+
+export function Secrets() {
+  const [services = []] = usePolled<Json[]>((signal) => get("here", "/services", signal), 10_000);
+  return <Page title="Secrets and configs"><DataList kind="secret" services={services} /><DataList kind="config" services={services} /></Page>;
 }
 
 /** Returns the services that use a secret or config, with the target file names. */

@@ -1,17 +1,22 @@
 // Service list and detail pages.
 
-import { act, filters, get, type Json } from "../api";
+import { act, filters, get, updateService as update, type Json } from "../api";
 import { Curves, ofContainer, ofService } from "../chart";
 import { ApplicationLink, ImageLink, NodeLink, TaskLink } from "../everywhere";
+import { lazy } from "../lazy";
 import { count, current, firing, here, nodeName, nodes, services, stateOf, wayTo, type Port, type Service, type Task } from "../live";
 import { Logs } from "../logs";
 import { to } from "../route";
+import { Addresses, useRoutes } from "../routes";
 import { Specification } from "../specification";
-import { ask, Card, Facts, List, Page, State, Tabs, chosenTab, usePolled, type Row } from "../ui";
-import { ago, image, many } from "../words";
+import { ask, Card, Facts, List, Page, State, Tabs, chosenTab, tell, usePolled, type Bulk, type Row } from "../ui";
+import { ago, many } from "../words";
 import { Happened, isAbout } from "./events";
 import { Members, Plans } from "./plans";
 import { JobList, Runs } from "./runs";
+
+const AlertRules = lazy(() => import("../service-form"));
+const Domains = lazy(() => import("./domains"));
 
 /** Returns the host for published port links: the page's hostname or, on localhost, the connected node's address. */
 function host(): string {
@@ -40,20 +45,37 @@ function wayToImage(service: Service): string {
   return wayTo(current(service).find((task) => ["running", "unhealthy"].includes(task.State))?.NodeID);
 }
 
+const restart = (id: string) => update(id, (spec) => (spec.TaskTemplate.ForceUpdate = (spec.TaskTemplate.ForceUpdate ?? 0) + 1));
+
+const BULK: Bulk[] = [
+  { verb: "Restart", command: ({ name }) => `gantry service update --force ${name}`, run: ({ key }) => restart(key) },
+  { verb: "Remove", isDangerous: true, text: "Volumes will be kept.", command: ({ name }) => `gantry service rm ${name}`, run: ({ key }) => act("here", `/services/${key}`, undefined, "DELETE") },
+];
+
+/** Returns the word under which the state filter lists a service. */
+function summary(service: Service): string {
+  const { running, done, wanted } = count(service);
+  return wanted === 0 && running === 0 ? "stopped" : running + done < wanted ? "degraded" : running > 0 ? "running" : "completed";
+}
+
 /** Lists all services, or one application's services. */
 export function ServiceList({ of, label, none, isOfOne = false }: { of: Service[]; label: string; none: string; isOfOne?: boolean }) {
   const rows: Row[] = [...of].sort((a, b) => a.Name.localeCompare(b.Name)).map((service) => ({
     key: service.ID,
+    name: service.Name,
+    state: summary(service),
     text: [service.Name, service.Application, service.Image, service.Mode].join(" "),
     cells: [
       <a href={to("services", service.ID)}>{service.Name}</a>,
       <Health service={service} />,
-      <ImageLink way={wayToImage(service)} name={service.Image} />,
+      <ImageLink way={wayToImage(service)} name={service.Image} id={service.ImageID} />,
       !isOfOne && service.Application && <ApplicationLink name={service.Application} />,
       Boolean(service.Ports?.length) && <Ports service={service} />,
     ],
   }));
-  return <List label={label} head={["Name", "State", "Image", "Application", "Ports"]} rows={rows} none={none} />;
+  const isIdle = ({ state }: Row) => Number(state === "stopped" || state === "completed");
+  rows.sort((a, b) => isIdle(a) - isIdle(b));
+  return <List label={label} bulk={BULK} head={["Name", "State", "Image", "Application", "Ports"]} rows={rows} none={none} />;
 }
 
 export function Services() {
@@ -86,13 +108,6 @@ export function Health({ service }: { service: Service }) {
   return <State state={`${running} of ${wanted - done} running`} as={running + done >= wanted ? "good" : isTroubled ? "bad" : "busy"} />;
 }
 
-/** Applies a change to the service's current spec. */
-async function update(id: string, change: (spec: Json) => void, query = ""): Promise<void> {
-  const service = await get("here", `/services/${id}`);
-  change(service.Spec);
-  await act("here", `/services/${id}/update?version=${service.Version.Index}${query}`, service.Spec);
-}
-
 function actions(service: Service) {
   const { ID: id, Name: name } = service;
   const again = isJob(service) ? "Run again" : "Restart";
@@ -120,16 +135,11 @@ function actions(service: Service) {
           run: (number) => update(id, (spec) => (spec.Mode.Replicated.Replicas = Number(number))),
         })}>Scale</button>
       )}
-      <button type="button" onClick={() => ask({
-        title: `Update ${name}`, verb: "Update", text: "Containers will be replaced according to the service's update strategy.",
-        input: { label: "Image", value: image(service.Image) },
-        command: (image) => `gantry service update --image ${image} ${name}`,
-        run: (image) => update(id, (spec) => (spec.TaskTemplate.ContainerSpec.Image = image)),
-      })}>Update</button>
+      <button type="button" onClick={() => import("../service-form").then((form) => form.askToUpdate(service)).catch((reason) => tell(reason.message, true))}>Update</button>
       {!isTransient(service) && <button type="button" onClick={() => ask({
         title: `${again} ${name}`, verb: again, text: isJob(service) ? "The entire job will run again." : "All containers will be replaced in a rolling restart.",
         command: () => `gantry service update --force ${name}`,
-        run: () => update(id, (spec) => (spec.TaskTemplate.ForceUpdate = (spec.TaskTemplate.ForceUpdate ?? 0) + 1)),
+        run: () => restart(id),
       })}>{again}</button>}
       <button type="button" onClick={() => ask({
         title: `Roll back ${name}`, verb: "Roll back", text: "The service will revert to its previous spec.",
@@ -148,21 +158,23 @@ function actions(service: Service) {
   );
 }
 
-const TABS = ["Tasks", "Log", "Usage", "Events", "Specification"];
+const TABS = ["Tasks", "Log", "Usage", "Alerts", "Events", "Specification"];
 
 export function ServicePage({ id }: { id: string }) {
   const service = services.value.get(id);
   const page = ["services", id];
+  const routes = useRoutes(service ? [service] : []);
   if (!service) return <Page title="Service"><p>This service no longer exists.</p></Page>;
-  const extra = [...(service.IsStateful ? ["Members"] : []), ...(service.HasPlans ? ["Plans"] : [])];
+  const extra = [...(routes.length > 0 ? ["Domains"] : []), ...(service.IsStateful ? ["Members"] : []), ...(service.HasPlans ? ["Plans"] : [])];
   const tabs = !service.HasRuns ? ["Tasks", ...extra, ...TABS.slice(1)] : ["Runs", ...TABS.slice(isTransient(service) ? 2 : 0)];
   const tab = chosenTab(tabs, page);
   const running = current(service).filter((task) => ["running", "unhealthy"].includes(task.State) && task.ContainerID);
   return (
     <Page kind={isJob(service) || service.HasRuns ? "Job" : "Service"} title={service.Name} actions={actions(service)}>
       <Facts facts={[
+        ["Address", routes.length > 0 && <Addresses of={routes} />],
         ["State", <Health service={service} />],
-        ["Image", <ImageLink way={wayToImage(service)} name={service.Image} />],
+        ["Image", <ImageLink way={wayToImage(service)} name={service.Image} id={service.ImageID} />],
         ["Application", service.Application && <ApplicationLink name={service.Application} />],
         ["Ports", Boolean(service.Ports?.length) && <Ports service={service} />],
         ["Last update", service.Update && <><State state={service.Update.State} /> {service.Update.Message}</>],
@@ -170,6 +182,8 @@ export function ServicePage({ id }: { id: string }) {
       <Tabs names={tabs} page={page} />
       {tab === "Runs" && <Runs service={service} />}
       {tab === "Tasks" && <Tasks service={service} />}
+      {tab === "Domains" && <Domains routes={routes} />}
+      {tab === "Alerts" && <AlertRules service={service} />}
       {tab === "Members" && <Members service={service} />}
       {tab === "Plans" && <Plans service={service} />}
       {tab === "Log" && <Logs of={[{ way: "here", path: `/services/${id}/logs`, isService: true }]} />}

@@ -2,30 +2,63 @@
 
 import { act, filters, get, noSystem, read, type Json } from "../api";
 import { Curves, ofVolume } from "../chart";
-import { ContainerLink, NodeLink, Remove, useEverywhere } from "../everywhere";
-import { lost, nodes } from "../live";
+import { client, ContainerLink, NodeLink, Remove, useEverywhere } from "../everywhere";
+import { askForm, LABELS, lines, pair } from "../form";
+import { lost, nodes, reachable, services } from "../live";
 import { to } from "../route";
 import { Fixed, settings } from "../specification";
-import { ask, Card, Facts, List, Page, State, Trouble, usePolled, type Row } from "../ui";
-import { ago, bytes, many } from "../words";
+import { ask, Card, Facts, List, Page, State, Trouble, usePolled, type Bulk, type Row } from "../ui";
+import { ago, bytes, many, quoted } from "../words";
 import { Happened, isAbout } from "./events";
 import { NodeState } from "./overview";
+import { ServiceBackups } from "./plans";
+
+function askToCreate(then: () => void): void {
+  const places = reachable.value;
+  const way = (node: string) => places.find((place) => place.name === node)?.way ?? "here";
+  const options = (size: string): Record<string, string> => (size ? { filesystem: "btrfs", size } : {});
+  askForm({
+    title: "Create a volume", verb: "Create",
+    fields: {
+      name: { label: "Name", isRequired: true },
+      node: { label: "Node", options: places.map((place) => place.name).sort(), value: places.find((place) => place.way === "here")?.name },
+      size: { label: "Size limit", hint: "Such as 10g. A volume with a limit uses btrfs and supports snapshots." },
+      labels: LABELS,
+    },
+    command: ({ name, node, size, labels }) => [`${client(way(node))} volume create`, ...Object.entries(options(size)).map((option) => `-o ${quoted(option.join("="))}`),
+      ...lines(labels).map((label) => `--label ${quoted(label)}`), quoted(name || "NAME")].join(" "),
+    run: async ({ name, node, size, labels }) => {
+      // The API would return an existing volume as if it were new.
+      if (await get(way(node), `/volumes/${encodeURIComponent(name)}`).catch(() => false)) throw new Error(`Volume ${name} already exists on ${node}.`);
+      await act(way(node), "/volumes/create", { Name: name, DriverOpts: options(size), Labels: Object.fromEntries(lines(labels).map(pair)) });
+      then();
+    },
+  });
+}
 
 export function Volumes() {
   const [answer, error, again] = useEverywhere(noSystem.value ? "/volumes" : "/system/df?type=volume", 20_000);
   const rows = answer?.found.flatMap(([place, own]) =>
     (own.Volumes ?? []).filter((one: Json) => !one.ClusterVolume).map((one: Json) => ({
       key: `${place.way} ${one.Name}`,
+      name: one.Name,
+      state: one.UsageData && (one.UsageData.RefCount > 0 ? "in use" : "unused"),
       text: `${one.Name} ${place.name}`,
       cells: [<a href={to("volumes", place.way, one.Name)}>{one.Name}</a>, one.UsageData ? bytes(one.UsageData.Size) : "", one.UsageData ? many(one.UsageData.RefCount, "container") : "", <NodeLink id={place.way} />,
         <Remove isSmall way={place.way} path={`/volumes/${encodeURIComponent(one.Name)}`} name={one.Name} command={`volume rm ${one.Name}`} then={again} />],
     })),
-  );
+  ).sort((a: Row, b: Row) => (a.state ?? "").localeCompare(b.state ?? "") || (a.name ?? "").localeCompare(b.name ?? ""));
+  const wayOf = ({ key }: Row) => key.split(" ")[0] ?? "";
+  const remove: Bulk = {
+    verb: "Remove", isDangerous: true, text: "All data in these volumes will be permanently deleted.", then: again,
+    command: (row) => `${client(wayOf(row))} volume rm ${row.name}`,
+    run: (row) => act(wayOf(row), `/volumes/${encodeURIComponent(row.name ?? "")}`, undefined, "DELETE"),
+  };
   return (
-    <Page title="Volumes">
+    <Page title="Volumes" actions={<button type="button" class="main" onClick={() => askToCreate(again)}>Create volume</button>}>
       <Trouble text={error || (answer?.silent ?? "") || lost.value} />
       <Card title={rows ? many(rows.length, "volume") : "Volumes"}>
-        <List label="volumes" none="No volumes." head={["Name", "Size", "Used by", "Node", "Actions"]} rows={rows} />
+        <List label="volumes" none="No volumes." head={["Name", "Size", "Used by", "Node", "Actions"]} rows={rows} bulk={[remove]} />
       </Card>
       {!noSystem.value && nodes.value.size > 0 && <BoundVolumes />}
       {!noSystem.value && nodes.value.size > 1 && <Standbys />}
@@ -122,6 +155,7 @@ export function VolumePage({ way, name }: { way: string; name: string }) {
   const [volume, users] = answer;
   const size = usage?.Volumes?.find((one: Json) => one.Name === name)?.UsageData?.Size;
   const mount = (container: Json) => container.Mounts.find((mount: Json) => mount.Name === name);
+  const owners = [...services.value.values()].filter((service) => users.some((container: Json) => container.Labels?.["com.docker.swarm.service.id"] === service.ID));
   const remove = <Remove way={way} path={path} name={name} command={`volume rm ${name}`} text="All data in this volume will be permanently deleted." then={() => (location.hash = to("volumes"))} />;
   return (
     <Page kind="Volume" title={name} actions={remove}>
@@ -143,6 +177,7 @@ export function VolumePage({ way, name }: { way: string; name: string }) {
               mount(container)?.Destination, mount(container)?.RW === false ? "read-only" : "read-write"],
           }))} />
       </Card>
+      {owners.map((service) => <ServiceBackups key={service.ID} service={service} />)}
       {volume.Options?.filesystem && <Snapshots way={way} name={name} />}
       <Curves of={[ofVolume(way, name)]} none="No data yet. Directory-backed volumes are measured while mounted by a running container." />
       <Fixed spec={volume} />

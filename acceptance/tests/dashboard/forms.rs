@@ -1,0 +1,207 @@
+//! Submits the dashboard's forms in a browser against one node, and checks their effects with the CLI.
+
+use super::{Dashboard, browser};
+use acceptance::nodes::{Nodes, Setup};
+use acceptance::suite::{Case, case, full};
+use acceptance::{fixtures, wait};
+use serde_json::json;
+use std::io::{Read, Write};
+use std::sync::mpsc::RecvTimeoutError;
+use std::time::Duration;
+
+pub const CASES: &[Case<Nodes>] = &[
+    case("a running application is edited and keeps its secrets", edit),
+    full("an application shows its address, requests and own alerts", observe),
+    full("a project with a build and other files is edited", built),
+    full("a service is updated with a form", update),
+    full("lists are sorted, filtered and acted on", lists),
+    full("secrets, configs, volumes and certificates are created", objects),
+    full("a volume is backed up and restored", backup),
+    full("users are managed, and a limited user deploys", users),
+    full("a node pool is managed, and a reboot and a rebalance are started", fleet),
+];
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+const SHOP: &str = "# The shop
+services:
+  web:
+    image: sample:1
+    command: [sh, -c, 'mkdir /www; echo queue 7 > /www/metrics; exec busybox httpd -f -p 9090 -h /www']
+    environment:
+      COLOR: ${COLOR}
+    secrets: [key]
+    configs: [greeting]
+    x-gantry:
+      port: 9090
+      host: shop.test
+secrets:
+  key: {environment: KEY}
+configs:
+  greeting: {content: hello}
+";
+
+pub fn node() -> Nodes {
+    fixtures::isolate_network();
+    let nodes = Setup::new(1).up();
+    nodes.import_quick_to_stop(1);
+    nodes
+}
+
+fn browse(nodes: &Nodes, case: &str, variables: &[(&str, String)]) {
+    let dashboard = Dashboard::open(nodes, "");
+    let output = wait::output(browser(case, &dashboard.address).envs(variables.iter().cloned()));
+    let output = output.expect("run node");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+/// Deploys an application, and returns what `gantry up` printed.
+fn deploy(nodes: &Nodes, file: &str) -> String {
+    let cli = nodes.cli(1).with("COLOR", "red").with("KEY", "open sesame");
+    let answer = cli.with_input("up --project-name shop --file -", file.as_bytes());
+    assert_eq!(answer.code, 0, "{}", answer.err);
+    answer.err
+}
+
+fn exec(nodes: &Nodes, service: &str, script: &str) -> String {
+    nodes.docker(1).ok_args(&["exec", &nodes.container_of(service).1, "sh", "-c", script])
+}
+
+fn edit(nodes: &Nodes) {
+    let output = deploy(nodes, SHOP);
+    assert!(output.contains("web is available at http://shop.test"), "{output}");
+    browse(nodes, "edit", &[]);
+    let script = "echo $COLOR, $SIZE, $(cat /run/secrets/key), $(cat /run/secrets/token)";
+    assert_eq!(exec(nodes, "shop_web", script), "blue, large $5, open sesame, second secret");
+    let files = |release| nodes.docker(1).get(&format!("/gantry/applications/shop/releases/{release}/files"));
+    assert_eq!(files(2).unwrap()["Compose"]["Variables"], json!({"COLOR": "blue", "SIZE": "large $5"}));
+    assert!(!nodes.cli(1).ok("resource inspect release shop.release-2").contains("# The shop"));
+
+    nodes.cli(1).ok("rollback --project-name shop 1");
+    assert_eq!(files(3).unwrap()["Compose"], files(1).unwrap()["Compose"]);
+    deploy(nodes, &SHOP.replace("# The shop", "# Only a comment"));
+    assert!(files(3).unwrap()["Compose"]["Text"].as_str().unwrap().starts_with("# Only a comment"));
+}
+
+fn observe(nodes: &Nodes) {
+    let labels = "labels: {gantry.metrics.port: 9090, gantry.alert.LongQueue: queue > 5 for 0s, \
+                  gantry.alert.ShortQueue: queue < 5 for 0s}\n    secrets: [key]";
+    let file = SHOP.replace("secrets: [key]", labels).replace("shop.test", "[shop.test, www.shop.test]");
+    deploy(nodes, &file);
+    let address = (nodes.address(1), 80);
+    let (stop, stopped) = std::sync::mpsc::channel::<()>();
+    let client = std::thread::spawn(move || {
+        while stopped.recv_timeout(Duration::from_millis(200)) == Err(RecvTimeoutError::Timeout) {
+            let mut connection = std::net::TcpStream::connect(address).unwrap();
+            connection.write_all(b"GET /missing HTTP/1.0\r\nHost: shop.test\r\n\r\n").unwrap();
+            connection.read_to_end(&mut Vec::new()).unwrap();
+        }
+    });
+    browse(nodes, "observe", &[]);
+    drop(stop);
+    client.join().unwrap();
+    assert_eq!(exec(nodes, "shop_web", "cat /run/secrets/key"), "rotated");
+    for (value, firing, resolved) in [(7, "LongQueue", "ShortQueue"), (1, "ShortQueue", "LongQueue")] {
+        exec(nodes, "shop_web", &format!("echo queue {value} > /www/metrics"));
+        wait::until("the alerts follow the metric", TIMEOUT, || {
+            let alerts = nodes.cli(1).ok("alert ls --format {{.Rule}}:{{.Summary}}");
+            let is_firing = alerts.contains(&format!("{firing}:queue is {value} in container"));
+            wait::that(is_firing && !alerts.contains(resolved), alerts)
+        });
+    }
+}
+
+fn built(nodes: &Nodes) {
+    let dir = nodes.path("built");
+    std::fs::create_dir_all(&dir).unwrap();
+    let file = "services: {web: {build: {args: {TOKEN: hunter2}}, env_file: web.env, secrets: [key], configs: [motd]}}\n\
+                secrets: {key: {file: key.txt}}\nconfigs: {motd: {file: motd.txt}}\n";
+    for (name, text) in [
+        ("compose.yaml", file),
+        ("Dockerfile", "FROM sample:1\nRUN echo compiled $((40 + 2))\n"),
+        ("web.env", "PRICE='$5'\n"),
+        ("key.txt", "open sesame"),
+        ("motd.txt", "costs $5"),
+    ] {
+        std::fs::write(dir.join(name), text).unwrap();
+    }
+    nodes.cli(1).ok(&format!("up --quiet --file {}/compose.yaml", dir.display()));
+    let stored = nodes.docker(1).get("/gantry/applications/built/releases/1/files").unwrap().to_string();
+    assert!(!stored.contains("hunter2") && !stored.contains("sesame"), "{stored}");
+    std::fs::remove_dir_all(dir).unwrap();
+    browse(nodes, "built", &[]);
+    let script = "echo $EDITED, $PRICE, $(cat /run/secrets/key), $(cat /motd)";
+    assert_eq!(exec(nodes, "built_web", script), "yes, $5, open sesame, costs $5");
+}
+
+fn update(nodes: &Nodes) {
+    deploy(nodes, SHOP);
+    nodes.cli(1).ok("service create --name alone --env DB_PASSWORD=hunter2 sample:1");
+    browse(nodes, "update", &[]);
+    let spec = &nodes.docker(1).get("/services/alone").unwrap()["Spec"];
+    let task = &spec["TaskTemplate"];
+    assert_eq!(task["ContainerSpec"]["Env"], json!(["DB_PASSWORD=hunter2", "MODE=fast"]));
+    assert_eq!(task["ContainerSpec"]["Args"], json!(["sleep", "600"]));
+    assert_eq!(task["Resources"]["Limits"]["NanoCPUs"], 500_000_000);
+    assert_eq!(task["Resources"]["Limits"]["MemoryBytes"], 64 << 20);
+    assert_eq!(task["Placement"]["Constraints"], json!(["node.role==manager"]));
+    assert_eq!(spec["Labels"], json!({"gantry.http.host": "alone.test", "tier": "front"}));
+    assert_eq!(spec["EndpointSpec"]["Ports"][0]["PublishedPort"], 8099);
+}
+
+fn lists(nodes: &Nodes) {
+    for line in ["--name a-2 sample:1 true", "--name a-10 sample:1 true", "-d --name zoo sample:1"] {
+        nodes.docker(1).ok(&format!("run {line}"));
+    }
+    browse(nodes, "lists", &[]);
+    assert_eq!(nodes.docker(1).ok("ps -a --format {{.Names}}:{{.State}}"), "zoo:exited");
+}
+
+fn objects(nodes: &Nodes) {
+    deploy(nodes, "services: {web: {image: 'sample:1', x-gantry: {host: site.test}}}");
+    let cli = nodes.cli(1);
+    assert_eq!(cli.with_input("secret create --label gantry.http.challenge= internal -", b"x").code, 0);
+    let site = rcgen::generate_simple_self_signed(["site.test".to_owned()]).unwrap();
+    browse(nodes, "objects", &[("CERTIFICATE", site.cert.pem()), ("KEY", site.signing_key.serialize_pem())]);
+    cli.ok("service create --name reader --secret door --config colors sample:1");
+    assert_eq!(exec(nodes, "reader", "cat /run/secrets/door /colors"), "öffne dichsky = grün");
+    assert_eq!(cli.ok("volume ls -q --filter label=team=a"), "kept");
+}
+
+fn backup(nodes: &Nodes) {
+    deploy(nodes, SHOP);
+    let cli = nodes.cli(1);
+    std::fs::write(nodes.path("password"), "correct horse battery staple").unwrap();
+    std::fs::create_dir(nodes.path("backups")).unwrap();
+    cli.ok(&format!("backup init --password-file {0}/password {0}/backups", nodes.path("").display()));
+    cli.ok("service create --name db --label gantry.backup=true --mount src=notes,dst=/notes sample:1");
+    exec(nodes, "db", "echo old > /notes/text");
+    browse(nodes, "backup", &[]);
+    exec(nodes, "db", "echo new > /notes/text");
+    browse(nodes, "restore", &[]);
+    wait::until("the old text is back", TIMEOUT, || {
+        let text = nodes.docker(1).try_run(["exec", &nodes.try_container_of("db")?.1, "cat", "/notes/text"]);
+        wait::that(text.out.trim() == "old", text.out)
+    });
+}
+
+fn users(nodes: &Nodes) {
+    deploy(nodes, SHOP);
+    browse(nodes, "users", &[]);
+    assert_eq!(nodes.cli(1).ok("user ls -q"), "ada\nbob");
+    browse(nodes, "limited", &[]);
+    assert_eq!(exec(nodes, "blog_web", "echo $LD_PRELOAD $(cat /run/secrets/key)"), "/none.so of bob");
+    for kind in ["secret", "volume"] {
+        assert!(nodes.cli(1).ok(&format!("{kind} ls --filter label=team=a")).contains("of-bob"), "{kind}");
+    }
+}
+
+fn fleet(nodes: &Nodes) {
+    nodes.cli(1).ok("swarm init");
+    browse(nodes, "fleet", &[]);
+    assert!(nodes.cli(1).fails("cluster status").err.contains("node web-1"));
+    wait::until("the failed reboot is an alert", TIMEOUT, || {
+        let status = nodes.cli(1).try_run(["status"]).out;
+        wait::that(status.contains("The cluster reboot has stopped"), status)
+    });
+}
