@@ -12,7 +12,7 @@ const EXAMPLES: &str = include_str!("help/examples.txt");
 /// Top-level help headings and their commands. Ungrouped commands are listed last, as in Docker.
 const GROUPS: &[(&str, &str)] = &[
     ("Common Commands", "run exec ps build pull push images login logout version info"),
-    ("Application Commands", "up down deploy releases rollback compose job"),
+    ("Application Commands", "up down deploy git catalog releases rollback compose job"),
     ("Database Commands", "addon member plan backup"),
     ("Monitoring Commands", "status doctor alert dashboard"),
     (

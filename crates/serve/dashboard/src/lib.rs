@@ -8,6 +8,8 @@
 //! - `/session/providers`, `/callback` (`session`): the OpenID Connect redirect flow.
 //! - `GET /live` (`live`): the cluster state and its changes, over a WebSocket.
 //! - `POST /deploy` (`deploy`): deploys, stops or removes an application.
+//! - `GET /compose-schema` (`deploy`): the JSON Schema for the editor.
+//! - `POST /webhooks/NAME` (`git`): webhooks of the repositories that [`GitController`] deploys.
 //! - `/api/NODE/…` (`api`): a node's API, where `here` means the local node.
 //! - `/follow/NODE/…` (`api`): streaming API responses over a WebSocket, because browsers limit the number of
 //!   HTTP connections.
@@ -26,6 +28,7 @@ mod access;
 mod api;
 mod assets;
 mod deploy;
+mod git;
 mod live;
 mod session;
 mod signed_token;
@@ -33,6 +36,7 @@ mod signed_token;
 pub use access::Access;
 pub use api::ask;
 pub use deploy::confine;
+pub use git::{GitController, admit as admit_git_repository};
 
 use gantry_auth::{AuditEvent, Source, credentials};
 
@@ -113,6 +117,7 @@ pub fn router(dashboard: Arc<Dashboard>, way: AccessMode) -> Router {
     let protected = Router::new()
         .route("/live", get(live::live))
         .route("/follow/{node}/{*path}", get(api::follow))
+        .route("/compose-schema", get(deploy::schema))
         .route("/deploy", post(deploy::deploy))
         .route("/api/{node}/{*path}", any(api::pass))
         .route("/session", delete(session::leave))
@@ -123,6 +128,8 @@ pub fn router(dashboard: Arc<Dashboard>, way: AccessMode) -> Router {
         .route("/session/providers/{name}", post(session::begin))
         .merge(protected)
         .route_layer(middleware::from_fn_with_state(site.clone(), audit_request))
+        // Webhooks come from other sites, and carry a signature instead of a session.
+        .route("/webhooks/{name}", post(git::receive))
         .fallback(page)
         .layer(middleware::from_fn(headers))
         .with_state(site)

@@ -10,6 +10,7 @@ macro_rules! message {
 }
 
 mod build_args;
+mod compose_file;
 pub mod config;
 pub mod containers;
 mod create;
@@ -21,6 +22,7 @@ mod exec;
 mod exit_condition;
 mod grace_period;
 mod images;
+pub mod isolation;
 pub mod json_progress;
 mod labels;
 mod list;
@@ -40,15 +42,17 @@ mod ps;
 mod publish;
 mod pull;
 pub mod releases;
-mod remote;
+pub mod remote;
 mod report;
 mod resources;
 mod restart;
 mod rm;
+pub mod routes;
 mod run;
 mod scale;
 mod single_container;
 mod stop;
+pub mod test_stage;
 mod transfers;
 mod unsupported;
 pub mod up;

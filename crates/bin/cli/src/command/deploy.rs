@@ -5,11 +5,12 @@
 //!               └───► existing or generated Dockerfile ─┘ (single-service project)
 //! ```
 
+mod checkout;
 mod receive;
 mod recipe;
 mod source;
 
-use super::compose::{Files, ports, up};
+use super::compose::{Files, ports, test_stage, up};
 use crate::client::Call;
 use crate::command::compose::releases::Origin;
 use crate::context::Context;
@@ -52,6 +53,11 @@ pub struct Arguments {
     /// Print the Dockerfile without deploying
     #[arg(long)]
     show_dockerfile: bool,
+    /// Build the stage "test" of each Dockerfile first, and deploy only if that succeeds
+    #[arg(long, conflicts_with = "receive")]
+    test: bool,
+    #[command(flatten)]
+    checkout: checkout::Checkout,
     /// Create a Git repository in DIR that deploys on push
     #[arg(long, value_name = "DIR", conflicts_with = "source")]
     receive: Option<String>,
@@ -70,7 +76,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
     let source = Source::find(&arguments.source, arguments.name.as_deref())?;
     let has_file = compose_file(&source.dir).is_some();
-    let origin = Origin { text: source.origin.clone(), has_made_file: !has_file };
+    let text = arguments.checkout.origin.as_ref().unwrap_or(&source.origin).clone();
+    let origin = Origin { text, has_made_file: !has_file };
     if has_file && !arguments.show_dockerfile {
         let alone = [
             ("--publish", arguments.publish.is_some()),
@@ -84,7 +91,7 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
             )));
         }
         let files = Files::of_dir(&source.dir, source.name);
-        return up::deploy_source(files, arguments.quiet, origin, context).await;
+        return deploy(files, &arguments, origin, context).await;
     }
     let recipe = Recipe::find(&source.dir)?;
     if arguments.show_dockerfile {
@@ -109,8 +116,22 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     }
     let file = project(&arguments, &source, &recipe)?;
     let files = Files::of_file(file.path(), source.name.clone());
-    up::deploy_source(files, arguments.quiet, origin, context).await?;
+    deploy(files, &arguments, origin, context).await?;
     report_address(&source.name, context).await
+}
+
+async fn deploy(files: Files, arguments: &Arguments, origin: Origin, context: &Context) -> Result<()> {
+    let mut project = super::compose::project::read(files, Vec::new(), context).await?;
+    arguments.checkout.adapt(&mut project, Path::new(&arguments.source))?;
+    if origin.has_made_file || arguments.checkout.origin.is_some() {
+        // Do not record a Compose file that is temporary.
+        project.files.clear();
+        project.dir.clone_from(&origin.text);
+    }
+    if arguments.test {
+        test_stage::run(&project, arguments.quiet, context).await?;
+    }
+    up::deploy_project(project, arguments.quiet, origin, context).await
 }
 
 /// Returns the application's current published port, so that a redeployment can reuse it.
@@ -153,7 +174,7 @@ fn project(arguments: &Arguments, source: &Source, recipe: &Recipe) -> Result<te
     if !recipe.is_own {
         build["dockerfile_inline"] = recipe.dockerfile.replace('$', "$$").into();
     }
-    let service = json!({
+    let mut service = json!({
         "build": build,
         "ports": [port],
         "environment": environment,
@@ -162,6 +183,10 @@ fn project(arguments: &Arguments, source: &Source, recipe: &Recipe) -> Result<te
         "init": true,
         "x-gantry": {"lifecycle": "swarm"},
     });
+    if arguments.checkout.preview.is_some() {
+        // The preview's own hostname replaces this one.
+        service["x-gantry"]["host"] = SERVICE.into();
+    }
     let text = json!({"services": {SERVICE: service}}).to_string();
     let failed = |operation| Error::io(operation);
     let mut file =

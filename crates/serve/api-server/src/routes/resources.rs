@@ -15,6 +15,7 @@ use gantry_model::ingress_config::IngressConfig;
 use gantry_planner::State;
 use gantry_planner::kinds::{self, KINDS, Kind, PutMode};
 use gantry_rbac::{Operation, Verb};
+use gantry_resources::git_repository::GitRepository;
 use gantry_resources::ingress_config::redact_middlewares;
 use gantry_resources::release::Release;
 use gantry_resources::silence::Silence;
@@ -154,7 +155,11 @@ async fn put(
         Some(_) => (Verb::Update, PutMode::Update, StatusCode::NO_CONTENT),
         None => (Verb::Create, PutMode::Create, StatusCode::CREATED),
     };
-    require_for_resource(&principal, verb, kind, &resource.metadata)?;
+    if kind.name == GitRepository::KIND {
+        gantry_dashboard::admit_git_repository(&principal, &state, &mut resource)?;
+    } else {
+        require_for_resource(&principal, verb, kind, &resource.metadata)?;
+    }
     if kind.name == IngressConfig::KIND {
         super::ingress_config::validate(&resource)?;
     }

@@ -62,6 +62,20 @@ impl Extensions {
     pub fn json(&self, key: &str) -> Option<String> {
         self.0.get(key).map(|node| crate::output::json::compact(&Output::from(node)))
     }
+
+    /// Sets `key` in the map `extension` to a string, or removes it if `value` is `None`. Does nothing if the
+    /// extension is not a map.
+    pub fn set(&mut self, extension: &str, key: &str, value: Option<&str>) {
+        let node = |value| Node { value, ..Node::default() };
+        if value.is_some() {
+            self.0.entry(extension.to_owned()).or_insert_with(|| node(Value::Map(Map::new())));
+        }
+        let Some(map) = self.0.get_mut(extension).and_then(Node::map_mut) else { return };
+        match value {
+            Some(text) => map.insert(key.into(), node(Value::text(text))),
+            None => map.remove(key),
+        };
+    }
 }
 
 /// Defines a struct that corresponds to a YAML map. Fields must be declared in Docker's output order.

@@ -1,0 +1,379 @@
+//! Tests of deployments from Git and of the catalog, with real Git repositories.
+
+mod catalog;
+mod gitea;
+
+use crate::dashboard::{Dashboard, browse};
+use acceptance::cluster::WAIT_TIMEOUT;
+use acceptance::docker::Docker;
+use acceptance::nodes::{Nodes, Setup};
+use acceptance::suite::{Case, Suite, case, full};
+use acceptance::{fixtures, wait};
+use serde_json::{Value, json};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+
+const CASES: &[Case<Fixture>] = &[
+    case("a webhook deploys the latest commit if it is signed and the tests pass", webhooks),
+    full("a branch gets a preview of its own until it is deleted or expires", previews),
+    full("a repository deploys with its user's permissions, and reads nothing of the host", permissions),
+    full("a limited user adds, redeploys and removes a repository in the browser", browser),
+];
+
+const CLUSTER_CASES: &[Case<Fixture>] =
+    &[full("the next leader finishes an interrupted deployment", failover)];
+
+/// An image that serves the file `page`. Its tests fail if the page says "broken".
+const DOCKERFILE: &str = "FROM sample:1 AS base\nCOPY page /www/index.html\n\
+    FROM base AS test\nRUN ! grep broken /www/index.html\n\
+    FROM base\nEXPOSE 80\nHEALTHCHECK --interval=100ms CMD wget -qO- http://127.0.0.1/\n\
+    CMD [\"/bin/busybox\", \"httpd\", \"-f\", \"-p\", \"80\", \"-h\", \"/www\"]\n";
+
+const COMPOSE_FILE: &str = "
+services:
+  web:
+    build: .
+    ports: ['8080:80']
+    volumes: ['data:/data']
+    x-gantry: {host: shop.test}
+volumes: {data: {}}
+";
+
+const PASSWORD: &str = "correct horse";
+
+/// A server process. It is killed with its children when dropped.
+struct Server(Child);
+
+impl Server {
+    fn start(command: &mut Command, address: SocketAddr) -> Self {
+        let server = Self(command.process_group(0).stdin(Stdio::null()).spawn().expect("start a server"));
+        wait::until("the server listens", WAIT_TIMEOUT, || {
+            TcpStream::connect(address).map_err(|e| e.to_string())
+        });
+        server
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let group = rustix::process::Pid::from_child(&self.0);
+        let _killed = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
+        let _status = self.0.wait();
+    }
+}
+
+/// Nodes, and a working copy that `git daemon` serves to them.
+pub struct Fixture {
+    _server: Server,
+    nodes: Nodes,
+    url: String,
+}
+
+fn free_address(nodes: &Nodes) -> SocketAddr {
+    TcpListener::bind((nodes.outside_address(), 0)).and_then(|it| it.local_addr()).expect("find a port")
+}
+
+impl Fixture {
+    fn new(count: usize) -> Self {
+        fixtures::isolate_network();
+        let setup = Setup::new(count);
+        let own = rcgen::generate_simple_self_signed(["node1".to_owned()]).expect("make a certificate");
+        let mut flags = vec!["--dashboard-listen=0.0.0.0:9321".to_owned()];
+        for (name, pem) in [("cert", own.cert.pem()), ("key", own.signing_key.serialize_pem())] {
+            std::fs::write(setup.path(name), pem).expect("write a file");
+            flags.push(format!("--dashboard-tls-{name}={}", setup.path(name).display()));
+        }
+        let nodes = setup.flags(&Vec::from_iter(flags.iter().map(String::as_str))).up();
+        (1..=count).for_each(|number| nodes.import_quick_to_stop(number));
+        let (address, dir) = (free_address(&nodes), nodes.path("repositories"));
+        std::fs::create_dir_all(dir.join("shop")).expect("create a directory");
+        let mut daemon = Command::new("git");
+        daemon.args(["daemon", "--export-all", &format!("--base-path={}", dir.display())]);
+        daemon.args([format!("--listen={}", address.ip()), format!("--port={}", address.port())]);
+        let fixture = Self {
+            _server: Server::start(&mut daemon, address),
+            nodes,
+            url: format!("git://{address}/shop"),
+        };
+        fixture.git("init --quiet --initial-branch=main");
+        fixture.commit(&[("Dockerfile", DOCKERFILE), ("compose.yaml", COMPOSE_FILE), ("page", "one")]);
+        fixture
+    }
+
+    fn cli(&self) -> Docker {
+        self.nodes.cli(1).with("XDG_DATA_HOME", self.nodes.path("data").display().to_string())
+    }
+
+    fn git(&self, line: &str) -> String {
+        let mut git = Command::new("git");
+        git.current_dir(self.nodes.path("repositories/shop")).env("no_proxy", "*");
+        git.args(["-c", "user.name=Test", "-c", "user.email=test@example.org"]).args(line.split(' '));
+        wait::stdout(&mut git).trim().to_owned()
+    }
+
+    /// Commits these files to the current branch, and returns the commit.
+    fn commit(&self, files: &[(&str, &str)]) -> String {
+        for (name, text) in files {
+            let path = self.nodes.path("repositories/shop").join(name);
+            std::fs::create_dir_all(path.parent().expect("a parent")).expect("create a directory");
+            std::fs::write(path, text).expect("write a file");
+        }
+        self.git("add .");
+        self.git("commit --quiet --allow-empty --message=change");
+        self.git("rev-parse HEAD")
+    }
+
+    fn secret(&self, name: &str, content: &str) {
+        let made = self.cli().with_input(&format!("secret create {name} -"), content.as_bytes());
+        assert_eq!(made.code, 0, "{}", made.err);
+    }
+
+    /// Creates the user `bob`, who may deploy for one team, and returns a client that is logged in as him.
+    fn limited_user(&self) -> Docker {
+        let bob = "bob --grant deployer,label=team=b --grant use,kind=host-network,name=download";
+        for user in ["ada --grant administrator", bob] {
+            let made =
+                self.cli().with_input(&format!("user create {user} --password-stdin"), PASSWORD.as_bytes());
+            assert_eq!(made.code, 0, "{}", made.err);
+        }
+        let client =
+            Docker::new(self.cli().socket(), &self.nodes.path("bob")).by(acceptance::nodes::gantry());
+        let login = client.with_input("login --cluster -u bob --password-stdin", PASSWORD.as_bytes());
+        assert_eq!(login.code, 0, "{}", login.err);
+        client
+    }
+
+    /// Waits until node `number` sees `commit` in `state`, and returns its environment.
+    fn await_on(&self, number: usize, commit: &str, state: &str) -> Value {
+        wait::until(&format!("commit {commit} is {state}"), WAIT_TIMEOUT * 2, || {
+            let status = self.nodes.cli(number).get("gantry/resources/git-repository/shop")?["Status"].take();
+            let mut all = status["Environments"].as_array().into_iter().flatten();
+            all.find(|it| it["Commit"] == commit && it["State"] == state)
+                .cloned()
+                .ok_or_else(|| format!("{status:#}"))
+        })
+    }
+
+    fn await_state(&self, commit: &str, state: &str) -> Value {
+        self.await_on(1, commit, state)
+    }
+
+    fn page(&self) -> String {
+        self.nodes.from_outside("http://NODE1:8080/")
+    }
+
+    /// Waits until the HTTP ingress serves `text` for `host`.
+    fn await_page(&self, host: &str, text: &str) {
+        wait::until(&format!("{host} serves {text}"), WAIT_TIMEOUT, || {
+            let page = acceptance::request::get_at(&format!("{}:80", self.nodes.address(1)), host, "/")?;
+            wait::that(page == text, page)
+        });
+    }
+
+    fn webhook_url(&self, name: &str) -> String {
+        format!("https://{}:9321/webhooks/{name}", self.nodes.address(1))
+    }
+
+    fn services(&self) -> String {
+        self.cli().ok("service ls --format {{.Name}}")
+    }
+}
+
+/// Sends a POST request, and returns the status code.
+fn post(url: &str, header: &str, body: &str) -> String {
+    let mut curl = Command::new("curl");
+    curl.args([
+        "-sk",
+        "--noproxy",
+        "*",
+        "-o",
+        "/dev/null",
+        "-w",
+        "%{http_code}",
+        "-H",
+        header,
+        "-d",
+        body,
+        url,
+    ]);
+    wait::stdout(&mut curl)
+}
+
+fn webhooks(it: &Fixture) {
+    // The example in GitHub's documentation.
+    let (secret, body) = ("It's a Secret to Everybody", "Hello, World!");
+    let signed =
+        "X-Hub-Signature-256: sha256=757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17";
+    let (cli, url) = (it.cli(), it.webhook_url("shop"));
+    let first = it.git("rev-parse HEAD");
+    cli.ok(&format!("git add --poll 0 shop {}", it.url));
+    assert_eq!(it.page(), "one");
+    assert_eq!(post(&url, "X-Gitlab-Token;", body), "401", "a repository without a secret accepts webhooks");
+    it.secret("hook", secret);
+    cli.ok(&format!("git add --replace --poll 0 --webhook-secret hook shop {}", it.url));
+
+    for (url, header, body) in
+        [(&url, signed, "{}"), (&url, "A: b", body), (&it.webhook_url("other"), signed, body)]
+    {
+        assert_eq!(post(url, header, body), "401");
+    }
+    assert_eq!(cli.ok("resource inspect -f {{.Status.Webhooks}} git-repository shop"), "0");
+    let second = it.commit(&[("page", "two")]);
+    // A delayed webhook names an older commit.
+    let delayed = json!({"ref": "refs/heads/main", "after": first}).to_string();
+    assert_eq!(post(&url, &format!("X-Gitlab-Token: {secret}"), &delayed), "202");
+    it.await_state(&second, "deployed");
+    assert_eq!(it.page(), "two");
+
+    let snapshot = || ["releases -p shop -q", "images shop-web -q", "ps -q"].map(|line| cli.ok(line));
+    wait::until("the old container has stopped", WAIT_TIMEOUT, || {
+        wait::that(!cli.ok("ps -q").contains('\n'), "")
+    });
+    let (before, third) = (snapshot(), it.commit(&[("page", "broken")]));
+    assert_eq!(post(&url, signed, body), "202");
+    assert_eq!(it.await_state(&third, "failed")["DeployedCommit"], second.as_str());
+    assert!(
+        cli.ok("git logs shop").contains("the tests of service web failed"),
+        "{}",
+        cli.ok("git logs shop")
+    );
+    assert!(cli.fails("git redeploy shop").err.contains(&third[..12]));
+    assert_eq!((snapshot(), it.page()), (before, "two".to_owned()));
+    assert!(cli.ok("releases -p shop").contains(&second[..7]), "{}", cli.ok("releases -p shop"));
+    cli.ok("git rm shop");
+    assert_eq!((cli.ok("git ls -q"), it.page()), (String::new(), "two".to_owned()));
+}
+
+fn previews(it: &Fixture) {
+    let cli = it.cli();
+    let add = |ttl: &str| {
+        let flags = "--replace --poll 1s --preview-branches f/* --preview-domain preview.test --preview-ttl";
+        cli.ok(&format!("git add {flags} {ttl} shop {}", it.url));
+    };
+    let await_removal = || {
+        wait::until("only the branch is deployed", WAIT_TIMEOUT, || {
+            let left = format!("{} {}", it.services(), cli.ok("volume ls -q"));
+            wait::that(left == "shop_web shop_data", left)
+        });
+    };
+    let push = |branch: &str, page: &str| {
+        it.git(&format!("switch --quiet --force-create {branch}"));
+        let name = it.await_state(&it.commit(&[("page", page)]), "deployed")["Application"].take();
+        let name = name.as_str().expect("a name").to_owned();
+        it.await_page(&format!("{name}.preview.test"), page);
+        name
+    };
+    add("1h");
+    let name = push("f/cart", "cart");
+    assert!(
+        name.starts_with("shop-cart-") && cli.ok("volume ls -q").contains(&format!("{name}_data")),
+        "{name}"
+    );
+    let mut routes =
+        Vec::from_iter(cli.ok("service hosts --format {{.Host}}={{.Service}}").lines().map(str::to_owned));
+    routes.sort();
+    assert_eq!(routes, [format!("{name}.preview.test={name}_web"), "shop.test=shop_web".to_owned()]);
+    assert_eq!(it.page(), "one");
+    it.git("switch --quiet main");
+    it.git("branch --quiet -D f/cart");
+    await_removal();
+
+    let name = push("f/search", "search");
+    add("1s");
+    await_removal();
+    add("1h");
+    assert_eq!(it.services(), "shop_web", "an expired preview came back without a commit");
+    assert_eq!(push("f/search", "again"), name);
+    // This preview has no application to remove.
+    it.git("switch --quiet --create f/broken");
+    it.await_state(&it.commit(&[("page", "broken")]), "failed");
+    cli.ok("git rm shop");
+    await_removal();
+
+    it.git("switch --quiet main");
+    it.commit(&[("plain/Dockerfile", DOCKERFILE), ("plain/page", "plain")]);
+    let output = cli.ok(&format!("git add --directory plain plain {}", it.url));
+    let port = output.rsplit(':').next().expect("a URL");
+    assert_eq!(it.nodes.from_outside(&format!("http://NODE1:{port}/")), "plain");
+}
+
+fn permissions(it: &Fixture) {
+    let (root, add) = (it.cli(), format!("git add --poll 0 shop {}", it.url));
+    root.ok(&format!("git add --detach --branch none other {}", it.url));
+    it.secret("theirs", "x");
+    let bob = it.limited_user();
+    let script = root.with("GANTRY_TOKEN", root.ok("token create --user bob"));
+    assert!(script.fails(&add).err.contains("a token or a scoped socket cannot"));
+    assert!(bob.fails(&format!("{add} --token-secret theirs")).err.contains("use,kind=secret"));
+    let takeover = json!({"Spec": {"URL": it.url}}).to_string();
+    let header = format!("Authorization: Bearer {}\r\n", root.ok("token create --user bob"));
+    let path = "/gantry/resources/git-repository/other";
+    let refusal = acceptance::http::request_with(root.socket(), &header, "PUT", path, &takeover);
+    assert!(refusal.status == 403 && refusal.body.contains("update"), "{refusal:?}");
+    bob.ok(&add);
+    assert_eq!(bob.ok("git ls -q"), "shop");
+    assert_eq!(root.ok("service inspect -f {{.Spec.Labels.team}} shop_web"), "b");
+    script.ok("git redeploy shop");
+
+    let link = it.nodes.path("repositories/shop/link");
+    std::os::unix::fs::symlink("/etc/passwd", link).expect("create a link");
+    for (keys, expected) in [
+        ("privileged: true", "kind=privileged"),
+        ("env_file: /etc/passwd", "/etc/passwd"),
+        ("env_file: link", "link"),
+        ("volumes: ['./page:/page:ro']", "cannot be mounted"),
+        ("provider: {type: /checkout/page}", "providers"),
+    ] {
+        it.commit(&[("compose.yaml", &format!("services: {{web: {{image: 'sample:1', {keys}}}}}"))]);
+        // Root's retry must not lend the repository root's permissions.
+        let error = root.fails("git redeploy shop").err;
+        assert!(error.contains(expected) && !error.contains("/bin/"), "{keys}: {error}");
+    }
+    it.commit(&[("compose.yaml", COMPOSE_FILE), ("page", "two")]);
+    root.ok("user update bob --grant-rm use,kind=host-network,name=download");
+    assert!(root.fails("git redeploy shop").err.contains("host-network"));
+    root.ok("user update bob --disable");
+    assert!(root.fails("git redeploy shop").err.contains("bob is disabled"));
+    assert_eq!(it.page(), "one");
+}
+
+fn browser(it: &Fixture) {
+    it.cli().ok(&format!("git add --detach --branch none other {}", it.url));
+    let dashboard = Dashboard::by(&it.limited_user(), "dashboard");
+    browse_with("git", &dashboard, &it.url);
+    assert_eq!(it.page(), "one");
+}
+
+/// Runs a browser scenario that enters `source` as the URL of a repository.
+fn browse_with(case: &str, dashboard: &Dashboard, source: &str) {
+    browse(case, &dashboard.address.replacen('#', &format!("?source={source}#"), 1));
+}
+
+fn failover(it: &Fixture) {
+    it.cli().ok(&format!("git add --poll 1s shop {}", it.url));
+    let leads = |number: &usize| {
+        it.nodes.docker(*number).get("nodes/self").is_ok_and(|node| node["ManagerStatus"]["Leader"] == true)
+    };
+    let old = (1..=3).find(leads).expect("a leader");
+    // The tests run for as long as their connection is open.
+    let gate = TcpListener::bind((it.nodes.outside_address(), 0)).expect("listen");
+    gate.set_nonblocking(true).expect("configure the listener");
+    let address = gate.local_addr().expect("an address");
+    let dockerfile = DOCKERFILE.replace("RUN ", &format!("RUN nc {} {}; ", address.ip(), address.port()));
+    let commit = it.commit(&[("Dockerfile", &dockerfile), ("page", "two")]);
+    let accept = || wait::until("the tests start", WAIT_TIMEOUT, || gate.accept().map_err(|e| e.to_string()));
+    let _first = accept();
+    it.nodes.kill_daemon(old);
+    let (second, other) = (accept(), old % 3 + 1);
+    it.nodes.start_daemon(old);
+    drop(second);
+    it.await_on(other, &commit, "deployed");
+    it.await_page("shop.test", "two");
+}
+
+/// Registers the tests of this area.
+pub fn register(suite: &mut Suite) {
+    suite.add("git_deployments", || Fixture::new(1), &[CASES, catalog::CASES, gitea::CASES]);
+    suite.add("git_deployments", || Fixture::new(3), &[CLUSTER_CASES]);
+}

@@ -1,0 +1,45 @@
+//! Runs a project's tests by building the stage `test` of its Dockerfiles.
+
+use super::{build_args, images};
+use crate::command::{build, parse};
+use crate::context::Context;
+use crate::error::Result;
+use gantry_compose::Project;
+use gantry_compose::model::Build;
+use std::path::Path;
+
+const STAGE: &str = "test";
+
+/// Builds each test stage, without changing any tag. Fails at the first one that fails.
+pub async fn run(project: &Project, quiet: bool, context: &Context) -> Result<()> {
+    for key in images::order(project) {
+        if !project.services.get(&key).and_then(|it| it.build.as_ref()).is_some_and(has_stage) {
+            continue;
+        }
+        if !quiet {
+            message!("{key}: running tests");
+        }
+        let (mut words, _dockerfile) = build_args::words(project, &key, quiet)?;
+        words
+            .retain(|word| !["--tag=", "--target=", "--cache-to="].iter().any(|flag| word.starts_with(flag)));
+        words.insert(0, format!("--target={STAGE}"));
+        words.insert(0, "--output=type=cacheonly".to_owned());
+        let built = build::run(parse(words)?, context).await;
+        built.inspect_err(|_| message!("the tests of service {key} failed, so nothing was deployed"))?;
+    }
+    Ok(())
+}
+
+/// A Dockerfile that cannot be read has no stages here. The build that follows reports the problem.
+fn has_stage(build: &Build) -> bool {
+    let read = |name: &str| std::fs::read(Path::new(&build.context).join(name));
+    let text = match (build.dockerfile_inline.as_str(), build.dockerfile.as_str()) {
+        ("", "" | "Dockerfile") => read("Dockerfile").or_else(|_| read("dockerfile")).unwrap_or_default(),
+        ("", name) => read(name).unwrap_or_default(),
+        (inline, _) => inline.into(),
+    };
+    let stages = gantry_dockerfile::parse(&text).map(|file| file.stages).unwrap_or_default();
+    stages
+        .iter()
+        .any(|stage| stage.from.name.as_ref().is_some_and(|(_, name)| name.eq_ignore_ascii_case(STAGE)))
+}

@@ -1,0 +1,157 @@
+//! Adapts a project that the leader has checked out (docs/guides/deploy-from-git.md).
+
+use crate::command::compose::{isolation, routes};
+use crate::error::{Error, Result};
+use clap::Args;
+use gantry_compose::Project;
+use gantry_compose::model::{Ipam, MountKind, NetworkMode};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// The arguments that the leader passes to `gantry deploy`.
+#[derive(Debug, Args)]
+pub struct Checkout {
+    /// The repository and commit of the source, which is a temporary checkout in a jail
+    #[arg(long = "checkout", hide = true)]
+    pub origin: Option<String>,
+    /// Deploy a preview, with hostnames in this domain unless it is empty
+    #[arg(long, hide = true)]
+    pub preview: Option<String>,
+    /// Treat the source as untrusted
+    #[arg(long, hide = true, requires = "preview")]
+    fork: bool,
+}
+
+impl Checkout {
+    /// Checks and changes the project in `dir`. Does nothing for an ordinary `gantry deploy`.
+    pub fn adapt(&self, project: &mut Project, dir: &Path) -> Result<()> {
+        if self.origin.is_some() {
+            check(project, &dir.components().take(2).collect::<std::path::PathBuf>())?;
+        }
+        if let Some(domain) = &self.preview {
+            separate(project, domain)?;
+        }
+        if self.fork {
+            isolation::check(project, "a pull request from a fork")?;
+            // Cache mounts are shared between builds, and may contain credentials and compiled code.
+            for build in project.services.values_mut().filter_map(|service| service.build.as_mut()) {
+                build.args.insert("BUILDKIT_CACHE_MOUNT_NS".to_owned(), Some(project.name.clone()));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn refuse(key: &str, field: &str, reason: &str) -> Result<()> {
+    Err(Error::invalid(format!("services.{key}.{field}: {reason}")))
+}
+
+/// Rejects what cannot work, or is not safe, with a checkout at `root`.
+fn check(project: &Project, root: &Path) -> Result<()> {
+    for (key, service) in &project.services {
+        // A provider would run one of the repository's files on the manager.
+        if service.provider.is_some() || !service.models.is_empty() {
+            return refuse(key, "provider", "a deployment from Git cannot use providers or models");
+        }
+        if service
+            .volumes
+            .iter()
+            .any(|it| it.kind == MountKind::Bind && Path::new(&it.source).starts_with(root))
+        {
+            let reason = "the repository's files cannot be mounted, because the checkout is temporary. Use a \
+                          config, a named volume, or COPY in the Dockerfile";
+            return refuse(key, "volumes", reason);
+        }
+    }
+    Ok(())
+}
+
+/// Gives a preview its own data, networks, ports, hostnames and image tags.
+fn separate(project: &mut Project, domain: &str) -> Result<()> {
+    let name = project.name.clone();
+    let own = |key: &str| format!("{name}_{key}");
+    for (key, volume) in &mut project.volumes {
+        // Driver options can name a host directory or an NFS export.
+        (volume.name, volume.external, volume.driver, volume.driver_opts) =
+            (own(key), false, String::new(), BTreeMap::new());
+    }
+    for (key, network) in &mut project.networks {
+        (network.name, network.external, network.driver, network.driver_opts, network.ipam) =
+            (own(key), false, String::new(), BTreeMap::new(), Ipam::default());
+    }
+    project.secrets.iter_mut().filter(|(_, it)| !it.external).for_each(|(key, it)| it.name = own(key));
+    project.configs.iter_mut().filter(|(_, it)| !it.external).for_each(|(key, it)| it.name = own(key));
+    let built = project.services.iter().filter(|(_, it)| it.build.is_some() && !it.image.is_empty());
+    let tags: BTreeMap<String, String> =
+        built.map(|(key, it)| (it.image.clone(), format!("{name}-{key}"))).collect();
+    let mut hostnames = Vec::new();
+    for (key, service) in &mut project.services {
+        let is_shared = |it: &gantry_compose::model::Mount| match it.kind {
+            MountKind::Bind => !it.read_only,
+            kind => kind == MountKind::Cluster,
+        };
+        if service.volumes.iter().any(is_shared) || service.volumes_from.iter().any(|it| it.is_container) {
+            return refuse(key, "volumes", "a preview cannot write to shared data. Use a named volume");
+        }
+        if service.network_mode == Some(NetworkMode::Host) {
+            return refuse(key, "network_mode", "a preview cannot use the host's ports");
+        }
+        service.container_name.clear();
+        service.ports.iter_mut().for_each(|port| port.published = None);
+        for attachment in service.networks.values_mut().flatten() {
+            (attachment.ipv4_address, attachment.ipv6_address) = Default::default();
+        }
+        service.image = tags.get(&service.image).unwrap_or(&service.image).clone();
+        if let Some(build) = &mut service.build {
+            (build.tags, build.cache_to) = Default::default();
+        }
+        service.extensions.set("x-gantry", "backup", None);
+        let hosts = routes::hosts(service).into_iter().filter(|_| !domain.is_empty()).map(|route| {
+            let (host, path) = route.split_at(route.find('/').unwrap_or(route.len()));
+            if !hostnames.iter().any(|known| known == host) {
+                hostnames.push(host.to_owned());
+            }
+            match hostnames.iter().take_while(|known| *known != host).count() {
+                0 => format!("{name}.{domain}{path}"),
+                index => format!("{name}-{}.{domain}{path}", index + 1),
+            }
+        });
+        routes::set_hosts(service, &hosts.collect::<Vec<_>>());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_preview_shares_no_data_ports_hostnames_or_tags() {
+        let file = "
+services:
+  api: {image: 'shop:1', labels: {gantry.http.host: shop.example.org/api, traefik.enable: 'true'}}
+  web:
+    image: shop:1
+    build: .
+    ports: ['80:80']
+    volumes: ['data:/data']
+    x-gantry: {host: [shop.example.org, www.example.org], port: 80}
+volumes: {data: {external: true, name: production}}";
+        let mut project = isolation::load(file);
+        separate(&mut project, "test.org").unwrap();
+        let (api, web) = (&project.services["api"], &project.services["web"]);
+        assert_eq!(routes::hosts(api), ["app.test.org/api"]);
+        assert_eq!(routes::hosts(web), ["app.test.org", "app-2.test.org"]);
+        assert_eq!(
+            (api.image.as_str(), web.image.as_str(), web.ports[0].published),
+            ("app-web", "app-web", None)
+        );
+        assert_eq!(project.volumes["data"].name, "app_data");
+        isolation::check(&project, "it").unwrap();
+        separate(&mut project, "").unwrap();
+        assert_eq!(isolation::settings(&project.services["web"].extensions), serde_json::json!({}));
+        assert!(
+            separate(&mut isolation::load("services: {a: {image: i, volumes: ['/srv:/srv']}}"), "").is_err()
+        );
+    }
+}

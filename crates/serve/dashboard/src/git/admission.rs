@@ -1,0 +1,63 @@
+//! Authorizes a write of a Git repository, and decides whose permissions its deployments get.
+
+use super::sync::{download, read_secret};
+use gantry_auth::Principal;
+use gantry_http_server::ApiError;
+use gantry_planner::State;
+use gantry_rbac::{Kind, Operation, Verb};
+use gantry_resources::application::LABEL_STACK;
+use gantry_resources::git_repository::GitRepository;
+use gantry_resources::{RawResource, Resource};
+
+/// Checks that the principal may write `resource`, and sets its labels and its user.
+///
+/// A write that changes only `ForceUpdate` keeps the user. Otherwise an administrator who retries a
+/// deployment would give someone else's repository all permissions.
+///
+/// # Errors
+///
+/// Returns 400 for an invalid spec, and 403 if the principal may not update the application, download from
+/// the host's network or use the secrets.
+pub fn admit(principal: &Principal, state: &State, resource: &mut RawResource) -> Result<(), ApiError> {
+    let name = resource.metadata.name.clone();
+    let invalid = |error: &dyn std::fmt::Display| {
+        ApiError::bad_request(format!("invalid {} {name}: {error}", GitRepository::NOUN))
+    };
+    let mut spec =
+        GitRepository::parse(&resource.metadata, &resource.spec).map_err(|error| invalid(&error))?;
+    let old = state.resources().raw(&resource.key()).map(|old| &old.metadata);
+    if let Some(old) = old {
+        let kind = gantry_planner::kinds::find(GitRepository::KIND).map_err(|error| invalid(&error))?;
+        gantry_auth::resource::require_for_resource(principal, Verb::Update, kind, old)?;
+    }
+    // As for an application, a grant may name either the resource or all of its services.
+    let labels = &mut resource.metadata.labels;
+    labels.insert(LABEL_STACK.to_owned(), name.clone());
+    let verb = if old.is_some() { Verb::Update } else { Verb::Create };
+    let is_named =
+        principal.permissions.complete(&Operation::new(verb, Kind::Service, &name, labels)).is_some();
+    let subject = if is_named { name.clone() } else { format!("{name}_*") };
+    principal.own(Kind::Service, &subject, labels, old.map(|old| &old.labels))?;
+    principal.audit_event.is_about(verb.as_str(), GitRepository::KIND, &name);
+
+    let stored = state.resources().get::<GitRepository>(&name).map(|old| old.spec);
+    if stored.is_some_and(|old| spec == GitRepository { force_update: spec.force_update, ..old.clone() }) {
+        return Ok(());
+    }
+    if !principal.is_interactive() || principal.permissions.are_narrowed() {
+        return Err(ApiError::forbidden(
+            "a token or a scoped socket cannot configure a Git repository, because its deployments would \
+             outlast the token and have all permissions of the user. Log in with `gantry login --cluster`",
+        ));
+    }
+    if !spec.user.is_empty() && spec.user != principal.name() {
+        return Err(invalid(&"User: leave it empty. After a change, deployments run with your permissions"));
+    }
+    principal.require(&download())?;
+    for secret in [&spec.token_secret, &spec.webhook_secret] {
+        read_secret(state, principal, secret).map_err(|error| invalid(&error))?;
+    }
+    spec.user = principal.name();
+    resource.spec = RawResource::new(GitRepository::KIND, &name, &spec).spec;
+    Ok(())
+}

@@ -1,0 +1,154 @@
+//! The REST APIs of GitHub, GitLab and Gitea: commit statuses and pull requests.
+
+use bytes::Bytes;
+use gantry_http_client::Config;
+use gantry_resources::git_repository::{Environment, EnvironmentState, GitRepository, Provider};
+use http::{Method, Request, StatusCode, header};
+use http_body_util::{BodyExt, Limited};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The maximum size of a response, in bytes. GitHub sends about 20 KiB for each pull request.
+const MAX_RESPONSE: usize = 8 << 20;
+
+/// A failed request. It never contains the response's body, which may repeat the token.
+#[derive(Debug, thiserror::Error)]
+pub enum ProviderError {
+    #[error("the token is not valid in an HTTP header")]
+    Request(#[from] http::Error),
+    #[error(transparent)]
+    Send(#[from] gantry_http_client::Error),
+    #[error("the server responded with {0}. Check the provider and the token's permissions")]
+    Status(StatusCode),
+    #[error("the server's response is incomplete or not the expected JSON")]
+    Response,
+    #[error("the server did not respond in time")]
+    Timeout,
+}
+
+/// The API of one repository.
+pub struct Api<'a> {
+    pub provider: Provider,
+    pub spec: &'a GitRepository,
+    pub token: Option<&'a str>,
+    pub http: &'a Config,
+}
+
+impl Api<'_> {
+    fn url(&self, rest: &str) -> String {
+        let (origin, path) = self.spec.origin_and_path();
+        match self.provider {
+            Provider::Github if origin == "https://github.com" => {
+                format!("https://api.github.com/repos/{path}/{rest}")
+            }
+            Provider::Github => format!("{origin}/api/v3/repos/{path}/{rest}"),
+            Provider::Gitlab => format!("{origin}/api/v4/projects/{}/{rest}", path.replace('/', "%2F")),
+            Provider::Gitea => {
+                // Whatever precedes OWNER/NAME is the path under which Gitea is served.
+                let (root, path) = path.split_at(path.rmatch_indices('/').nth(1).map_or(0, |(at, _)| at + 1));
+                format!("{origin}/{root}api/v1/repos/{path}/{rest}")
+            }
+        }
+    }
+
+    /// Sets the status of an environment's commit.
+    pub async fn report(&self, environment: &Environment) -> Result<(), ProviderError> {
+        let url = self.url(&format!("statuses/{}", environment.commit));
+        self.send(Method::POST, url, status(self.provider, environment).to_string().into()).await.map(drop)
+    }
+
+    /// Returns the references of the newest open pull requests from forks.
+    pub async fn forks(&self) -> Result<Vec<String>, ProviderError> {
+        let url = self.url(match self.provider {
+            Provider::Github => "pulls?state=open&per_page=100",
+            Provider::Gitlab => "merge_requests?state=opened&per_page=100",
+            Provider::Gitea => "pulls?state=open&limit=50",
+        });
+        let body = self.send(Method::GET, url, Bytes::new()).await?;
+        let requests: Vec<Value> = serde_json::from_slice(&body).map_err(|_| ProviderError::Response)?;
+        Ok(requests.iter().filter_map(|request| fork_reference(self.provider, request)).collect())
+    }
+
+    async fn send(&self, method: Method, url: String, body: Bytes) -> Result<Bytes, ProviderError> {
+        let mut request = Request::builder().method(method).uri(url);
+        // GitHub rejects requests without a user agent.
+        request =
+            request.header(header::CONTENT_TYPE, "application/json").header(header::USER_AGENT, "gantry");
+        if let Some(token) = self.token {
+            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        }
+        let request = request.body(body)?;
+        let exchange = async {
+            let response = gantry_http_client::send(request, self.http).await?;
+            if !response.status().is_success() {
+                return Err(ProviderError::Status(response.status()));
+            }
+            let body = Limited::new(response.into_body(), MAX_RESPONSE).collect().await;
+            body.map(|body| body.to_bytes()).map_err(|_| ProviderError::Response)
+        };
+        tokio::time::timeout(TIMEOUT, exchange).await.unwrap_or(Err(ProviderError::Timeout))
+    }
+}
+
+/// Returns the body that sets a commit status.
+fn status(provider: Provider, environment: &Environment) -> Value {
+    let name = &environment.application;
+    let (state, description) = match (environment.state, provider) {
+        (EnvironmentState::Deployed, _) => ("success", format!("Deployed as {name}")),
+        (EnvironmentState::Failed, Provider::Gitlab) => ("failed", format!("Run: gantry git logs {name}")),
+        (EnvironmentState::Failed, _) => ("failure", format!("Run: gantry git logs {name}")),
+        (_, Provider::Gitlab) => ("running", format!("Deploying as {name}")),
+        _ => ("pending", format!("Deploying as {name}")),
+    };
+    json!({"state": state, "context": format!("gantry/{name}"), "description": description})
+}
+
+/// Returns the reference of a pull request in the target repository, unless it comes from that repository.
+fn fork_reference(provider: Provider, request: &Value) -> Option<String> {
+    let (source, target, namespace, number) = match provider {
+        Provider::Gitlab => {
+            (&request["source_project_id"], &request["target_project_id"], "merge-requests", &request["iid"])
+        }
+        _ => (&request["head"]["repo"]["id"], &request["base"]["repo"]["id"], "pull", &request["number"]),
+    };
+    let number = number.as_u64().filter(|_| source != target)?;
+    Some(format!("refs/{namespace}/{number}/head"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_provider_has_its_api_url() {
+        for (provider, url, expected) in [
+            (Provider::Github, "https://github.com/a/b.git", "https://api.github.com/repos/a/b/x"),
+            (Provider::Github, "https://example.org/a/b", "https://example.org/api/v3/repos/a/b/x"),
+            (
+                Provider::Gitlab,
+                "https://gitlab.com/a/b/c.git",
+                "https://gitlab.com/api/v4/projects/a%2Fb%2Fc/x",
+            ),
+            (Provider::Gitea, "http://h:3000/a/b.git", "http://h:3000/api/v1/repos/a/b/x"),
+            (Provider::Gitea, "https://h/git/a/b/", "https://h/git/api/v1/repos/a/b/x"),
+        ] {
+            let spec = &GitRepository { url: url.to_owned(), ..GitRepository::default() };
+            assert_eq!(Api { provider, spec, token: None, http: &Config::default() }.url("x"), expected);
+        }
+    }
+
+    #[test]
+    fn only_pull_requests_from_forks_are_listed() {
+        let github = |head| json!({"number": 7, "head": {"repo": head}, "base": {"repo": {"id": 1}}});
+        assert_eq!(fork_reference(Provider::Github, &github(json!({"id": 1}))), None);
+        // The repository is null after the fork was deleted.
+        for fork in [json!({"id": 2}), Value::Null] {
+            assert_eq!(fork_reference(Provider::Github, &github(fork)).unwrap(), "refs/pull/7/head");
+        }
+        let gitlab =
+            |source| json!({"id": 99, "iid": 7, "source_project_id": source, "target_project_id": 1});
+        assert_eq!(fork_reference(Provider::Gitlab, &gitlab(1)), None);
+        assert_eq!(fork_reference(Provider::Gitlab, &gitlab(2)).unwrap(), "refs/merge-requests/7/head");
+    }
+}

@@ -1,0 +1,317 @@
+//! One check of a repository: lists its references, and deploys or removes environments until none is due.
+//!
+//! Each step is recorded in the status before and after it runs, so that the next leader can repeat it.
+
+use super::environments::{self, Action, BRANCH, Heads};
+use super::process::{self, Output};
+use super::provider::{Api, ProviderError};
+use super::remote::{GitError, Remote};
+use crate::Dashboard;
+use crate::deploy::jail::{self, Jail};
+use gantry_auth::resource::Resource;
+use gantry_auth::{AuditEvent, Principal, Source};
+use gantry_http_server::ApiError;
+use gantry_model::error::chain;
+use gantry_model::id::ResourceId;
+use gantry_planner::{State, find};
+use gantry_rbac::record::ROOT;
+use gantry_rbac::{Identity, Kind, Operation, Verb};
+use gantry_resources::git_repository::{Environment, EnvironmentState, GitRepository, GitStatus};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::process::Command;
+use tokio::sync::Semaphore;
+
+/// The time limit for testing, building and deploying one commit.
+const DEPLOY_TIMEOUT: Duration = Duration::from_mins(60);
+/// The number of bytes of each output stream that the status keeps.
+const MAX_LOG: usize = 8 << 10;
+/// The checkout's directory in the jail.
+const CHECKOUT: &str = "checkout";
+
+/// What all checks share.
+pub struct Site {
+    pub dashboard: Arc<Dashboard>,
+    /// The directory for checkouts.
+    pub dir: PathBuf,
+    pub builds: Semaphore,
+}
+
+/// Whether a check must be repeated. A failed deployment is not: it waits for the next commit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    Done,
+    Failed,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum SyncError {
+    #[error("cannot act as user {user}: {reason}")]
+    User { user: String, reason: String },
+    #[error("secret {0} does not exist, is empty, or is not text. Create it with `gantry secret create`")]
+    Secret(String),
+    #[error("the repository has no branch {0}")]
+    NoBranch(String),
+    #[error(transparent)]
+    Git(#[from] GitError),
+    #[error("failed to report the commit status")]
+    Report(#[source] ProviderError),
+    #[error("failed to list the pull requests")]
+    Forks(#[source] ProviderError),
+    #[error("failed to run the CLI in a jail")]
+    Jail(#[from] std::io::Error),
+    #[error("failed to remove preview {name}: {output}")]
+    Remove { name: String, output: String },
+    #[error("failed to update the status")]
+    Cluster(#[from] gantry_cluster::Error),
+}
+
+type Result<T, E = SyncError> = std::result::Result<T, E>;
+
+fn refusal(user: &str) -> impl FnOnce(ApiError) -> SyncError {
+    move |error| SyncError::User { user: user.to_owned(), reason: error.message }
+}
+
+/// Returns the repository's user, with the permissions that the user has now.
+pub fn principal(dashboard: &Dashboard, name: &str, spec: &GitRepository) -> Result<Principal> {
+    let identity = if spec.user == ROOT { Identity::Root } else { Identity::User(spec.user.clone()) };
+    let event = AuditEvent::new(&dashboard.authorizer.audit, Source::Cluster, &format!("git {name}"));
+    Principal::new(&dashboard.authorizer, identity, "git", event).map_err(refusal(&spec.user))
+}
+
+/// Returns the content of a secret that the principal may use, or `None` if `name` is empty.
+pub fn read_secret(state: &State, principal: &Principal, name: &str) -> Result<Option<String>> {
+    if name.is_empty() {
+        return Ok(None);
+    }
+    let missing = || SyncError::Secret(name.to_owned());
+    let secret = find::secret(state, name).map_err(|_| missing())?;
+    let resource = Resource::data(Kind::Secret, secret.id.as_str(), &secret.spec);
+    principal.require(&resource.operation(Verb::Use)).map_err(refusal(&principal.name()))?;
+    let text = secret.spec.content().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
+    Some(text.trim().to_owned()).filter(|text| !text.is_empty()).map(Some).ok_or_else(missing)
+}
+
+/// Checks a repository, and records the errors in its status.
+pub async fn run(site: Arc<Site>, id: ResourceId, name: String) -> Outcome {
+    let mut sync = Sync { site: &site, id, name: &name, errors: BTreeSet::new(), skipped: BTreeSet::new() };
+    loop {
+        match sync.step().await {
+            Ok(true) => {}
+            Ok(false) => break,
+            Err(error) => break sync.note(&error),
+        }
+    }
+    let errors = Vec::from_iter(sync.errors.iter().map(String::as_str)).join("\n");
+    match sync.update(|status| status.error.clone_from(&errors)).await {
+        Ok(_) if errors.is_empty() => Outcome::Done,
+        _ => Outcome::Failed,
+    }
+}
+
+struct Sync<'a> {
+    site: &'a Site,
+    id: ResourceId,
+    name: &'a str,
+    errors: BTreeSet<String>,
+    /// The applications whose action failed in this check, so that they do not hold up the others.
+    skipped: BTreeSet<String>,
+}
+
+impl Sync<'_> {
+    fn note(&mut self, error: &SyncError) {
+        self.errors.insert(chain(error));
+    }
+
+    /// Changes the status, and returns the result.
+    async fn update(&self, change: impl Fn(&mut GitStatus)) -> Result<GitStatus> {
+        let result = parking_lot::Mutex::new(GitStatus::default());
+        let cluster = &self.site.dashboard.cluster;
+        let updated = cluster.update_status::<GitRepository>(self.name, |id, status| {
+            let before = status.clone();
+            if *id == self.id {
+                change(status);
+                result.lock().clone_from(status);
+            }
+            *status != before
+        });
+        updated.await?;
+        Ok(result.into_inner())
+    }
+
+    async fn update_environment(&self, name: &str, change: impl Fn(&mut Environment)) -> Result<()> {
+        let each = |status: &mut GitStatus| {
+            status.environments.iter_mut().filter(|it| it.application == name).for_each(&change);
+        };
+        self.update(each).await.map(drop)
+    }
+
+    /// Carries out the most urgent action. Returns `false` if there was none.
+    async fn step(&mut self) -> Result<bool> {
+        let (dashboard, name) = (&self.site.dashboard, self.name);
+        let state = dashboard.cluster.state().await?;
+        let repository = state.resources().get::<GitRepository>(name).filter(|it| it.metadata.id == self.id);
+        let Some(repository) = repository else { return Ok(false) };
+        let (spec, is_removed) = (repository.spec, repository.metadata.deleted_at.is_some());
+        let status = self.update(|status| environments::observe_spec(name, spec, status)).await?;
+        let principal = principal(dashboard, name, spec)?;
+        let mut remote = Remote { spec, token: None };
+        let listed = match is_removed {
+            true => Ok(Heads::new()),
+            false => self.list(&state, &principal, &mut remote, &status).await,
+        };
+        // Previews must expire even if the repository is unreachable.
+        let (status, heads) = match listed {
+            Ok(heads) => {
+                (self.update(|it| environments::observe_heads(name, spec, it, &heads)).await?, heads)
+            }
+            Err(error) => {
+                self.note(&error);
+                (status, Heads::new())
+            }
+        };
+        let is_finished =
+            |it: &Environment| matches!(it.state, EnvironmentState::Deployed | EnvironmentState::Failed);
+        for environment in status.environments.iter().filter(|it| is_finished(it) && !it.is_reported) {
+            self.report(&remote, environment).await;
+        }
+        let application = |action: &Action| match action {
+            Action::Deploy(environment) => environment.application.clone(),
+            Action::Remove(name) => name.clone(),
+        };
+        let actions = environments::actions(name, spec, &status, &heads, dashboard.cluster.now());
+        let Some(action) = actions.into_iter().find(|it| !self.skipped.contains(&application(it))) else {
+            return Ok(false);
+        };
+        let application = application(&action);
+        let done = match action {
+            Action::Deploy(environment) => self.deploy(&principal, &remote, environment).await,
+            Action::Remove(name) => self.remove(&principal, name).await,
+        };
+        if let Err(error) = done {
+            self.note(&error);
+            self.skipped.insert(application);
+        }
+        Ok(true)
+    }
+
+    fn api<'r>(&'r self, remote: &'r Remote<'_>) -> Option<Api<'r>> {
+        let http = &self.site.dashboard.authorizer.node.registries.http;
+        Some(Api { provider: remote.spec.provider?, spec: remote.spec, token: remote.token.as_deref(), http })
+    }
+
+    /// Gives `remote` its token, and lists its references.
+    async fn list(
+        &mut self,
+        state: &State,
+        principal: &Principal,
+        remote: &mut Remote<'_>,
+        status: &GitStatus,
+    ) -> Result<Heads> {
+        let spec = remote.spec;
+        principal.require(&download()).map_err(refusal(&spec.user))?;
+        remote.token = read_secret(state, principal, &spec.token_secret)?;
+        let forks = match self.api(remote).filter(|_| spec.previews.forks) {
+            Some(api) => api.forks().await,
+            None => Ok(Vec::new()),
+        };
+        // An outage of the API must neither remove previews nor hold up the branches.
+        let forks = forks.unwrap_or_else(|error| {
+            self.note(&SyncError::Forks(error));
+            let known = status.environments.iter().filter(|it| !it.commit.is_empty());
+            known.map(|it| it.reference.clone()).filter(|it| !it.starts_with(BRANCH)).collect()
+        });
+        let heads = remote.heads(&forks).await?;
+        if !heads.contains_key(&format!("{BRANCH}{}", spec.branch)) {
+            self.note(&SyncError::NoBranch(spec.branch.clone()));
+        }
+        Ok(heads)
+    }
+
+    /// Tells the provider the result of a deployment. Nothing is reported without a token.
+    async fn report(&mut self, remote: &Remote<'_>, environment: &Environment) {
+        let Some(api) = self.api(remote).filter(|api| api.token.is_some()) else { return };
+        let reported = match api.report(environment).await {
+            Ok(()) => self.update_environment(&environment.application, |it| it.is_reported = true).await,
+            Err(error) => Err(SyncError::Report(error)),
+        };
+        reported.unwrap_or_else(|error| self.note(&error));
+    }
+
+    fn jail(&self, principal: &Principal) -> Result<Jail> {
+        std::fs::create_dir_all(&self.site.dir)?;
+        Ok(Jail::open_in(&self.site.dir, &self.site.dashboard, principal)?)
+    }
+
+    async fn deploy(
+        &self,
+        principal: &Principal,
+        remote: &Remote<'_>,
+        mut environment: Environment,
+    ) -> Result<()> {
+        let _turn = self.site.builds.acquire().await;
+        let (spec, cluster) = (remote.spec, &self.site.dashboard.cluster);
+        let jail = self.jail(principal)?;
+        jail.create_dir(jail::TMP)?;
+        let (git_dir, tree) = (tempfile::tempdir_in(&self.site.dir)?, jail.create_dir(CHECKOUT)?);
+        // The reference may have moved on since it was listed.
+        environment.commit = remote.check_out(&environment.reference, git_dir.path(), &tree).await?;
+        environment.state = EnvironmentState::Deploying;
+        (environment.updated_at, environment.is_reported) = (Some(cluster.now().into()), false);
+        environment.log.clear();
+        let name = environment.application.clone();
+        self.update_environment(&name, |it| it.clone_from(&environment)).await?;
+        if let Some(api) = self.api(remote).filter(|api| api.token.is_some()) {
+            // GitLab rejects a repeated state. Other problems show when the result is reported.
+            drop(api.report(&environment).await);
+        }
+
+        let mut command = jail.command();
+        let commit = environment.commit.get(..12).unwrap_or_default();
+        command.args([
+            "deploy",
+            "--test",
+            &format!("--name={name}"),
+            &format!("--checkout={}@{commit}", spec.url),
+        ]);
+        let is_preview = name != self.name;
+        command.env("GANTRY_ENVIRONMENT", if is_preview { "preview" } else { "production" });
+        command.args(is_preview.then(|| format!("--preview={}", spec.previews.domain)));
+        command.args((!environment.reference.starts_with(BRANCH)).then_some("--fork"));
+        let output = cli(command.arg(format!("/{CHECKOUT}/{}", spec.directory))).await?;
+
+        environment.state = EnvironmentState::Failed;
+        if output.is_success {
+            (environment.state, environment.deployed_commit) =
+                (EnvironmentState::Deployed, environment.commit.clone());
+        }
+        (environment.updated_at, environment.log) =
+            (Some(cluster.now().into()), output.stderr + &output.stdout);
+        self.update_environment(&name, |it| it.clone_from(&environment)).await
+    }
+
+    async fn remove(&self, principal: &Principal, name: String) -> Result<()> {
+        let jail = self.jail(principal)?;
+        let output =
+            cli(jail.command().args(["down", "--volumes", &format!("--project-name={name}")])).await?;
+        if !output.is_success {
+            return Err(SyncError::Remove { name, output: output.stderr.trim().to_owned() });
+        }
+        let forget = |it: &mut Environment| {
+            (it.state, it.updated_at) = (EnvironmentState::Inactive, None);
+            (it.deployed_commit, it.log) = Default::default();
+        };
+        self.update_environment(&name, forget).await
+    }
+}
+
+async fn cli(command: &mut Command) -> std::io::Result<Output> {
+    process::run(command, DEPLOY_TIMEOUT, MAX_LOG).await
+}
+
+/// Returns the permission to make the daemon fetch from any address, as for a build from a Git URL.
+pub fn download() -> Operation<'static> {
+    Operation::named(Verb::Use, Kind::HostNetwork, "download")
+}

@@ -1,0 +1,172 @@
+// Git repositories: their settings, deployments and previews.
+
+import { useState } from "preact/hooks";
+import { act, get, type Json } from "../api";
+import { ApplicationLink, Remove } from "../everywhere";
+import { route, to } from "../route";
+import { ask, Card, Facts, List, Page, State, tell, Trouble, usePolled } from "../ui";
+import { ago } from "../words";
+
+const REPOSITORIES = "/gantry/resources/git-repository";
+const MOODS = { pending: "busy", deploying: "busy", deployed: "good", failed: "bad", inactive: "off" } as const;
+
+const short = (commit: string | undefined) => commit?.slice(0, 12) ?? "";
+const environments = (repository: Json): Json[] => repository.Status?.Environments ?? [];
+const state = (environment: Json) => environment && <State state={environment.State} as={MOODS[environment.State as keyof typeof MOODS]} />;
+
+function write(name: string, spec: Json, stored?: Json): Promise<unknown> {
+  return act("here", `${REPOSITORIES}/${encodeURIComponent(name)}`, { Metadata: { Labels: stored?.Metadata.Labels }, Spec: spec }, "PUT");
+}
+
+/** Saves the form. A new token or webhook secret becomes a new secret, which is removed again if saving fails. */
+async function save(form: FormData, stored?: Json): Promise<string> {
+  const text = (field: string) => String(form.get(field) ?? "").trim();
+  const name: string = stored?.Metadata.Name ?? text("name");
+  const created: string[] = [];
+  const secret = async (field: string, old = "") => {
+    if (!text(field)) return old;
+    const own = `${name}_${field}_${Date.now().toString(36)}`;
+    await act("here", "/secrets/create", { Name: own, Data: btoa(text(field)) });
+    created.push(own);
+    return own;
+  };
+  try {
+    await write(name, {
+      URL: text("url"),
+      Branch: text("branch"),
+      Directory: text("directory"),
+      PollSeconds: Number(text("poll")),
+      Provider: text("provider") || null,
+      TokenSecret: await secret("token", stored?.Spec.TokenSecret),
+      WebhookSecret: await secret("webhook", stored?.Spec.WebhookSecret),
+      Previews: {
+        Branches: text("previews"),
+        Forks: text("forks") === "yes",
+        Domain: text("domain"),
+        TTLSeconds: Math.round(Number(text("ttl")) * 3600),
+        Max: Number(text("max")),
+      },
+    }, stored);
+  } catch (reason) {
+    await Promise.allSettled(created.map((own) => act("here", `/secrets/${own}`, undefined, "DELETE")));
+    throw reason;
+  }
+  return name;
+}
+
+function Fields({ spec }: { spec?: Json }) {
+  const previews = spec?.Previews;
+  const kept = (secret: string | undefined) => (secret ? `Keep ${secret}` : "Optional");
+  const options = (all: string[][], chosen: string) => all.map(([value, title]) => <option key={value} value={value} selected={value === chosen}>{title}</option>);
+  return (
+    <>
+      {!spec && <label>Application name<input name="name" required maxLength={24} pattern="[a-z][a-z0-9\-]*" title="Lowercase letters, digits and hyphens" /></label>}
+      <label>Repository URL<input name="url" required defaultValue={spec?.URL} placeholder="https://git.example.org/team/shop.git" /></label>
+      <label>Branch<input name="branch" required defaultValue={spec?.Branch ?? "main"} /></label>
+      <label>Directory<input name="directory" defaultValue={spec?.Directory} placeholder="The repository's root" /></label>
+      <label>Provider, for commit statuses
+        <select name="provider">{options([["", "None"], ["github", "GitHub"], ["gitlab", "GitLab"], ["gitea", "Gitea or Forgejo"]], spec?.Provider ?? "")}</select>
+      </label>
+      <label>Access token<input name="token" type="password" autocomplete="new-password" placeholder={kept(spec?.TokenSecret)} /></label>
+      <label>Webhook secret<input name="webhook" type="password" autocomplete="new-password" placeholder={kept(spec?.WebhookSecret)} /></label>
+      <label>Seconds between checks, or 0 for webhooks only<input name="poll" type="number" min={0} required defaultValue={spec?.PollSeconds ?? 60} /></label>
+      <label>Branches with previews<input name="previews" defaultValue={previews?.Branches} placeholder="None. For example: feature/*" /></label>
+      <label>Previews of pull requests from forks
+        <select name="forks">{options([["no", "No"], ["yes", "Yes, without secrets"]], previews?.Forks ? "yes" : "no")}</select>
+      </label>
+      <label>Domain of previews<input name="domain" defaultValue={previews?.Domain} placeholder="Optional" /></label>
+      <label>Hours until a preview expires<input name="ttl" type="number" min={0} step="any" required defaultValue={String((previews?.TTLSeconds ?? 259_200) / 3600)} /></label>
+      <label>Maximum number of previews<input name="max" type="number" min={0} max={20} required defaultValue={previews?.Max ?? 5} /></label>
+    </>
+  );
+}
+
+function Settings({ stored, then }: { stored?: Json; then: (name: string) => void }) {
+  const [error, setError] = useState("");
+  const [isBusy, setBusy] = useState(false);
+  // The same element is skipped when the page renders again, so the fields keep what the user chose.
+  const [fields] = useState(() => <Fields spec={stored?.Spec} />);
+  const submit = async (event: SubmitEvent) => {
+    event.preventDefault();
+    setBusy(true);
+    setError("");
+    await save(new FormData(event.currentTarget as HTMLFormElement), stored).then(then, (reason: Error) => setError(reason.message));
+    setBusy(false);
+  };
+  return (
+    <Card title={stored ? "Settings" : "Add a repository"}>
+      <form onSubmit={submit}>
+        {fields}
+        <p class="quiet">Everyone who can push to the repository can then deploy with your permissions.</p>
+        <Trouble text={error} />
+        <div class="buttons"><button type="submit" class="main" disabled={isBusy}>{stored ? "Save and deploy" : "Add and deploy"}</button></div>
+      </form>
+    </Card>
+  );
+}
+
+function Repository({ name }: { name: string }) {
+  const path = `${REPOSITORIES}/${encodeURIComponent(name)}`;
+  const [stored, error, again] = usePolled<Json>((signal) => get("here", path, signal), 2_000, name);
+  const [shown, show] = useState(name);
+  if (!stored) return <Page title={name}>{error ? <Trouble text={error} /> : <p class="quiet">Loading…</p>}</Page>;
+  const spec = stored.Spec;
+  const run = () => write(name, { ...spec, ForceUpdate: spec.ForceUpdate + 1 }, stored).then(again);
+  const actions = (
+    <>
+      <button type="button" onClick={() => ask({ title: `Redeploy ${name}`, verb: "Redeploy", command: () => `gantry git redeploy ${name}`, run })}>Redeploy</button>
+      <Remove way="here" path={path} name={name} command={`git rm ${name}`} then={() => (location.hash = to("git"))}
+        text="The previews and their volumes are removed. The application keeps running." />
+    </>
+  );
+  const log = environments(stored).find((one) => one.Application === shown)?.Log;
+  return (
+    <Page kind="Git repository" title={name} actions={actions}>
+      <Trouble text={error || stored.Status?.Error} />
+      <Facts facts={[
+        ["URL", spec.URL],
+        ["Deploys as", spec.User],
+        ["Webhook", spec.WebhookSecret && <><code>/webhooks/{name}</code> at the dashboard's address ({stored.Status?.Webhooks ?? 0} received)</>],
+      ]} />
+      <Card title="Environments">
+        <List label="environments" none="The repository has not been checked yet." head={["Application", "Ref", "Commit", "State", "Deployed", "Updated", "Output"]}
+          rows={environments(stored).filter((one) => one.State !== "inactive").map((one) => ({
+            key: one.Application,
+            cells: [one.DeployedCommit ? <ApplicationLink name={one.Application} /> : one.Application, one.Ref.replace(/^refs\/(heads\/)?/, ""), short(one.Commit), state(one),
+              short(one.DeployedCommit), one.UpdatedAt && ago(one.UpdatedAt), one.Log && <button type="button" class="small" onClick={() => show(one.Application)}>Show</button>],
+          }))} />
+      </Card>
+      {log && <Card title={`Output of ${shown}`}><pre class="document" tabIndex={0}>{log}</pre></Card>}
+      <Settings stored={stored} then={() => {
+        tell(`Saved ${name}`);
+        again();
+      }} />
+    </Page>
+  );
+}
+
+function Repositories() {
+  const [all, error] = usePolled<Json[]>((signal) => get("here", REPOSITORIES, signal), 5_000);
+  return (
+    <Page title="Git">
+      <Trouble text={error} />
+      <Card title="Repositories">
+        <List label="repositories" none="No application is deployed from Git." head={["Name", "URL", "Branch", "State", "Commit", "Error"]}
+          rows={all?.map((one) => {
+            const [name, branch] = [one.Metadata.Name, environments(one)[0]];
+            return {
+              key: name,
+              text: `${name} ${one.Spec.URL}`,
+              cells: [<a href={to("git", name)}>{name}</a>, one.Spec.URL, one.Spec.Branch, one.Metadata.DeletedAt ? <State state="removing" as="busy" /> : state(branch), short(branch?.Commit), one.Status?.Error],
+            };
+          })} />
+      </Card>
+      <Settings then={(name) => (location.hash = to("git", name))} />
+    </Page>
+  );
+}
+
+export default function Git() {
+  const name = route.value[1];
+  return name ? <Repository key={name} name={name} /> : <Repositories />;
+}

@@ -1,0 +1,70 @@
+// Cases for the catalog and for Git repositories. `acceptance/tests/git_deployments.rs` checks their effects.
+
+import { cell, check, follow, inspect, open, overhear, press, pressAndConfirm, rows, see } from "../steps.mjs";
+
+/** Returns the repository URL that the test added to the dashboard's address. */
+const source = (address) => new URL(address).searchParams.get("source");
+
+export async function catalogs(page, address) {
+  await open(page, "Catalog");
+  await cell(page, "templates", "postgres");
+  for (const [name, url, result] of [["gone", `${source(address)}-gone`, "The catalog was not changed"], ["team", source(address), "team/hello"]]) {
+    await page.getByLabel("Catalog name").fill(name);
+    await page.getByLabel("Git URL").fill(url);
+    await press(page, "Add catalog");
+    await see(page, result);
+  }
+  await cell(page, "templates", "A page with a greeting");
+  await inspect(page, "Catalog");
+}
+
+/** Run as a limited user, after `catalogs`. */
+export async function templates(page) {
+  for (const [name, result] of [["team/greedy", "may not use the host"], ["team/hello", "Installation complete"]]) {
+    await open(page, "Catalog");
+    await follow(page, name);
+    await page.getByLabel("MARK").selectOption("!");
+    await page.getByLabel("GREETING").fill("Hello");
+    await page.getByLabel("Application name").fill("hello");
+    await press(page, "Install");
+    await see(page, result);
+  }
+  await see(page, /password \(shown only once\): \w{64}/);
+  await open(page, "Catalog");
+  await follow(page, "etcd");
+  await press(page, "Install");
+  await see(page, "Installation complete");
+  await see(page, "addons: {ETCD_URL: etcd}");
+}
+
+/** Run as a limited user. The repository `other` belongs to root. */
+export async function git(page, address) {
+  const heard = overhear(page);
+  await open(page, "Git");
+  await see(page, "No application is deployed from Git");
+  await inspect(page, "Git");
+  await page.getByLabel("Application name").fill("shop");
+  await page.getByLabel("Webhook secret").fill("open-sesame");
+  await page.getByLabel("Repository URL").fill("file:///etc");
+  await press(page, "Add and deploy");
+  await see(page, "expected a URL");
+  await page.getByLabel("Repository URL").fill(source(address));
+  await page.getByLabel("Branch", { exact: true }).fill("missing");
+  await press(page, "Add and deploy");
+  await see(page, "the repository has no branch missing");
+  await page.getByLabel("Branch", { exact: true }).fill("main");
+  await press(page, "Save and deploy");
+  await cell(page, "environments", "deployed");
+  await see(page, "as release 1");
+  await see(page, "/webhooks/shop");
+  await inspect(page, "a repository");
+  await pressAndConfirm(page, "Redeploy", "Redeploy");
+  await see(page, "nothing has changed");
+  await cell(page, "environments", "deployed");
+  await pressAndConfirm(page, "Remove", "Remove");
+  await see(page, "No application is deployed from Git");
+  await open(page, "Secrets");
+  await cell(page, "secrets", "shop_webhook");
+  check((await rows(page, "secrets", "shop_webhook").count()) === 1, "a failed attempt left its secret");
+  check(heard.every((text) => !text.includes("open-sesame") && !text.includes(btoa("open-sesame"))), "the secret was sent back");
+}
