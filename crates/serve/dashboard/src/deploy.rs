@@ -2,7 +2,7 @@
 //!
 //! The node runs the Gantry CLI on behalf of the user and streams its output.
 
-mod jail;
+pub(crate) mod jail;
 
 pub use jail::confine;
 
@@ -20,6 +20,8 @@ use http::StatusCode;
 use jail::Jail;
 use parking_lot::Mutex;
 use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::io;
 use std::process::{ExitStatus, Stdio};
 use std::sync::{Arc, Weak};
@@ -61,6 +63,12 @@ enum Action {
     Restart,
     /// Remove the application.
     Down,
+    /// List the catalog's templates as JSON.
+    Templates,
+    /// Install a template.
+    Install,
+    /// Add or update a catalog.
+    Catalog,
 }
 
 /// The body of `POST /deploy`.
@@ -71,6 +79,12 @@ pub struct DeployRequest {
     act: Action,
     /// The Compose file, for [`Action::Up`] and [`Action::Preview`].
     file: String,
+    /// The variables of the Compose file, including new values of secrets.
+    variables: BTreeMap<String, String>,
+    /// The deployed secrets by key. Each is kept unless `variables` has a new value.
+    secrets: BTreeMap<String, String>,
+    /// The template for [`Action::Install`], or the source for [`Action::Catalog`].
+    source: String,
     /// The release number to roll back to.
     release: u64,
     /// Whether [`Action::Down`] also removes the application's volumes.
@@ -83,8 +97,20 @@ impl DeployRequest {
         let name = format!("--project-name={}", self.name);
         let release = self.release.to_string();
         let words: &[&str] = match self.act {
-            Action::Up => &["up", "--file=-", &name],
-            Action::Preview => &["up", "--file=-", &name, "--dry-run"],
+            Action::Templates => &["catalog", "ls", "--format=json"],
+            Action::Catalog => &["catalog", "add", "--", &self.name, &self.source],
+            Action::Install => {
+                let values = self.variables.iter().map(|(name, value)| format!("--set={name}={value}"));
+                let rest = ["--", &self.source, &self.name].map(str::to_owned);
+                return ["catalog", "install"]
+                    .map(str::to_owned)
+                    .into_iter()
+                    .chain(values)
+                    .chain(rest)
+                    .collect();
+            }
+            Action::Up => &["up", "--json-input", "--remove-orphans", &name],
+            Action::Preview => &["up", "--json-input", "--remove-orphans", &name, "--dry-run"],
             Action::Rollback => &["rollback", &name, &release],
             Action::Stop => &["compose", &name, "stop"],
             Action::Start => &["compose", &name, "start"],
@@ -94,6 +120,16 @@ impl DeployRequest {
         };
         words.iter().map(|word| (*word).to_owned()).collect()
     }
+}
+
+/// Returns the JSON Schema of Compose files, including `x-gantry`.
+pub async fn schema() -> axum::Json<Value> {
+    const EXTENSION: &str = include_str!("../../../../docs/reference/x-gantry.schema.json");
+    let mut schema = gantry_compose::json_schema();
+    schema["$defs"] = serde_json::from_str::<Value>(EXTENSION).unwrap_or_default()["$defs"].take();
+    let service = &mut schema["properties"]["services"]["additionalProperties"];
+    service["properties"]["x-gantry"] = json!({"$ref": "#/$defs/x-gantry"});
+    axum::Json(schema)
 }
 
 /// Runs the command and streams its output, followed by its exit status.
@@ -108,6 +144,10 @@ pub async fn deploy(
     // Without users there is no identity to forward, so the command uses the regular API socket.
     let cell = principal.policy.has_users().then(|| Jail::open(&dashboard, principal)).transpose();
     let cell = cell.map_err(failed("failed to create a socket for the CLI"))?;
+    // Add-ons are deployed from a temporary project.
+    if let Some(cell) = cell.as_ref().filter(|_| order.act == Action::Install) {
+        cell.create_dir(jail::TMP).map_err(failed("failed to create a directory for the CLI"))?;
+    }
     let mut command = command(&dashboard, principal, cell.as_ref())?;
     command
         .args(order.args())
@@ -116,9 +156,12 @@ pub async fn deploy(
         .stderr(Stdio::piped())
         .kill_on_drop(order.act == Action::Preview);
     let mut child = command.spawn().map_err(failed("failed to run the CLI"))?;
-    if let Some(mut input) = child.stdin.take() {
+    if let Some(mut input) = child.stdin.take()
+        && matches!(order.act, Action::Up | Action::Preview)
+    {
+        let file = json!({"Text": order.file, "Variables": order.variables, "Secrets": order.secrets});
         input
-            .write_all(order.file.as_bytes())
+            .write_all(file.to_string().as_bytes())
             .await
             .map_err(failed("failed to send the Compose file to the CLI"))?;
     }
@@ -172,10 +215,7 @@ fn command(dashboard: &Dashboard, principal: &Principal, cell: Option<&Jail>) ->
     let mut command = Command::new("/proc/self/exe");
     command.env_clear().envs(cell.map(|_| ("GANTRY_REMOTE", "1")));
     let socket = match (cell, principal.is_unlimited()) {
-        (Some(cell), false) => {
-            command.current_dir(cell.path()).arg("confined").arg(format!("--host=unix:///{}", jail::SOCKET));
-            return Ok(command);
-        }
+        (Some(cell), false) => return Ok(cell.command()),
         (Some(cell), true) => Some(cell.path().join(jail::SOCKET)),
         (None, _) => {
             principal.require_all()?;

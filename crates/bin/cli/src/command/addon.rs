@@ -53,6 +53,9 @@ pub struct Arguments {
     /// Give each member a btrfs volume of this size, such as 20g [default: a directory without a limit]
     #[arg(long, value_parser = crate::units::parse_bytes)]
     size: Option<i64>,
+    /// Whether the directory is deleted afterward.
+    #[arg(skip)]
+    pub is_temporary: bool,
     /// The kind of add-on
     kind: Kind,
     /// The add-on's name, which is also the name of its application
@@ -66,6 +69,20 @@ enum Kind {
     Rabbitmq,
     Etcd,
     Cassandra,
+}
+
+/// Returns the name and description of each kind of add-on.
+pub fn kinds() -> impl Iterator<Item = (String, String)> {
+    Kind::value_variants().iter().filter_map(|kind| {
+        let description = match kind {
+            Kind::Postgres => "PostgreSQL, a relational database",
+            Kind::Valkey => "Valkey, a key-value store for Redis clients",
+            Kind::Rabbitmq => "RabbitMQ, a message broker",
+            Kind::Etcd => "etcd, a consistent key-value store",
+            Kind::Cassandra => "Cassandra, a wide-column database (untested, and without authentication)",
+        };
+        Some((kind.to_possible_value()?.get_name().to_owned(), description.to_owned()))
+    })
 }
 
 /// A template's files, as pairs of path and content.
@@ -158,7 +175,12 @@ impl Addon {
         }
         if !arguments.no_deploy {
             let deployed = up::run(parse(Vec::new())?, Files::of_dir(&dir, name.clone()), context).await;
-            deployed.inspect_err(|_| eprintln!("To try again, run `gantry up` in {}", dir.display()))?;
+            deployed.inspect_err(|_| match arguments.is_temporary {
+                true => eprintln!(
+                    "To try again, remove the application {name} if it exists, and install it again"
+                ),
+                false => eprintln!("To try again, run `gantry up` in {}", dir.display()),
+            })?;
         }
         table::line(&format!(
             "To connect a service, add this to its Compose file:\n\n    x-gantry:\n      addons: {{{}: {name}}}",

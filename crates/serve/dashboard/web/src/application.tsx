@@ -11,8 +11,13 @@ import { many, quoted } from "./words";
 /** A deployment request to the manager. */
 export interface Order {
   Name: string;
-  Act: "up" | "preview" | "rollback" | "stop" | "start" | "restart" | "down";
+  Act: "up" | "preview" | "rollback" | "stop" | "start" | "restart" | "down" | "templates" | "install" | "catalog";
+  /** The template to install, or the source of a catalog. */
+  Source?: string;
   File?: string;
+  Variables?: Record<string, string>;
+  /** The deployed secrets by key. Each is kept unless `Variables` has a new value. */
+  Secrets?: Record<string, string>;
   Release?: number;
   Volumes?: boolean;
 }
@@ -111,7 +116,7 @@ export function ofServices(name: string, services: Service[]) {
     (withVolumes, say) => carryOut({ Name: name, Act: "down", Volumes: withVolumes }, say));
   return (
     <>
-      <a class="button" href={to("deploy", name)}>Deploy</a>
+      <a class="button main" href={to("deploy", name)}>Edit</a>
       {services.every((service) => service.Wanted === 0)
         ? deed("Start", "start", "All services will be restored to their previous replica counts.")
         : <>{deed("Restart", "restart", "All containers will be replaced in a rolling restart.")}{deed("Stop", "stop", "This stops all of the application's containers. Other resources are kept, and you can start it again later.")}</>}

@@ -280,7 +280,7 @@ pub fn key(service: &Value) -> &str {
 }
 
 /// Returns whether the node has never run an application, or has since left its cluster.
-async fn has_no_cluster(context: &Context) -> Result<bool> {
+pub async fn has_no_cluster(context: &Context) -> Result<bool> {
     Ok(context.client.get::<Value>("/info").await?.text("Swarm.LocalNodeState") == "inactive")
 }
 

@@ -56,7 +56,8 @@ pub async fn with_copies<T>(
     }
 }
 
-async fn copy(address: &str, context: &Context) -> Result<String> {
+/// Downloads an OCI artifact or a Git repository, and returns the path of its Compose file.
+pub async fn copy(address: &str, context: &Context) -> Result<String> {
     let Some(name) = address.strip_prefix("oci://") else {
         let name: String = Digest::from_content(address.as_bytes()).hex().chars().take(16).collect();
         let is_short = address.starts_with("github.com/");

@@ -1,0 +1,106 @@
+//! Templates from a Git repository and from a registry.
+
+use super::{Fixture, browse_with};
+use crate::dashboard::Dashboard;
+use acceptance::fixtures;
+use acceptance::suite::{Case, case, full};
+
+pub const CASES: &[Case<Fixture>] = &[
+    case("a template is installed with a password that survives an update", install),
+    full("a template is installed from a registry", registry),
+    full("a limited user installs a template and an add-on in the browser", browser),
+];
+
+/// Serves its greeting and its password.
+const TEMPLATE: &str = r#"
+x-template:
+  description: A page with a greeting
+  parameters:
+    - {name: GREETING, description: The text of the page}
+    - {name: PORT, type: port, default: 8080}
+    - {name: HOST, type: hostname, default: ""}
+    - {name: MARK, type: choice, options: [".", "!"], default: "."}
+    - {name: password, type: password, show: true}
+services:
+  web:
+    image: sample:1
+    command: [sh, -c, 'printf %s "$$TEXT $$PASSWORD" > /index.html; exec /bin/busybox httpd -f -p 80 -h /']
+    environment: {TEXT: "${GREETING}${MARK}"}
+    ports: ["${PORT:-8080}:80"]
+    secrets: [{source: password, target: /run/gantry/env/PASSWORD}]
+    healthcheck: {test: "wget -qO- http://127.0.0.1/", interval: 100ms}
+    x-gantry: {host: "${HOST}", port: 80}
+secrets:
+  password: {external: true}
+"#;
+
+fn commit_templates(it: &Fixture) {
+    let greedy = TEMPLATE.replace("image:", "volumes: ['/:/host']\n    image:");
+    it.commit(&[
+        ("hello/compose.yaml", TEMPLATE),
+        ("greedy/compose.yaml", &greedy),
+        ("other/compose.yaml", "{"),
+    ]);
+}
+
+fn install(it: &Fixture) {
+    let (cli, dir) = (it.cli(), it.nodes.path("repositories/shop"));
+    assert!(cli.ok("catalog ls -q").starts_with("postgres\nvalkey"));
+    std::fs::create_dir(dir.join("link")).expect("create a directory");
+    std::fs::write(it.nodes.path("private.yaml"), TEMPLATE).expect("write a file");
+    std::os::unix::fs::symlink(it.nodes.path("private.yaml"), dir.join("link/compose.yaml"))
+        .expect("create a link");
+    commit_templates(it);
+    assert_eq!(cli.ok(&format!("catalog add team {}", it.url)), "team/greedy\nteam/hello");
+    assert!(cli.ok("catalog show team/hello").contains("(generated)"));
+    for (line, expected) in [
+        ("team/hello app", "GREETING is required"),
+        ("team/hello app -s GREETING=Hi -s PORT=http", "PORT: expected a port"),
+        ("team/greedy app -s GREETING=Hi", "services.web.volumes"),
+    ] {
+        let error = cli.fails(&format!("catalog install {line}")).err;
+        assert!(error.contains(expected), "{line}: {error}");
+    }
+    assert_eq!((cli.ok("secret ls -q"), it.services()), Default::default());
+
+    let output = cli.ok("catalog install team/hello app --set GREETING=Hi");
+    let password = output
+        .lines()
+        .find_map(|line| line.strip_prefix("password (shown only once): "))
+        .expect("a password");
+    assert_eq!(it.page(), format!("Hi. {password}"));
+    it.commit(&[("hello/compose.yaml", &TEMPLATE.replace("${GREETING}", "${GREETING} again"))]);
+    cli.ok("catalog update team");
+    let output = cli.ok("catalog install team/hello app --set HOST=hello.test --set MARK=!");
+    it.await_page("hello.test", &format!("Hi again! {password}"));
+    let visible = [
+        output,
+        cli.ok("service inspect app_web"),
+        cli.get("gantry/resources/release").expect("releases").to_string(),
+    ];
+    assert!(visible.iter().all(|text| !text.contains(password)));
+    assert!(cli.fails("catalog install team/greedy app").err.contains("was not installed from team/greedy"));
+}
+
+fn registry(it: &Fixture) {
+    let (cli, name) = (it.cli(), format!("{}/templates/hello:1", it.nodes.registry()));
+    commit_templates(it);
+    let file = it.nodes.path("repositories/shop/hello/compose.yaml");
+    cli.ok(&format!("compose -f {} publish --with-env {name}", file.display()));
+    assert_eq!(cli.ok(&format!("catalog add team oci://{name}")), "team/hello");
+    cli.ok("catalog install team/hello app --set GREETING=Hi");
+    assert!(it.page().starts_with("Hi. "));
+}
+
+fn browser(it: &Fixture) {
+    commit_templates(it);
+    browse_with("catalogs", &Dashboard::by(&it.cli(), "dashboard"), &it.url);
+    // The nodes cannot reach Debian's mirrors, so the add-on's base image already has its packages.
+    it.cli().ok(&format!("import {} etcd:1", fixtures::debian("etcd-server,etcd-client,curl").display()));
+    let base = "FROM etcd:1\nRUN ln -sf /bin/true /usr/bin/apt-get\n";
+    let built = it.cli().with_input("build -q -t debian:bookworm-slim -", base.as_bytes());
+    assert_eq!(built.code, 0, "{}", built.err);
+    browse_with("templates", &Dashboard::by(&it.limited_user(), "dashboard"), "");
+    assert!(it.page().starts_with("Hello! "), "{}", it.page());
+    assert_eq!(it.cli().ok("service inspect -f {{.Spec.Labels.team}} hello_web"), "b");
+}

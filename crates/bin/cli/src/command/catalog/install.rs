@@ -1,0 +1,143 @@
+//! `gantry catalog install`: deploys a template, or updates an application that was installed from it.
+
+use super::Entry;
+use super::template::{Kind, Parameter, Template};
+use crate::client::Call;
+use crate::command::addon::{self, Addon};
+use crate::command::backup::new_password;
+use crate::command::compose::releases::Origin;
+use crate::command::compose::{project, up};
+use crate::command::parse;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::json::JsonPath;
+use crate::table;
+use clap::Args;
+use gantry_compose::Variables;
+use gantry_model::secret::{DataSpec, Secret};
+use serde_json::Value;
+
+/// The label with the template's name, on an application's containers and generated secrets.
+const LABEL_TEMPLATE: &str = "org.gantry.template";
+/// The label with the values of the parameters as JSON, on an application's containers.
+const LABEL_VALUES: &str = "org.gantry.template.values";
+
+/// Arguments of `gantry catalog install`.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Set a parameter [default: its value in the installed application, or the template's default]
+    #[arg(short, long, value_name = "NAME=VALUE")]
+    set: Vec<String>,
+    /// CATALOG/TEMPLATE, or the name of a built-in template
+    template: String,
+    /// Name of the application
+    name: String,
+}
+
+/// Returns the built-in templates, which are the add-ons.
+pub fn built_in() -> impl Iterator<Item = Entry> {
+    let parameter = |name: &str, kind, default, description: &str| Parameter {
+        name: name.to_owned(),
+        kind,
+        default,
+        description: description.to_owned(),
+        ..Parameter::default()
+    };
+    let parameters = vec![
+        parameter("ha", Kind::Boolean, false.into(), "Run several members, to survive the loss of a node"),
+        parameter("backup", Kind::Boolean, false.into(), "Take daily backups. Backups must be set up first"),
+        parameter("size", Kind::String, "".into(), "Size limit of each member's volume, such as 20g"),
+    ];
+    addon::kinds().map(move |(name, description)| Entry {
+        name,
+        template: Template { description, parameters: parameters.clone() },
+        file: None,
+    })
+}
+
+/// Runs the command.
+pub async fn run(Arguments { set, template, name }: Arguments, context: &Context) -> Result<()> {
+    let pair = |text: &String| match text.split_once('=') {
+        Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
+        None => Err(Error::invalid(format!("--set {text:?}: expected NAME=VALUE"))),
+    };
+    let given = set.iter().map(pair).collect::<Result<Variables>>()?;
+    project::ensure_cluster(context).await?;
+    let entry = super::find(&template, context).await?;
+    let Some(file) = &entry.file else {
+        return install_addon(
+            template,
+            name,
+            &entry.template.values(&given, &Variables::default())?,
+            context,
+        )
+        .await;
+    };
+    let values = entry.template.values(&given, &installed_values(&template, &name, context).await?)?;
+    let mut project = entry.template.project(file, &name, &values)?;
+    for service in project.services.values_mut() {
+        service.labels.insert(LABEL_TEMPLATE.to_owned(), template.clone());
+        service.labels.insert(LABEL_VALUES.to_owned(), serde_json::json!(values).to_string());
+    }
+    create_passwords(&entry, &name, context).await?;
+    let origin = Origin { text: format!("template {template}"), has_made_file: false };
+    project.files.clear();
+    project.dir.clone_from(&origin.text);
+    up::deploy_project(project, false, origin, context).await
+}
+
+/// Returns the parameters of the application `name`. Fails if it was not installed from `template`.
+async fn installed_values(template: &str, name: &str, context: &Context) -> Result<Variables> {
+    let label = |service: &Value, key: &str| {
+        service.at("Spec.TaskTemplate.ContainerSpec.Labels")[key].as_str().unwrap_or_default().to_owned()
+    };
+    match project::services(name, context).await?.first() {
+        None => Ok(Variables::default()),
+        Some(service) if label(service, LABEL_TEMPLATE) == template => {
+            Ok(serde_json::from_str(&label(service, LABEL_VALUES)).unwrap_or_default())
+        }
+        Some(_) => Err(Error::invalid(format!(
+            "application {name} already exists, and was not installed from {template}. Choose another name"
+        ))),
+    }
+}
+
+/// Creates the secrets that do not exist yet. Like volumes, they outlive `gantry down`.
+async fn create_passwords(entry: &Entry, application: &str, context: &Context) -> Result<()> {
+    let stored: Vec<Secret> = context.client.get("/secrets").await?;
+    for parameter in entry.template.passwords() {
+        let name = format!("{application}_{}", parameter.name);
+        match stored.iter().find(|it| it.spec.name == name) {
+            Some(secret) if secret.spec.labels.get(LABEL_TEMPLATE) == Some(&entry.name) => continue,
+            Some(_) => {
+                return Err(Error::invalid(format!(
+                    "secret {name} already exists, and does not belong to {}. Choose another application name",
+                    entry.name
+                )));
+            }
+            None => {}
+        }
+        let password = new_password()?;
+        let labels = [(LABEL_TEMPLATE.to_owned(), entry.name.clone())].into();
+        let spec =
+            DataSpec { name, labels, data: DataSpec::encoded(password.as_bytes()), ..DataSpec::default() };
+        context.client.execute(Call::post("/secrets/create").json(&spec)).await?;
+        if parameter.show {
+            table::line(&format!("{} (shown only once): {password}", parameter.name));
+        }
+    }
+    Ok(())
+}
+
+async fn install_addon(kind: String, name: String, values: &Variables, context: &Context) -> Result<()> {
+    let dir = tempfile::tempdir().map_err(Error::io("create a temporary directory"))?;
+    let flags = values.iter().filter_map(|(flag, value)| match value.as_str() {
+        "" | "false" => None,
+        "true" => Some(format!("--{flag}")),
+        value => Some(format!("--{flag}={value}")),
+    });
+    let words = flags.chain([format!("--dir={}", dir.path().display()), "--".to_owned(), kind, name]);
+    let mut arguments: addon::Arguments = parse(words.collect())?;
+    arguments.is_temporary = true;
+    Addon::Create(arguments).run(context).await
+}

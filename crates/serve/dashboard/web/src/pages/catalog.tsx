@@ -1,0 +1,159 @@
+// The catalog: lists templates, installs them, and manages their sources.
+
+import { useState } from "preact/hooks";
+import { get, type Json } from "../api";
+import { order, type Order } from "../application";
+import { ApplicationLink, Remove } from "../everywhere";
+import { route, to } from "../route";
+import { Card, Command, List, Page, tell, Trouble, usePolled } from "../ui";
+import { ago, quoted } from "../words";
+
+interface Parameter {
+  Name: string;
+  Type: "string" | "integer" | "boolean" | "choice" | "port" | "hostname" | "password";
+  Description: string;
+  /** Null if the parameter is required. */
+  Default: string | number | boolean | null;
+  Options: string[];
+}
+
+/** A line of `gantry catalog ls --format json`. */
+interface Template {
+  Name: string;
+  Description: string;
+  Parameters: Parameter[];
+}
+
+const CATALOGS = "/gantry/resources/catalog";
+/** Each listing runs the CLI on the manager, and catalogs rarely change. */
+const REFRESH = 600_000;
+
+async function readTemplates(): Promise<Template[]> {
+  let output = "";
+  if (!(await order({ Name: "catalog", Act: "templates" }, (text) => (output = text)))) throw new Error(output);
+  return output.split("\n").filter((line) => line.startsWith("{")).map((line) => JSON.parse(line));
+}
+
+/** Runs commands on the manager, and renders the output of the last one. */
+function useCommand(failure: string) {
+  const [output, setOutput] = useState("");
+  const [error, setError] = useState("");
+  const [isBusy, setBusy] = useState(false);
+  const run = async (what: Order) => {
+    setBusy(true);
+    setError("");
+    setOutput("");
+    const problem = await order(what, setOutput).then((isDone) => (isDone ? "" : failure), (reason: Error) => reason.message);
+    setError(problem);
+    setBusy(false);
+    return !problem;
+  };
+  const result = <><Trouble text={error} />{output && <pre class="document" role="status" tabIndex={0}>{output}</pre>}</>;
+  return { run, isBusy, result };
+}
+
+function Input({ parameter: { Name: name, Type: type, Description: description, Default: initial, Options: options } }: { parameter: Parameter }) {
+  const help = description && <span class="quiet">{description}</span>;
+  if (type === "password") return <p>{name}: generated and stored as a secret. {help}</p>;
+  const choices = type === "boolean" ? ["false", "true"] : options;
+  const value = String(initial ?? "");
+  const range = type === "port" ? { min: 1, max: 65535 } : {};
+  return (
+    <label>{name} {help}
+      {type === "boolean" || type === "choice"
+        ? <select name={name}>{[...(initial === "" ? [""] : []), ...choices].map((one) => <option key={one} selected={one === value}>{one}</option>)}</select>
+        : <input name={name} type={type === "integer" || type === "port" ? "number" : "text"} defaultValue={value} required={initial !== ""} {...range} />}
+    </label>
+  );
+}
+
+function Install({ template }: { template: Template }) {
+  const [name, setName] = useState(template.Name.split("/").pop()?.toLowerCase().replace(/[^a-z0-9-]/g, "-") ?? "");
+  const [installed, setInstalled] = useState("");
+  const { run, isBusy, result } = useCommand("Installation failed.");
+  // The same element is skipped when the page renders again, so the fields keep what the user chose.
+  const [inputs] = useState(() => <>{template.Parameters.map((one) => <Input key={one.Name} parameter={one} />)}</>);
+  const submit = async (event: SubmitEvent) => {
+    event.preventDefault();
+    const values = Object.fromEntries(new FormData(event.currentTarget as HTMLFormElement)) as Record<string, string>;
+    setInstalled("");
+    if (await run({ Name: name, Act: "install", Source: template.Name, Variables: values })) setInstalled(name);
+  };
+  return (
+    <Page kind="Template" title={template.Name}>
+      <Card title={template.Description || "Parameters"}>
+        <form onSubmit={submit}>
+          <label>Application name
+            <input value={name} required pattern="[a-z][a-z0-9\-]*" title="Lowercase letters, digits and hyphens" onInput={(event) => setName(event.currentTarget.value)} />
+          </label>
+          {inputs}
+          <div class="buttons"><button type="submit" class="main" disabled={isBusy}>{isBusy ? "Working…" : "Install"}</button></div>
+        </form>
+        {installed && <p>Installation complete. View <ApplicationLink name={installed} />.</p>}
+        {result}
+        <p class="quiet">Equivalent command, with <code>--set NAME=VALUE</code> for each parameter:</p>
+        <Command text={`gantry catalog install ${quoted(template.Name)} ${quoted(name || "NAME")}`} />
+      </Card>
+    </Page>
+  );
+}
+
+function Sources({ then }: { then: () => void }) {
+  const [catalogs, error, again] = usePolled<Json[]>((signal) => get("here", CATALOGS, signal), 10_000);
+  const { run, isBusy, result } = useCommand("The catalog was not changed.");
+  const changed = () => {
+    again();
+    then();
+  };
+  const add = async (name: string, source: string) => {
+    if (!(await run({ Name: name, Act: "catalog", Source: source }))) return;
+    tell(`Updated catalog ${name}`);
+    changed();
+  };
+  const submit = (event: SubmitEvent) => {
+    event.preventDefault();
+    const form = new FormData(event.currentTarget as HTMLFormElement);
+    void add(String(form.get("name")), String(form.get("source")));
+  };
+  return (
+    <Card title="Sources">
+      <Trouble text={error} />
+      <List label="catalogs" none="Only the built-in templates are available." head={["Name", "Source", "Updated", "Actions"]}
+        rows={catalogs?.map(({ Metadata: { Name: name, UpdatedAt: updated }, Spec: { Source: source } }) => ({
+          key: name,
+          cells: [name, source, ago(updated), <>
+            <button type="button" class="small" disabled={isBusy} onClick={() => void add(name, source)}>Update</button>{" "}
+            <Remove isSmall way="here" path={`${CATALOGS}/${name}`} name={name} command={`catalog rm ${name}`} then={changed} />
+          </>],
+        }))} />
+      <form onSubmit={submit}>
+        <label>Catalog name<input name="name" required /></label>
+        <label>Git URL or OCI reference<input name="source" required placeholder="https://git.example.org/templates.git" /></label>
+        <div class="buttons"><button type="submit" disabled={isBusy}>Add catalog</button></div>
+      </form>
+      {result}
+      <p class="quiet">Only administrators can change the sources.</p>
+    </Card>
+  );
+}
+
+export default function Catalog() {
+  const [templates, error, again] = usePolled(readTemplates, REFRESH);
+  const wanted = route.value.slice(1).join("/");
+  const chosen = templates?.find((one) => one.Name === wanted);
+  if (chosen) return <Install key={wanted} template={chosen} />;
+  return (
+    <Page title="Catalog">
+      <Trouble text={error || (wanted && templates ? `There is no template ${wanted}.` : "")} />
+      <Card title="Templates">
+        <List label="templates" none="No templates." head={["Name", "Description"]}
+          rows={templates?.map(({ Name: name, Description: description }) => ({
+            key: name,
+            text: `${name} ${description}`,
+            cells: [<a href={to("catalog", ...name.split("/"))}>{name}</a>, description],
+          }))} />
+      </Card>
+      <Sources then={again} />
+    </Page>
+  );
+}
