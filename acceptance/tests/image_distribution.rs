@@ -372,6 +372,12 @@ fn teams((): &()) {
     anna.ok(&format!("build {}", context.display()));
     anna.ok(&format!("save -o /dev/null {name}"));
     bert.ok("service scale shop_web=2");
+    let mount = format!("{{type: image, source: '{name}', target: /other}}");
+    std::fs::write(&file, format!("services: {{web: {{image: '{name}', volumes: [{mount}]}}}}"))
+        .expect("write");
+    anna.ok(&format!("up {project}"));
+    eve.fails(&format!("create {name}"));
+    std::fs::write(&file, format!("services: {{web: {{image: '{name}'}}}}")).expect("write");
     bert.ok(&format!("compose {project} run --rm web /bin/sleep 0"));
 
     // An administrator shares an image by pulling it.
@@ -386,6 +392,16 @@ fn other_manager((): &()) {
     std::fs::write(&file, "services: {web: {build: .}}").expect("write");
     let project = format!("-p shop -f {}", file.display());
     import(&nodes, "base:1", 1);
+    // Another team could create this service.
+    let planted = nodes.cli(1).ok("image inspect -f {{.Id}} base:1");
+    let container = serde_json::json!({"Image": "shop-web", "GantryImageID": planted});
+    let labels = serde_json::json!({"com.docker.stack.namespace": "shop"});
+    let spec =
+        serde_json::json!({"Name": "a", "Labels": labels, "TaskTemplate": {"ContainerSpec": container}});
+    nodes.docker(1).call("POST", "services/create", &spec).expect("create");
+    let plan = nodes.cli(2).ok(&format!("up --dry-run {project}"));
+    assert!(plan.contains("build"), "{plan}");
+    nodes.docker(1).ok("service rm a");
     let image = "service inspect -f {{.Spec.TaskTemplate.ContainerSpec.GantryImageID}} shop_web";
     for version in ["v1", "v2"] {
         std::fs::write(nodes.path("Dockerfile"), format!("FROM base:1\nRUN echo {version} > /v"))
@@ -393,6 +409,8 @@ fn other_manager((): &()) {
         nodes.cli(1).ok(&format!("up --build {project}"));
         let built = nodes.cli(1).ok(image);
         for number in [2, 3] {
+            let plan = nodes.cli(number).ok(&format!("up --dry-run {project}"));
+            assert!(!plan.contains("build") && !plan.contains("update"), "{plan}");
             nodes.cli(number).ok(&format!("up {project}"));
             assert_eq!(nodes.cli(number).ok(image), built);
             assert_eq!(nodes.cli(number).ok(&format!("compose {project} run --rm web cat /v")), version);

@@ -144,6 +144,16 @@ fn secrets(site: &Fixture) {
     // An exported cache is usable by any team that receives it.
     let [c, ..] = clients(site, "c", "deployer,label=team=c");
     assert!(is_cached(&project.build(&c, &format!("-t of-c --cache-from type=local,src={cache}"))));
+    // A cache that only names a layer does not give access to it.
+    let blobs = std::fs::read_dir(format!("{cache}/blobs/sha256")).expect("the blobs");
+    for blob in blobs.flatten().map(|entry| entry.path()) {
+        if !std::fs::read(&blob).expect("a blob").starts_with(b"{") {
+            std::fs::remove_file(blob).expect("remove");
+        }
+    }
+    let [d, ..] = clients(site, "d", "deployer,label=team=d");
+    project.build(&d, &format!("-t of-d --cache-from type=local,src={cache}"));
+    assert_eq!(d.ok("run --rm of-d cat /seen"), "");
 
     let records = |client: &Docker| client.ok("buildx history ls --format {{.Ref}}");
     let record = records(&a).lines().find(|line| !records(&b).contains(line)).expect("a record").to_owned();

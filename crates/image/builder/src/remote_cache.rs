@@ -87,6 +87,7 @@ impl BuildState {
             .flatten()
             .flatten()
             .map(|cache| cache.with_keys(|key| self.tenant().mask_key(key)))
+            .map(|cache| if self.tenant().is_owner() { cache } else { cache.untrusted() })
             .collect()
     }
 

@@ -26,6 +26,8 @@ pub struct RemoteCache {
     steps: BTreeMap<Digest, (CachedStep, LayerRef)>,
     reads: StageReads,
     location: CacheLocation,
+    /// Whether a layer that is already on this node need not be fetched.
+    may_reuse: bool,
 }
 
 enum CacheLocation {
@@ -55,13 +57,20 @@ impl RemoteCache {
         let steps = config.cache.iter().flatten();
         let steps =
             steps.filter_map(|step| Some((step.key, (step.clone(), layers.get(step.layer)?.clone()))));
-        RemoteCache { steps: steps.collect(), reads: config.reads.clone(), location }
+        RemoteCache { steps: steps.collect(), reads: config.reads.clone(), location, may_reuse: true }
     }
 
     /// Converts each exported cache key to its local form by calling `inside`.
     pub fn with_keys(self, inside: impl Fn(Digest) -> Digest) -> RemoteCache {
         let steps = self.steps.into_iter().map(|(key, step)| (inside(key), step)).collect();
         RemoteCache { steps, ..self }
+    }
+
+    /// Makes every import fetch its layer. A tenant's cache can name any digest, so naming one must not give
+    /// access to another tenant's layer.
+    #[must_use]
+    pub fn untrusted(self) -> RemoteCache {
+        RemoteCache { may_reuse: false, ..self }
     }
 
     /// Returns the cached layer for the step `key`, if any.
@@ -153,12 +162,17 @@ impl Store {
                     chain: last,
                     progress: Arc::clone(progress),
                     session: None,
-                    may_reuse: true,
+                    may_reuse: cache.may_reuse,
                     older: Default::default(),
                 };
                 task.run().await?;
             }
-            CacheLocation::Dir(dir) => self.take_layer_from(&**dir, layer, last).await?,
+            CacheLocation::Dir(dir) => {
+                if !cache.may_reuse {
+                    self.copy_blob(&**dir, &layer.blob).await?;
+                }
+                self.take_layer_from(&**dir, layer, last).await?;
+            }
             CacheLocation::Image if self.catalog.read().layers.contains_key(&last) => {}
             // The image has been removed, or has this layer on top of different parents.
             CacheLocation::Image => return Ok(None),

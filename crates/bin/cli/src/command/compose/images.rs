@@ -10,10 +10,10 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::progress::{self, ProgressOutput};
-use gantry_compose::application::{Facts, Image};
+use gantry_compose::application::{Facts, Image, service_name};
 use gantry_compose::model::{MountKind, PullPolicy};
 use gantry_compose::{Project, Service};
-use gantry_endpoints::images::PullServiceImage;
+use gantry_endpoints::images::{ListDistributedImages, PullServiceImage};
 use gantry_model::digest::Digest;
 use gantry_model::platform::Platform;
 use gantry_model::reference::Reference;
@@ -95,12 +95,14 @@ pub async fn find(
                 "services.{key}: neither an image nor a build section is specified"
             )));
         }
-        if !ready.contains_key(&name) {
-            let found = one(project, &key, service, &name, options, context).await?;
-            ready.insert(name.clone(), found);
-        }
-        if let Some(found) = ready.get(&name) {
-            images.insert(key, image(&name, found));
+        let found = match ready.get(&name) {
+            Some(found) => found.clone(),
+            None => one(project, &key, service, &name, options, context).await?,
+        };
+        images.insert(key, image(&name, &found));
+        // Services with the same image name may run different images, and each keeps its own.
+        if is_here(&name, context).await {
+            ready.insert(name, found);
         }
     }
     Ok(images)
@@ -109,13 +111,16 @@ pub async fn find(
 /// Returns the images that services mount as filesystems or run as init containers. The map's key is the
 /// image name, and its value is a service that uses the image.
 pub fn mounted(project: &Project) -> BTreeMap<&String, &String> {
-    let services = project.services.iter();
-    let mounts = services.flat_map(|(key, service)| service.volumes.iter().map(move |mount| (key, mount)));
-    mounts
-        .filter(|(_, mount)| mount.kind == MountKind::Image)
-        .map(|(key, mount)| (&mount.source, key))
-        .chain(project.services.iter().flat_map(|(key, it)| it.init_images().map(move |image| (image, key))))
+    project
+        .services
+        .iter()
+        .flat_map(|(key, service)| mounts(service).map(move |image| (image, key)))
         .collect()
+}
+
+fn mounts(service: &Service) -> impl Iterator<Item = &String> {
+    let volumes = service.volumes.iter().filter(|mount| mount.kind == MountKind::Image);
+    volumes.map(|mount| &mount.source).chain(service.init_images())
 }
 
 /// Resolves the images that services mount, and returns them keyed by image name. An image that exists
@@ -130,22 +135,38 @@ pub async fn find_mounted(
         let policy = options.pull.clone().or_else(|| project.services.get(key)?.when_pulled());
         let options = ImageOptions { pull: policy.filter(|policy| *policy == PullPolicy::Never), ..*options };
         let found = one(project, key, &Service::default(), name, &options, context).await?;
-        images.insert(name.clone(), to_mount(name, &found, context)?);
+        let (pinned, mount) = (image(name, &found), to_mount(project, name, &found, context)?);
+        // An image that was pulled earlier may be private, and tasks could not use it by its ID.
+        if mount.id != pinned.id
+            && options.pull.is_none()
+            && let Err(error) = pull(project, &pinned.reference, "", true, context).await
+        {
+            message!("WARNING: failed to confirm access to the mounted image {name}: {error}");
+        }
+        images.insert(name.clone(), mount);
     }
     Ok(images)
 }
 
 /// Resolves an image that a service mounts.
 ///
-/// A service spec carries registry credentials only for the service's main image, so nodes cannot pull a
-/// private image for a mount. If the user has credentials for the mounted image's registry, the image is
-/// therefore pinned by ID. Nodes then fetch the image from each other.
-fn to_mount(name: &str, found: &Value, context: &Context) -> Result<Image> {
+/// A service spec carries registry credentials only for the registry of the service's main image, so nodes
+/// cannot pull a private image from another registry. If the user has credentials for that registry, the
+/// image is therefore pinned by ID. Nodes then fetch the image from each other.
+fn to_mount(project: &Project, name: &str, found: &Value, context: &Context) -> Result<Image> {
     let mut image = image(name, found);
-    if context.config()?.header_for(name)?.is_some() {
+    if !has_credentials_for_mount(project, name) && context.config()?.header_for(name)?.is_some() {
         (image.id, image.platforms) = (found.text("Id").to_owned(), own(found));
     }
     Ok(image)
+}
+
+/// Returns whether each service that mounts the image `name` pulls its main image from the same registry.
+fn has_credentials_for_mount(project: &Project, name: &str) -> bool {
+    let domain = |name: &str| Reference::parse(name).ok().map(|it| it.domain().to_owned());
+    let mut users =
+        project.services.values().filter(|service| mounts(service).any(|it| is_pinned_as(it, name)));
+    users.all(|service| service.build.is_none() && domain(&service.image) == domain(name))
 }
 
 /// Records the locally present images in `facts`. Returns the action (pull or build) that `up` would take for
@@ -156,15 +177,17 @@ pub async fn present(
     context: &Context,
 ) -> Result<BTreeMap<String, Operation>> {
     let mut missing = BTreeMap::new();
-    for name in mounted(project).into_keys() {
-        match inspect_image(name, context).await? {
-            Some(found) => drop(facts.mounted.insert(name.clone(), to_mount(name, &found, context)?)),
+    for (name, key) in mounted(project) {
+        match inspect_existing(project, key, name, context).await? {
+            Some(found) => {
+                drop(facts.mounted.insert(name.clone(), to_mount(project, name, &found, context)?))
+            }
             None => drop(missing.insert(name.clone(), Operation::Pull)),
         }
     }
     for (key, service) in project.services.iter().filter(|(_, service)| service.provider.is_none()) {
         let name = name(project, key);
-        match inspect_image(&name, context).await? {
+        match inspect_existing(project, key, &name, context).await? {
             Some(found) => drop(facts.images.insert(key.clone(), image(&name, &found))),
             None if service.build.is_some() => drop(missing.insert(name, Operation::Build)),
             None => drop(missing.insert(name, Operation::Pull)),
@@ -229,7 +252,8 @@ async fn one(
         if let Some(found) = here.filter(|_| !wanted) {
             return Ok(found);
         }
-        if !wanted && let Some(found) = deployed(project, name, &service.platform, options, context).await? {
+        if !wanted && let Some(found) = reuse(project, key, name, &service.platform, options, context).await?
+        {
             return Ok(found);
         }
         // A build finds the images of other services by their tags, which a deployed image does not get.
@@ -254,51 +278,95 @@ async fn one(
             return Ok(found);
         }
         let place = project.locations.prefix(&format!("services.{key}.image"));
-        let key = format!("{place}services.{key}");
+        let place = format!("{place}services.{key}");
         if !is_due {
             let reason = "is not present on this node and cannot be pulled because pull_policy is never";
-            return Err(Error::invalid(format!("{key}: image {name} {reason}")));
+            return Err(Error::invalid(format!("{place}: image {name} {reason}")));
         }
         if policy != Some(PullPolicy::Always)
-            && let Some(found) = deployed(project, name, &service.platform, options, context).await?
+            && let Some(found) = reuse(project, key, name, &service.platform, options, context).await?
         {
             return Ok(found);
         }
         let pulled = pull(project, name, &service.platform, options.hides_pulls(), context).await;
-        pulled.map_err(|error| error.about(&format!("{key}: failed to pull {name}")))?;
+        pulled.map_err(|error| error.about(&format!("{place}: failed to pull {name}")))?;
     }
     inspect_image(name, context)
         .await?
         .ok_or_else(|| Error::Stream(format!("image {name} was removed right after it was built or pulled")))
 }
 
-/// Gets the image that the application already runs under `name`, if there is one. That image may have been
-/// built or pulled on another manager, and building or pulling it again would replace the containers.
-async fn deployed(
+/// The image that a service already runs.
+struct Deployed {
+    service_id: String,
+    /// The image's ID, or its name with a digest.
+    pinned: String,
+    is_id: bool,
+}
+
+/// Returns the image that the service `key` runs under `name`, if that may have been built or pulled on
+/// another manager. Building or pulling it again would replace the containers.
+async fn deployed(project: &Project, key: &str, name: &str, context: &Context) -> Result<Option<Deployed>> {
+    if context.client.get::<Value>("/info").await?.int("Swarm.Managers") < 2 {
+        return Ok(None);
+    }
+    // A mounted image may be the main image of another service. Anyone can give a service the application's
+    // label, so only services with the right name count: `up` checks who may replace those.
+    let is_wanted = |other: &str| other == key || !is_pinned_as(&self::name(project, key), name);
+    let keys = project.services.keys().filter(|other| is_wanted(other));
+    let names: BTreeSet<String> = keys.map(|key| service_name(&project.name, key)).collect();
+    let services = project::services(&project.name, context).await?;
+    let mut services = services.iter().filter(|service| names.contains(service.text("Spec.Name")));
+    Ok(services.find_map(|service| {
+        let container = service.at("Spec.TaskTemplate.ContainerSpec");
+        let (image, id) = (container.text("Image"), container.text("GantryImageID"));
+        let (pinned, is_id) = if id.is_empty() { (image, false) } else { (id, true) };
+        (is_pinned_as(name, image) && (is_id || image.contains('@'))).then(|| Deployed {
+            service_id: service.text("ID").to_owned(),
+            pinned: pinned.to_owned(),
+            is_id,
+        })
+    }))
+}
+
+/// Gets the [`deployed`] image onto this node, and inspects it.
+async fn reuse(
     project: &Project,
+    key: &str,
     name: &str,
     platform: &str,
     options: &ImageOptions,
     context: &Context,
 ) -> Result<Option<Value>> {
-    if options.needs_tags || context.client.get::<Value>("/info").await?.int("Swarm.Managers") < 2 {
-        return Ok(None);
+    let found = if options.needs_tags { None } else { deployed(project, key, name, context).await? };
+    let Some(Deployed { service_id: id, pinned, is_id }) = found else { return Ok(None) };
+    if is_id {
+        if let Err(error) = context.client.call(PullServiceImage { id }).await {
+            message!("WARNING: cannot reuse the deployed image: {error}");
+        }
+    } else if !is_here(&pinned, context).await {
+        pull(project, &pinned, platform, options.hides_pulls(), context).await?;
     }
-    for service in project::services(&project.name, context).await? {
-        let container = service.at("Spec.TaskTemplate.ContainerSpec");
-        let (image, id) = (container.text("Image"), container.text("GantryImageID"));
-        if !is_pinned_as(name, image) {
-            continue;
-        } else if !id.is_empty() {
-            match context.client.call(PullServiceImage { id: service.text("ID").to_owned() }).await {
-                Ok(()) => return inspect_image(id, context).await,
-                Err(error) => message!("WARNING: cannot reuse the deployed image: {error}"),
-            }
-        } else if image.contains('@') {
-            if !is_here(image, context).await {
-                pull(project, image, platform, options.hides_pulls(), context).await?;
-            }
-            return inspect_image(image, context).await;
+    inspect_image(&pinned, context).await
+}
+
+/// Inspects the image that `up` would use without building or pulling a new one. Changes nothing.
+async fn inspect_existing(
+    project: &Project,
+    key: &str,
+    name: &str,
+    context: &Context,
+) -> Result<Option<Value>> {
+    if let Some(found) = inspect_image(name, context).await? {
+        return Ok(Some(found));
+    }
+    let Some(Deployed { pinned, .. }) = deployed(project, key, name, context).await? else { return Ok(None) };
+    let images =
+        context.client.call(ListDistributedImages { application: Some(project.name.clone()) }).await?;
+    let digest = pinned.rsplit('@').next().unwrap_or_default();
+    for node in images.iter().filter(|image| image.image.ends_with(digest)).flat_map(|image| &image.nodes) {
+        if let Ok(Some(found)) = inspect_image(&pinned, &context.on_node(node)).await {
+            return Ok(Some(found));
         }
     }
     Ok(None)
@@ -340,8 +408,8 @@ pub async fn pull(
     context: &Context,
 ) -> Result<()> {
     let platform = Some(platform).filter(|text| !text.is_empty());
-    // Tasks have credentials only for their main image, so a mounted one must be shared. See `to_mount`.
-    let is_private = !mounted(project).into_keys().any(|mounted| is_pinned_as(mounted, name));
+    // An image that is mounted by its ID must be shared. See `to_mount`.
+    let is_private = has_credentials_for_mount(project, name);
     let call = pull::call_with(Query::new().set("private", is_private.to_string()), context, name, platform)?;
     let documents = Documents::new(context.client.send(call).await?.into_body());
     if json_progress::is_enabled() {
