@@ -23,7 +23,13 @@ pub fn replicated_job(
     let slots = this_iteration(draft, service, by_number);
     let mut busy = 0u64;
     for (key, slot) in &slots {
-        if slot.occupancy(service) == Occupancy::Live {
+        let has_completed = slot.earlier().iter().any(|task| task.status.state == TaskState::Complete);
+        if let Some(needless) =
+            slot.current().filter(|it| has_completed && it.status.state < TaskState::Running)
+        {
+            // The task on a drained node has finished before its replacement could start.
+            draft.desire(needless, TaskState::Remove);
+        } else if slot.occupancy(service) == Occupancy::Live {
             busy += 1;
             reconcile(draft, service, constraints, key, slot);
         } else {

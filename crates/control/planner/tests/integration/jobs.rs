@@ -66,3 +66,21 @@ fn a_global_job_runs_once_on_each_node_also_on_later_ones() {
     world.steps(15);
     assert_eq!(completed(&world, &id), 3);
 }
+
+#[test]
+fn a_task_that_completes_on_a_drained_node_does_not_run_again() {
+    let mut world = World::new(1);
+    let id = world.create(job(
+        "once",
+        "slow",
+        ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
+    ));
+    world.until("a task", |world| world.running(&id).len() == 1);
+    world.change_node(1, |node| node.spec.availability = gantry_model::node::Availability::Drain);
+    world.steps(2);
+    world.short.insert("slow".into());
+    world.steps(2);
+    world.change_node(1, |node| node.spec.availability = gantry_model::node::Availability::Active);
+    world.steps(10);
+    assert_eq!(world.state.tasks_of_service(&id).count(), 1, "{}", world.table());
+}
