@@ -88,6 +88,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "cluster",
             "http-client",
             "telemetry",
+            "resources",
         ],
     ),
     (
@@ -179,6 +180,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "model",
             "planner",
             "rbac",
+            "resources",
             "compose",
             "task",
             "registry",

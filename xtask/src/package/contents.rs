@@ -49,6 +49,9 @@ pub fn shared(source: &Source<'_>, work: &Tree) -> Result<Tree, String> {
     ] {
         tree.write(target, tree::read(&root().join(source))?)?;
     }
+    // Copying keeps the executable bit.
+    let provider = root().join("packaging/providers/ec2");
+    printed(Command::new("cp").arg(provider).arg(tree.place("lib/gantry/providers/ec2")?))?;
     let parts = sbom::Sbom::find(source.arch)?;
     tree.write(
         "share/gantry/gantry.cdx.json",

@@ -72,7 +72,7 @@ pub struct Node {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Maintenance {
-    /// The name of the window.
+    /// The name of the window, or `reboot` or `deletion`. In those cases `End` equals `Start`.
     pub window: String,
     /// Availability that the window currently imposes on its nodes.
     pub availability: Availability,
@@ -87,6 +87,9 @@ pub struct Maintenance {
 impl fmt::Display for Maintenance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { window, availability, start, end } = self;
+        if start == end {
+            return write!(f, "{availability} for its {window}, since {start:.0}");
+        }
         write!(f, "{availability} for maintenance window {window}, from {start:.0} to {end:.0}")
     }
 }
@@ -94,6 +97,9 @@ impl fmt::Display for Maintenance {
 /// Label that marks a node as spare capacity. The scheduler places tasks on a spare node only when all other
 /// nodes are full. When tasks must be removed, the tasks on spare nodes are removed first.
 const RESERVE_LABEL: &str = "gantry.reserve";
+
+/// Label that allows the managers to promote a worker in place of a lost manager.
+pub const MANAGER_ELIGIBLE_LABEL: &str = "gantry.manager-eligible";
 
 /// Label that sets how much disk space volumes may reserve on a node, such as `500g`.
 pub const DISK_LABEL: &str = "gantry.disk";
@@ -113,6 +119,11 @@ impl Node {
     /// Returns whether the node is labeled as spare capacity (`gantry.reserve`).
     pub fn is_reserve(&self) -> bool {
         self.spec.labels.get(RESERVE_LABEL).is_some_and(|value| value != "false")
+    }
+
+    /// Returns whether the node may be promoted in place of a lost manager.
+    pub fn is_manager_eligible(&self) -> bool {
+        self.spec.labels.get(MANAGER_ELIGIBLE_LABEL).is_some_and(|value| value == "true")
     }
 
     /// Returns the value of the label `zone`. Nodes in one zone are close to each other, and may fail

@@ -2,6 +2,8 @@
 
 /// TCP port of the cluster control plane.
 pub const CLUSTER: u16 = 2377;
+/// TCP port on which machines with a shared secret form a cluster.
+pub const FORMATION: u16 = 2378;
 /// UDP port of overlay networks (RFC 7348).
 pub const VXLAN: u16 = 4789;
 /// UDP port of connectivity probes between nodes.
@@ -24,6 +26,7 @@ pub const ALL: &[(u16, &str, &str, &str)] = &[
     (80, "TCP", "Internet", "HTTP ingress and ACME HTTP-01 challenges. Set with `http-ingress-listen`"),
     (443, "TCP", "Internet", "HTTPS ingress and ACME TLS-ALPN-01 challenges. Set with `http-ingress-tls-listen`"),
     (CLUSTER, "TCP", "Other nodes", "Cluster management and Raft, over mutual TLS. To change the port, pass `--listen-addr` to `swarm init` or `swarm join`"),
+    (FORMATION, "TCP", "Other nodes", "Forming and joining a self-forming cluster. Open only with `cluster-secret-file`"),
     (VXLAN, "UDP", "Other nodes", "Overlay networks and the routing mesh (VXLAN, unencrypted). Set with `swarm init --data-path-port`"),
     (PROBE, "UDP", "Other nodes", "Connectivity probes"),
     (WIREGUARD, "UDP", "Other nodes", "Encrypted overlay networks (WireGuard). After `swarm init --encrypt`, UDP 4789 and 7946 can stay closed"),

@@ -87,6 +87,29 @@ pub struct SwarmSpec {
     pub encryption_config: EncryptionConfig,
 }
 
+impl SwarmSpec {
+    /// Fills in Docker's defaults.
+    #[must_use]
+    pub fn with_defaults(mut self) -> Self {
+        fn set<T: PartialEq + Default>(field: &mut T, value: T) {
+            if *field == T::default() {
+                *field = value;
+            }
+        }
+        set(&mut self.name, "default".to_owned());
+        self.orchestration.task_history_retention_limit.get_or_insert(5);
+        set(&mut self.raft.snapshot_interval, 10_000);
+        self.raft.keep_old_snapshots.get_or_insert(0);
+        set(&mut self.raft.log_entries_for_slow_followers, 500);
+        set(&mut self.raft.election_tick, 10);
+        set(&mut self.raft.heartbeat_tick, 1);
+        set(&mut self.dispatcher.heartbeat_period, 5_000_000_000);
+        // 90 days.
+        set(&mut self.ca_config.node_cert_expiry, 90 * 24 * 3_600_000_000_000);
+        self
+    }
+}
+
 /// Orchestrator settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

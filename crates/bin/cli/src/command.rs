@@ -6,6 +6,8 @@ pub mod backup;
 pub mod build;
 pub mod builder;
 pub mod buildx;
+pub mod catalog;
+pub mod cluster;
 pub mod cluster_data;
 pub mod completion;
 pub mod compose;
@@ -16,6 +18,7 @@ pub mod deploy;
 pub mod doctor;
 pub mod each;
 pub mod fault;
+pub mod git;
 pub mod image;
 pub mod ingress;
 pub mod inspect;
@@ -137,6 +140,9 @@ pub enum Command {
     /// Manage the cluster
     #[command(subcommand)]
     Swarm(swarm::Swarm),
+    /// Upgrade or reboot all nodes, one at a time
+    #[command(subcommand)]
+    Cluster(cluster::Cluster),
     /// Manage cluster nodes
     #[command(subcommand)]
     Node(node::Node),
@@ -185,6 +191,12 @@ pub enum Command {
     /// Create databases and message brokers from templates
     #[command(subcommand)]
     Addon(addon::Addon),
+    /// Install applications from templates
+    #[command(subcommand)]
+    Catalog(catalog::Catalog),
+    /// Deploy each new commit of a Git repository
+    #[command(subcommand)]
+    Git(git::Git),
     /// Manage the members of stateful services
     #[command(subcommand)]
     Member(member::Member),
@@ -315,6 +327,7 @@ impl Command {
             Command::Volume(command) => command.run(context).await,
             Command::System(command) => command.run(context).await,
             Command::Swarm(command) => command.run(context).await,
+            Command::Cluster(command) => command.run(context).await,
             Command::Node(command) => command.run(context).await,
             Command::Ingress(command) => command.run(context).await,
             Command::QosClass(command) => command.run(context).await,
@@ -330,6 +343,8 @@ impl Command {
             Command::Fault(command) => command.run(context).await,
             Command::Job(command) => command.run(context).await,
             Command::Addon(command) => command.run(context).await,
+            Command::Catalog(command) => command.run(context).await,
+            Command::Git(command) => command.run(context).await,
             Command::Member(command) => command.run(context).await,
             Command::Plan(command) => command.run(context).await,
             Command::Backup(command) => command.run(context).await,

@@ -13,6 +13,7 @@ mod cluster;
 mod faults;
 mod links;
 mod processes;
+mod provider;
 
 use links::Subnet;
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub use processes::hold;
+pub use provider::{ProviderCall, provide};
 
 /// Directory for playground sockets, logs and state files.
 const RUN_DIR: &str = "/run/gantry-playground";
@@ -31,6 +33,8 @@ const RUN_DIR: &str = "/run/gantry-playground";
 const DATA_DIR: &str = "/var/lib/gantry-playground";
 /// Maximum length of a playground name. It is short because the name becomes part of network interface names.
 pub const MAX_NAME_LEN: usize = 8;
+/// Maximum number of nodes, which all get an address in one /24 subnet.
+const MAX_NODES: usize = 200;
 /// Port of the registry on the first node.
 const REGISTRY_PORT: u16 = 5000;
 
@@ -82,6 +86,12 @@ pub enum Error {
          sudo"
     )]
     NotRoot,
+    /// The node pool provider was called outside a playground's node.
+    #[error("the provider playground works only in a cluster from `gantry playground up`")]
+    Outside,
+    /// The node pool provider cannot add another node.
+    #[error("the playground has no capacity for another node in this pool")]
+    NoCapacity,
     /// A playground with this name already exists.
     #[error("playground {0:?} is already running; remove it with `gantry playground down --name {0}`")]
     Exists(String),
@@ -148,7 +158,8 @@ pub struct Options {
     pub nodes: usize,
     /// The `gantry` executable.
     pub gantry: PathBuf,
-    /// Additional flags for every daemon.
+    /// Additional flags for every daemon. With `--cluster-secret-file`, the nodes form the cluster
+    /// themselves.
     pub daemon_flags: Vec<String>,
 }
 
@@ -183,6 +194,9 @@ pub struct Node {
     pub run: PathBuf,
     /// Parent cgroup of the node's containers, without a leading slash.
     pub cgroup: String,
+    /// The node pool of a node that the provider has created and not deleted.
+    #[serde(default)]
+    pool: Option<String>,
     holder: processes::ProcessId,
     daemon: Option<processes::ProcessId>,
 }
@@ -244,7 +258,7 @@ fn check_name(name: &str) -> Result<(), Error> {
 
 fn check(options: &Options) -> Result<(), Error> {
     check_name(&options.name)?;
-    if (1..=200).contains(&options.nodes) { Ok(()) } else { Err(Error::BadCount(options.nodes)) }
+    if (1..=MAX_NODES).contains(&options.nodes) { Ok(()) } else { Err(Error::BadCount(options.nodes)) }
 }
 
 fn build(options: &Options, say: &dyn Fn(&str)) -> Result<Playground, Error> {
@@ -269,7 +283,7 @@ fn build(options: &Options, say: &dyn Fn(&str)) -> Result<Playground, Error> {
     links::make_switch(&playground)?;
     drop(choosing);
     for number in 1..=options.nodes {
-        let node = playground.make_node(number)?;
+        let node = playground.make_node(number, format!("node{number}"))?;
         playground.nodes.push(node);
         playground.save()?;
         links::plug_in(&playground, number)?;
@@ -279,7 +293,8 @@ fn build(options: &Options, say: &dyn Fn(&str)) -> Result<Playground, Error> {
         let node = playground.node(number)?;
         say(&format!("{} {} unix://{}", node.hostname, node.address, node.socket.display()));
     }
-    if options.nodes > 1 {
+    if options.nodes > 1 && !options.daemon_flags.iter().any(|flag| flag.starts_with("--cluster-secret-file"))
+    {
         cluster::form(&playground, say)?;
     }
     Ok(playground)
@@ -394,9 +409,8 @@ impl Playground {
         self.node(number)?.holder.netns()
     }
 
-    fn make_node(&self, number: usize) -> Result<Node, Error> {
+    fn make_node(&self, number: usize, hostname: String) -> Result<Node, Error> {
         let run = run_dir(&self.name);
-        let hostname = format!("node{number}");
         let log = run.join(format!("{hostname}.log"));
         let place = u8::try_from(number + 10).unwrap_or(u8::MAX);
         Ok(Node {
@@ -405,9 +419,10 @@ impl Playground {
             socket: run.join(format!("{hostname}.sock")),
             data: data_dir(&self.name).join(&hostname),
             run: run.join(&hostname),
-            cgroup: format!("{}{hostname}", processes::cgroup_prefix(&self.name)),
+            cgroup: format!("{}node{number}", processes::cgroup_prefix(&self.name)),
             holder: processes::start_holder(&self.gantry, &log, Some(&hostname))?,
             daemon: None,
+            pool: None,
             log,
             hostname,
         })

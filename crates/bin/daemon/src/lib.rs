@@ -20,6 +20,7 @@
 //! - The API is served only after the engine and cluster state have been loaded.
 //! - Containers keep running when the daemon exits, unless it is PID 1 and has to stop them.
 
+mod formation;
 pub mod lock;
 mod logging;
 mod memory;

@@ -8,6 +8,7 @@ pub(crate) mod embedded_registry;
 mod features;
 mod file;
 pub(crate) mod flags;
+mod fleet;
 mod gc;
 mod http_ingress;
 mod isolation;
@@ -20,6 +21,7 @@ pub use defaults::Defaults;
 pub use embedded_registry::{EmbeddedRegistrySettings, TokenIssuer};
 pub use features::Features;
 pub use flags::{FLAG_ONLY, command};
+pub use fleet::FleetSettings;
 use gantry_gc::GcSettings;
 pub use gantry_http_server::listen::{Host, TlsFiles};
 pub use http_ingress::HttpIngressSettings;
@@ -104,6 +106,9 @@ pub enum SettingsError {
     /// The settings for DNS-01 challenges are incomplete or conflict with each other.
     #[error("invalid ACME settings: {0}")]
     AcmeDns(&'static str),
+    /// The settings for a self-forming cluster are incomplete or unsafe.
+    #[error("{0}")]
+    Fleet(&'static str),
     /// The TSIG key file is unreadable or invalid.
     #[error(transparent)]
     AcmeDnsKey(#[from] gantry_controllers::acme::dns::KeyError),
@@ -274,6 +279,8 @@ pub struct Settings {
     pub dashboard: DashboardSettings,
     /// HTTP ingress and ACME settings.
     pub http_ingress: HttpIngressSettings,
+    /// Settings for self-forming clusters, node pools, upgrades and reboots.
+    pub fleet: FleetSettings,
     /// Garbage collection policy.
     pub gc: GcSettings,
     /// Additional defaults for containers and networks.
@@ -339,6 +346,7 @@ impl Default for Settings {
             job_trace: None,
             dashboard: DashboardSettings::default(),
             http_ingress: HttpIngressSettings::default(),
+            fleet: FleetSettings::default(),
             gc: GcSettings::default(),
             default_ulimits: Vec::new(),
             defaults: Defaults::default(),
@@ -527,7 +535,7 @@ fn apply(settings: &mut Settings, tls: &mut Tls, name: &str, value: &str) -> Res
         _ if settings.isolation.apply(name, value)? => {}
         _ if settings.plugins.apply(name, value)? || settings.cri.apply(name, value)? => {}
         _ if gc::apply(&mut settings.gc, name, value)? => {}
-        _ if settings.http_ingress.apply(name, value)? => {}
+        _ if settings.http_ingress.apply(name, value)? || settings.fleet.apply(name, value)? => {}
         _ if settings.own_registry.apply(name.strip_prefix("registry-").unwrap_or(""), value)? => {}
         _ => match dockerd::otherwise(name, value) {
             Some(warning) => settings.warnings.extend(warning),
@@ -564,6 +572,7 @@ fn finish(settings: &mut Settings, tls: Tls) -> Result<(), SettingsError> {
     settings.own_registry.check()?;
     settings.http_ingress.acme_dns.check(settings.http_ingress.acme_email.as_deref())?;
     gc::check(&settings.gc)?;
+    settings.fleet.secret()?;
     settings.alert_rules.as_deref().map(rules::read).transpose()?;
     let dashboard = &settings.dashboard;
     let is_far = dashboard.listen.is_some_and(|address| !address.ip().is_loopback());

@@ -25,6 +25,7 @@ pub mod halt;
 mod nested;
 mod parts;
 
+use crate::formation::Formation;
 use crate::lock::{DataLock, LockError};
 use crate::registry::{RegistryError, RunningRegistry};
 use crate::rootless::RootlessError;
@@ -36,9 +37,11 @@ use gantry_auth::registry::RegistryAuthorizer;
 use gantry_controllers::acme::{Acme, AcmeController};
 use gantry_controllers::deployments::DeploymentController;
 use gantry_controllers::faults::FaultController;
+use gantry_controllers::fleet::{ManagerReplacementController, NodeRolloutController, RebalanceController};
+use gantry_controllers::node_pools::NodePoolController;
 use gantry_controllers::state_backup::StateBackupController;
 use gantry_controllers::update_spans::UpdateSpans;
-use gantry_dashboard::DashboardError;
+use gantry_dashboard::{DashboardError, GitController};
 use gantry_engine::Event;
 use gantry_http_server::Server;
 use gantry_http_server::listen::{self, ListenError, Listener};
@@ -330,6 +333,13 @@ async fn serve_until_shutdown(
     for task in background_tasks(settings, daemon, &stop) {
         tasks.spawn(task);
     }
+    if let Some(secret) = settings.fleet.secret()? {
+        let operation = "open TCP port 2378 and formation.json, to form a cluster";
+        let formation = Formation::open(settings, &secret, daemon.cluster.clone()).await;
+        tasks.spawn(boxed(
+            formation.map_err(|source| StartError::System { operation, source })?.run(stop.clone()),
+        ));
+    }
     let authorizer = Arc::clone(&daemon.authorizer);
     let server = Server {
         router: gantry_api_server::router(Arc::clone(daemon)),
@@ -414,9 +424,17 @@ fn background_tasks(
 fn register_controllers(settings: &Settings, daemon: &Daemon) {
     let (controllers, faults) = (daemon.cluster.controllers(), Arc::clone(&daemon.faults));
     controllers.register(DeploymentController::new);
+    let (dashboard, checkouts) = (Arc::clone(&daemon.dashboard), settings.data_root.join("checkouts"));
+    controllers.register(move |_| GitController::new(Arc::clone(&dashboard), checkouts.clone()));
     let cluster = daemon.cluster.clone();
     controllers.register(move |_| StateBackupController::new(cluster.clone()));
     controllers.register(move |_| FaultController::new(Arc::clone(&faults)));
+    let (cluster, dir) = (daemon.cluster.clone(), settings.fleet.provider_dir.clone());
+    controllers.register(move |_| NodePoolController::new(cluster.clone(), dir.clone()));
+    let (cluster, delay) = (daemon.cluster.clone(), settings.fleet.manager_replacement_delay);
+    controllers.register(move |_| NodeRolloutController::new(cluster.clone()));
+    controllers.register(|_| RebalanceController);
+    controllers.register(move |_| ManagerReplacementController(delay));
     if settings.otlp_endpoint.is_some() {
         controllers.register(|_| UpdateSpans::default());
     }

@@ -3,6 +3,8 @@
 //! - [`acme`] orders and renews TLS certificates.
 //! - [`deployments`] rolls out applications.
 //! - [`faults`] coordinates fault injection across nodes.
+//! - [`fleet`] upgrades and reboots nodes, rebalances services and replaces lost managers.
+//! - [`node_pools`] creates and deletes machines.
 //! - [`state_backup`] backs up the cluster state.
 //! - [`update_spans`] exports service updates as tracing spans.
 //!
@@ -12,5 +14,8 @@
 pub mod acme;
 pub mod deployments;
 pub mod faults;
+pub mod fleet;
+pub mod node_pools;
+mod process_group;
 pub mod state_backup;
 pub mod update_spans;

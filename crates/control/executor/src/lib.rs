@@ -46,6 +46,7 @@ mod functions;
 pub mod generic_resources;
 mod handover;
 mod hooks;
+pub mod host_actions;
 mod http_ingress;
 mod init_containers;
 mod one_off;

@@ -18,7 +18,12 @@ use gantry_model::ingress_config::IngressConfig;
 use gantry_model::volume_move::MovePhase;
 use gantry_resources::application::Application;
 use gantry_resources::backup_config::BackupConfig;
+use gantry_resources::catalog::Catalog;
 use gantry_resources::certificate::Certificate;
+use gantry_resources::git_repository::GitRepository;
+use gantry_resources::node_pool::NodePool;
+use gantry_resources::node_rollout::NodeRollout;
+use gantry_resources::rebalance::Rebalance;
 use gantry_resources::release::Release;
 use gantry_resources::reservation::Reservation;
 use gantry_resources::silence::Silence;
@@ -34,13 +39,18 @@ use serde_json::Value;
 pub static KINDS: &[Kind] = &[
     Kind::new::<Application>(),
     Kind::new::<BackupConfig>(),
+    Kind::new::<Catalog>(),
     Kind::new::<Certificate>(),
     Kind::new::<ClusterVolume>(),
     Kind::new::<FaultPolicy>(),
+    Kind::new::<GitRepository>(),
     Kind::new::<IngressConfig>(),
     Kind::new::<Window>(),
+    Kind::new::<NodePool>(),
+    Kind::new::<NodeRollout>(),
     Kind::new::<Class>(),
     Kind::new::<Quota>(),
+    Kind::new::<Rebalance>(),
     Kind::new::<Release>(),
     Kind::new::<Reservation>(),
     Kind::new::<Silence>(),
@@ -103,6 +113,60 @@ impl Admission for BackupConfig {
     fn users(state: &State, _: &str) -> Vec<String> {
         let services = state.persistent_services().filter(|it| it.spec.enables(gantry_model::backup::LABEL));
         services.map(|service| service.spec.name.clone()).collect()
+    }
+}
+
+impl Admission for Catalog {
+    fn admit(state: &State, _: Typed<'_, Self>, _: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
+        upgrade::require_current(state, "catalogs are").map(|()| Vec::new())
+    }
+}
+
+impl Admission for GitRepository {
+    fn admit(state: &State, _: Typed<'_, Self>, _: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
+        upgrade::require_current(state, "deployments from Git are").map(|()| Vec::new())
+    }
+}
+
+impl Admission for NodePool {
+    fn admit(state: &State, new: Typed<'_, Self>, old: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
+        upgrade::require_current(state, "node pools are")?;
+        let name = &new.metadata.name;
+        if old.is_some_and(|old| old.provider != new.spec.provider) {
+            return error::spec(format!(
+                "cannot change the provider of node pool {name}. Create another pool"
+            ));
+        }
+        match new.spec.schedules.iter().find_map(|it| crate::plan_spec::timetable(&it.schedule).err()) {
+            Some(error) => error::spec(format!("invalid schedule of node pool {name}: {error}")),
+            None => Ok(Vec::new()),
+        }
+    }
+}
+
+/// Admits an operation that runs once, and whose status would not fit another spec.
+fn admit_operation<R: Resource>(state: &State, old: Option<&R>) -> Result<Vec<Change>> {
+    upgrade::require_current(state, &format!("a {} is", R::NOUN))?;
+    match old {
+        Some(_) => {
+            error::spec(format!("a {} exists already, and cannot be changed. Remove it first", R::NOUN))
+        }
+        None => Ok(Vec::new()),
+    }
+}
+
+impl Admission for NodeRollout {
+    fn admit(state: &State, new: Typed<'_, Self>, old: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
+        match new.spec.nodes.iter().find(|id| state.node(id).is_none()) {
+            Some(id) => Err(ValidationError::NotFound { kind: "node", name: id.to_string() }),
+            None => admit_operation(state, old),
+        }
+    }
+}
+
+impl Admission for Rebalance {
+    fn admit(state: &State, _: Typed<'_, Self>, old: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
+        admit_operation(state, old)
     }
 }
 

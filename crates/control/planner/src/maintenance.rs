@@ -8,7 +8,7 @@
 //!
 //! The planner stores the phase on the node separately from the operator-set availability, and the stricter
 //! of the two applies. Neither overwrites the other, and a new leader needs only the windows and the current
-//! time.
+//! time. Reboots and node pools drain nodes in the same way.
 
 mod window;
 
@@ -17,9 +17,14 @@ pub use window::Window;
 use crate::draft::Draft;
 use crate::error::{self, ValidationError};
 use crate::state::State;
+use gantry_model::id::NodeId;
 use gantry_model::node::{Availability, Maintenance, Node, WindowView};
+use gantry_model::time::Time;
+use gantry_resources::node_pool::{DELETION, MachinePhase, NodePool};
+use gantry_resources::node_rollout::{NodeAction, NodeRollout, NodeStep};
 use jiff::Timestamp;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// Reconciler that applies maintenance phases to nodes. Its fields are only a cache.
 #[derive(Debug, Clone, Default)]
@@ -31,6 +36,8 @@ pub(crate) struct WindowReconciler {
     until: Option<Timestamp>,
     /// The windows currently in effect.
     open: Vec<(Window, Maintenance)>,
+    /// The nodes that a reboot or a node pool is draining.
+    drained: BTreeMap<NodeId, Maintenance>,
     /// Value of `nodes_touched` when all nodes were last found to match `open`.
     agreed: Option<u64>,
 }
@@ -45,7 +52,7 @@ impl WindowReconciler {
         // Only this reconciler puts nodes into maintenance, so node changes are irrelevant while no window is
         // open.
         let nodes = indexes.nodes_touched;
-        if !self.agreed.is_some_and(|agreed| self.open.is_empty() || agreed == nodes) {
+        if !self.agreed.is_some_and(|agreed| self.is_idle() || agreed == nodes) {
             let changed: Vec<Node> =
                 draft.state.nodes().iter().filter_map(|node| self.changed(node)).collect();
             // The plan may be rejected, so cache the result only once a pass finds nothing to change.
@@ -58,7 +65,8 @@ impl WindowReconciler {
     }
 
     fn read(&mut self, state: &State, now: Timestamp) {
-        let had_open = !std::mem::take(&mut self.open).is_empty();
+        let was_idle = self.is_idle();
+        (self.open, self.drained) = (Vec::new(), drained_nodes(state));
         (self.read, self.until) = (Some((state.indexes.resources_touched, now)), None);
         for window in windows(state) {
             let Some((phase, until)) = window.phase(now) else { continue };
@@ -68,16 +76,38 @@ impl WindowReconciler {
             }
         }
         self.open.sort_by_key(|(_, phase)| Reverse((phase.availability, phase.end, phase.window.clone())));
-        if had_open || !self.open.is_empty() {
+        if !was_idle || !self.is_idle() {
             self.agreed = None;
         }
     }
 
+    fn is_idle(&self) -> bool {
+        self.open.is_empty() && self.drained.is_empty()
+    }
+
     fn changed(&self, node: &Node) -> Option<Node> {
         let phase = self.open.iter().find(|(window, _)| window.covers(node)).map(|(_, phase)| phase);
+        let phase = self.drained.get(&node.id).or(phase);
         (phase != node.maintenance.as_deref())
             .then(|| Node { maintenance: phase.cloned().map(Box::new), ..node.clone() })
     }
+}
+
+/// Returns the nodes that are drained for a reboot or for their deletion. The end is not known in advance.
+fn drained_nodes(state: &State) -> BTreeMap<NodeId, Maintenance> {
+    let drain = |window: &str, since: Time| Maintenance {
+        window: window.to_owned(),
+        availability: Availability::Drain,
+        start: since.timestamp(),
+        end: since.timestamp(),
+    };
+    let reboots = state.resources().all::<NodeRollout>().filter(|it| it.spec.action == NodeAction::Reboot);
+    let reboots = reboots.filter_map(|it| it.status.active());
+    let reboots = reboots.filter(|it| matches!(it.step, NodeStep::Draining | NodeStep::Running));
+    let reboots = reboots.map(|it| (it.node_id.clone(), drain(NodeAction::Reboot.name(), it.since)));
+    let machines = state.resources().all::<NodePool>().flat_map(|pool| pool.status.machines.values());
+    let machines = machines.filter(|it| matches!(it.phase, MachinePhase::Draining | MachinePhase::Deleting));
+    reboots.chain(machines.map(|it| (it.node_id.clone(), drain(DELETION, it.since)))).collect()
 }
 
 /// Returns the API representation of all windows, sorted by name.

@@ -23,6 +23,7 @@ use gantry_model::task_volume::{LocalVolume, Replica};
 use gantry_model::time::Time;
 use gantry_resources::Resource as _;
 use gantry_resources::application::LABEL_STACK;
+use gantry_resources::node_pool::NodePool;
 use gantry_resources::release::Release;
 use gantry_resources::reservation::Reservation;
 use gantry_resources::volume::Volume;
@@ -464,9 +465,15 @@ fn has_recorded_data(node: &Node, name: &str, bound: &Volume) -> bool {
     !bound.id.is_empty() && data_id(node, name) == Some(bound.id.as_str())
 }
 
-/// The kinds of resources that describe where data is. A restore keeps their current values.
-pub const KEPT_KINDS: [&str; 5] =
-    [Volume::KIND, VolumeMove::KIND, VolumeStandby::KIND, ClusterVolume::KIND, Reservation::KIND];
+/// The kinds of resources that describe where data and machines are. A restore keeps their current values.
+pub const KEPT_KINDS: [&str; 6] = [
+    Volume::KIND,
+    VolumeMove::KIND,
+    VolumeStandby::KIND,
+    ClusterVolume::KIND,
+    Reservation::KIND,
+    NodePool::KIND,
+];
 
 /// Returns the changes that copy the current resources of the [`KEPT_KINDS`], and the tasks that others have
 /// to wait for, into a state restored from a backup.
@@ -487,7 +494,7 @@ pub fn keep_records(restored: &State, present: &State) -> Vec<Change> {
         present.resources().raw(&record.raw.key()).is_none()
             && volume_record(restored, &record.metadata.name).is_empty()
     });
-    let others = [VolumeStandby::KIND, ClusterVolume::KIND, Reservation::KIND];
+    let others = [VolumeStandby::KIND, ClusterVolume::KIND, Reservation::KIND, NodePool::KIND];
     let others = others.into_iter().flat_map(|kind| restored.resources().of_kind(kind).iter());
     let others = others.map(|item| item.raw.key()).filter(|key| present.resources().raw(key).is_none());
     let removals = removed.map(|record| record.raw.key()).chain(others);

@@ -95,6 +95,8 @@ pub struct NetworkConfig {
     pub isolated_netns: Option<PathBuf>,
     /// How to treat the host's own firewall.
     pub host_firewall: FirewallMode,
+    /// Whether containers are kept from the metadata services of clouds.
+    pub blocks_cloud_metadata: bool,
 }
 
 impl NetworkConfig {
@@ -128,6 +130,7 @@ impl NetworkConfig {
             forwarder: None,
             isolated_netns: None,
             host_firewall: FirewallMode::default(),
+            blocks_cloud_metadata: false,
         }
     }
 }

@@ -96,6 +96,15 @@ pub(crate) const UDP: u8 = 17;
 /// The network 127.0.0.0/8.
 const LOOPBACK_NET: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 0);
 
+/// The metadata services of most clouds, and the other ones of Alibaba Cloud, Azure, EC2 and Compute Engine.
+const CLOUD_METADATA: [IpAddr; 5] = [
+    IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254)),
+    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
+    IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
+];
+
 /// The inputs from which the nftables table is generated.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeRules {
@@ -113,6 +122,8 @@ pub struct NodeRules {
     pub bridge_filter: bool,
     /// The VXLAN UDP port, if the node's cluster uses tunnels.
     pub tunnel_port: Option<u16>,
+    /// Whether forwarded connections to the metadata services of clouds are rejected.
+    pub blocks_cloud_metadata: bool,
 }
 
 /// Selects the set name for the address family of `ip`.
@@ -603,6 +614,12 @@ fn goto(chain: &str) -> Expr {
 
 fn forward(t: &mut Transaction, rules: &NodeRules) {
     t.rule("forward", &Rule::new().jump(USER_CHAIN));
+    for address in CLOUD_METADATA.into_iter().filter(|_| rules.blocks_cloud_metadata) {
+        // Some clouds serve DNS at the same address.
+        let not_dns = Expr::Compare { register: R0, equal: false, value: 53_u16.to_be_bytes().to_vec() };
+        let rule = Rule::new().daddr(address).protocol(TCP).load_dport(R0).with(not_dns);
+        t.rule("forward", &rule.with(Expr::RejectTcp));
+    }
     t.rule("forward", &Rule::new().ct_state(state::ESTABLISHED | state::RELATED).accept());
     if let Some(mesh) = &rules.mesh {
         t.rule("forward", &Rule::new().input(&mesh.link).ct_status(STATUS_DNAT).accept());

@@ -478,6 +478,7 @@ impl Networks {
             accepted: self.host_firewall.accepted(),
             mesh,
             bridge_filter: self.host.filters_bridged_ipv6(),
+            blocks_cloud_metadata: self.config.blocks_cloud_metadata,
             tunnel_port: has_tunnels.then(|| self.overlay.vxlan_port()),
         }
     }

@@ -75,6 +75,8 @@ pub struct Daemon {
     pub monitor: Arc<Monitor>,
     /// The fault injection agent.
     pub faults: Arc<FaultAgent>,
+    /// Upgrades and reboots this node for a node rollout.
+    pub host_actions: gantry_executor::host_actions::HostActions,
     /// The garbage collector.
     pub collector: Arc<Collector>,
     /// Authentication and RBAC.

@@ -29,6 +29,7 @@ async fn trace(route: MatchedPath, request: Request, next: Next) -> Response {
 mod fields;
 mod gc;
 mod history;
+mod host_actions;
 mod hosts;
 mod images;
 mod ingress_config;
@@ -96,6 +97,7 @@ fn table() -> Routes {
         .merge(system::routes())
         .merge(containers::routes())
         .merge(exec::routes())
+        .merge(host_actions::routes())
         .merge(images::routes())
         .merge(build::routes())
         .merge(applications::routes())

@@ -131,11 +131,14 @@ const TABLE: &[(&str, Requirement)] = &[
     ("POST /gantry/tasks/{id}/move", On(Operate, ResourceParam::Task)),
     // Read-only. The handler checks the permissions that each real write would need.
     ("POST /gantry/applications/{name}/check /gantry/applications/{name}/lock", Any(Read, Kind::Service)),
+    // An upgrade runs the scripts of the package as root.
+    ("PUT /gantry/host/package /gantry/host/actions/{id}", Everything),
     // Reveals which files and devices exist on the host.
     ("POST /gantry/tasks/check", Everything),
     // Can fetch any image from other nodes under any name.
     ("POST /gantry/tasks/images", Everything),
     ("POST /gantry/settled", Any(Read, Kind::Service)),
+    ("GET /gantry/applications/{name}/releases/{number}/files", Any(Read, Kind::Service)),
     ("GET /gantry/applications/{name} /gantry/applications/{name}/secret-key", Any(Read, Kind::Service)),
     (
         "POST /gantry/applications/{name}/deploy /gantry/applications/{name}/cancel",
@@ -194,7 +197,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ),
     (
         "GET /metrics /system/df /gantry/alerts /gantry/status /gantry/history /gantry/connections \
-         /gantry/gc",
+         /gantry/history/routes /gantry/gc",
         All(Read, Kind::System),
     ),
     ("GET /gantry/volumes", All(Read, Kind::System)),

@@ -139,6 +139,8 @@ pub fn require_for_resource(
     // Resources that represent services belong to a team. All others affect the whole cluster.
     match kind.rbac {
         Kind::Service => principal.require(&application_resource(principal, verb, metadata).operation(verb)),
+        // The cluster cannot be created or deleted, so every write counts as an update.
+        Kind::Swarm if verb != Verb::Read => principal.require(&Operation::on_all(Verb::Update, Kind::Swarm)),
         other => principal.require(&Operation::on_all(verb, other)),
     }
 }

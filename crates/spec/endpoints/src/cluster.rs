@@ -2,8 +2,22 @@
 
 use crate::content::{Bytes, Empty, Json, Text};
 use gantry_model::store::{Recovery, RepairRequest, StoreInfo, StoreSpec};
+use gantry_resources::node_rollout::{ActionState, NodeAction};
 
 endpoints! {
+    /// Stores a package on this node, for a node rollout that upgrades it.
+    UploadPackage: PUT "/gantry/host/package" {
+        /// The SHA-256 digest of the package, as `sha256:HEX`.
+        digest: String,
+    } upload(Bytes) -> 204 Empty;
+
+    /// Upgrades or reboots this node at once, and returns the state of that action. The leader calls this for
+    /// a node rollout. Repeating the request with the same ID only returns the state.
+    RunHostAction: PUT "/gantry/host/actions/{id}" {
+        /// The ID of the rollout.
+        id: String,
+    } body(Option<NodeAction>) -> 200 Json<ActionState>;
+
     /// Returns the cluster store's location and each manager's replication status.
     InspectStore: GET "/gantry/store" {} -> 200 Json<StoreInfo>;
 

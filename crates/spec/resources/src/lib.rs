@@ -24,11 +24,16 @@
 
 pub mod application;
 pub mod backup_config;
+pub mod catalog;
 pub mod certificate;
 mod cluster_volume;
 pub mod constraint;
+pub mod git_repository;
 pub mod ingress_config;
+pub mod node_pool;
+pub mod node_rollout;
 mod raw;
+pub mod rebalance;
 pub mod release;
 pub mod reservation;
 mod resource;

@@ -1,7 +1,9 @@
 //! `gantry node …`
 
+pub mod add;
 pub mod inspect;
 pub mod list;
+pub mod pool;
 pub mod ps;
 pub mod rm;
 pub mod role;
@@ -15,6 +17,8 @@ use gantry_model::node::NodeRole;
 /// Subcommands of `gantry node`.
 #[derive(Debug, Subcommand)]
 pub enum Node {
+    /// Install Gantry on machines over SSH, and join them to the cluster
+    Add(add::Arguments),
     /// Demote one or more nodes from manager in the swarm
     Demote(role::Arguments),
     /// Display detailed information on one or more nodes
@@ -22,6 +26,9 @@ pub enum Node {
     /// List nodes in the swarm
     #[command(visible_alias = "list")]
     Ls(list::Arguments),
+    /// Manage node pools, which create and delete machines
+    #[command(subcommand)]
+    Pool(Box<pool::Pool>),
     /// Promote one or more nodes to manager in the swarm
     Promote(role::Arguments),
     /// List tasks running on one or more nodes, defaults to current node
@@ -37,6 +44,8 @@ impl Node {
     /// Runs the command.
     pub async fn run(self, context: &Context) -> Result<()> {
         match self {
+            Node::Add(arguments) => add::run(arguments, context).await,
+            Node::Pool(command) => command.run(context).await,
             Node::Demote(arguments) => role::run(arguments, NodeRole::Worker, context).await,
             Node::Inspect(arguments) => inspect::run(arguments, context).await,
             Node::Ls(arguments) => list::run(arguments, context).await,

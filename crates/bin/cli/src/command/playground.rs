@@ -27,6 +27,9 @@ pub enum Action {
     /// Keep a node's namespaces alive until killed (started by `up`)
     #[command(hide = true)]
     Hold,
+    /// Add and remove nodes for a node pool (started by the leader)
+    #[command(hide = true, subcommand)]
+    Provider(playground::ProviderCall),
 }
 
 /// The flag that selects a playground.
@@ -66,6 +69,10 @@ pub fn run(arguments: Arguments) -> Result<()> {
         Action::Up(arguments) => up(arguments),
         Action::Down(name) => down(&name.prefix),
         Action::Status(arguments) => status(&arguments),
+        Action::Provider(call) => {
+            playground::provide(call)?.iter().for_each(|line| table::line(line));
+            Ok(())
+        }
         Action::Hold => playground::hold(),
     }
 }

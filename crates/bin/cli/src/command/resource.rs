@@ -7,7 +7,7 @@ use crate::error::Result;
 use crate::table::{self, List, ListOptions};
 use crate::units;
 use clap::Subcommand;
-use gantry_endpoints::resources::{InspectResource, ListKinds, ListResources, RemoveResource};
+use gantry_endpoints::resources::{InspectResource, ListKinds, ListResources, PutResource, RemoveResource};
 use gantry_resources::{KindInfo, RawResource};
 use jiff::Timestamp;
 
@@ -57,6 +57,36 @@ pub async fn list(kind: &str, filters: &[String], context: &Context) -> Result<V
         .client
         .call(ListResources { kind: kind.into(), filters: parse_filters(filters)?, watch: false })
         .await
+}
+
+/// Returns the spec and status of a resource, or `None` if it does not exist.
+pub async fn get<R: gantry_resources::Resource>(
+    name: &str,
+    context: &Context,
+) -> Result<Option<(R, R::Status)>> {
+    let raw = match context.client.call(InspectResource { kind: R::KIND.into(), name: name.into() }).await {
+        Err(error) if error.is_not_found() => return Ok(None),
+        found => found?,
+    };
+    let status =
+        gantry_resources::from_value::<Option<R::Status>>(&raw.status).map(Option::unwrap_or_default);
+    let parsed = R::parse(&raw.metadata, &raw.spec).and_then(|spec| Ok(Some((spec, status?))));
+    parsed.map_err(|error| crate::error::Error::Stream(format!("cannot read {} {name}: {error}", R::NOUN)))
+}
+
+/// Creates or updates a resource.
+pub async fn put<R: gantry_resources::Resource + serde::Serialize>(
+    name: &str,
+    spec: &R,
+    context: &Context,
+) -> Result<()> {
+    let (kind, body) = (R::KIND.into(), RawResource::new(R::KIND, name, spec));
+    context.client.call(PutResource { kind, name: name.into(), dry_run: false, body }).await
+}
+
+/// Removes a resource.
+pub async fn remove<R: gantry_resources::Resource>(name: &str, context: &Context) -> Result<()> {
+    context.client.call(RemoveResource { kind: R::KIND.into(), name: name.into() }).await
 }
 
 impl Resource {

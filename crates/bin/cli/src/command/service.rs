@@ -10,6 +10,7 @@ pub mod list;
 pub mod logs;
 pub mod promotion;
 pub mod ps;
+pub mod rebalance;
 pub mod resolve;
 pub mod rm;
 pub mod rollback;
@@ -44,6 +45,8 @@ pub enum Service {
     Promote(promotion::Arguments),
     /// List the tasks of one or more services
     Ps(ps::Arguments),
+    /// Spread the tasks of stateless services evenly over the nodes
+    Rebalance(rebalance::Arguments),
     /// Remove one or more services
     #[command(visible_alias = "remove")]
     Rm(rm::Arguments),
@@ -68,6 +71,7 @@ impl Service {
             Service::Ls(arguments) => list::run(arguments, context).await,
             Service::Promote(arguments) => promotion::promote(arguments, context).await,
             Service::Ps(arguments) => ps::run(arguments, context).await,
+            Service::Rebalance(arguments) => rebalance::run(arguments, context).await,
             Service::Rm(arguments) => rm::run(arguments, context).await,
             Service::Rollback(arguments) => rollback::run(arguments, context).await,
             Service::Scale(arguments) => scale::run(arguments, context).await,

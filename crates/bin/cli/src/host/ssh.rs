@@ -63,12 +63,19 @@ impl Ssh {
         })
     }
 
-    /// Returns the `ssh` arguments. `program` is the name of the client executable on the remote host.
-    pub fn arguments(&self, program: &str) -> Vec<String> {
+    /// Returns the `ssh` arguments that come before the remote command.
+    pub fn login_arguments(&self) -> Vec<String> {
         let mut words = ["-o", "ConnectTimeout=30", "-T"].map(str::to_owned).to_vec();
         words.extend(self.user.iter().flat_map(|user| ["-l".to_owned(), user.clone()]));
         words.extend(self.port.iter().flat_map(|port| ["-p".to_owned(), port.to_string()]));
-        words.extend(["--", &self.name, program].map(str::to_owned));
+        words.extend(["--", &self.name].map(str::to_owned));
+        words
+    }
+
+    /// Returns the `ssh` arguments. `program` is the name of the client executable on the remote host.
+    pub fn arguments(&self, program: &str) -> Vec<String> {
+        let mut words = self.login_arguments();
+        words.push(program.to_owned());
         words.extend(self.socket.iter().map(|path| format!("--host=unix://{path}")));
         words.extend(["system", "dial-stdio"].map(str::to_owned));
         words

@@ -28,17 +28,28 @@ pub(super) fn form(playground: &Playground, say: &dyn Fn(&str)) -> Result<(), Er
     let tokens = request(first, "read the join tokens", || Call::get("/swarm"))?["JoinTokens"].take();
     for node in &playground.nodes[1..] {
         let role = if node.number <= MANAGERS { "Manager" } else { "Worker" };
-        let join = json!({
-            "ListenAddr": format!("{}:{PORT}", node.address),
-            "AdvertiseAddr": format!("{}:{PORT}", node.address),
-            "DataPathAddr": node.address.to_string(),
-            "RemoteAddrs": [format!("{}:{PORT}", first.address)],
-            "JoinToken": tokens[role],
-        });
-        request(node, "join the cluster", || Call::post("/swarm/join").json(&join))?;
+        join(
+            node,
+            &[&format!("{}:{PORT}", first.address)],
+            tokens[role].as_str().unwrap_or_default(),
+            "active",
+        )?;
         say(&format!("{} joined as {}", node.hostname, role.to_lowercase()));
     }
     wait_until_ready(playground)
+}
+
+/// Joins a node to the cluster of `managers`.
+pub(super) fn join(node: &Node, managers: &[&str], token: &str, availability: &str) -> Result<(), Error> {
+    let join = json!({
+        "ListenAddr": format!("{}:{PORT}", node.address),
+        "AdvertiseAddr": format!("{}:{PORT}", node.address),
+        "DataPathAddr": node.address.to_string(),
+        "RemoteAddrs": managers,
+        "JoinToken": token,
+        "Availability": availability,
+    });
+    request(node, "join the cluster", || Call::post("/swarm/join").json(&join)).map(drop)
 }
 
 fn wait_until_ready(playground: &Playground) -> Result<(), Error> {

@@ -98,7 +98,7 @@ pub(super) fn start_inside(
 
 /// Moves the calling thread into the namespaces of `holder`. Call this only on a temporary thread, because
 /// the thread stays in those namespaces.
-fn enter(holder: &ProcessId) -> Result<(), Error> {
+pub(super) fn enter(holder: &ProcessId) -> Result<(), Error> {
     let open = |kind: &str| {
         let path = format!("/proc/{}/ns/{kind}", holder.pid);
         namespace::open(Path::new(&path)).map_err(failed(format!("open {path}")))
@@ -161,7 +161,8 @@ pub(super) fn spawn(program: &Path, args: &[String], log: &Path) -> Result<Proce
 /// running.
 pub(super) fn end_node(node: &Node) -> Result<(), Error> {
     let of_node = |pid: i32| {
-        pid != node.holder.pid && (shares_mounts(pid, node.holder.pid) || in_cgroup(pid, &node.cgroup))
+        pid != node.holder.pid
+            && (node.holder.is_alive() && shares_mounts(pid, node.holder.pid) || in_cgroup(pid, &node.cgroup))
     };
     end_all(of_node)
 }
@@ -218,6 +219,13 @@ fn shares_mounts(pid: i32, holder: i32) -> bool {
     of(holder).is_some_and(|inode| {
         of(pid) == Some(inode) && of(rustix::process::getpid().as_raw_nonzero().get()) != Some(inode)
     })
+}
+
+/// Returns whether this process runs on `node`.
+pub(super) fn is_current_node(node: &Node) -> bool {
+    let inode = |pid| namespace::inode(pid, Namespaces::MOUNT).ok();
+    node.holder.is_alive()
+        && inode(node.holder.pid) == inode(rustix::process::getpid().as_raw_nonzero().get())
 }
 
 fn in_cgroup(pid: i32, prefix: &str) -> bool {

@@ -54,6 +54,7 @@ pub fn command() -> Command {
         ("Kubernetes and CNI (docs/guides/kubernetes.md)", super::cri::flags()),
         ("HTTP ingress (docs/guides/http-ingress.md)", http_ingress()),
         ("Cluster", cluster()),
+        ("Fleet (docs/guides/self-forming-clusters.md)", super::fleet::flags()),
         ("systemd (docs/getting-started/installation.md)", systemd()),
         ("Logging", logging()),
     ];

@@ -128,6 +128,7 @@ pub(super) fn network_config(settings: &Settings) -> Result<NetworkConfig, Start
     let mut config =
         NetworkConfig::new(settings.data_root.join("network"), settings.run_root.join("network"));
     config.node_address = settings.default_addr;
+    config.blocks_cloud_metadata = !settings.fleet.allows_cloud_metadata();
     let (defaults, bridge) = (&settings.defaults, &mut config.default_bridge);
     bridge.is_off = defaults.bridge_is_off;
     bridge.ipv6 = defaults.bridge_ipv6;

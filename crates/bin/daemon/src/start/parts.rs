@@ -77,6 +77,12 @@ pub(super) async fn open(
         registry,
         monitor,
         faults,
+        host_actions: gantry_executor::host_actions::HostActions::new(
+            &settings.data_root,
+            &settings.run_root,
+            settings.fleet.commands.clone(),
+            settings.delegated_cgroup.is_some(),
+        ),
         collector,
         authorizer,
         dashboard,

@@ -15,6 +15,7 @@ use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::Availability;
 use gantry_model::service::Service;
 use gantry_model::task::{PendingCause, Task, TaskState};
+use gantry_resources::rebalance::{self, Rebalance};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -289,7 +290,7 @@ fn task_fitness(draft: &mut Draft<'_>, task: &Task, constraints: &Constraints) -
 
 /// If a running task's node recovered before the replacement task started, returns the index of the running
 /// task, which no longer needs replacing. The first plan after the recovery detects this case, so the
-/// replacement is never scheduled alongside the old task.
+/// replacement is never scheduled alongside the old task. A replacement that a rebalance has made stays.
 fn regained(
     draft: &mut Draft<'_>,
     service: &Service,
@@ -298,7 +299,9 @@ fn regained(
 ) -> Option<usize> {
     let (replacement, earlier) = slot.tasks.split_last()?;
     let place = earlier.iter().rposition(|task| wanted(task) && task.status.state == TaskState::Running)?;
+    let moving = draft.state.resources().get::<Rebalance>(rebalance::NAME);
     let stays = replacement.status.state < TaskState::Running
+        && moving.and_then(|it| it.status.current.as_ref()).is_none_or(|it| it.new != replacement.id)
         && update::is_as_wanted(draft, service, &earlier[place])
         && task_fitness(draft, &earlier[place], constraints) == Fitness::Fit;
     stays.then_some(place)

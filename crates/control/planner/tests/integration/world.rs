@@ -12,6 +12,7 @@ use gantry_planner::{
     AffectedNodes, Assigner, Assignment, Change, ClusterNetwork, ClusterRecord, Ids, Object, ObjectRef,
     Planner, Revision, State, edit, init, validate,
 };
+use gantry_resources::rebalance::{self, Rebalance};
 use gantry_resources::volume_move::VolumeMove;
 use jiff::{SignedDuration, Timestamp};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -262,10 +263,14 @@ impl World {
             // A node that came back still runs replaced containers until its agent learns about it.
             let replaced = task.desired_state > TaskState::Complete;
             let takes_state = task.spec.handover.state.is_some();
+            let rebalance = self.state.resources().get::<Rebalance>(rebalance::NAME);
+            let is_moving =
+                rebalance.and_then(|it| it.status.current.as_ref()).is_some_and(|it| it.new == task.id);
             start_first
+                || is_moving
                 || takes_state
                 || replaced
-                || node.is_none_or(|node| node.spec.availability == Availability::Drain)
+                || node.is_none_or(|node| node.availability() == Availability::Drain)
         })
     }
 

@@ -9,7 +9,7 @@ use gantry_auth::resource::sees_task;
 use gantry_auth::{Principal, forwarded_identity};
 use gantry_endpoints::cluster::ConnectToNode;
 use gantry_http_server::{ApiError, Hijack, Json, Reply, RequestContext, stream};
-use gantry_model::node::{Availability, Node, NodeSpec};
+use gantry_model::node::{Availability, MANAGER_ELIGIBLE_LABEL, Node, NodeSpec};
 use gantry_model::task::Task;
 use gantry_rbac::{Kind, Operation, Verb};
 use http::StatusCode;
@@ -109,7 +109,8 @@ async fn update(
             update
         })?;
         // A role change needs more permissions, because managers can read all secrets.
-        if spec.role != old.spec.role {
+        let eligibility = |spec: &NodeSpec| spec.labels.get(MANAGER_ELIGIBLE_LABEL).cloned();
+        if spec.role != old.spec.role || eligibility(&spec) != eligibility(&old.spec) {
             principal.require(&Operation::on_all(Verb::Update, Kind::Swarm))?;
         }
         if old.version != version(&call)? {

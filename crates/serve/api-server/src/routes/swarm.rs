@@ -163,33 +163,13 @@ async fn init(daemon: Shared, principal: Principal, Json(body): Json<InitBody>) 
         encrypt: body.encrypt,
         force_new_cluster: body.force_new_cluster,
         auto_lock_managers: body.auto_lock_managers || body.spec.encryption_config.auto_lock_managers,
-        spec: with_defaults(body.spec),
+        spec: body.spec.with_defaults(),
         availability: availability(body.availability)?,
         reach: if body.alone { ClusterMode::SingleNode } else { ClusterMode::MultiNode },
         store: body.store,
     };
     let node = daemon.cluster.init(request).await?;
     stream::json(&node)
-}
-
-/// Fills in Docker's defaults.
-fn with_defaults(mut spec: SwarmSpec) -> SwarmSpec {
-    fn set<T: PartialEq + Default>(field: &mut T, value: T) {
-        if *field == T::default() {
-            *field = value;
-        }
-    }
-    set(&mut spec.name, "default".to_owned());
-    spec.orchestration.task_history_retention_limit.get_or_insert(5);
-    set(&mut spec.raft.snapshot_interval, 10_000);
-    spec.raft.keep_old_snapshots.get_or_insert(0);
-    set(&mut spec.raft.log_entries_for_slow_followers, 500);
-    set(&mut spec.raft.election_tick, 10);
-    set(&mut spec.raft.heartbeat_tick, 1);
-    set(&mut spec.dispatcher.heartbeat_period, 5_000_000_000);
-    // 90 days.
-    set(&mut spec.ca_config.node_cert_expiry, 90 * 24 * 3_600_000_000_000);
-    spec
 }
 
 async fn join(daemon: Shared, Json(body): Json<JoinBody>) -> Reply {

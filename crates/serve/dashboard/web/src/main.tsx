@@ -4,33 +4,45 @@ import { signal } from "@preact/signals";
 import { render, type ComponentChild } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { ask, comeBack, enter, goOnAt, HANDOVER, isIn, leave, takeOver, visit } from "./api";
+import { lazy } from "./lazy";
 import { firing, follow, here, nodes, refreshStatus, silentSince } from "./live";
 import { ApplicationPage, Applications } from "./pages/applications";
 import { Containers, ContainerPage } from "./pages/containers";
-import { Deploy } from "./pages/deploy";
 import { Events } from "./pages/events";
 import { ImagePage, Images } from "./pages/images";
-import { Ingress } from "./pages/ingress";
 import { NetworkPage, Networks } from "./pages/networks";
 import { NodePage, Nodes } from "./pages/nodes";
 import { Overview } from "./pages/overview";
 import { RegistryPage } from "./pages/registry";
 import { Resources } from "./pages/resources";
-import { SecretPage, Secrets } from "./pages/secrets";
 import { ServicePage, Services } from "./pages/services";
 import { TaskPage } from "./pages/tasks";
 import { Traffic } from "./pages/traffic";
-import { VolumePage, Volumes } from "./pages/volumes";
 import { route, to } from "./route";
 import { Command, Overlays, Page, usePolled } from "./ui";
 import { ago, quoted } from "./words";
 
+// Pages that load on demand, which keeps the first page small.
+const Access = lazy(() => import("./pages/access"));
+const Catalog = lazy(() => import("./pages/catalog"));
+const Fleet = lazy(() => import("./pages/fleet"));
+const Git = lazy(() => import("./pages/git"));
+const Deploy = lazy(() => import("./pages/deploy"));
+const Ingress = lazy(async () => ({ default: (await import("./pages/ingress")).Ingress }));
+const SecretPage = lazy(async () => ({ default: (await import("./pages/secrets")).SecretPage }));
+const Secrets = lazy(async () => ({ default: (await import("./pages/secrets")).Secrets }));
+const VolumePage = lazy(async () => ({ default: (await import("./pages/volumes")).VolumePage }));
+const Volumes = lazy(async () => ({ default: (await import("./pages/volumes")).Volumes }));
+
 const PAGES: [string, string, () => ComponentChild][] = [
   ["", "Overview", () => <Overview />],
   ["applications", "Applications", () => <Applications />],
+  ["catalog", "Catalog", () => <Catalog />],
+  ["git", "Git", () => <Git />],
   ["services", "Services", () => <Services />],
   ["containers", "Containers", () => <Containers />],
   ["nodes", "Nodes", () => <Nodes />],
+  ["fleet", "Fleet", () => <Fleet />],
   ["traffic", "Traffic", () => <Traffic />],
   ["ingress", "Ingress", () => <Ingress />],
   ["networks", "Networks", () => <Networks />],
@@ -38,6 +50,7 @@ const PAGES: [string, string, () => ComponentChild][] = [
   ["images", "Images", () => <Images />],
   ["secrets", "Secrets", () => <Secrets />],
   ["resources", "Resources", () => <Resources />],
+  ["access", "Access", () => <Access />],
   ["events", "Events", () => <Events />],
 ];
 

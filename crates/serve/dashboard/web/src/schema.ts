@@ -4,6 +4,7 @@
 export const PATHS = {
   ListAlerts: "/gantry/alerts",
   InspectApplication: "/gantry/applications/{name}",
+  GetReleaseFiles: "/gantry/applications/{name}/releases/{number}/files",
   GetSecretKey: "/gantry/applications/{name}/secret-key",
   PullArtifact: "/gantry/artifacts",
   ReadAuditLog: "/gantry/audit",
@@ -20,6 +21,7 @@ export const PATHS = {
   ListGroups: "/gantry/groups",
   InspectGroup: "/gantry/groups/{name}",
   GetUsageHistory: "/gantry/history",
+  ListRouteHistory: "/gantry/history/routes",
   ListRoutes: "/gantry/hosts",
   ListDistributedImages: "/gantry/images",
   ListInjections: "/gantry/injections",
@@ -45,20 +47,30 @@ export const PATHS = {
   InspectApplicationResource: "/gantry/resources/application/{name}",
   ListBackupConfigResources: "/gantry/resources/backup-config",
   InspectBackupConfigResource: "/gantry/resources/backup-config/{name}",
+  ListCatalogResources: "/gantry/resources/catalog",
+  InspectCatalogResource: "/gantry/resources/catalog/{name}",
   ListCertificateResources: "/gantry/resources/certificate",
   InspectCertificateResource: "/gantry/resources/certificate/{name}",
   ListClusterVolumeResources: "/gantry/resources/cluster-volume",
   InspectClusterVolumeResource: "/gantry/resources/cluster-volume/{name}",
   ListFaultResources: "/gantry/resources/fault",
   InspectFaultResource: "/gantry/resources/fault/{name}",
+  ListGitRepositoryResources: "/gantry/resources/git-repository",
+  InspectGitRepositoryResource: "/gantry/resources/git-repository/{name}",
   ListIngressConfigResources: "/gantry/resources/ingress-config",
   InspectIngressConfigResource: "/gantry/resources/ingress-config/{name}",
   ListMaintenanceWindowResources: "/gantry/resources/maintenance-window",
   InspectMaintenanceWindowResource: "/gantry/resources/maintenance-window/{name}",
+  ListNodePoolResources: "/gantry/resources/node-pool",
+  InspectNodePoolResource: "/gantry/resources/node-pool/{name}",
+  ListNodeRolloutResources: "/gantry/resources/node-rollout",
+  InspectNodeRolloutResource: "/gantry/resources/node-rollout/{name}",
   ListQosClassResources: "/gantry/resources/qos-class",
   InspectQosClassResource: "/gantry/resources/qos-class/{name}",
   ListQuotaResources: "/gantry/resources/quota",
   InspectQuotaResource: "/gantry/resources/quota/{name}",
+  ListRebalanceResources: "/gantry/resources/rebalance",
+  InspectRebalanceResource: "/gantry/resources/rebalance/{name}",
   ListReleaseResources: "/gantry/resources/release",
   InspectReleaseResource: "/gantry/resources/release/{name}",
   ListReservationResources: "/gantry/resources/reservation",
@@ -95,6 +107,7 @@ export const PATHS = {
 export interface Operations {
   ListAlerts: { parameters: {  }; response: Array<Alert> };
   InspectApplication: { parameters: { name: string; }; response: ApplicationStatus };
+  GetReleaseFiles: { parameters: { name: string; number: string; }; response: ReleaseFiles };
   GetSecretKey: { parameters: { name: string; }; response: SecretKey };
   PullArtifact: { parameters: { name: string; }; response: Artifact };
   ReadAuditLog: { parameters: { since?: string; until?: string; limit?: number; filters?: string; local?: boolean; }; response: AuditPage };
@@ -111,6 +124,7 @@ export interface Operations {
   ListGroups: { parameters: {  }; response: Array<GroupView> };
   InspectGroup: { parameters: { name: string; }; response: GroupView };
   GetUsageHistory: { parameters: { span?: string; container?: string; service?: string; volume?: string; }; response: Charts };
+  ListRouteHistory: { parameters: { span?: string; service?: Array<string>; }; response: Array<RouteHistory> };
   ListRoutes: { parameters: {  }; response: Array<IngressRoute> };
   ListDistributedImages: { parameters: { application?: string; }; response: Array<DistributedImage> };
   ListInjections: { parameters: {  }; response: ActiveInjections };
@@ -136,20 +150,30 @@ export interface Operations {
   InspectApplicationResource: { parameters: { name: string; }; response: ApplicationResource };
   ListBackupConfigResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<BackupConfigResource> };
   InspectBackupConfigResource: { parameters: { name: string; }; response: BackupConfigResource };
+  ListCatalogResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<CatalogResource> };
+  InspectCatalogResource: { parameters: { name: string; }; response: CatalogResource };
   ListCertificateResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<CertificateResource> };
   InspectCertificateResource: { parameters: { name: string; }; response: CertificateResource };
   ListClusterVolumeResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ClusterVolumeResource> };
   InspectClusterVolumeResource: { parameters: { name: string; }; response: ClusterVolumeResource };
   ListFaultResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<FaultResource> };
   InspectFaultResource: { parameters: { name: string; }; response: FaultResource };
+  ListGitRepositoryResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<GitRepositoryResource> };
+  InspectGitRepositoryResource: { parameters: { name: string; }; response: GitRepositoryResource };
   ListIngressConfigResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<IngressConfigResource> };
   InspectIngressConfigResource: { parameters: { name: string; }; response: IngressConfigResource };
   ListMaintenanceWindowResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<MaintenanceWindowResource> };
   InspectMaintenanceWindowResource: { parameters: { name: string; }; response: MaintenanceWindowResource };
+  ListNodePoolResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<NodePoolResource> };
+  InspectNodePoolResource: { parameters: { name: string; }; response: NodePoolResource };
+  ListNodeRolloutResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<NodeRolloutResource> };
+  InspectNodeRolloutResource: { parameters: { name: string; }; response: NodeRolloutResource };
   ListQosClassResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<QosClassResource> };
   InspectQosClassResource: { parameters: { name: string; }; response: QosClassResource };
   ListQuotaResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<QuotaResource> };
   InspectQuotaResource: { parameters: { name: string; }; response: QuotaResource };
+  ListRebalanceResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<RebalanceResource> };
+  InspectRebalanceResource: { parameters: { name: string; }; response: RebalanceResource };
   ListReleaseResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ReleaseResource> };
   InspectReleaseResource: { parameters: { name: string; }; response: ReleaseResource };
   ListReservationResources: { parameters: { filters?: string; watch?: boolean; }; response: Array<ReservationResource> };
@@ -212,6 +236,8 @@ export type BlobUsage = { Blobs: number; Size: number; };
 export type BoundVolume = { Name: string; NodeID: string; Services: Array<string>; WaitingReason: string; };
 export type BuilderInfo = { Platforms: Array<string>; Version: string; };
 export type CapacityRangeInput = { LimitBytes?: number; RequiredBytes?: number; };
+export type CatalogInput = { Source: string; Templates: Record<string, string>; };
+export type CatalogResource = { Kind: "catalog"; Metadata: Metadata; Spec: CatalogInput; Status: null; };
 export type Cause = "schedule" | "dependency" | "request";
 export type CertificateInput = { HasDnsProvider?: boolean; Server: string; };
 export type CertificateResource = { Kind: "certificate"; Metadata: Metadata; Spec: CertificateInput; Status: CertificateStatus | null; };
@@ -224,6 +250,8 @@ export type ClusterVolumeResource = { Kind: "cluster-volume"; Metadata: Metadata
 export type ClusterVolumeSpecInput = { AccessMode?: VolumeAccessModeInput; AccessibilityRequirements?: TopologyRequirementInput; Availability?: VolumeAvailabilityInput; CapacityRange?: CapacityRangeInput; Group?: string; Secrets?: Array<VolumeSecretInput>; };
 export type ClusterVolumeStatus = { Failure?: CsiFailure | null; Info?: CsiVolume | null; IsAbandoned?: boolean; Publications?: Array<VolumePublication>; StaleMounts?: Array<string>; };
 export type ComponentInput = { DependsOn?: Record<string, DependencyInput>; Recreate?: RecreateInput; Spec?: ServiceSpecInput; Write?: WriteInput; };
+export type ComposeFile = { Secrets: Record<string, string>; Text: string; Variables: Record<string, string>; };
+export type ComposeFileInput = { Secrets?: Record<string, string>; Text?: string; Variables?: Record<string, string>; };
 export type Condition = "success" | "failure" | "always";
 export type ConditionInput = "started" | "healthy" | "completed";
 export type ConfigReference = { ConfigID: string; ConfigName: string; File?: FileTarget | null; Runtime?: Empty | null; };
@@ -279,6 +307,12 @@ export type GcEntry = { Fate: GcDecision; ID: string; Kind: string; LastUsed: st
 export type GcReport = { DiskSize: number; DiskUsed: number; Enabled: boolean; High: number; Low: number; Things: Array<GcEntry>; };
 export type GenericResource = { DiscreteResourceSpec?: DiscreteResource | null; NamedResourceSpec?: NamedResource | null; };
 export type GenericResourceInput = { DiscreteResourceSpec?: DiscreteResourceInput | null; NamedResourceSpec?: NamedResourceInput | null; };
+export type GitEnvironment = { Application: string; Commit: string; DeployedCommit: string; IsReported: boolean; Log: string; Ref: string; State: GitEnvironmentState; UpdatedAt: string | null; };
+export type GitEnvironmentState = "pending" | "deploying" | "deployed" | "failed" | "inactive";
+export type GitProviderInput = "github" | "gitlab" | "gitea";
+export type GitRepositoryInput = { Branch?: string; Directory?: string; ForceUpdate?: number; PollSeconds?: number; Previews?: PreviewsInput; Provider?: GitProviderInput | null; TokenSecret?: string; URL?: string; User?: string; WebhookSecret?: string; };
+export type GitRepositoryResource = { Kind: "git-repository"; Metadata: Metadata; Spec: GitRepositoryInput; Status: GitStatus | null; };
+export type GitStatus = { Environments: Array<GitEnvironment>; Error: string; ObservedBranches: string; ObservedSpec: string; Webhooks: number; };
 export type Grant = string;
 export type GroupView = { Claims: Array<string>; CreatedAt?: string | null; Grants: Array<Grant>; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
 export type Handover = { Sockets?: Array<ListeningSocket>; State?: Transfer | null; };
@@ -299,7 +333,7 @@ export type ImageOptions = { Subpath?: string; };
 export type ImageOptionsInput = { Subpath?: string; };
 export type IngressConfigInput = { ExposedByDefault?: boolean; HTTP?: EntryPointConfigInput; HTTPS?: EntryPointConfigInput; HTTPSRedirect?: HttpsRedirectInput; Middlewares?: Record<string, Record<string, string>>; ServersTransports?: Record<string, ServersTransportInput>; };
 export type IngressConfigResource = { Kind: "ingress-config"; Metadata: Metadata; Spec: IngressConfigInput; Status: null; };
-export type IngressRoute = { CertificateUntil?: number | null; Port: number; Route: string; Service: string; Tasks: number; Trouble: string; };
+export type IngressRoute = { CertificateUntil?: number | null; Port: number; Route: string; Service: string; Tasks: number; Trouble: string; URLs: Array<string>; };
 export type InitContainer = { Command?: Array<string>; Env?: Array<string>; Image?: string; PerReplica?: boolean; Privileged?: boolean; User?: string; WorkingDir?: string; };
 export type InitContainerInput = { Command?: Array<string>; Env?: Array<string>; Image?: string; PerReplica?: boolean; Privileged?: boolean; User?: string; WorkingDir?: string; };
 export type Injection = { EndsAt: string; Fault: string; Name: string; Node: string; Peers: Array<Subnet> | null; Round: number; Settings: FaultSettings; Victim: Victim; };
@@ -317,6 +351,9 @@ export type ListeningSocket = { Name: string; Port: Port; };
 export type ListeningSocketInput = { Name: string; Port: PortInput; };
 export type LogDriver = { Name: string; Options?: Record<string, string>; };
 export type LogDriverInput = { Name?: string; Options?: Record<string, string>; };
+export type Machine = { IdleSince: string | null; Message: string; NodeID: string; Phase: MachinePhase; Since: string; UnhealthySince: string | null; };
+export type MachinePhase = "creating" | "running" | "draining" | "deleting" | "unknown";
+export type MachineTemplate = { Devices: Array<string>; EngineLabels: Record<string, string>; Options: Record<string, string>; Platform: unknown; Resources: unknown; };
 export type Maintenance = { Availability: Availability; End: string; Start: string; Window: string; };
 export type MaintenanceWindowResource = { Kind: "maintenance-window"; Metadata: Metadata; Spec: Record<string, string>; Status: null; };
 export type ManagerInfo = { Addr: string; Error: string; Hostname: string; Index: number; Leader: boolean; NodeID: string; };
@@ -339,10 +376,20 @@ export type NetworkAttachmentSpec = { ContainerID: string; Names?: Array<string>
 export type NetworkAttachmentSpecInput = { ContainerID?: string; Names?: Array<string>; };
 export type NetworkQos = { Inward: Bandwidth; Outward: Bandwidth; Priority: Priority; };
 export type NetworkQosInput = { Inward?: BandwidthInput; Outward?: BandwidthInput; Priority?: PriorityInput; };
+export type NodeActionInput = { Type: "reboot"; } | { Package: string; Type: "upgrade"; };
 export type NodePlatform = { Architecture: string; OS: string; };
 export type NodePlatformInput = { Architecture?: string; OS?: string; };
+export type NodePoolInput = { IdleTimeoutSeconds?: number; JoinTimeoutSeconds?: number; Labels?: Record<string, string>; Max?: number; Min?: number; Options?: Record<string, string>; Priority?: number; Provider?: string; Schedules?: Array<ScheduledMinimumInput>; UnhealthyTimeoutSeconds?: number; };
+export type NodePoolResource = { Kind: "node-pool"; Metadata: Metadata; Spec: NodePoolInput; Status: NodePoolStatus | null; };
+export type NodePoolStatus = { BackoffUntil: string | null; CreateError: string; LastNumber: number; ListError: string; Machines: Record<string, Machine>; Template: MachineTemplate | null; };
+export type NodeProgress = { NodeID: string; Services: Record<string, number>; Since: string; Step: NodeStep; };
+export type NodeRolloutInput = { Action: NodeActionInput; Nodes: Array<string>; TimeoutSeconds: number; };
+export type NodeRolloutResource = { Kind: "node-rollout"; Metadata: Metadata; Spec: NodeRolloutInput; Status: NodeRolloutStatus | null; };
+export type NodeRolloutStatus = { Current: NodeProgress | null; Done: Array<string>; Message: string; State: OperationState; };
+export type NodeStep = "waiting" | "draining" | "running" | "recovering";
 export type OciBundle = { Config: Record<string, unknown>; Id: string; Warnings: Array<string>; };
 export type OperationKind = { Run: string; } | { Job: JobStep; } | "ClearVolumes" | "Preload" | { Backup: BackupSource; } | { BackupSnapshot: string; } | { Prune: Retention; } | { CheckBackup: BackupSource; } | { Restore: BackupSource; };
+export type OperationState = "running" | "succeeded" | "failed";
 export type Origin = { Claims: Array<string>; Provider: string; Subject: string; };
 export type OverallStatus = "ok" | "warning" | "critical" | "unknown";
 export type Overlap = "allow" | "skip" | "queue" | "replace";
@@ -361,6 +408,7 @@ export type PortConfig = { GantryHostIP?: string | ""; GantryLastPort?: number |
 export type PortConfigInput = { GantryHostIP?: string | ""; GantryLastPort?: number | null; Name?: string; Protocol?: TransportInput; PublishMode?: PublishModeInput; PublishedPort?: number; TargetPort?: number; };
 export type PortInput = string;
 export type PortMovesInput = { Acquire?: Record<string, Array<PortConfigInput>>; Ports?: Array<PortConfigInput>; Release?: Record<string, Array<PortConfigInput>>; };
+export type PreviewsInput = { Branches?: string; Domain?: string; Forks?: boolean; Max?: number; TTLSeconds?: number; };
 export type Priority = "high" | "normal" | "low";
 export type PriorityInput = "high" | "normal" | "low";
 export type Privileges = { AppArmor?: AppArmor | null; CredentialSpec?: CredentialSpec | null; NoNewPrivileges: boolean; SELinuxContext?: SelinuxContext | null; Seccomp?: SeccompFilter | null; };
@@ -380,9 +428,14 @@ export type QosClassResource = { Kind: "qos-class"; Metadata: Metadata; Spec: Re
 export type QosClassSpec = { IsBuiltIn: boolean; Name: string; Services: Array<string>; Settings: Record<string, string>; };
 export type QuotaResource = { Kind: "quota"; Metadata: Metadata; Spec: Record<string, string>; Status: null; };
 export type QuotaStatus = { Asked: { MemoryBytes: number; NanoCPUs: number; Services: number; StorageBytes: number; }; HasQuota: boolean; Limits: { MemoryBytes: number | null; NanoCPUs: number | null; Services: number | null; StorageBytes: number | null; }; Name: string; Settings: Record<string, string>; Share: number; Unbounded: Array<string>; Used: { MemoryBytes: number; NanoCPUs: number; Services: number; StorageBytes: number; }; Waiting: number; Weight: number; };
+export type RebalanceInput = { Services: Array<string>; TimeoutSeconds: number; };
+export type RebalanceResource = { Kind: "rebalance"; Metadata: Metadata; Spec: RebalanceInput; Status: RebalanceStatus | null; };
+export type RebalanceStatus = { Current: TaskMove | null; Message: string; Moved: number; ServicesDone: number; Skipped: Record<string, string>; Slots: Array<number>; State: OperationState; };
 export type RecreateInput = "if_needed" | "always" | "never";
 export type RegistryInfo = { Address: string | null; Blobs: number; Directory: string; Repositories: Array<Repository>; Size: number; Waste: BlobUsage; };
-export type ReleaseInput = { Dependencies?: Record<string, Record<string, DependencyInput>>; Number?: number; Services?: Record<string, ServiceSpecInput>; Source?: string; User?: string; };
+export type ReleaseFiles = { BuildLog: string; Compose: ComposeFile | null; };
+export type ReleaseFilesInput = { BuildLog?: string; Compose?: ComposeFileInput | null; };
+export type ReleaseInput = { Dependencies?: Record<string, Record<string, DependencyInput>>; Files?: ReleaseFilesInput; Number?: number; Services?: Record<string, ServiceSpecInput>; Source?: string; User?: string; };
 export type ReleaseResource = { Kind: "release"; Metadata: Metadata; Spec: ReleaseInput; Status: ReleaseStatus | null; };
 export type ReleaseState = "running" | "staged" | "succeeded" | "failed" | "cancelled" | "aborted";
 export type ReleaseStatus = { Reason: string; StagedServices: Array<string>; State: ReleaseState; };
@@ -405,9 +458,11 @@ export type RestartCondition = "none" | "on-failure" | "any";
 export type RestartConditionInput = "none" | "on-failure" | "any";
 export type Retention = Record<string, number>;
 export type RoleView = { CreatedAt?: string | null; Description: string; Grants: Array<Grant>; HasPassword?: boolean | null; Members?: Array<string> | null; Name: string; Path?: string | null; Version: number; };
+export type RouteHistory = { ClientErrors: Array<number>; Requests: Array<number>; Route: string; Seconds: Array<number>; ServerErrors: Array<number>; Service: string; Times: Array<number>; };
 export type Run = { Cause: Cause; Due: string; EndedAt: string | null; ID: RunId; Job: string; JobID: string; Needs?: Array<UpstreamRun>; Number: number; Origin: RunId | null; ReadyAt: string; Reason: string; Shards: Array<Shard>; StartedAt: string | null; State: RunState; Tasks: number; Untold?: boolean; Version: Version; };
 export type RunId = string;
 export type RunState = "blocked" | "waiting" | "running" | "stopping" | "succeeded" | "failed" | "stopped" | "skipped" | "missed";
+export type ScheduledMinimumInput = { DurationSeconds: number; Min: number; Schedule: string; };
 export type SchedulerTask = { ExitCode: number | null; Job: string; Name: string; NodeID: string; Reason: string; State: SchedulerTaskState; };
 export type SchedulerTaskState = "pending" | "starting" | "running" | "finished" | "failed" | "killed" | "lost";
 export type SeccompFilter = { Mode?: string; Profile?: string; };
@@ -437,6 +492,7 @@ export type StoreInfo = { Generation: number; Managers: Array<ManagerInfo>; Pref
 export type Subnet = string;
 export type SubnetInput = string;
 export type Target = { Replicas: number; SpecVersion: number; };
+export type TaskMove = { New: string; Old: string; Since: string; };
 export type TaskResources = { GenericResources?: Array<GenericResource>; MemoryBytes?: number; NanoCPUs?: number; Pids?: number; };
 export type TaskResourcesInput = { GenericResources?: Array<GenericResourceInput>; MemoryBytes?: number; NanoCPUs?: number; Pids?: number; };
 export type TaskRestartPolicy = { Condition: RestartCondition | ""; Delay?: number | null; MaxAttempts?: number | null; Window?: number | null; };

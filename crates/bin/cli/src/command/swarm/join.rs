@@ -2,7 +2,7 @@
 
 use crate::client::Call;
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::json::JsonPath;
 use crate::table;
 use clap::Args;
@@ -23,7 +23,7 @@ pub struct Arguments {
     /// Listen address (format: "<ip|interface>[:port]")
     #[arg(long, default_value = "0.0.0.0:2377")]
     listen_addr: String,
-    /// Token for entry into the swarm
+    /// Token for entry into the swarm, or "-" to read it from standard input
     #[arg(long, default_value_t)]
     token: String,
     /// Address of a manager
@@ -33,8 +33,12 @@ pub struct Arguments {
 
 /// Joins this node to a cluster.
 pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
+    let token = match arguments.token.as_str() {
+        "-" => std::io::read_to_string(std::io::stdin()).map_err(Error::io("read the join token"))?,
+        _ => arguments.token,
+    };
     let body = json!({
-        "JoinToken": arguments.token,
+        "JoinToken": token,
         "ListenAddr": arguments.listen_addr,
         "AdvertiseAddr": arguments.advertise_addr,
         "DataPathAddr": arguments.data_path_addr,

@@ -20,6 +20,8 @@ use gantry_planner::usage::KEPT_KINDS;
 use gantry_planner::{Change, ClusterRecord, Object, ObjectRef, State};
 use gantry_rbac::Policy;
 use gantry_resources::Resource as _;
+use gantry_resources::node_rollout::NodeRollout;
+use gantry_resources::rebalance::Rebalance;
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::VolumeMove;
 use jiff::Timestamp;
@@ -235,14 +237,16 @@ fn apply(state: &mut State, changes: &[Change]) -> Result<()> {
 fn drop_operations(old: &mut State) -> Result<()> {
     let changes = gantry_planner::plans::reset(old);
     apply(old, &changes)?;
-    let moves = old.resources().of_kind(VolumeMove::KIND).iter();
+    let kinds = [VolumeMove::KIND, NodeRollout::KIND, Rebalance::KIND];
+    let moves = kinds.into_iter().flat_map(|kind| old.resources().of_kind(kind).iter());
     let changes: Vec<Change> =
         moves.map(|stored| Change::delete(ObjectRef::Resource(stored.raw.key()))).collect();
     apply(old, &changes)
 }
 
-/// Copies the current nodes, volume records, volume moves and cluster secrets from `present` into the
-/// restored state `old`. Without this step, a restore would readmit nodes that were removed after the backup.
+/// Copies the current nodes, node pools, volume records, volume moves and cluster secrets from `present` into
+/// the restored state `old`. Without this step, a restore would readmit nodes that were removed after the
+/// backup.
 fn keep_nodes(old: &mut State, present: &State) -> Result<()> {
     let Some(record) = present.cluster() else { return Ok(()) };
     let gone = old.nodes().iter().filter(|node| present.node(&node.id).is_none());

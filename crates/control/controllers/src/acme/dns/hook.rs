@@ -1,27 +1,15 @@
 //! The exec hook, which is called like the program of lego's `exec` provider.
 
 use super::{Action, DnsError};
+use crate::process_group::ProcessGroup;
 use gantry_resources::certificate::ChallengeRecord;
-use rustix::process::{Pid, Signal, kill_process_group};
 use std::io;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
-
-/// A hook's process group. If the hook is still running on drop, the group is killed, so that it cannot
-/// create a record after the cleanup.
-struct ProcessGroup(Child);
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        if let Some(leader) = self.0.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
-            let _already_exited = kill_process_group(leader, Signal::KILL);
-        }
-    }
-}
 
 /// Runs the hook. Its standard error is the daemon's.
 pub(super) async fn run(program: &Path, action: Action, record: &ChallengeRecord) -> Result<(), DnsError> {
@@ -36,7 +24,7 @@ pub(super) async fn run(program: &Path, action: Action, record: &ChallengeRecord
 }
 
 async fn run_within(mut command: Command, timeout: Duration) -> io::Result<()> {
-    let mut group = ProcessGroup(command.process_group(0).spawn()?);
+    let mut group = ProcessGroup::spawn(&mut command)?;
     let status = tokio::time::timeout(timeout, group.0.wait()).await??;
     if status.success() {
         return Ok(());

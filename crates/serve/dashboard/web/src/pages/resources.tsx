@@ -6,8 +6,8 @@ import { PATHS, type KindInfo, type Metadata } from "../schema";
 import { Card, List, Page, Trouble, usePolled } from "../ui";
 import { ago } from "../words";
 
-/** These kinds are shown on the application and ingress pages. */
-const SHOWN_ELSEWHERE = ["application", "release", "ingress-config"];
+/** These kinds have pages of their own. */
+const SHOWN_ELSEWHERE = ["application", "release", "ingress-config", "node-pool", "node-rollout", "rebalance", "catalog", "git-repository"];
 
 /** Formats the non-empty fields of a spec or status on one line. */
 function fields(value: object | null): string {
