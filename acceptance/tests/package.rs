@@ -3,6 +3,7 @@
 //! `GANTRY_DEB` selects a gantry.deb other than the debug build. The other two artifacts must be in the same
 //! directory.
 
+mod fleet;
 mod machine;
 mod migration;
 mod tutorials;
@@ -35,6 +36,7 @@ const HELPER_PROCS: &str = "/sys/fs/cgroup/gantry.slice/gantry-containers.servic
 pub fn register(suite: &mut Suite) {
     suite.add("package", Machine::new, &[CASES]);
     tutorials::register(suite);
+    fleet::register(suite);
 }
 
 fn install(machine: &Machine) {

@@ -108,6 +108,15 @@ impl Machine {
         self.cgroup.remove().unwrap_or_else(|e| panic!("remove the machine's cgroup: {e}"));
     }
 
+    /// Returns whether the machine has shut down by itself. [`Machine::boot`] then starts it again.
+    pub fn is_off(&self) -> bool {
+        let has_ended = |parent: &mut Child| parent.try_wait().is_ok_and(|status| status.is_some());
+        if self.parent.borrow_mut().take_if(has_ended).is_some() {
+            self.cgroup.remove().unwrap_or_else(|e| panic!("remove the machine's cgroup: {e}"));
+        }
+        self.parent.borrow().is_none()
+    }
+
     /// Returns the host PID of the machine's systemd, or `None` if it is not running.
     pub fn first_process(&self) -> Option<u32> {
         let parent = self.parent.borrow().as_ref()?.id();

@@ -2,7 +2,7 @@
 //!
 //! docs/internals/documentation.md describes the annotations of code blocks.
 
-mod site;
+pub(super) mod site;
 
 use super::machine::Machine;
 use acceptance::suite::{Case, Suite, full};

@@ -46,6 +46,12 @@ impl Site {
         server.ok(include_str!("server.sh"));
         server
     }
+
+    /// Starts `serverN` again after it has shut down.
+    pub fn power_on(&self, server: &Machine, number: u8) {
+        server.boot();
+        connect(server, &format!("server{number}"), 10 + number);
+    }
 }
 
 fn copy(source: &Path, directory: &Path) {
@@ -54,8 +60,14 @@ fn copy(source: &Path, directory: &Path) {
 
 fn boot(hostname: &str, host_number: u8) -> Machine {
     let machine = Machine::with_packages(hostname, MACHINE_PACKAGES);
+    connect(&machine, hostname, host_number);
+    machine
+}
+
+fn connect(machine: &Machine, hostname: &str, host_number: u8) {
     let pid = machine.first_process().expect("the machine is running");
-    let veth = format!("link add {hostname} up master site type veth peer name eth0 netns {pid}");
+    // The link of an earlier boot may still exist.
+    let veth = format!("link add port{pid} up master site type veth peer name eth0 netns {pid}");
     wait::stdout(Command::new("ip").args(veth.split(' ')));
     machine.write("etc/hosts", HOSTS.as_bytes());
     machine.write("etc/resolv.conf", b"nameserver 192.0.2.1\n");
@@ -65,5 +77,4 @@ fn boot(hostname: &str, host_number: u8) -> Machine {
          ip link set eth0 up
          ip route add default via 192.0.2.1"
     ));
-    machine
 }
