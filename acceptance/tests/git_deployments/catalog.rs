@@ -80,6 +80,10 @@ fn install(it: &Fixture) {
     ];
     assert!(visible.iter().all(|text| !text.contains(password)));
     assert!(cli.fails("catalog install team/greedy app").err.contains("was not installed from team/greedy"));
+
+    let planted = "secret create --label org.gantry.template=team/hello --label team=b other_password -";
+    assert_eq!(cli.with_input(planted, b"known").code, 0);
+    assert!(cli.fails("catalog install team/hello other -s GREETING=Hi").err.contains("another team"));
 }
 
 fn registry(it: &Fixture) {

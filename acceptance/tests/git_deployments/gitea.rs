@@ -128,7 +128,12 @@ fn gitea(it: &Fixture) {
         "{preview}"
     );
     assert_eq!(it.services(), "shop_web");
-    let modest = it.commit(&[("compose.yaml", super::COMPOSE_FILE)]);
+    let download = format!("{}ADD http://{}/api/healthz /got\n", super::DOCKERFILE, gitea.address);
+    let curious = it.commit(&[("compose.yaml", super::COMPOSE_FILE), ("Dockerfile", &download)]);
+    push("eve", &gitea.reader, "idea");
+    let log = it.await_state(&curious, "failed")["Log"].to_string();
+    assert!(log.contains("a pull request from a fork cannot fetch from"), "{log}");
+    let modest = it.commit(&[("Dockerfile", super::DOCKERFILE)]);
     push("eve", &gitea.reader, "idea");
     gitea.await_statuses(&modest, &["pending", "success"]);
     it.await_page(&format!("{}.preview.test", preview["Application"].as_str().expect("a name")), "fork");

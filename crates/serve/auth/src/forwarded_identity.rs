@@ -19,7 +19,7 @@ pub async fn forward_identity(
     principal: &Principal,
     stream: &mut UnixStream,
 ) -> Result<(), ApiError> {
-    if principal.identity == Identity::Root && principal.policy.entries().is_empty() {
+    if principal.identity == Identity::Root && !principal.is_fork() && principal.policy.entries().is_empty() {
         return Ok(());
     }
     let (identity, by) = (principal.identity.clone(), principal.by.to_string());

@@ -14,6 +14,9 @@ use std::sync::Arc;
 /// The maximum number of administrators to name in a denial message.
 const MAX_LISTED_ADMINS: usize = 3;
 
+/// The value of [`Principal::by`] while a pull request from a fork is deployed.
+const FORK: &str = "git fork";
+
 /// An authenticated client. Handlers receive it as an extractor.
 #[derive(Clone)]
 pub struct Principal {
@@ -55,7 +58,7 @@ impl Principal {
             })?;
         let has_all =
             |kind: &Kind| kind.verbs().iter().all(|verb| permissions.allow(&Operation::on_all(*verb, *kind)));
-        let is_unlimited = permissions.are_roots() || Kind::ALL.iter().rev().all(has_all);
+        let is_unlimited = by != FORK && (permissions.are_roots() || Kind::ALL.iter().rev().all(has_all));
         let principal = Self { identity, by: by.into(), policy, permissions, audit_event, is_unlimited };
         principal.audit_event.is_of(&principal.name(), by);
         Ok(principal)
@@ -69,6 +72,18 @@ impl Principal {
     /// Fails if the identity is no longer valid or the policy has become unavailable.
     pub fn by_now(&self, authorizer: &Authorizer) -> Result<Self, ApiError> {
         Self::new(authorizer, self.identity.clone(), &self.by, self.audit_event.clone())
+    }
+
+    /// Returns this principal for deploying a stranger's code. Its builds have their own cache and cannot
+    /// download from private addresses, even for an administrator.
+    #[must_use]
+    pub fn for_fork(&self) -> Self {
+        Self { by: FORK.into(), is_unlimited: false, ..self.clone() }
+    }
+
+    /// Returns whether this principal comes from [`Self::for_fork`].
+    pub(crate) fn is_fork(&self) -> bool {
+        *self.by == *FORK
     }
 
     /// Returns the user name, `root`, or `socket:NAME`.

@@ -121,6 +121,11 @@ pub fn sees_resource(principal: &Principal, kind: &kinds::Kind, metadata: &Metad
     }
 }
 
+/// Returns whether the principal may read the logs of a resource that stands for an application.
+pub fn sees_logs(principal: &Principal, metadata: &Metadata) -> bool {
+    principal.may(&application_resource(principal, Verb::Logs, metadata).operation(Verb::Logs))
+}
+
 /// Requires `verb` on one of Gantry's own resources, and sets it as the audit event's target.
 ///
 /// # Errors

@@ -6,7 +6,7 @@ use crate::daemon::{Daemon, Shared};
 use crate::routing::{Input, Params, Routes};
 use futures_util::{StreamExt, stream as streams};
 use gantry_auth::Principal;
-use gantry_auth::resource::{filter_release, require_for_resource, sees_resource};
+use gantry_auth::resource::{filter_release, require_for_resource, sees_logs, sees_resource};
 use gantry_cluster::ErrorKind;
 use gantry_endpoints::cluster::FinalizeUpgrade;
 use gantry_endpoints::resources::{InspectResource, ListKinds, ListResources, PutResource, RemoveResource};
@@ -61,6 +61,10 @@ fn redacted(principal: &Principal, kind: &Kind, resource: &RawResource) -> RawRe
     // Those who may update it need the values, because a write replaces the whole spec.
     if kind.name == IngressConfig::KIND && !principal.may(&Operation::on_all(Verb::Update, kind.rbac)) {
         redact_middlewares(&mut resource.spec);
+    }
+    if kind.name == GitRepository::KIND && !sees_logs(principal, &resource.metadata) {
+        let environments = resource.status.get_mut("Environments").and_then(|it| it.as_array_mut());
+        environments.into_iter().flatten().for_each(|it| it["Log"] = "You may not read the logs.\n".into());
     }
     if kind.name == Release::KIND {
         filter_release(principal, &mut resource);

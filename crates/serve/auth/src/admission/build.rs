@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub fn tenant(principal: &Principal) -> Tenant {
     let (name, entry) = match (&principal.identity, &principal.permissions.user) {
         _ if principal.is_unlimited() => return Tenant::default(),
+        _ if principal.is_fork() => (format!("fork:{}", principal.name()), None),
         (Identity::Socket(name), _) => {
             (principal.name(), principal.policy.entry::<Socket>(name).map(|it| it.0))
         }
@@ -258,6 +259,9 @@ impl BuildPolicy for AdmittedBuild {
 
     fn reach(&self, what: &str) -> Result<(), Error> {
         self.decide(|principal| {
+            if principal.is_fork() {
+                return Err(ApiError::denied(format!("a pull request from a fork cannot fetch from {what}")));
+            }
             let host = HostAdmission { authorizer: &self.authorizer, principal, labels: &self.labels };
             host.part(Kind::HostNetwork, "download").map_err(|mut refusal| {
                 refusal.message +=

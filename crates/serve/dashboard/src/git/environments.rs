@@ -95,9 +95,9 @@ pub fn observe_heads(name: &str, spec: &GitRepository, status: &mut GitStatus, h
         let is_preview = environment.application != name;
         match heads.get(&environment.reference) {
             Some(commit) if !is_preview || has_preview(spec, &environment.reference) => {
-                if environment.commit != *commit {
-                    (environment.commit, environment.state) = (commit.clone(), State::Pending);
-                }
+                let is_new = environment.commit != *commit;
+                environment.state = if is_new { State::Pending } else { environment.state };
+                environment.commit.clone_from(commit);
             }
             _ if is_preview => deactivate(environment),
             _ => {}
@@ -147,7 +147,13 @@ pub fn actions(
     let removed = previews(name, status).filter(is_over).map(|it| Action::Remove(it.application.clone()));
     let deployed = previews(name, status).filter(is_due).filter(|it| has_room || it.updated_at.is_some());
     let deploy = |it: &Environment| Action::Deploy(it.clone());
-    branch.map(deploy).chain(removed).chain(deployed.map(deploy)).collect()
+    // A preview that has never worked makes room for one that waits.
+    let is_waiting = !has_room && previews(name, status).filter(is_due).any(|it| it.updated_at.is_none());
+    let failed =
+        previews(name, status).filter(|it| it.state == State::Failed && it.deployed_commit.is_empty());
+    let evicted = failed.filter(|_| is_waiting).min_by_key(|it| it.updated_at);
+    let evicted = evicted.map(|it| Action::Remove(it.application.clone()));
+    branch.map(deploy).chain(removed).chain(evicted).chain(deployed.map(deploy)).collect()
 }
 
 #[cfg(test)]
@@ -215,6 +221,16 @@ mod tests {
         it.spec.previews.branches.clear();
         assert_eq!(it.sync(152, "main=2 f/old=2 f/a=2"), ["deploy main", "remove f/old"]);
         assert_eq!(it.status.environments.len(), 1);
+    }
+
+    #[test]
+    fn a_preview_that_has_never_worked_makes_room() {
+        let mut it = Repository::new();
+        it.sync(0, "main=1");
+        assert_eq!(it.sync(0, "main=1 f/a=1"), ["deploy f/a"]);
+        it.status.environments[1].state = State::Failed;
+        assert!(it.sync(1, "main=1 f/a=1").is_empty());
+        assert_eq!(it.sync(2, "main=1 f/a=1 f/b=1"), ["remove f/a", "deploy f/b"]);
     }
 
     #[test]

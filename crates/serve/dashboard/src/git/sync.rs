@@ -253,7 +253,8 @@ impl Sync<'_> {
     ) -> Result<()> {
         let _turn = self.site.builds.acquire().await;
         let (spec, cluster) = (remote.spec, &self.site.dashboard.cluster);
-        let jail = self.jail(principal)?;
+        let is_fork = !environment.reference.starts_with(BRANCH);
+        let jail = self.jail(&if is_fork { principal.for_fork() } else { principal.clone() })?;
         jail.create_dir(jail::TMP)?;
         let (git_dir, tree) = (tempfile::tempdir_in(&self.site.dir)?, jail.create_dir(CHECKOUT)?);
         // The reference may have moved on since it was listed.
@@ -279,7 +280,7 @@ impl Sync<'_> {
         let is_preview = name != self.name;
         command.env("GANTRY_ENVIRONMENT", if is_preview { "preview" } else { "production" });
         command.args(is_preview.then(|| format!("--preview={}", spec.previews.domain)));
-        command.args((!environment.reference.starts_with(BRANCH)).then_some("--fork"));
+        command.args(is_fork.then_some("--fork"));
         let output = cli(command.arg(format!("/{CHECKOUT}/{}", spec.directory))).await?;
 
         environment.state = EnvironmentState::Failed;

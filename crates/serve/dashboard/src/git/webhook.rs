@@ -51,7 +51,7 @@ impl Verifier {
         Some(Self { mac, proof: Proof::Standard(header("webhook-signature")?.to_owned()) })
     }
 
-    fn is_valid(self) -> bool {
+    fn verify(self) -> bool {
         let tag = self.mac.sign();
         match self.proof {
             Proof::Hex(given) => {
@@ -97,7 +97,7 @@ pub async fn receive(
         Some(())
     };
     let is_complete = tokio::time::timeout(BODY_TIMEOUT, read).await.ok().flatten().is_some();
-    if !is_complete || !verifier.is_valid() {
+    if !is_complete || !verifier.verify() {
         return Err(refused());
     }
     let counted = dashboard.cluster.update_status::<GitRepository>(&name, |_, status| {
@@ -116,7 +116,7 @@ mod tests {
         let headers = headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
         Verifier::new(secret, &headers.collect()).is_some_and(|mut verifier| {
             verifier.mac.update(body.as_bytes());
-            verifier.is_valid()
+            verifier.verify()
         })
     }
 

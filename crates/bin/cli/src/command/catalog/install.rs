@@ -2,7 +2,7 @@
 
 use super::Entry;
 use super::template::{Kind, Parameter, Template};
-use crate::client::Call;
+use crate::client::{Call, segment};
 use crate::command::addon::{self, Addon};
 use crate::command::backup::new_password;
 use crate::command::compose::releases::Origin;
@@ -79,11 +79,39 @@ pub async fn run(Arguments { set, template, name }: Arguments, context: &Context
         service.labels.insert(LABEL_TEMPLATE.to_owned(), template.clone());
         service.labels.insert(LABEL_VALUES.to_owned(), serde_json::json!(values).to_string());
     }
-    create_passwords(&entry, &name, context).await?;
+    // Otherwise the key `db_data` of the application `erp` would name the volume `data` of `erp_db`.
+    let own = |key: &str| format!("{name}_{}", key.replace('_', "-"));
+    project.volumes.iter_mut().for_each(|(key, volume)| volume.name = own(key));
+    project.networks.iter_mut().for_each(|(key, network)| network.name = own(key));
+    let created = create_passwords(&entry, &name, context).await?;
     let origin = Origin { text: format!("template {template}"), has_made_file: false };
     project.files.clear();
     project.dir.clone_from(&origin.text);
-    up::deploy_project(project, false, origin, context).await
+    let deployed = up::deploy_project(project, false, origin, context).await;
+    // After other errors, a database may already use its password.
+    if deployed.as_ref().is_err_and(|error| matches!(error.innermost(), Error::Daemon { status: 403, .. })) {
+        for name in created {
+            let _in_use = context.client.execute(Call::delete(format!("/secrets/{}", segment(&name)))).await;
+        }
+    }
+    deployed
+}
+
+/// Returns whether the caller could have created `secret`. A secret with another team's labels may have a
+/// value that this team has chosen. Only the daemon knows which labels it adds, so this creates a secret to
+/// compare.
+async fn is_own(secret: &DataSpec, template: &str, context: &Context) -> Result<bool> {
+    let labels = [(LABEL_TEMPLATE.to_owned(), template.to_owned())].into();
+    let name = format!("{}.{:.8}", secret.name, new_password()?);
+    let probe = DataSpec { name, labels, data: DataSpec::encoded(b"-"), ..DataSpec::default() };
+    if secret.labels == probe.labels || secret.labels.get(LABEL_TEMPLATE).is_none_or(|it| it != template) {
+        return Ok(secret.labels == probe.labels);
+    }
+    context.client.execute(Call::post("/secrets/create").json(&probe)).await?;
+    let path = format!("/secrets/{}", segment(&probe.name));
+    let stored = context.client.get::<Secret>(path.clone()).await;
+    context.client.execute(Call::delete(path)).await?;
+    Ok(stored?.spec.labels == secret.labels)
 }
 
 /// Returns the parameters of the application `name`. Fails if it was not installed from `template`.
@@ -102,16 +130,19 @@ async fn installed_values(template: &str, name: &str, context: &Context) -> Resu
     }
 }
 
-/// Creates the secrets that do not exist yet. Like volumes, they outlive `gantry down`.
-async fn create_passwords(entry: &Entry, application: &str, context: &Context) -> Result<()> {
+/// Creates the secrets that do not exist yet, and returns their names. Like volumes, they outlive `gantry
+/// down`.
+async fn create_passwords(entry: &Entry, application: &str, context: &Context) -> Result<Vec<String>> {
+    let mut created = Vec::new();
     let stored: Vec<Secret> = context.client.get("/secrets").await?;
     for parameter in entry.template.passwords() {
         let name = format!("{application}_{}", parameter.name);
         match stored.iter().find(|it| it.spec.name == name) {
-            Some(secret) if secret.spec.labels.get(LABEL_TEMPLATE) == Some(&entry.name) => continue,
+            Some(secret) if is_own(&secret.spec, &entry.name, context).await? => continue,
             Some(_) => {
                 return Err(Error::invalid(format!(
-                    "secret {name} already exists, and does not belong to {}. Choose another application name",
+                    "secret {name} already exists, and belongs to another team or to something other than {}. \
+                     Choose another application name",
                     entry.name
                 )));
             }
@@ -122,11 +153,12 @@ async fn create_passwords(entry: &Entry, application: &str, context: &Context) -
         let spec =
             DataSpec { name, labels, data: DataSpec::encoded(password.as_bytes()), ..DataSpec::default() };
         context.client.execute(Call::post("/secrets/create").json(&spec)).await?;
+        created.push(spec.name);
         if parameter.show {
             table::line(&format!("{} (shown only once): {password}", parameter.name));
         }
     }
-    Ok(())
+    Ok(created)
 }
 
 async fn install_addon(kind: String, name: String, values: &Variables, context: &Context) -> Result<()> {

@@ -106,6 +106,9 @@ fn separate(project: &mut Project, domain: &str) -> Result<()> {
             (build.tags, build.cache_to) = Default::default();
         }
         service.extensions.set("x-gantry", "backup", None);
+        for labels in service.deploy.iter_mut().map(|it| &mut it.labels).chain([&mut service.labels]) {
+            labels.retain(|key, _| !key.starts_with(gantry_model::backup::LABEL));
+        }
         let hosts = routes::hosts(service).into_iter().filter(|_| !domain.is_empty()).map(|route| {
             let (host, path) = route.split_at(route.find('/').unwrap_or(route.len()));
             if !hostnames.iter().any(|known| known == host) {
