@@ -35,6 +35,7 @@ pub mod node_rollout;
 mod raw;
 pub mod rebalance;
 pub mod release;
+mod release_files;
 pub mod reservation;
 mod resource;
 pub mod silence;

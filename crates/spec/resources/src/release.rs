@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use crate::release_files::{ComposeFile, ReleaseFiles};
+
 /// The maximum length of [`Release::source`], in bytes.
 pub const MAX_SOURCE_LEN: usize = 4096;
 /// The maximum size of a release's [`ComposeFile`] as JSON, in bytes.
@@ -34,35 +36,6 @@ pub struct Release {
     /// Omitted from responses. See `GET /gantry/applications/{name}/releases/{number}/files`.
     #[serde(skip_serializing_if = "ReleaseFiles::is_empty")]
     pub files: ReleaseFiles,
-}
-
-/// What a release was made from. The client supplies it, and the cluster only stores it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct ReleaseFiles {
-    /// A Compose file that reproduces the release, if the project can be written as a single file.
-    pub compose: Option<ComposeFile>,
-    /// The end of the output of the release's image builds; empty if nothing was built.
-    pub build_log: String,
-}
-
-impl ReleaseFiles {
-    /// Returns whether there is neither a Compose file nor a build log.
-    pub fn is_empty(&self) -> bool {
-        self.compose.is_none() && self.build_log.is_empty()
-    }
-}
-
-/// A Compose file that needs no other file.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct ComposeFile {
-    /// The YAML text.
-    pub text: String,
-    /// The variables for interpolation. A stored file omits those that only provide the value of a secret.
-    pub variables: BTreeMap<String, String>,
-    /// The names of the deployed secrets, by key. A secret whose variable is unset keeps this object.
-    pub secrets: BTreeMap<String, String>,
 }
 
 /// The state of a release. It follows the release's deployment, and then any blue-green or canary updates.

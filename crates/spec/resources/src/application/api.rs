@@ -1,7 +1,7 @@
 //! Request and response types for the endpoints under `/gantry/applications`.
 
 use super::{Component, SecretKey};
-use crate::release::ReleaseFiles;
+use crate::release_files::ReleaseFiles;
 use gantry_model::network::NetworkSpec;
 use gantry_model::secret::DataSpec;
 use schemars::JsonSchema;
