@@ -8,7 +8,8 @@
 //! Three rules hold across leader changes:
 //!
 //! - A machine is recorded before it is created, and its record stays until the provider has deleted it and
-//!   no longer lists it. Every record counts toward the maximum, so a pool cannot exceed it or leak a machine.
+//!   no longer lists it. Every record counts toward the maximum, so a pool cannot exceed it or leak a
+//!   machine.
 //! - A machine is requested only once, right after its record is committed.
 //! - Only [`lifecycle`] moves a node to `deleting`, and it first checks that the node has no data.
 

@@ -129,11 +129,7 @@ async fn start(
             let uploaded = context.on_node(node.id.as_str()).client.execute(call).await;
             uploaded.map_err(|error| error.about(&format!("node {}", node.description.hostname)))
         };
-        stream::iter(&nodes)
-            .map(|node| upload(node))
-            .buffer_unordered(PARALLEL_UPLOADS)
-            .try_collect::<()>()
-            .await?;
+        stream::iter(&nodes).map(upload).buffer_unordered(PARALLEL_UPLOADS).try_collect::<()>().await?;
     } else {
         let ids = Vec::from_iter(nodes.iter().map(|node| node.id.to_string()));
         for service in bound_services(&ids, context).await.unwrap_or_default() {

@@ -55,8 +55,12 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let services = services.into_iter().map(|service| service.id).collect();
     resource::put(NAME, &Rebalance { services, timeout_seconds: arguments.timeout.as_secs() }, context)
         .await?;
+    if arguments.detach { Ok(()) } else { follow(context).await }
+}
+
+async fn follow(context: &Context) -> Result<()> {
     let mut last_message = String::new();
-    while !arguments.detach {
+    loop {
         let (_, status) = cluster::poll::<Rebalance>(context).await?;
         match status.state {
             OperationState::Running if status.message == last_message => {}
