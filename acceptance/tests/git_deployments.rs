@@ -330,8 +330,10 @@ fn permissions(it: &Fixture) {
         let error = root.fails("git redeploy shop").err;
         assert!(error.contains(expected) && !error.contains("/bin/"), "{keys}: {error}");
     }
-    it.commit(&[("compose.yaml", COMPOSE_FILE), ("page", "two")]);
     root.ok("user update bob --grant-rm use,kind=host-network,name=download");
+    assert!(root.fails("git redeploy shop").err.contains("host-network"));
+    // Only now has the check ended that began with the grant, and that would deploy this commit.
+    it.commit(&[("compose.yaml", COMPOSE_FILE), ("page", "two")]);
     assert!(root.fails("git redeploy shop").err.contains("host-network"));
     root.ok("user update bob --disable");
     assert!(root.fails("git redeploy shop").err.contains("bob is disabled"));
