@@ -21,7 +21,8 @@ const GROUPS: &[(&str, &str)] = &[
     ),
     (
         "Cluster Commands",
-        "config fault ingress live-migrate maintenance node qos-class quota resource secret service swarm",
+        "cluster config fault ingress live-migrate maintenance node qos-class quota resource secret service \
+         swarm",
     ),
     ("Access Control Commands", "audit can-i group provider role socket token user whoami"),
 ];
