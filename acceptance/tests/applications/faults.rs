@@ -81,10 +81,11 @@ fn refusals(bench: &Fixture) {
         let taken = bench.try_up("services: {a: {image: sample:1, container_name: other-web-1}}", &[]);
         assert!(taken.err.contains("services.a.container_name: the container name"), "{}", taken.err);
     }
-    // Distribute the image to every node.
+    // Distribute the image to every node. The copies have no tag.
+    let image = bench.nodes.docker(1).ok("image inspect --format {{.Id}} sample:1");
     bench.up("name: each\nservices: {web: {image: sample:1, deploy: {mode: global}}}");
     for number in 1..=bench.nodes.all().len() {
-        bench.nodes.docker(number).ok("run -d --name plain -p 8111:80 sample:1");
+        bench.nodes.docker(number).ok(&format!("run -d --name plain -p 8111:80 {image}"));
     }
     let are_refused = || {
         let before = objects(bench);

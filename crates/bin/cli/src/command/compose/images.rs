@@ -274,6 +274,7 @@ async fn one(
             (Some(PullPolicy::Refresh { age, .. }), Some(found)) => is_older(found, *age),
             _ => false,
         };
+        let is_missing = here.is_none();
         if let Some(found) = here.filter(|_| !is_due) {
             return Ok(found);
         }
@@ -283,7 +284,8 @@ async fn one(
             let reason = "is not present on this node and cannot be pulled because pull_policy is never";
             return Err(Error::invalid(format!("{place}: image {name} {reason}")));
         }
-        if policy != Some(PullPolicy::Always)
+        if is_missing
+            && policy != Some(PullPolicy::Always)
             && let Some(found) = reuse(project, key, name, &service.platform, options, context).await?
         {
             return Ok(found);
