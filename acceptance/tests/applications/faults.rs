@@ -554,7 +554,9 @@ volumes: {{data: {{driver_opts: {{type: tmpfs, device: tmpfs}}}}}}"
     for number in [1, count] {
         let docker = bench.nodes.docker(number);
         bench.up("name: each\nservices: {web: {image: sample:1, deploy: {mode: global}}}");
-        docker.ok(&format!("run -d --name only{number} sample:1"));
+        // The copies of an image have no tag.
+        let image = bench.nodes.docker(1).ok("image inspect --format {{.Id}} sample:1");
+        docker.ok(&format!("run -d --name only{number} {image}"));
         bench.up(&format!(
             "services: {{s{number}: {{image: sample:1, command: sleep 1000, pid: 'container:only{number}'}}}}"
         ));
