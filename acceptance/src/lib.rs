@@ -45,7 +45,6 @@ pub mod service;
 pub mod suite;
 pub mod terminal;
 pub mod traffic;
-pub mod volume_archive;
 pub mod wait;
 pub mod wasm;
 

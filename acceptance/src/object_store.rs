@@ -92,25 +92,6 @@ impl ObjectStore {
         command.env("HOME", self.dir.path());
     }
 
-    /// Builds a `curl` command that stores a file in the bucket. `key` must be percent-encoded.
-    pub fn upload_command(&self, file: &Path, key: &str) -> Command {
-        let mut command = Command::new("curl");
-        command.args([
-            "-fsS",
-            "--noproxy",
-            "*",
-            "--aws-sigv4",
-            "aws:amz:us-east-1:s3",
-            "--user",
-            &format!("{USER}:{SECRET}"),
-        ]);
-        command
-            .args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD", "--cacert"])
-            .arg(self.path("ca.crt"));
-        command.arg("--upload-file").arg(file).arg(format!("{}/{BUCKET}/{key}", self.endpoint));
-        command
-    }
-
     /// Builds a `gantry registry` command that listens on a loopback port and uses a per-port data directory.
     pub fn registry_command(&self, port: u16, flags: &[&str]) -> Command {
         let mut command = Command::new(gantry());

@@ -38,8 +38,6 @@ const SKIPPED: &[&str] = &[
     "RepairStore",
     "BuildLocal",
     "BuildFromArchives",
-    // Schemathesis cannot generate its body, a Zstandard stream.
-    "RestoreVolume",
     // These need a remote registry and, like Docker, report its failure as status 500.
     "VerifyImage",
     "PullArtifact",

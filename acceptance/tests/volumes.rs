@@ -168,11 +168,16 @@ fn lost(nodes: &Nodes) {
     assert_eq!(next_container(nodes, &third).0, other(home));
 }
 
+/// Creates a volume on a node, with a file in it.
+fn fill(nodes: &Nodes, node: usize, volume: &str) {
+    nodes.docker(node).ok(&format!("run --rm -v {volume}:/v sample:1 touch /v/file"));
+    // Makes the node report its volumes now, instead of within a second.
+    nodes.docker(node).ok(&format!("volume create {volume}"));
+}
+
 fn restored(nodes: &Nodes) {
-    let backup = nodes.path("backup").display().to_string();
-    std::fs::write(&backup, acceptance::volume_archive::RELEASED).expect("write the archive");
     for node in [2, 3] {
-        nodes.cli(node).ok(&format!("volume restore data {backup}"));
+        fill(nodes, node, "data");
     }
     create(nodes, "--mount src=data,dst=/data", &["sample:1"]);
     await_reason(nodes, "volume data exists on several nodes");
@@ -192,7 +197,7 @@ fn restored(nodes: &Nodes) {
     await_alert(false);
 
     // If only one node has the volume, it is chosen automatically.
-    nodes.cli(2).ok(&format!("volume restore only {backup}"));
+    fill(nodes, 2, "only");
     nodes.docker(1).ok("service update --mount-rm /data --mount-add src=only,dst=/only db");
     assert_eq!(next_container(nodes, &first).0, 2);
 }
@@ -206,16 +211,15 @@ fn moved(nodes: &Nodes) {
         let state = nodes.docker(1).ok("service ps --format {{.CurrentState}} db");
         wait::that(state.starts_with("Running"), state)
     });
-    let [store, backup] = ["store", "backup"].map(|name| nodes.path(name).display().to_string());
+    let store = nodes.path("store").display().to_string();
     nodes.cli(1).ok(&format!("swarm backup {store}"));
     let (target, bind) = (other(home), format!("volume bind -f data {}", nodes.hostname(other(home))));
     assert!(nodes.cli(1).fails(&bind).err.contains("service db still uses the volume"));
     nodes.cli(1).ok("service scale db=0");
-    let hint = format!("gantry --node {} volume", nodes.hostname(home));
-    let directory = nodes.docker(home).ok("volume inspect -f {{.Mountpoint}} data");
-    std::fs::write(&backup, acceptance::volume_archive::pack(directory.as_ref())).expect("write the archive");
-    let restored = nodes.cli(target).try_run(["volume", "restore", "data", &backup]);
-    assert_eq!((restored.code, restored.err.contains(&hint)), (0, true), "{restored:?}");
+    nodes.docker(target).ok("volume create data");
+    let [from, to] =
+        [home, target].map(|node| nodes.docker(node).ok("volume inspect -f {{.Mountpoint}} data"));
+    wait::stdout(std::process::Command::new("cp").args(["-aT", &from, &to]));
     nodes.cli(1).ok(&bind);
     nodes.cli(1).ok(&format!("swarm restore --force {store}"));
     let (node, second) = next_container(nodes, &first);

@@ -100,6 +100,6 @@ pub use spec::default_security::{has_default_paths, is_default_capability};
 pub use stats::{InterfaceStats, Stats};
 pub use view::*;
 pub use volumes::{
-    BackupRoot, Contents, DiscoveredVolume, Export, GatherOutcome, OverwritePolicy, Replacement, Snapshot,
-    Staging, StandbyTransfer, TransferError, TransferProgress, VolumeDriver, VolumeGcInfo, Volumes,
+    BackupRoot, Contents, DiscoveredVolume, Export, GatherOutcome, Replacement, Snapshot, Staging,
+    StandbyTransfer, TransferError, TransferProgress, VolumeDriver, VolumeGcInfo, Volumes,
 };

@@ -3,7 +3,6 @@
 //! Drivers store the data. This module handles the driver-independent parts: names, labels, records and
 //! reference tracking. A container references its volumes from the start of its creation until its removal.
 
-mod backup;
 mod btrfs;
 mod copy;
 mod driver;
@@ -20,7 +19,6 @@ mod standby;
 mod transfer;
 mod uses;
 
-pub use backup::OverwritePolicy;
 pub use btrfs::Snapshot;
 pub use driver::{DiscoveredVolume, VolumeDriver};
 pub(crate) use gantry_model::task_volume::ANONYMOUS_LABEL;

@@ -135,7 +135,7 @@ fn takes_archive(method: &Method, path: &str) -> bool {
                 | ["gantry", "build", "archive"]
                 | ["images", "create" | "load"]
                 | ["plugins", "create"]
-                | ["gantry", "store" | "volumes", "restore"]
+                | ["gantry", "store", "restore"]
         ) | (&Method::PUT, ["containers", _, "archive"] | ["gantry", "moves", _])
     )
 }
@@ -238,8 +238,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn volume_backups_and_checkpoints_are_streamed() {
-        assert!(takes_archive(&Method::POST, "/gantry/volumes/restore"));
+    fn store_backups_and_checkpoints_are_streamed() {
+        assert!(takes_archive(&Method::POST, "/gantry/store/restore"));
         assert!(takes_archive(&Method::PUT, "/gantry/moves/abc"));
         assert!(!takes_archive(&Method::POST, "/volumes/create"));
     }

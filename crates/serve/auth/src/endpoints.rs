@@ -101,7 +101,6 @@ const TABLE: &[(&str, Requirement)] = &[
     ("DELETE /gantry/volumes/{name}/snapshots/{snapshot}", On(Delete, ResourceParam::Volume)),
     ("POST /gantry/volumes/{name}/snapshots/{snapshot}/restore", On(Delete, ResourceParam::Volume)),
     // A backup can contain arbitrary labels and options.
-    ("POST /gantry/volumes/restore", Everything),
     ("GET /networks", Any(Read, Kind::Network)),
     ("POST /networks/create", Any(Create, Kind::Network)),
     ("POST /networks/prune", Any(Delete, Kind::Network)),

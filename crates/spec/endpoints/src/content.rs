@@ -83,6 +83,4 @@ streams! {
     Tar "application/x-tar";
     /// Plain text.
     Text "text/plain";
-    /// A Zstandard stream.
-    Zstd "application/zstd";
 }

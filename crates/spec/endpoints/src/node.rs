@@ -1,7 +1,7 @@
 //! Maintenance of one node: garbage collection, volume snapshots and backups, terminals, OCI bundles, and the
 //! migration from Docker.
 
-use crate::content::{Empty, Json, JsonLines, Zstd};
+use crate::content::{Empty, Json, JsonLines};
 use gantry_api::migration::{Plan, Request, Status};
 use gantry_api::progress::JsonMessage;
 use gantry_api::volume::VolumeInfo;
@@ -84,17 +84,6 @@ endpoints! {
         /// The new size, such as `20g`.
         size: String,
     } -> 204 Empty;
-
-    /// Restores a volume archive of an earlier release into a volume, which is created if it is missing.
-    RestoreVolume: POST "/gantry/volumes/restore" {
-        /// The name of the volume.
-        name: String,
-        /// Replaces the volume's existing contents.
-        force: bool,
-        /// If set, only checks that the volume can be restored. The request then needs no body, and a
-        /// successful check responds with 204.
-        check: bool,
-    } upload(Zstd) -> 200 Json<VolumeInfo>, or 204;
 
     /// Starts an exec instance and connects its stdio to a WebSocket. When the WebSocket closes, the exec
     /// instance's processes receive SIGHUP.

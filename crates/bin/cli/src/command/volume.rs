@@ -4,7 +4,6 @@ pub mod bind;
 pub mod create;
 pub mod list;
 pub mod mv;
-pub mod restore;
 pub mod rm;
 pub mod snapshot;
 pub mod standby;
@@ -40,8 +39,6 @@ pub enum Volume {
     Prune(prune::WithAll),
     /// Grow a btrfs volume
     Resize(snapshot::ResizeArguments),
-    /// Restore a volume from an archive of an earlier release
-    Restore(restore::Arguments),
     /// Remove one or more volumes
     #[command(visible_alias = "remove")]
     Rm(rm::Arguments),
@@ -70,7 +67,6 @@ impl Volume {
             Volume::Ls(arguments) => list::run(arguments, context).await,
             Volume::Move(arguments) => mv::run(arguments, context).await,
             Volume::Prune(arguments) => prune::run(arguments, prune::PruneTarget::Volumes, context).await,
-            Volume::Restore(arguments) => restore::run(arguments, context).await,
             Volume::Rm(arguments) => rm::run(arguments, context).await,
             Volume::Update(arguments) => update::run(arguments, context).await,
         }

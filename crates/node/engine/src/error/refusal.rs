@@ -126,14 +126,6 @@ pub enum Conflict {
     /// The destination node has lost its copy of the volume being moved.
     #[error("cannot complete the move: the copy of volume {0} no longer exists on the destination node")]
     MoveIncomplete(String),
-    /// Restoring a backup would replace files that containers are using.
-    #[error("cannot restore volume {volume}: it is in use. First remove the containers that use the volume: {}", users.join(", "))]
-    RestoreInUse {
-        /// Volume name.
-        volume: String,
-        /// Short IDs of the containers that use the volume.
-        users: Vec<String>,
-    },
     /// A move would lose the volume's snapshots.
     #[error(
         "volume {0} has snapshots, which cannot be moved. First remove them with `gantry volume snapshot rm`"
@@ -166,18 +158,6 @@ pub enum Conflict {
         /// Short IDs of the containers that have mounted the volume.
         users: Vec<String>,
     },
-    /// A backup cannot be restored to a volume that has a plugin driver or driver options.
-    #[error(
-        "cannot restore volume {0} because a volume that uses a plugin or driver options cannot be \
-         replaced atomically. Instead, restore to a new volume and then copy the files into {0}"
-    )]
-    RestoreNotLocal(String),
-    /// A backup cannot be restored to a non-empty volume without `--force`.
-    #[error(
-        "cannot restore volume {0}: it is not empty. To replace the volume's contents with the backup, use \
-         --force"
-    )]
-    RestoreOccupied(String),
     /// The matching devices are reserved by tasks.
     #[error("the requested devices are reserved: {}", holders(held))]
     DevicesReserved {

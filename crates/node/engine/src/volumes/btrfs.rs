@@ -328,7 +328,7 @@ impl Image<'_> {
         let (dir, live) = (self.snapshot_dir(&name)?, self.live()?);
         fs::create_dir(&dir).map_err(io("create directory", &dir))?;
         let reverted = run(btrfs("subvolume snapshot").arg(source).arg(dir.join("live")))
-            .and_then(|_| super::backup::rename(&dir.join("live"), &live, RenameFlags::EXCHANGE));
+            .and_then(|_| super::local::rename(&dir.join("live"), &live, RenameFlags::EXCHANGE));
         reverted.and(self.remove_snapshot(&name))
     }
 }

@@ -22,6 +22,7 @@ use gantry_model::task_volume::{COMPRESSION_OPTION, has_own_storage};
 use gantry_plugin::HostPath;
 use jiff::Timestamp;
 use parking_lot::Mutex;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -225,6 +226,12 @@ fn is_removed_empty(dir: &Path) -> bool {
     let bare = names(dir).is_ok_and(|names| names.iter().all(|name| name == "_data"));
     let _gone = bare && std::fs::remove_dir(dir.join("_data")).is_ok();
     bare && std::fs::remove_dir(dir).is_ok()
+}
+
+/// Renames `from` to `to` durably.
+pub(super) fn rename(from: &Path, to: &Path, flags: RenameFlags) -> Result<()> {
+    renameat_with(CWD, from, CWD, to, flags).map_err(|errno| io("move files to", to)(errno.into()))?;
+    to.parent().map_or(Ok(()), sync_dir)
 }
 
 /// Syncs a directory so that renames in it survive a power failure.

@@ -2,9 +2,9 @@
 //!
 //! A replaced volume keeps its ID, and its old data becomes a new volume.
 
-use super::backup::rename;
 use super::btrfs::Image;
 use super::identity::ID_FILE;
+use super::local::rename;
 use super::snapshots::dated;
 use super::{LOCAL, Volumes, local, run_to_completion};
 use crate::context::{blocking, random_id};

@@ -17,7 +17,7 @@ use super::driver::Options;
 use super::identity::ID_FILE;
 use super::replace::set_aside_name;
 use super::transfer::TransferError;
-use super::{LOCAL, Volumes, backup, run_to_completion};
+use super::{LOCAL, Volumes, local, run_to_completion};
 use crate::context::{blocking, random_id};
 use crate::dirs::{make_private, names};
 use crate::error::{Error, Result, io, parameter};
@@ -90,7 +90,7 @@ impl Manifest {
             file.sync_all()
         });
         written.map_err(io("write", &draft))?;
-        backup::rename(&draft, &dir.join(MANIFEST_FILE), RenameFlags::empty())
+        local::rename(&draft, &dir.join(MANIFEST_FILE), RenameFlags::empty())
     }
 }
 
@@ -267,7 +267,7 @@ impl Volumes {
             receive_into(&Image(draft.path()), &manifest, peer)?;
             make_private(&self.standby_dir(""))?;
             let flags = if dir.exists() { RenameFlags::EXCHANGE } else { RenameFlags::empty() };
-            backup::rename(draft.path(), dir, flags)?;
+            local::rename(draft.path(), dir, flags)?;
         }
         // The copy is recorded, whether or not the sender learns of it.
         drop(stream::write_json(peer, &()));

@@ -3,7 +3,7 @@
 
 use crate::harness::{Node, no_network, on_node, refused, sh};
 use gantry_api::config::HostConfig;
-use gantry_engine::{OverwritePolicy, Staging, TransferProgress, VolumeRequest};
+use gantry_engine::{Staging, TransferProgress, VolumeRequest};
 use gantry_model::volume_move::MovedVolume;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::net::UnixStream;
@@ -51,7 +51,6 @@ fn a_fence_and_a_complete_copy_outlive_the_engine() {
         let node = node.reopen().await;
         let volumes = node.engine.volumes.clone();
         assert!(refused(node.engine.containers.start(&writer).await).1.contains("is moving"));
-        assert!(refused(volumes.check_restore("old", OverwritePolicy::Replace)).1.contains("is moving"));
         assert!(refused(volumes.create(named("new")).await).1.contains("is moving"));
         assert!(volumes.stage(&copy).await.unwrap().is_complete());
         for _ in 0..2 {

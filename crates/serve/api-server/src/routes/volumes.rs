@@ -1,18 +1,16 @@
-//! The `/volumes` endpoints, volume snapshots, and the restore of volume archives.
+//! The `/volumes` endpoints and volume snapshots.
 
 use super::cluster_volumes;
 use crate::daemon::Shared;
-use crate::routing::{Params, Routes, get, post};
-use axum::body::Body;
+use crate::routing::{Routes, get, post};
 use axum::extract::Path;
 use gantry_api::volume::{VolumeCreateBody, VolumeInfo, VolumeList, VolumeUpdateBody, VolumesPruned};
 use gantry_auth::{Principal, admission};
 use gantry_endpoints::node::{
-    CloneVolume, CreateSnapshot, ListSnapshots, RemoveSnapshot, ResizeVolume, RestoreSnapshot, RestoreVolume,
-    VolumeSnapshot,
+    CloneVolume, CreateSnapshot, ListSnapshots, RemoveSnapshot, ResizeVolume, RestoreSnapshot, VolumeSnapshot,
 };
-use gantry_engine::{OverwritePolicy, Snapshot, VolumeRequest, VolumeView};
-use gantry_http_server::{ApiError, Json, Reply, RequestContext, body, stream};
+use gantry_engine::{Snapshot, VolumeRequest, VolumeView};
+use gantry_http_server::{ApiError, Json, Reply, RequestContext, stream};
 use gantry_model::qos_class;
 use gantry_planner::usage::Scope;
 use gantry_rbac::{Kind, Operation, Verb};
@@ -31,7 +29,6 @@ pub(super) fn routes() -> Routes {
         .endpoint(restore_snapshot)
         .endpoint(clone)
         .endpoint(resize)
-        .raw_endpoint::<RestoreVolume, _>(restore)
 }
 
 async fn list(daemon: Shared, principal: Principal, call: RequestContext) -> Reply {
@@ -186,19 +183,6 @@ async fn clone(daemon: Shared, principal: Principal, request: CloneVolume) -> Re
 
 async fn resize(daemon: Shared, request: ResizeVolume) -> Result<(), ApiError> {
     Ok(daemon.engine.volumes.resize(&request.name, &request.size).await?)
-}
-
-async fn restore(daemon: Shared, Params(request): Params<RestoreVolume>, backup: Body) -> Reply {
-    let occupied = if request.force { OverwritePolicy::Replace } else { OverwritePolicy::Refuse };
-    let (volumes, name) = (&daemon.engine.volumes, &request.name);
-    cluster_volumes::check_not_hidden(&daemon, vec![name.clone()]).await?;
-    if request.check {
-        volumes.check_restore(name, occupied)?;
-        return stream::empty(StatusCode::NO_CONTENT);
-    }
-    let restored = volumes.restore(name, body::blocking(body::reader(backup)), occupied).await?;
-    daemon.cluster.report_volumes().await;
-    stream::json(&info(&restored))
 }
 
 /// Formats the name of a dependent service for an "in use" error message. If the caller is not allowed to
