@@ -1,8 +1,6 @@
-//! Upgrades from an older build to the current one: a running cluster, node by node, and the files of a node
-//! that was switched off.
+//! Upgrades of a running cluster, node by node, and of a node that was switched off.
 //!
-//! `cargo xtask test --full` builds the older commit and sets `GANTRY_BEFORE` to its `gantry`. The default
-//! tier restarts a cluster of the current build, and starts a node from saved files.
+//! The nodes start from a copy of the current build, or from the `gantry` that `GANTRY_BEFORE` names.
 
 mod builds;
 mod cluster;

@@ -13,7 +13,6 @@ mod mutants;
 mod names;
 mod package;
 mod packages;
-mod previous_build;
 mod reproduce;
 mod rules;
 mod string_errors;
@@ -247,17 +246,8 @@ fn bench_example((name, package, example): &Example) -> Outcome {
 fn bench_system(args: &[String]) -> Outcome {
     need_root()?;
     packages::install(packages::FOR_BENCHMARKS)?;
-    // The cached older build is not optimized, so the other side must not be either.
-    let is_against_cached = args.first().is_some_and(|name| name.starts_with("rollout"))
-        && std::env::var_os("GANTRY_BEFORE").is_none();
-    let built = build::all(if is_against_cached { build::Profile::Dev } else { build::Profile::Release })?;
+    let built = build::all(build::Profile::Release)?;
     let mut command = Command::new(built.directory.join("gantry-bench"));
-    if is_against_cached {
-        // The same arguments as in `build::all`, so that no crate is compiled again.
-        run(cargo().args(["build", "--workspace", "--bin", "gantry-bench", "--test", "life"]))?;
-        command = Command::new(build::target().join("debug/gantry-bench"));
-        command.env("GANTRY_BEFORE", previous_build::gantry()?);
-    }
     built.export(&mut command);
     run(command.args(args))
 }

@@ -8,7 +8,7 @@ mod results;
 
 use crate::build::{self, Profile};
 use crate::package::tree;
-use crate::{Outcome, cargo, need_root, package, packages, previous_build, printed, root, run, tools};
+use crate::{Outcome, cargo, need_root, package, packages, printed, root, run, tools};
 use options::{Options, Tier};
 use results::ListedTest;
 use std::process::{Command, Stdio};
@@ -58,13 +58,10 @@ pub fn run_all(args: &[String]) -> Outcome {
     }
     if let Some(built) = built {
         built.export(&mut command);
-        // These take minutes to build, so only the tests that use them pay for it.
+        // The packages take minutes to build, so only the tests that use them pay for it.
         let is_selected = |part: &str| selected.iter().any(|test| !test.skipped && test.name.contains(part));
         if is_selected("package::") && std::env::var_os("GANTRY_DEB").is_none() {
             package::make(&built, crate::arch::HOST, Profile::Dev)?;
-        }
-        if is_selected("the previous build") {
-            command.env("GANTRY_BEFORE", previous_build::gantry()?);
         }
     }
     // nextest writes below the workspace's root, whatever cargo's target directory is.

@@ -9,7 +9,7 @@ use acceptance::image::{Image, Rootfs};
 use acceptance::nodes::IMAGE;
 use acceptance::suite::{Case, case, full};
 use acceptance::{fixtures, forky, wait};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -30,7 +30,6 @@ pub const CASES: &[Case<Fixture>] = &[
     ),
     full("root cannot remove a team's label by accident, and nothing inherits it", root_changes),
     full("containers keep the team's label when root deploys a file that has it", root_keeps_label),
-    full("a rollback takes the team's label from the release if its services lack it", release_label),
     full("root's rollback does not give a team the config of another", foreign_config),
     full("a team cannot repeat the failed follower job of another", foreign_follower),
     full("a release hides the jobs that a user may not read, and its rollback is refused", hidden_job),
@@ -343,31 +342,6 @@ fn root_keeps_label(site: &Fixture) {
     root.ok(&format!("{up} --scale web=2"));
     let visible = team.ok("ps -q");
     assert!(visible.lines().count() == 2 && visible.contains(&container), "{container}: {visible}");
-    root.ok("down -p blog");
-}
-
-fn release_label(site: &Fixture) {
-    let (root, file) = (site.cli(1), site.path("compose.yaml"));
-    let team = root.at(site.socket("a", "deployer,label=team=a").socket());
-    for hostname in ["first", "second"] {
-        let text = format!("name: blog\nservices: {{web: {{image: '{IMAGE}', hostname: {hostname}}}}}");
-        std::fs::write(&file, text).expect("a file");
-        team.ok(&format!("up -f {}", file.display()));
-    }
-    // Simulate the request for a release at feature version 0, which stores pre-admission specs.
-    let release = site.docker(1).get("gantry/resources/release/blog.release-1").expect("the release");
-    let mut spec = release["Spec"]["Services"]["web"].clone();
-    for path in ["/Labels", "/TaskTemplate/ContainerSpec/Labels"] {
-        let labels = spec.pointer_mut(path).and_then(Value::as_object_mut).expect(path);
-        labels.retain(|key, _| key != "team" && !key.starts_with("gantry.same"));
-    }
-    let request =
-        json!({"Generation": 2, "RollbackTo": 1, "ReleaseSource": "", "Services": {"web": {"Spec": spec}}});
-    site.docker(1).call("POST", "gantry/applications/blog/deploy", &request).expect("a rollback");
-    wait::until("the team reaches the container of release 1", WAIT_TIMEOUT, || {
-        let answer = team.try_run("compose -p blog exec -T web cat /etc/hostname".split(' '));
-        wait::that(answer.out.trim() == "first", answer.out + &answer.err)
-    });
     root.ok("down -p blog");
 }
 

@@ -457,7 +457,7 @@ fn labels(site: &Fixture) {
         &["update,kind=service"],
     );
 
-    // Gantry stores its own settings in configs and secrets, and identifies task containers by labels.
+    // Gantry keeps certificates in secrets and configs, and identifies task containers by labels.
     for line in [
         "config create -l gantry.quota=a q",
         "config create gantry.quota.a",

@@ -3,7 +3,7 @@
 use crate::upgrade::builds::{before, install_before, install_current, restart};
 use crate::upgrade::containers;
 use crate::upgrade::inventory::Inventory;
-use crate::upgrade::labeled_services::{LabeledServices, with_legacy_config};
+use crate::upgrade::labeled_services::{LabeledServices, with_config};
 use acceptance::cluster::{WAIT_TIMEOUT, image, running, values, with_image};
 use acceptance::docker::Docker;
 use acceptance::nodes::{Nodes, Setup, client_of};
@@ -15,21 +15,15 @@ use std::time::Instant;
 
 /// The tests in this module.
 pub const CASES: &[Case<()>] = &[
-    full("a cluster is restarted node by node and no request is lost", |()| roll(Setup::new(3), |_, _| ()))
-        .serial(),
-    full("a cluster of the previous build is upgraded node by node and no request is lost", |()| {
-        roll(Setup::new(3).run_by(before()), install_current);
-    })
-    .serial(),
-    full(
-        "resources of the previous build survive an upgrade, a return to that build, and a new feature version",
-        |()| resources(),
-    ),
+    full("a cluster is upgraded node by node and no request is lost", |()| roll()).serial(),
+    full("resources survive an upgrade, a downgrade and finalizing", |()| resources()),
 ];
 
-/// Calls `prepare` for each node and then restarts its daemon, while clients send requests.
-fn roll(setup: Setup, prepare: fn(&Nodes, usize)) {
-    let nodes = with_image(setup.up());
+/// Upgrades each node in turn, while clients send requests.
+fn roll() {
+    let setup = Setup::new(3);
+    let before = before(&setup);
+    let nodes = with_image(setup.run_by(before.clone()).up());
     make_services(&nodes);
     nodes.all().iter().for_each(|docker| containers::make(docker, &image(&nodes)));
     let cluster = Inventory::of_cluster(nodes.docker(1));
@@ -39,7 +33,7 @@ fn roll(setup: Setup, prepare: fn(&Nodes, usize)) {
     let begun = Instant::now();
     for number in [3, 1, 2] {
         println!("  after {:.1} s: node {number}", begun.elapsed().as_secs_f64());
-        prepare(&nodes, number);
+        install_current(&nodes, number, &before);
         restart(&nodes, number);
         wait::until("the cluster is as it was", WAIT_TIMEOUT, || {
             cluster.are_in(&Inventory::of_cluster(nodes.docker(number)))
@@ -61,10 +55,12 @@ fn roll(setup: Setup, prepare: fn(&Nodes, usize)) {
 /// Quotas, users and releases are written by one build and read by the other, in both directions.
 /// Certificates, labels and daemon.json keep their effect throughout.
 fn resources() {
-    let nodes = with_legacy_config(Setup::new(3).run_by(before())).up();
+    let setup = with_config(Setup::new(3));
+    let before = before(&setup);
+    let nodes = setup.run_by(before.clone()).up();
     nodes.import_quick_to_stop(1);
     let labeled = LabeledServices::create(&nodes);
-    let (old, new) = (nodes.docker(1).by(before()), nodes.cli(1));
+    let (old, new) = (nodes.docker(1).by(before.clone()), nodes.cli(1));
     let file = nodes.path("compose.yaml");
     let up = |client: &Docker, version: u32| {
         let service = format!("{{image: sample:1, environment: [VERSION={version}], secrets: [word]}}");
@@ -94,27 +90,14 @@ fn resources() {
     up(&old, 1);
     labeled.assert_working("before");
 
-    roll(&|number| {
-        install_current(&nodes, number);
-        if number == 2 {
-            let refusal = nodes.cli(3).fails("swarm finalize-upgrade").err;
-            assert!(refusal.contains("older release"), "{refusal}");
-        }
-    });
+    roll(&|number| install_current(&nodes, number, &before));
     labeled.assert_working("upgraded");
     labeled.await_certificate_resource();
     assert!(up(&new, 1).contains("as release 1: nothing has changed"));
-    assert!(old.fails("rollback -p shop").err.contains("this client is older"));
     new.ok("quota create --cpu 3 second");
     up(&new, 2);
-    std::fs::write(
-        &file,
-        std::fs::read_to_string(&file).expect("the file").replace("secrets: [word]", "command: ['/missing']"),
-    )
-    .expect("a file");
-    new.fails(&format!("up -f {}", file.display()));
 
-    roll(&|number| install_before(&nodes, number));
+    roll(&|number| install_before(&nodes, number, &before));
     labeled.assert_working("downgraded");
     assert_eq!(
         (old.ok("quota ls -q"), old.ok("releases -q -p shop")),
@@ -123,13 +106,12 @@ fn resources() {
     assert!(up(&old, 2).contains("as release 2: nothing has changed"));
     old.ok("rollback -p shop 1");
 
-    roll(&|number| install_current(&nodes, number));
+    roll(&|number| install_current(&nodes, number, &before));
     wait::until("the feature version is raised", WAIT_TIMEOUT, || {
         let answer = new.try_run(["swarm", "finalize-upgrade"]);
         wait::that(answer.code == 0, answer.err)
     });
     assert!(up(&new, 2).contains("as release 4: updated web"));
-    assert_eq!(new.ok("config ls -q"), "", "the secret key is no config any more");
     roll(&|_| ());
     labeled.assert_working("finalized");
     labeled.await_certificate_resource();

@@ -1,5 +1,5 @@
-//! Services that the previous build configures from labels and daemon.json: routes, an ACME certificate,
-//! autoscaling and a scheduled job.
+//! Services that are configured by labels and daemon.json: routes, an ACME certificate, autoscaling and a
+//! scheduled job.
 
 use crate::http_ingress::certificates::{PEBBLE, VALIDITY_SECS, handshake, pebble};
 use acceptance::children::ChildGuard;
@@ -13,11 +13,11 @@ const TLS_HOST: &str = "www.shop.example";
 const TLS_PORT: u16 = 8443;
 const ACCESS_LOG: &str = "access.log";
 
-/// Gives the daemons a daemon.json with the keys of the previous release.
-pub fn with_legacy_config(setup: Setup) -> Setup {
+/// Gives the daemons the daemon.json that the services need.
+pub fn with_config(setup: Setup) -> Setup {
     let config = json!({
-        "front-tls-listen": TLS_PORT.to_string(),
-        "front-access-log": setup.path(ACCESS_LOG),
+        "http-ingress-tls-listen": TLS_PORT.to_string(),
+        "http-ingress-access-log": setup.path(ACCESS_LOG),
         "acme-email": "admin@shop.example",
         "acme-server": PEBBLE,
     });
@@ -29,7 +29,7 @@ pub fn with_legacy_config(setup: Setup) -> Setup {
 /// The services, which are removed with the cluster.
 pub struct LabeledServices<'a> {
     nodes: &'a Nodes,
-    /// The PEM of the certificate that the previous build has ordered.
+    /// The PEM of the certificate that was ordered before the upgrade.
     certificate: String,
     _acme_server: ChildGuard,
 }

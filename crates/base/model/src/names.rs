@@ -40,9 +40,7 @@ pub struct InvalidName {
     longest: usize,
 }
 
-/// Validates the name of a QoS class, fault, owner or maintenance window. Each of these resources is stored
-/// as a swarm config. The config's name is a prefix followed by `name`, so `name` must follow the rules for
-/// config names.
+/// Validates the name of a QoS class, fault, owner or maintenance window, by the rules for config names.
 pub(crate) fn check_short_name(name: &str, longest: usize) -> Result<(), InvalidName> {
     let bytes = name.as_bytes();
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.".contains(byte);

@@ -308,14 +308,6 @@ pub struct EngineDescription {
     /// Highest cluster feature version that the engine supports.
     #[serde(rename = "GantryFeatureVersion", skip_serializing_if = "crate::is_zero")]
     pub feature_version: u32,
-    /// Always `true`. Kept for older managers (feature version 0), which reject jobs unless every node sets
-    /// this flag.
-    #[serde(rename = "GantryJobs", skip_serializing_if = "crate::is_zero")]
-    pub knows_jobs: bool,
-    /// Always `true`. Kept for older managers (feature version 0), which reject handovers unless every node
-    /// sets this flag.
-    #[serde(rename = "GantryHandover", skip_serializing_if = "crate::is_zero")]
-    pub knows_handover: bool,
     /// URLs of the API (`unix://PATH`, `tcp://HOST:PORT`) and the dashboard (`https://HOST:PORT`).
     #[serde(
         rename = "GantryAddresses",

@@ -15,11 +15,9 @@ use std::num::ParseIntError;
 use std::time::Duration;
 
 /// Label whose value is a QoS class name. On a service, the label selects the service's class, and on a
-/// service's volume, the limits for that volume. On a swarm config, the label means that the config defines
-/// the class. The class's settings are then in the config's `gantry.class.KEY` labels.
+/// service's volume, the limits for that volume.
 pub const LABEL: &str = "gantry.class";
-/// Maximum length of a class name. A class is stored as a swarm config whose name is a prefix followed by the
-/// class name. The combined name must not exceed the length limit for configs.
+/// Maximum length of a class name.
 const MAX_NAME_LEN: usize = 50;
 /// Names of the two generic resources that represent inbound and outbound bandwidth. The scheduler reserves
 /// these resources in units of kbit/s.

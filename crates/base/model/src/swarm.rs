@@ -10,14 +10,10 @@ use std::collections::BTreeMap;
 
 /// The highest cluster feature version supported by this release. New clusters start at this version.
 ///
-/// An upgraded cluster keeps its feature version until an operator raises it. Until then, all data is written
-/// in formats that the previous release can read.
-///
-/// | Version | Meaning |
-/// |---|---|
-/// | 0 | The original formats, as of commit 1108bca9 |
-/// | 1 | Resources, such as quotas, have their own object type. Encryption, CA rotation, and a large mesh |
-pub const FEATURE_VERSION: u32 = 1;
+/// An upgraded cluster keeps its feature version until an operator raises it, and managers reject nodes that
+/// do not support it. Increment this version in a release that stores or sends data that the release before
+/// it cannot read (docs/internals/formats.md).
+pub const FEATURE_VERSION: u32 = 2;
 
 /// The cluster (Docker API: `ClusterInfo`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

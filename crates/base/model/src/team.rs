@@ -16,8 +16,7 @@ pub const SCHEDULER_LABEL: &str = "gantry.scheduler";
 /// that the request references must have matching values for those labels. A volume keeps this label from the
 /// request that created it.
 pub const LABEL_SAME: &str = "gantry.same";
-/// Maximum length of the name of an owner or maintenance window. These resources are stored as swarm configs
-/// under a prefixed name, and the prefixed name must not exceed the length limit for configs.
+/// Maximum length of the name of an owner or maintenance window.
 const MAX_NAME_LEN: usize = 40;
 
 /// The value of [`OWNER_LABEL`] is not a valid name.

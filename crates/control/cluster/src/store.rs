@@ -180,7 +180,7 @@ impl Store {
     /// Atomically commits `changes` and returns the index at which they are visible. Leader only.
     pub async fn propose(&self, changes: Vec<Change>) -> Result<u64, ProposeError> {
         let _open = self.gate.read().await;
-        let index = self.write(gantry_planner::upgrade::encode(&self.read(), changes), None).await?;
+        let index = self.write(changes, None).await?;
         // A new leader may only now have applied a store move that precedes this batch.
         self.moved_to().map_or(Ok(index), |_| Err(ProposeError::NoLeader))
     }

@@ -19,7 +19,7 @@ pub use rollout::with_progress;
 use crate::change::Change;
 use crate::error::ValidationError;
 use crate::ids::Ids;
-use crate::state::{State, upgrade};
+use crate::state::State;
 use crate::volume::pin;
 use gantry_model::digest::Digest;
 use gantry_model::id::ResourceId;
@@ -82,9 +82,7 @@ pub fn needs_start(state: &State, service: &Service) -> bool {
 pub fn secret_key(state: &State, name: &str) -> SecretKey {
     match state.resources().get::<Application>(name) {
         Some(application) => application.spec.secret_key.clone(),
-        // Without a service, there are no labels to authorize access to the key.
-        None if services(state, name).next().is_none() => SecretKey::default(),
-        None => SecretKey(upgrade::secret_key(state, name)),
+        None => SecretKey::default(),
     }
 }
 

@@ -27,7 +27,7 @@ use crate::eligibility::is_lost;
 use crate::error::{self, ValidationError};
 use crate::index::{holds_resources, is_live};
 use crate::resource::Typed;
-use crate::state::{State, upgrade};
+use crate::state::State;
 use gantry_model::cluster_volume::{
     ClusterVolume, ClusterVolumeStatus, CsiDriverInfo, PublishState, VolumeAvailability, VolumePublication,
     VolumeScope, VolumeSharing,
@@ -73,7 +73,6 @@ pub(crate) fn admit(
     new: Stored<'_>,
     old: Option<&ClusterVolume>,
 ) -> Result<(), ValidationError> {
-    upgrade::require_current(state, "cluster volumes are")?;
     let (name, spec) = (&new.metadata.name, &new.spec.spec);
     if let Some(missing) = spec.secrets.iter().find(|used| secret(state, &used.secret).is_none()) {
         return error::spec(format!("invalid cluster volume {name}: secret {} not found", missing.secret));

@@ -11,7 +11,7 @@ use crate::object::{Object, ObjectRef};
 use crate::qos_class::{self, Class};
 use crate::quota::Quota;
 use crate::resource::{StoredResource, Typed};
-use crate::state::{State, upgrade};
+use crate::state::State;
 use crate::{cluster_volume, edit, reservation, usage, validate, volume, volume_move, volume_standby};
 use gantry_model::cluster_volume::ClusterVolume;
 use gantry_model::ingress_config::IngressConfig;
@@ -89,23 +89,10 @@ pub trait Admission: Resource {
     }
 }
 
-impl Admission for Quota {
-    fn admit(state: &State, new: Typed<'_, Self>, _: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
-        // The previous release would reject the setting, and with it the whole quota.
-        if new.spec.certificates.is_some() && state.feature_version() == 0 {
-            return Err(ValidationError::Precondition(
-                "certificate quotas are not available at the cluster's current feature version. Raise the \
-                 feature version with `gantry swarm finalize-upgrade`"
-                    .to_owned(),
-            ));
-        }
-        Ok(Vec::new())
-    }
-}
+impl Admission for Quota {}
 
 impl Admission for BackupConfig {
-    fn admit(state: &State, new: Typed<'_, Self>, _: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
-        upgrade::require_current(state, "backups are")?;
+    fn admit(_: &State, new: Typed<'_, Self>, _: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
         let schedule = crate::plan_spec::timetable(new.spec.schedule());
         schedule.map(|_| Vec::new()).or_else(|error| error::spec(format!("invalid backup schedule: {error}")))
     }
@@ -116,21 +103,12 @@ impl Admission for BackupConfig {
     }
 }
 
-impl Admission for Catalog {
-    fn admit(state: &State, _: Typed<'_, Self>, _: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
-        upgrade::require_current(state, "catalogs are").map(|()| Vec::new())
-    }
-}
+impl Admission for Catalog {}
 
-impl Admission for GitRepository {
-    fn admit(state: &State, _: Typed<'_, Self>, _: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
-        upgrade::require_current(state, "deployments from Git are").map(|()| Vec::new())
-    }
-}
+impl Admission for GitRepository {}
 
 impl Admission for NodePool {
-    fn admit(state: &State, new: Typed<'_, Self>, old: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
-        upgrade::require_current(state, "node pools are")?;
+    fn admit(_: &State, new: Typed<'_, Self>, old: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
         let name = &new.metadata.name;
         if old.is_some_and(|old| old.provider != new.spec.provider) {
             return error::spec(format!(
@@ -145,8 +123,7 @@ impl Admission for NodePool {
 }
 
 /// Admits an operation that runs once, and whose status would not fit another spec.
-fn admit_operation<R: Resource>(state: &State, old: Option<&R>) -> Result<Vec<Change>> {
-    upgrade::require_current(state, &format!("a {} is", R::NOUN))?;
+fn admit_operation<R: Resource>(old: Option<&R>) -> Result<Vec<Change>> {
     match old {
         Some(_) => {
             error::spec(format!("a {} exists already, and cannot be changed. Remove it first", R::NOUN))
@@ -159,14 +136,14 @@ impl Admission for NodeRollout {
     fn admit(state: &State, new: Typed<'_, Self>, old: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
         match new.spec.nodes.iter().find(|id| state.node(id).is_none()) {
             Some(id) => Err(ValidationError::NotFound { kind: "node", name: id.to_string() }),
-            None => admit_operation(state, old),
+            None => admit_operation(old),
         }
     }
 }
 
 impl Admission for Rebalance {
-    fn admit(state: &State, _: Typed<'_, Self>, old: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
-        admit_operation(state, old)
+    fn admit(_: &State, _: Typed<'_, Self>, old: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
+        admit_operation(old)
     }
 }
 
@@ -252,18 +229,7 @@ impl Admission for Volume {
     }
 }
 
-impl Admission for IngressConfig {
-    fn admit(state: &State, _: Typed<'_, Self>, _: Option<&Self>, _: Timestamp) -> Result<Vec<Change>> {
-        if state.feature_version() == 0 {
-            return Err(ValidationError::Precondition(
-                "cannot write the ingress configuration during a cluster upgrade, because nodes with the \
-                 previous release would serve routes without it. Run `gantry swarm finalize-upgrade` first"
-                    .to_owned(),
-            ));
-        }
-        Ok(Vec::new())
-    }
-}
+impl Admission for IngressConfig {}
 
 impl Admission for Silence {
     fn admit(_: &State, new: Typed<'_, Self>, _: Option<&Self>, now: Timestamp) -> Result<Vec<Change>> {
@@ -529,8 +495,7 @@ fn removal(resource: &RawResource, now: Timestamp) -> Option<Change> {
 }
 
 /// Returns the changes that remove expired silences, orphaned resources and resources whose finalizers have
-/// completed. If there is nothing to remove, returns changes that convert resources from the previous
-/// release's format instead.
+/// completed.
 pub fn collect_garbage(state: &State, now: Timestamp) -> Vec<Change> {
     let resources = state.resources();
     let is_garbage = |metadata: &Metadata| {
@@ -540,8 +505,7 @@ pub fn collect_garbage(state: &State, now: Timestamp) -> Vec<Change> {
     let garbage =
         resources.iter().map(|stored| &stored.raw).filter(|resource| is_garbage(&resource.metadata));
     let expired = resources.all::<Silence>().filter(|it| it.spec.is_expired(now)).map(|it| it.raw);
-    let changes: Vec<Change> = garbage.chain(expired).filter_map(|resource| removal(resource, now)).collect();
-    if changes.is_empty() { upgrade::convert(state) } else { changes }
+    garbage.chain(expired).filter_map(|resource| removal(resource, now)).collect()
 }
 
 /// Returns the stored resources this release cannot parse. Such resources have no effect.

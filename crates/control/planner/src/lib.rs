@@ -20,7 +20,7 @@
 //! - Multi-tenancy: [`team`], [`qos_class`] and [`offer`].
 //! - Nodes and managers: [`failure_detector`], [`lease`], [`clock`], [`membership`] and [`maintenance`].
 //! - Gantry-specific resources: [`resource`], [`kinds`], [`acme`], [`fault`] and [`silence`].
-//! - Compatibility with the previous release: [`upgrade`].
+//! - The feature version: [`upgrade`].
 //!
 //! # Examples
 //!
@@ -105,6 +105,7 @@ pub mod subnet;
 pub mod table;
 pub mod team;
 mod unallocated;
+pub mod upgrade;
 pub mod usage;
 pub mod validate;
 pub mod volume;
@@ -121,5 +122,5 @@ pub use ids::Ids;
 pub use object::{ClusterNetwork, ClusterRecord, ClusterSecrets, Object, ObjectRef};
 pub use orchestrator::{plans, promote};
 pub use plan::{Planner, plan};
-pub use state::{State, upgrade};
+pub use state::State;
 pub use table::{Changed, Keyed};

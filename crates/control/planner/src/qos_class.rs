@@ -81,7 +81,6 @@ pub(crate) fn resolve(state: &State, wanted: &mut ServiceSpec) -> Result<(), Val
     let mut of_volumes = BTreeMap::new();
     for mount in wanted.task_template.mounts() {
         let Some(class) = mount.class_name().map(find).transpose()? else { continue };
-        crate::state::upgrade::require_current(state, "QoS classes of volumes are")?;
         check_volume(mount, &class)?;
         of_volumes.insert(mount.target.clone(), class);
     }

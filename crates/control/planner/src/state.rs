@@ -4,7 +4,6 @@
 //! deterministic, so managers that apply the same log reach the same state.
 
 mod snapshot;
-pub mod upgrade;
 
 pub use snapshot::{Part, Reader};
 
@@ -44,7 +43,6 @@ pub struct State {
     pub(crate) runs: Table<Run>,
     pub(crate) rbac: Table<Entry>,
     pub(crate) resources: Resources,
-    carriers: Table<upgrade::Carrier>,
     pub(crate) indexes: Indexes,
 }
 
@@ -334,12 +332,8 @@ impl State {
             ObjectRef::Service(id) => self.service(id).map(|service| service.version),
             ObjectRef::Task(id) => self.task(id).map(|task| task.version),
             ObjectRef::Network(id) => self.network(id).map(|network| network.version),
-            ObjectRef::Secret(id) => {
-                self.secret(id).map(|secret| secret.version).or_else(|| self.carrier_version(id.as_str()))
-            }
-            ObjectRef::Config(id) => {
-                self.config(id).map(|config| config.version).or_else(|| self.carrier_version(id.as_str()))
-            }
+            ObjectRef::Secret(id) => self.secret(id).map(|secret| secret.version),
+            ObjectRef::Config(id) => self.config(id).map(|config| config.version),
             ObjectRef::Job(id) => self.jobs.get(id.as_str()).map(|job| job.version),
             ObjectRef::Run(id) => self.run(id).map(|run| run.version),
             ObjectRef::Right(key) => self.rbac.get(key).map(|entry| Version { index: entry.version }),
@@ -388,7 +382,7 @@ impl State {
                 return Ok(());
             }
         };
-        if taken || self.is_carrier_name_taken(object) {
+        if taken {
             Err(ChangeError::NameConflict { kind: kind.to_owned(), name: name.clone() })
         } else {
             Ok(())
@@ -501,7 +495,6 @@ impl State {
 
     /// Inserts an object without changing its version or timestamps, and updates the indexes.
     pub(crate) fn insert(&mut self, index: u64, object: Object) {
-        let Some(object) = self.insert_if_carrier(index, object) else { return };
         match object {
             Object::Cluster(record) => {
                 self.indexes.networks_touched = index;
@@ -553,7 +546,6 @@ impl State {
         self.indexes.resources_touched = index;
         if let Some(old) = self.resources.remove(key) {
             self.indexes.resource(&old, -1);
-            self.carriers.remove(old.raw.metadata.id.as_str());
         }
     }
 
@@ -621,12 +613,10 @@ impl State {
             ObjectRef::Secret(id) => {
                 self.indexes.data_touched = index;
                 self.secrets.remove(id.as_str());
-                self.remove_carrier(index, id.as_str());
             }
             ObjectRef::Config(id) => {
                 self.indexes.data_touched = index;
                 self.configs.remove(id.as_str());
-                self.remove_carrier(index, id.as_str());
             }
             ObjectRef::Resource(key) => self.remove_resource(index, key),
             ObjectRef::Right(key) => drop(self.rbac.remove(key)),

@@ -124,8 +124,7 @@ impl fmt::Display for User {
     }
 }
 
-/// Serializes as a plain string. Nodes only display the value, and the previous version of Gantry expects a
-/// string.
+/// Serializes as a plain string, because nodes only display the value.
 impl Serialize for User {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
@@ -521,5 +520,5 @@ pub fn keep_records(restored: &State, present: &State) -> Vec<Change> {
     let tasks = restored.tasks().iter().filter_map(|task| with_present_ids(restored, present, task));
     let tasks = tasks.chain(crate::lease::after_restore(restored, present));
     let tasks = tasks.map(|task| Change::force(Object::Task(Box::new(task))));
-    crate::upgrade::encode(restored, changes.chain(removals).chain(secrets).chain(tasks).collect())
+    changes.chain(removals).chain(secrets).chain(tasks).collect()
 }

@@ -100,19 +100,6 @@ pub enum Unavailable {
     /// Two of the task's volumes are on different nodes. Holds both `(volume, node)` pairs.
     #[error("the task's volumes are on different nodes: {} on {}, and {} on {}. Move the volumes to the same node with `gantry volume move VOLUME NODE`, or if a node is lost, with `gantry volume promote VOLUME`", .0[0].0, .0[0].1, .0[1].0, .0[1].1)]
     Split(Box<[(String, String); 2]>),
-    /// The volume has no record. The volume may be on a node that runs the previous Gantry release and has
-    /// not reported its volumes.
-    #[error(
-        "volume {volume} may be on node {hostname}, which has not reported its volumes because the node \
-         runs an older release. Either upgrade that node, or specify the volume's node with `gantry volume \
-         bind {volume} NODE`"
-    )]
-    Unreported {
-        /// The name of the volume.
-        volume: String,
-        /// The node's hostname.
-        hostname: String,
-    },
     /// The node that holds a bind mount's source is unknown.
     #[error("{} is not pinned to a node; run `gantry up` on the node that has the data, or run `gantry volume bind {record} NODE`", Volume::describe(.record))]
     Unpinned {
@@ -264,12 +251,8 @@ fn mounted(state: &State, task: &Task) -> Vec<Need> {
     let anonymous = anonymous.map(|path| (replica.anonymous_volumes().name(path), false));
     let host_paths = Volume::host_path_records(&task.service_labels, &task.spec);
     let need = |(name, is_own): (String, bool)| {
-        let of_replica = Volume::replica_record(&name, &task.service_name, task.slot);
-        let of_slot = Some(Volume::slot_record(&name, task.slot)).filter(|_| task.slot > 1);
-        let record = Some(of_replica)
-            .filter(|record| stored(state, record).is_some())
-            .or(of_slot.filter(|_| is_own))
-            .unwrap_or_else(|| name.clone());
+        let record =
+            if is_own && task.slot > 1 { Volume::slot_record(&name, task.slot) } else { name.clone() };
         Need { name, record }
     };
     // Skip invalid names. The node rejects them and reports the error.
@@ -434,8 +417,7 @@ fn is_void(state: &State, need: &Need, bound: &Volume) -> bool {
     }
 }
 
-/// Locates a volume that has no record. Such a volume was created or restored by a user or by an earlier
-/// version of Gantry.
+/// Locates a volume that has no record, such as one that a user created.
 fn unrecorded<'s>(state: &'s State, task: &Task, need: &Need) -> Result<Option<&'s Arc<Node>>, Unavailable> {
     let has_data = |node: &&Arc<Node>| {
         data_id(node, &need.name).is_some()
@@ -460,19 +442,7 @@ fn unrecorded<'s>(state: &'s State, task: &Task, need: &Need) -> Result<Option<&
         hostnames.sort_unstable();
         return Err(Unavailable::Ambiguous { volume: need.name.clone(), hostnames });
     }
-    // A service that was stopped before an upgrade has no task that reveals its node.
-    let was_stopped = state
-        .service(&task.service_id)
-        .and_then(|service| service.previous_spec.as_deref())
-        .is_some_and(ServiceSpec::is_stopped);
-    let unreported = eligible(state, task)
-        .filter(|node| was_stopped && state.feature_version() == 0 && node.volumes.is_none());
-    match unreported.map(|node| &node.description.hostname).min() {
-        Some(hostname) => {
-            Err(Unavailable::Unreported { volume: need.name.clone(), hostname: hostname.clone() })
-        }
-        None => Ok(None),
-    }
+    Ok(None)
 }
 
 /// Returns the node on which a job's shard last ran. The node is looked up in the job's run history, because
@@ -670,9 +640,5 @@ fn observe_volume(draft: &mut Draft<'_>, task: &Task, need: &Need) {
         if bound.id.is_empty() && !here.provisional && is_current {
             put(draft, &need.record, &here);
         }
-    } else if is_live(task) && old.metadata.updated_at.is_none() && need.record == need.name {
-        // The record is new in this plan, so the previous release scheduled the task, giving each node its
-        // own volume of this name. Let each replica keep its volume.
-        put(draft, &Volume::replica_record(&need.name, &task.service_name, task.slot), &here);
     }
 }

@@ -110,9 +110,6 @@ pub(crate) fn admit(state: &State, item: Move<'_>) -> Result<Vec<Change>> {
 }
 
 fn begin(state: &State, item: Move<'_>) -> Result<VolumeMoveStatus> {
-    if state.feature_version() == 0 {
-        return refuse("the cluster upgrade is not finished; run `gantry swarm finalize-upgrade` first");
-    }
     let name = &item.metadata.name;
     let Some(record) = state.resources().get::<Volume>(name) else {
         return refuse("no service has used a volume with this name; see `gantry volume ls --cluster`");

@@ -16,7 +16,7 @@ use crate::draft::Draft;
 use crate::eligibility::is_open;
 use crate::error::ValidationError;
 use crate::resource::Typed;
-use crate::state::{State, upgrade};
+use crate::state::State;
 use crate::volume::{self, data_id};
 use crate::volume_move::{self, Group};
 use gantry_model::id::NodeId;
@@ -55,7 +55,6 @@ fn is_ready(state: &State, node: &NodeId) -> bool {
 
 /// Returns the change that places a new or changed standby.
 pub(crate) fn admit(state: &State, item: Standby<'_>) -> Result<Vec<Change>> {
-    upgrade::require_current(state, "standby copies are")?;
     let name = &item.metadata.name;
     let cannot = |reason: &str| refuse(format!("cannot keep a standby copy of volume {name}: {reason}"));
     let Some(record) = state.resources().get::<Volume>(name).filter(|it| !it.spec.id.is_empty()) else {

@@ -129,7 +129,7 @@ const TABLE: &[(&str, Requirement)] = &[
     ("GET /tasks/{id}/logs", On(Logs, ResourceParam::Task)),
     ("POST /gantry/tasks/{id}/move", On(Operate, ResourceParam::Task)),
     // Read-only. The handler checks the permissions that each real write would need.
-    ("POST /gantry/applications/{name}/check /gantry/applications/{name}/lock", Any(Read, Kind::Service)),
+    ("POST /gantry/applications/{name}/check", Any(Read, Kind::Service)),
     // An upgrade runs the scripts of the package as root.
     ("PUT /gantry/host/package /gantry/host/actions/{id}", Everything),
     // Reveals which files and devices exist on the host.

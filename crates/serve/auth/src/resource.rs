@@ -99,7 +99,7 @@ pub fn kind_of_service(spec: &ServiceSpec) -> Kind {
 ///
 /// If the object's name or a label key starts with `gantry.`, the object is treated as a cluster setting. The
 /// owner, path, add-on and registry labels are exempt. Such objects affect all teams, because they hold
-/// certificates, ACME challenges, or resources that the previous Gantry release stored.
+/// certificates or ACME challenges.
 pub fn kind_of_data(kind: Kind, spec: &DataSpec) -> Kind {
     let is_harmless =
         |key: &str| [team::OWNER_LABEL, LABEL_PATH, "gantry.addon", "gantry.registry"].contains(&key);
@@ -167,13 +167,9 @@ pub(crate) fn application_resource(principal: &Principal, verb: Verb, metadata: 
     }
 }
 
-/// Returns the name and labels used to authorize access to a service in a release. The result includes the
-/// release's own labels, because a cluster at feature version 0 may store the labels added by admission
-/// control only on the release.
-pub(crate) fn release_service(release: &Metadata, spec: &ServiceSpec) -> Resource {
-    let mut labels = release.labels.clone();
-    labels.extend(spec.labels.clone());
-    Resource::new(kind_of_service(spec), "", &spec.name, &labels)
+/// Returns the name and labels used to authorize access to a service in a release.
+pub(crate) fn release_service(spec: &ServiceSpec) -> Resource {
+    Resource::new(kind_of_service(spec), "", &spec.name, &spec.labels)
 }
 
 /// Filters a release's services, dropping any that the principal may not read or that fail to parse.
@@ -181,11 +177,10 @@ pub fn filter_release(principal: &Principal, release: &mut RawResource) {
     if principal.is_unlimited() {
         return;
     }
-    let metadata = &release.metadata;
     let Some(services) = release.spec.get_mut("Services").and_then(|it| it.as_object_mut()) else { return };
     services.retain(|_, spec| {
         from_value::<ServiceSpec>(spec)
-            .is_ok_and(|spec| principal.may(&release_service(metadata, &spec).operation(Verb::Read)))
+            .is_ok_and(|spec| principal.may(&release_service(&spec).operation(Verb::Read)))
     });
 }
 

@@ -151,9 +151,6 @@ pub struct Facts {
     pub has_other_nodes: bool,
     /// Whether the project files are on this node rather than on a remote client.
     pub is_local: bool,
-    /// Whether the cluster is still being upgraded (feature version 0). If so, the generated specs must also
-    /// work on the previous Gantry release.
-    pub is_upgrading: bool,
     /// Hostname and ID of this node.
     pub this_node: Vec<String>,
     /// The platform of this node, if known.

@@ -23,13 +23,6 @@ endpoints! {
         until: Option<i64>,
     } -> 204 Empty;
 
-    /// Always fails with an error that asks the user to upgrade the client. Only old clients (cluster feature
-    /// version 0) call this endpoint. Those clients run deployments themselves and request this lock first.
-    LockApplication: POST "/gantry/applications/{name}/lock" {
-        /// The name of the application.
-        name: String,
-    } -> 204 Empty;
-
     /// Checks whether this node can run a service's task. Returns `null` on success, or the reason that the
     /// task cannot run.
     CheckTask: POST "/gantry/tasks/check" {} body(Value) -> 200 Json<Option<String>>;

@@ -19,7 +19,6 @@ use std::collections::BTreeMap;
 /// - `VOLUME`: the usual case.
 /// - `VOLUME@SLOT`: the separate volume of each slot after the first, if a service's replicas cannot share a
 ///   node.
-/// - `VOLUME@SERVICE.SLOT`: a separate volume that a replica used before the cluster was upgraded.
 /// - `APPLICATION/SERVICE:PATH`: a bind mount source, which pins the service to its node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
@@ -113,19 +112,14 @@ impl Volume {
             .map_or_else(|| format!("volume {record}"), |it| format!("host path {}", it.path))
     }
 
-    /// Returns the record name for a per-replica volume: `VOLUME@SERVICE.SLOT`.
-    pub fn replica_record(volume: &str, service: &str, slot: u64) -> String {
-        format!("{volume}@{service}.{slot}")
-    }
-
     /// Returns the record name for a per-slot volume: `VOLUME@SLOT`.
     pub fn slot_record(volume: &str, slot: u64) -> String {
         format!("{volume}@{slot}")
     }
 
-    /// Returns the slot of a [`Self::replica_record`] or a [`Self::slot_record`].
+    /// Returns the slot of a [`Self::slot_record`].
     pub fn slot_of(record: &str) -> Option<u64> {
-        record.split_once('@')?.1.rsplit('.').next()?.parse().ok()
+        record.split_once('@')?.1.parse().ok()
     }
 
     /// Extracts the volume name from a record name.
@@ -179,7 +173,7 @@ mod tests {
     #[test]
     fn a_path_is_read_back_from_the_record_of_any_replica() {
         let record = records("/shop", "/home/ann@corp/a:b", true).remove(0);
-        for name in [Volume::replica_record(&record, "shop_db", 2), record] {
+        for name in [Volume::slot_record(&record, 2), record] {
             assert_eq!(Volume::describe(&name), "host path /home/ann@corp/a:b");
         }
         assert_eq!(Volume::describe("data@2"), "volume data@2");

@@ -2,8 +2,7 @@
 //! on the size of the whole state.
 
 use super::{
-    IngressPort, IngressState, MAX_SMALL_MESH_NODES, MeshNode, OverlayEndpoint, OverlayNetwork, OverlayState,
-    ServiceVip, Transport,
+    IngressPort, IngressState, MeshNode, OverlayEndpoint, OverlayNetwork, OverlayState, ServiceVip, Transport,
 };
 use crate::id::NetworkId;
 use crate::list::{Keyed, ListChange};
@@ -45,8 +44,7 @@ pub enum MeshChange {
     Whole(Option<Shared<IngressState>>),
     /// Changes to published ports, if any.
     Ports(ListChange<IngressPort>),
-    /// Changes to nodes and ports. Feature version 0 cannot read this, so only meshes that are too large for
-    /// that version use it.
+    /// Changes to nodes and ports.
     NodesAndPorts(ListChange<Shared<MeshNode>>, ListChange<IngressPort>),
 }
 
@@ -119,10 +117,8 @@ impl MeshChange {
         let ports = ListChange::between(&old.ports, &new.ports);
         if old.nodes == new.nodes {
             Self::Ports(ports)
-        } else if new.nodes.len() > MAX_SMALL_MESH_NODES.into() {
-            Self::NodesAndPorts(ListChange::between(&old.nodes, &new.nodes), ports)
         } else {
-            Self::Whole(Some(new.clone()))
+            Self::NodesAndPorts(ListChange::between(&old.nodes, &new.nodes), ports)
         }
     }
 }

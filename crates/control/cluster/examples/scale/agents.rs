@@ -82,7 +82,7 @@ async fn session<T>(leader: &str, config: &Arc<ClientConfig>, number: u32, turn:
         },
         ..NodeDescription::default()
     };
-    gantry_planner::state::upgrade::advertise(&mut description.engine);
+    description.engine.feature_version = gantry_model::swarm::FEATURE_VERSION;
     let description = serde_json::to_vec(&description)?;
     let addr = Ipv4Addr::from(0xC612_0001 + number).to_string();
     let request = SessionRequest { description, data_path_addr: addr.clone(), addr, takes_changes: true };

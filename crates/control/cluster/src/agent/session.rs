@@ -95,7 +95,7 @@ async fn describe(agent: &Agent) -> Result<SessionRequest> {
     let config = &agent.shared.config;
     let mut description = config.executor.describe().await;
     let addresses = agent.shared.addresses.borrow().clone();
-    gantry_planner::upgrade::advertise(&mut description.engine);
+    description.engine.feature_version = gantry_model::swarm::FEATURE_VERSION;
     description.engine.stream_addr = addresses.stream;
     description.tls_info = config.credentials.current().info.clone();
     let description =

@@ -5,7 +5,7 @@ use super::Cluster;
 use crate::error::{Error, ErrorKind, Result};
 use crate::proto::Empty;
 use crate::proto::dispatcher_client::DispatcherClient;
-use crate::request::{Reply, Request};
+use crate::request::Request;
 use gantry_model::id::ResourceId;
 use gantry_planner::State;
 use gantry_planner::application::Submission;
@@ -27,7 +27,7 @@ impl Cluster {
     pub async fn put_resource(&self, mut resource: RawResource, mode: PutMode) -> Result<()> {
         kinds::find(&resource.kind)?.check(&resource)?;
         resource.metadata.id = ResourceId::from_random(crate::manager::writes::random()?);
-        self.write_resource(Request::PutResource { resource: Box::new(resource), mode }).await.map(drop)
+        self.write(Request::PutResource { resource: Box::new(resource), mode }).await.map(drop)
     }
 
     /// Removes a resource, or marks it for removal if it has finalizers.
@@ -36,7 +36,7 @@ impl Cluster {
     ///
     /// Fails if [`kinds::remove`] rejects the removal, this node is not a manager, or there is no leader.
     pub async fn remove_resource(&self, key: ResourceKey) -> Result<()> {
-        self.write_resource(Request::RemoveResource(key)).await.map(drop)
+        self.write(Request::RemoveResource(key)).await.map(drop)
     }
 
     /// Returns all alert silences. A worker has to fetch the silences from the leader, so the caller must
@@ -72,7 +72,7 @@ impl Cluster {
         for id in &mut submission.ids {
             *id = ResourceId::from_random(crate::manager::writes::random()?);
         }
-        self.write_resource(Request::Deploy(Box::new(submission))).await.map(drop)
+        self.write(Request::Deploy(Box::new(submission))).await.map(drop)
     }
 
     /// Updates a resource's status and returns whether it changed.
@@ -97,7 +97,7 @@ impl Cluster {
             if !change(&resource.metadata.id, &mut status) {
                 return Ok(false);
             }
-            match self.write_resource(Request::PutStatus(Box::new(resource.raw.with_status(&status)))).await {
+            match self.write(Request::PutStatus(Box::new(resource.raw.with_status(&status)))).await {
                 Err(error) if error.kind == ErrorKind::OutOfSequence && attempts.next().is_some() => {}
                 written => return written.map(|_| true),
             }
@@ -111,7 +111,7 @@ impl Cluster {
     ///
     /// Fails if any nodes run an older release. The error lists them.
     pub async fn raise_feature_version(&self) -> Result<()> {
-        self.write_resource(Request::RaiseFeatureVersion).await.map(drop)
+        self.write(Request::RaiseFeatureVersion).await.map(drop)
     }
 
     /// Waits until this manager has applied a batch after `index`, and returns the state.
@@ -132,26 +132,5 @@ impl Cluster {
                 .and_then(std::result::Result::ok)
                 .ok_or_else(|| Error::unavailable("this manager has stopped"))?;
         }
-    }
-
-    /// Sends a write request that older releases (feature version 0) do not support. If the leader is too old
-    /// to parse the request, adds an upgrade hint to the error.
-    pub(super) async fn write_resource(&self, request: Request) -> Result<Reply> {
-        self.write(request).await.map_err(|error| {
-            let Ok(manager) = self.manager() else { return error };
-            let (state, leader) = (manager.store.read(), manager.store.leader());
-            match leader.filter(|_| !manager.store.leads()).and_then(|leader| state.node(&leader.node_id)) {
-                Some(node)
-                    if state.feature_version() == 0 && node.description.engine.feature_version == 0 =>
-                {
-                    Error::precondition(format!(
-                        "the leader (node {}) runs an older release that does not support this request. \
-                         Upgrade Gantry on the leader first",
-                        node.description.hostname
-                    ))
-                }
-                _ => error,
-            }
-        })
     }
 }

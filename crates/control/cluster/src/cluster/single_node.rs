@@ -27,9 +27,6 @@ impl Cluster {
                 Error::precondition(format!("failed to listen on remote API address {place}: {error}"))
             })?);
         }
-        if let Some(manager) = node.manager().filter(|_| request.encrypt) {
-            gantry_planner::upgrade::require_current(&manager.store.read(), "encryption is")?;
-        }
         let Addresses { listen, advertise, data_path, is_detected } = addresses;
         let settings = Settings { listen, advertise, data_path, is_detected, ..node.settings() };
         let manager = self.continue_at(&node, settings).await?;

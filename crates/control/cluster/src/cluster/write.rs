@@ -13,8 +13,8 @@ use gantry_model::plan::PlanRequest;
 use gantry_model::secret::DataSpec;
 use gantry_model::service::{ServiceSpec, Version};
 use gantry_model::swarm::SwarmSpec;
+use gantry_planner::find;
 use gantry_planner::offer::Launch;
-use gantry_planner::{find, upgrade};
 use gantry_rbac::edit::Step;
 
 fn unexpected() -> Error {
@@ -281,7 +281,6 @@ impl Cluster {
     /// Fails if the spec is invalid or the name is in use. Also fails if this node is not a manager or there
     /// is no leader.
     pub async fn create_config(&self, spec: DataSpec) -> Result<ConfigId> {
-        upgrade::check_config(&spec)?;
         match self.write(Request::CreateConfig { spec }).await? {
             Reply::Config(id) => Ok(id),
             _ => Err(unexpected()),
@@ -295,7 +294,6 @@ impl Cluster {
     /// Fails if the config does not exist, `version` is stale, or `spec` is invalid or changes more than
     /// labels. Also fails if this node is not a manager or there is no leader.
     pub async fn update_config(&self, reference: &str, version: Version, spec: DataSpec) -> Result<()> {
-        upgrade::check_config(&spec)?;
         let id = find::config(self.state().await?.as_ref(), reference)?.id.clone();
         self.write(Request::UpdateConfig { id, version, spec }).await.map(drop)
     }

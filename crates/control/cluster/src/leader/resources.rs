@@ -9,9 +9,9 @@ use std::convert::Infallible;
 
 #[derive(Default)]
 pub struct ResourceCollector {
-    /// The resources and feature version seen by the last garbage collection pass that found nothing to
-    /// remove. The controller skips further passes until either value changes.
-    clean: Option<(Resources, u32)>,
+    /// The resources seen by the last garbage collection pass that found nothing to remove. The controller
+    /// skips further passes until they change.
+    clean: Option<Resources>,
 }
 
 impl Controller for ResourceCollector {
@@ -24,12 +24,12 @@ impl Controller for ResourceCollector {
     }
 
     fn plan(&mut self, state: &State, (): (), now: Timestamp) -> Step<Infallible> {
-        let (resources, version) = (state.resources(), state.feature_version());
+        let resources = state.resources();
         let wake_at = silence::next_expiry(state);
         let is_clean = wake_at.is_none_or(|expiry| now < expiry)
-            && self.clean.as_ref().is_some_and(|clean| clean.0.is_same(resources) && clean.1 == version);
+            && self.clean.as_ref().is_some_and(|clean| clean.is_same(resources));
         let changes = if is_clean { Vec::new() } else { kinds::collect_garbage(state, now) };
-        self.clean = changes.is_empty().then(|| (resources.clone(), version));
+        self.clean = changes.is_empty().then(|| resources.clone());
         Step { changes, effects: Vec::new(), wake_at }
     }
 }

@@ -1,7 +1,7 @@
 //! Snapshot encoding that breaks the state's arrays into lines so that they can be parsed in parallel:
 //!
 //! ```text
-//! {"format":2,"meta":{…},"state":{"index":7,"cluster":{…},"nodes":[
+//! {"format":4,"meta":{…},"state":{"index":7,"cluster":{…},"nodes":[
 //! {…},{…}
 //! ],"services":[
 //! {…},{…}
@@ -9,8 +9,7 @@
 //! ]}}
 //! ```
 //!
-//! The result is still one JSON document, so the format version is unchanged. Older releases parse it as a
-//! whole and write their snapshots as a single line.
+//! The result is still one JSON document.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -46,7 +45,7 @@ pub fn read<D: DeserializeOwned, P: DeserializeOwned + Send>(
     let mut lines = text.split(b'\n');
     let mut next = || lines.next().unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()));
     let first = next()?;
-    let Some(mut list) = opening(&first) else { return Ok(crate::json::from_slice(&first)?) };
+    let mut list = opening(&first).ok_or(io::ErrorKind::InvalidData)?;
     let mut document = crate::json::from_slice(&[&first, b"]}}".as_slice()].concat())?;
     let threads = thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS);
     thread::scope(|scope| {
@@ -135,11 +134,12 @@ impl Formatter for LineFormatter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use gantry_model::id::ServiceId;
+    use gantry_model::id::{NetworkId, NodeId, ServiceId};
     use gantry_model::job::JobRecord;
-    use gantry_model::service::ServiceSpec;
+    use gantry_model::node::Node;
+    use gantry_model::service::{ServiceMode, ServiceSpec};
     use gantry_planner::state::Reader;
-    use gantry_planner::{Change, Object, State, edit};
+    use gantry_planner::{Change, ClusterRecord, Object, State, edit, init};
     use serde::Deserialize;
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -147,10 +147,21 @@ mod tests {
         state: S,
     }
 
-    /// Builds a document from the previous release's state plus `jobs` jobs.
+    /// Builds a document from a cluster with one node, a service with two tasks, and `jobs` jobs.
     fn document(jobs: usize) -> Document {
-        let old = include_str!("../../../planner/tests/release/state.json");
-        let mut state: State = serde_json::from_str(old).expect("a state");
+        let (mut state, mut ids) = (State::default(), gantry_planner::Ids::new([2; 32]));
+        let now = jiff::Timestamp::UNIX_EPOCH;
+        let node = Node { id: NodeId::from_random([1; 17]), ..Node::default() };
+        let mut changes =
+            init::cluster_created(ClusterRecord::default(), node, NetworkId::from_random([2; 17]));
+        let mode = ServiceMode::Replicated { replicas: 2 };
+        let spec = ServiceSpec { name: "web".into(), mode, ..ServiceSpec::default() };
+        let web = edit::service_created(ServiceId::from_random([3; 17]), spec);
+        changes.push(Change::create(Object::Service(Box::new(web))));
+        state.apply(1, now, &changes).expect("applied");
+        let changes = gantry_planner::plan(&state, now, &mut ids).changes;
+        state.apply(2, now, &changes).expect("applied");
+        assert_eq!(state.tasks().len(), 2);
         let job = |number| {
             let id = ServiceId::parse(&format!("j{number}")).expect("an id");
             let labels = [("text".to_owned(), "\n],\"tasks\":[\n".to_owned())].into();
@@ -176,14 +187,13 @@ mod tests {
     }
 
     #[test]
-    fn managers_with_and_without_lines_read_what_the_others_write() {
+    fn a_snapshot_in_lines_is_one_json_document_and_is_read_back() {
         for jobs in [0, 1, OBJECTS_PER_LINE, OBJECTS_PER_LINE + 1, OBJECTS_PER_LINE * (MAX_THREADS + 2)] {
             let document = document(jobs);
             let (lines, whole) = (written(&document), serde_json::to_string(&document).expect("JSON"));
             assert!(lines.lines().count() > 2 * jobs / OBJECTS_PER_LINE);
             assert!(lines.replace('\n', "") == whole, "{jobs} jobs: only the breaks are new");
             assert!(serde_json::from_str::<Document>(&lines).expect("as a whole") == document);
-            assert!(read_back(&whole).expect("one line") == document);
             assert!(read_back(&lines).expect("in lines") == document);
         }
         let empty = Document { state: State::default() };

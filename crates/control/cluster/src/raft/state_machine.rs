@@ -27,8 +27,8 @@ pub type Snapshot = SnapshotOf<Types, Bytes>;
 
 /// Keystore label for sealing snapshots.
 const SNAPSHOT_SEAL_LABEL: &str = "a snapshot of Raft";
-/// Latest snapshot format version. Version 3 added resources.
-const FORMAT: u32 = 3;
+/// Version of the snapshot format.
+const FORMAT: u32 = 4;
 /// The JSON text that precedes the value of `state`, the last field in the snapshot file.
 const STATE_FIELD_PREFIX: &[u8] = br#","state":"#;
 /// zstd compression level. It is low because snapshots are written often and read rarely.
@@ -176,15 +176,10 @@ impl StateMachine {
     }
 }
 
-/// Returns the newest snapshot format that the cluster's feature version allows.
-fn format_of(state: &State) -> u32 {
-    if state.feature_version() == 0 { 2 } else { FORMAT }
-}
-
 fn encode(meta: SnapshotMeta, state: State) -> io::Result<Bytes> {
     // Buffer the output: serde_json writes a few bytes at a time, and each encoder call has overhead.
     let mut encoder = io::BufWriter::new(zstd::Encoder::new(Vec::new(), COMPRESSION_LEVEL)?);
-    snapshot_lines::write(&mut encoder, &SnapshotFile { format: format_of(&state), meta, state })?;
+    snapshot_lines::write(&mut encoder, &SnapshotFile { format: FORMAT, meta, state })?;
     Ok(encoder.into_inner()?.finish()?.into())
 }
 

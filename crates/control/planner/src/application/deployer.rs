@@ -382,8 +382,7 @@ impl Step<'_> {
         self.extend(releases::finish(&self.state));
         // Do this last, so the secrets of a newly expired release are removed along with the release.
         if self.status.state == DeploymentState::Succeeded && !self.status.changed.is_empty() {
-            let Typed { metadata, spec, .. } = self.application;
-            self.extend(releases::remove_unused_data(&self.state, &metadata.name, spec));
+            self.extend(releases::remove_unused_data(&self.state, self.application.spec));
         }
     }
 }

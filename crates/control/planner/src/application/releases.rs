@@ -6,7 +6,7 @@ use crate::index::is_live;
 use crate::object::ObjectRef;
 use crate::resource::Typed;
 use crate::staging::stable_service;
-use crate::state::{State, upgrade};
+use crate::state::State;
 use crate::{status, usage};
 use gantry_model::http_ingress::CERTIFICATE_LABEL;
 use gantry_model::id::ResourceId;
@@ -94,9 +94,6 @@ fn has_same_services(stored: &Release, new: &Release) -> bool {
 pub(super) fn finish(state: &State) -> Vec<Change> {
     let unfinished = state.resources().all::<Release>().filter(|release| !release.status.state.is_final());
     let finish = |release: Typed<'_, Release>| {
-        if upgrade::is_number_taken(state, release.raw) {
-            return vec![removal(&release)];
-        }
         let status = status_of(state, release);
         if status == *release.status {
             return Vec::new();
@@ -207,7 +204,7 @@ fn has_version(state: &State, stored: &ServiceSpec, released: &ServiceSpec) -> b
 
 /// Returns the changes that delete an application's unused secrets and configs. An object is deleted only if
 /// the application lists it as removable and no service, rollback spec or release refers to it.
-pub(super) fn remove_unused_data(state: &State, name: &str, application: &Application) -> Vec<Change> {
+pub(super) fn remove_unused_data(state: &State, application: &Application) -> Vec<Change> {
     let secrets = application.removable_secrets.iter().filter_map(|id| state.secret(id));
     // Keep certificates: any route may use one, and the planner cannot read their hostnames.
     let secrets = secrets.filter(|secret| {
@@ -215,11 +212,8 @@ pub(super) fn remove_unused_data(state: &State, name: &str, application: &Applic
             && usage::secret(state, secret).next().is_none()
             && crate::cluster_volume::secret_user(state, secret).is_none()
     });
-    let key_config = upgrade::needed_key_config(state, name);
     let configs = application.removable_configs.iter().filter_map(|id| state.config(id));
-    let configs = configs.filter(|config| {
-        key_config.as_ref() != Some(&config.spec.name) && usage::config(state, config).next().is_none()
-    });
+    let configs = configs.filter(|config| usage::config(state, config).next().is_none());
     let secrets = secrets.map(|secret| ObjectRef::Secret(secret.id.clone()));
     secrets.chain(configs.map(|config| ObjectRef::Config(config.id.clone()))).map(Change::delete).collect()
 }

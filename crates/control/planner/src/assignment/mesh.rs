@@ -7,9 +7,7 @@ use crate::state::State;
 use crate::subnet::address_of;
 use crate::table::Keyed;
 use gantry_model::id::NetworkId;
-use gantry_model::overlay::{
-    IngressPort, IngressState, IngressTask, MAX_MESH_NODES, MAX_SMALL_MESH_NODES, MeshNode,
-};
+use gantry_model::overlay::{IngressPort, IngressState, IngressTask, MAX_MESH_NODES, MeshNode};
 use gantry_model::service::{PublishMode, Service};
 use gantry_model::shared::Shared;
 use gantry_model::task::{NetworkAttachment, Task};
@@ -42,16 +40,13 @@ pub fn concerns_mesh(old: &State, new: &State) -> bool {
 pub fn ingress(state: &State, old: Option<&IngressState>) -> IngressState {
     let network = state.ingress_network().filter(|network| network.is_allocated());
     let cluster = state.cluster().map(|record| &record.cluster);
-    // Feature version 0 has a smaller address space, and ignores the cluster's VXLAN port.
-    let is_current = state.feature_version() > 0;
-    let limit = if is_current { MAX_MESH_NODES } else { MAX_SMALL_MESH_NODES };
     let encrypted = is_mesh_encrypted(state);
     let needs_keys = encrypted || state.networks().iter().any(|network| is_encrypted(state, network));
     let known = old.map_or(&[][..], |old| &old.nodes);
     let mut nodes: Vec<Shared<MeshNode>> = state
         .nodes()
         .iter()
-        .filter(|node| (1..=limit).contains(&node.index))
+        .filter(|node| (1..=MAX_MESH_NODES).contains(&node.index))
         .filter_map(|node| {
             let (id, description) = (node.id.clone(), &node.description);
             let new = MeshNode {
@@ -68,7 +63,7 @@ pub fn ingress(state: &State, old: Option<&IngressState>) -> IngressState {
     let mut ports: Vec<IngressPort> = services.flat_map(|service| ingress_ports(state, service)).collect();
     ports.sort_unstable_by_key(|port| (port.published, port.protocol));
     let vxlan_port = cluster.and_then(|cluster| u16::try_from(cluster.data_path_port).ok());
-    let vxlan_port = vxlan_port.filter(|port| is_current && ![0, gantry_model::ports::VXLAN].contains(port));
+    let vxlan_port = vxlan_port.filter(|port| ![0, gantry_model::ports::VXLAN].contains(port));
     IngressState { vni: MESH_VNI, encrypted, vxlan_port, nodes, ports }
 }
 

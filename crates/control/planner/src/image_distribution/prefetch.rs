@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How long an update waits for slow nodes. They keep pulling afterward.
 const TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
-/// How long a new leader waits for a node's first report. Nodes of the previous release send none.
+/// How long a new leader waits for a node's first report.
 const REPORT_TIMEOUT: SignedDuration = SignedDuration::from_secs(2);
 
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use crate::error::{self, ValidationError};
 use crate::ids::Ids;
 use crate::object::ObjectRef;
 use crate::resource::Typed;
-use crate::state::{State, upgrade};
+use crate::state::State;
 use crate::usage::{self, Scope};
 use crate::{cluster_volume, reservation, volume};
 use gantry_model::container::check_volume_name;
@@ -43,7 +43,6 @@ impl<'a> Acceptor<'a> {
     /// Returns the changes for one operation. They have no preconditions, because a batch may write the same
     /// reservation several times.
     pub fn apply(&self, operation: &OfferOperation, ids: &mut Ids) -> Result<Vec<Change>> {
-        upgrade::require_current(self.state, "reservations are")?;
         match operation.clone() {
             OfferOperation::Reserve { name, nano_cpus, memory_bytes, disk_bytes, ports } => {
                 let volumes = Default::default();

@@ -11,7 +11,7 @@ use crate::amounts::{Amounts, Resource};
 use crate::draft::Draft;
 use crate::index::{holds_resources, is_live, is_placed};
 use crate::quota::Quota;
-use crate::state::{State, upgrade};
+use crate::state::State;
 use crate::table::Handle;
 use gantry_model::task::{PendingCause, Task, TaskState};
 use std::collections::BTreeMap;
@@ -21,9 +21,7 @@ const MESSAGE: &str = "pending quota";
 
 /// Returns whether a task is waiting for quota, in which case freeing node capacity would not help.
 pub fn waits_for_quota(task: &Task) -> bool {
-    task.status.state == TaskState::Pending
-        && (task.status.pending_cause.is_some_and(PendingCause::is_quota)
-            || upgrade::waits_for_quota(&task.status))
+    task.status.state == TaskState::Pending && task.status.pending_cause.is_some_and(PendingCause::is_quota)
 }
 
 /// Checks tasks that share a template against their owner's quota. The inner value is `None` if the owner has

@@ -20,13 +20,7 @@ use std::sync::Arc;
 /// nodes before tasks, so that a snapshot can be read in parts.
 #[derive(Serialize)]
 struct SnapshotRef<'s> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    index: Option<u64>,
-    /// The log index. From feature version 1 on, this field replaces `index`, so that older releases reject
-    /// the snapshot instead of silently dropping `resources`. This applies to snapshots in Raft, in etcd and
-    /// in backups.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    revision: Option<u64>,
+    index: u64,
     cluster: Option<&'s ClusterRecord>,
     nodes: Vec<&'s Node>,
     services: Vec<&'s Service>,
@@ -48,7 +42,6 @@ struct SnapshotRef<'s> {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub struct Part {
-    #[serde(alias = "revision")]
     index: Option<u64>,
     cluster: Option<ClusterRecord>,
     nodes: Vec<Node>,
@@ -92,19 +85,18 @@ fn listed<T: Keyed>(table: &Table<T>) -> Vec<&T> {
 impl Serialize for State {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         SnapshotRef {
-            index: (self.feature_version() == 0).then_some(self.index),
-            revision: (self.feature_version() > 0).then_some(self.index),
+            index: self.index,
             cluster: self.cluster.as_deref(),
             nodes: listed(&self.nodes),
             services: listed(&self.services),
             tasks: listed(&self.tasks),
             networks: listed(&self.networks),
-            secrets: listed(&self.secrets).into_iter().chain(self.carrier_secrets()).collect(),
-            configs: listed(&self.configs).into_iter().chain(self.carrier_configs()).collect(),
+            secrets: listed(&self.secrets),
+            configs: listed(&self.configs),
             jobs: listed(&self.jobs),
             runs: listed(&self.runs),
             rights: listed(&self.rbac),
-            resources: self.resources.sorted().filter(|resource| !self.is_carried(resource)).collect(),
+            resources: self.resources.sorted().collect(),
         }
         .serialize(to)
     }

@@ -78,9 +78,6 @@ pub fn network_spec(state: &State, mut wanted: NetworkSpec) -> Result<NetworkSpe
     if wanted.enable_ipv4 == Some(false) {
         return spec("IPv4 cannot be disabled in an overlay network");
     }
-    if wanted.is_encrypted() {
-        crate::upgrade::require_current(state, "encrypted networks are")?;
-    }
     if wanted.ingress {
         check_ingress(state, &wanted)?;
     }

@@ -4,7 +4,7 @@ use super::{ValidationError, check_dns_name, handover, job, spec, stateful, upda
 use crate::allocator::{is_of_node, network_of};
 use crate::constraint::{Constraints, is_spread};
 use crate::encryption::can_wake_through;
-use crate::state::{State, upgrade};
+use crate::state::State;
 use crate::volume;
 use crate::{find, team};
 use gantry_model::cluster_volume::GROUP_PREFIX;
@@ -95,7 +95,7 @@ fn check_spec(
     }
     check_mesh_reaches(&wanted)?;
     crate::reservation::check_service(state, &wanted)?;
-    update_strategy::check(state, &wanted, stable)?;
+    update_strategy::check(&wanted, stable)?;
     existing.map_or(Ok(()), |existing| check_keeps_volume(state, &wanted, existing))?;
     team::admit(state, &wanted, existing)?;
     Ok(wanted)
@@ -139,8 +139,7 @@ fn check_keeps_volume(
     }
 }
 
-fn check_cluster_mount(state: &State, mount: &Mount) -> Result<(), ValidationError> {
-    upgrade::require_current(state, "cluster volumes are")?;
+fn check_cluster_mount(mount: &Mount) -> Result<(), ValidationError> {
     let Mount { source, target, .. } = mount;
     // Admission control uses the labels to record whose volume the mount is for.
     let has_more_than_labels =
@@ -266,8 +265,7 @@ fn check_template(state: &State, template: &mut TaskSpec) -> Result<(), Validati
         return spec("ContainerSpec: missing in service spec");
     };
     check_container(container)?;
-    upgrade::check_container(state, container)?;
-    container.mounts.iter().filter(|it| it.is_cluster()).try_for_each(|it| check_cluster_mount(state, it))?;
+    container.mounts.iter().filter(|it| it.is_cluster()).try_for_each(check_cluster_mount)?;
     for mount in container.mounts.iter().filter(|it| it.is_volume()) {
         crate::cluster_volume::check_local_name(state, &mount.source)?;
     }
@@ -276,7 +274,6 @@ fn check_template(state: &State, template: &mut TaskSpec) -> Result<(), Validati
     check_resources(template.resources.limits.as_ref())?;
     check_resources(template.resources.reservations.as_ref())?;
     check_swap(&mut template.resources)?;
-    upgrade::check_resources(state, &template.resources)?;
     check_restart(template)?;
     Constraints::parse(&template.placement.constraints)
         .map_err(|bad| ValidationError::Spec(bad.to_string()))?;

@@ -2,7 +2,7 @@
 
 use super::{ValidationError, spec};
 use crate::plan_spec::{PlanSpecs, StatefulSpec, timetable};
-use crate::state::{State, upgrade};
+use crate::state::State;
 use crate::{affinity, staging, volume};
 use gantry_model::container::Mount;
 use gantry_model::function::Function;
@@ -24,9 +24,7 @@ pub(super) fn check(
 ) -> Result<(), ValidationError> {
     let is_stateful = StatefulSpec::from_spec(wanted).or_else(spec)?.is_some();
     let plans = PlanSpecs::from_spec(wanted).or_else(spec)?;
-    if affinity::rules(wanted).or_else(spec)?.is_some() {
-        upgrade::require_current(state, "affinity rules are")?;
-    }
+    affinity::rules(wanted).or_else(spec)?;
     if existing.is_some_and(|existing| existing.spec.is_stateful() != is_stateful) {
         return spec(format!(
             "label {} cannot be added to or removed from an existing service, because members have their own \
@@ -37,7 +35,6 @@ pub(super) fn check(
     if !is_stateful && plans.is_none() {
         return Ok(());
     }
-    upgrade::require_current(state, "stateful services, plans and backups are")?;
     if let Some(feature) = conflict(wanted, is_stateful) {
         let subject = if is_stateful { "a stateful service" } else { "a service with plans or backups" };
         return spec(format!("{subject} cannot {feature}"));

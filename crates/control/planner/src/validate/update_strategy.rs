@@ -2,7 +2,6 @@
 
 use super::{ValidationError, spec};
 use crate::allocator::declared_ports;
-use crate::state::State;
 use crate::{staging, volume};
 use gantry_model::http_ingress::{self, HttpIngressService};
 use gantry_model::job;
@@ -11,20 +10,10 @@ use gantry_model::update_strategy::{STRATEGY_LABEL, StrategyKind, UpdateStrategy
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks that a service, and the update from `existing` if there is one, can use the requested strategy.
-pub(super) fn check(
-    state: &State,
-    wanted: &ServiceSpec,
-    existing: Option<&Service>,
-) -> Result<(), ValidationError> {
+pub(super) fn check(wanted: &ServiceSpec, existing: Option<&Service>) -> Result<(), ValidationError> {
     let kind = UpdateStrategy::from_spec(wanted).or_else(spec)?.kind;
     if kind == StrategyKind::Rolling {
         return Ok(());
-    }
-    if state.feature_version() == 0 {
-        return Err(ValidationError::Precondition(format!(
-            "{kind} updates are not available at the cluster's current feature version. Raise the feature \
-             version with `gantry swarm finalize-upgrade`"
-        )));
     }
     match obstacle(wanted).or_else(|| update_obstacle(existing?, wanted)) {
         Some(reason) => spec(format!(

@@ -375,9 +375,9 @@ pub(super) fn of_sharer(state: &State, task: &Task, needs: &[Need]) -> Option<Lo
     })
 }
 
-/// Pins the host paths of an idle service that the previous version of Gantry created. The paths are pinned
-/// to the node on which the service's last task ran. If there is no such task and the cluster has only one
-/// node, the paths are pinned to that node.
+/// Pins the host paths that a service got outside a deployment, for example from `service update`, to the
+/// node of its last task. If there is no such task and the cluster has only one node, they are pinned to that
+/// node.
 pub(super) fn observe_idle(draft: &mut Draft<'_>, service: &Service) {
     let (state, mut names) = (&draft.state, records_of(&service.spec));
     names.retain(|name| stored(state, name).is_none());

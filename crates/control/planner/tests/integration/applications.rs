@@ -3,7 +3,6 @@
 mod lifecycle;
 mod staged;
 
-use crate::resources::write_config;
 use crate::simulation::{Rng, seeds};
 use crate::world::{World, global, replicated, set_image};
 use gantry_model::id::SecretId;
@@ -15,7 +14,7 @@ use gantry_model::service::{
 };
 use gantry_planner::application::{self, Deployer, Submission, ports, references};
 use gantry_planner::validate::ValidationError;
-use gantry_planner::{Change, Object, ObjectRef, Planner, upgrade};
+use gantry_planner::{Change, Object, ObjectRef, Planner};
 use gantry_rbac::Grant;
 use gantry_rbac::record::{Entry, RecordType, User};
 use gantry_resources::application::{
@@ -23,7 +22,6 @@ use gantry_resources::application::{
     LABEL_STACK, Write,
 };
 use gantry_resources::release::Release;
-use serde_json::json;
 use std::collections::BTreeMap;
 
 type Services = BTreeMap<String, Component>;
@@ -39,13 +37,6 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Creates a cluster that can still be downgraded to the previous release.
-    fn upgraded() -> Self {
-        let mut cluster = Self::new(1);
-        cluster.world.lower_feature_version();
-        cluster
-    }
-
     fn new(nodes: usize) -> Self {
         let mut world = World::new(nodes);
         world.broken.insert("broken".into());
@@ -514,39 +505,6 @@ fn a_deployment_is_cancelled_when_its_submitter_is_disabled_or_removed() {
         assert_eq!((cluster.image("db"), cluster.image("migrate")), ("db:1", ""));
         assert_eq!(cluster.releases(), [(1, "cancelled")]);
     }
-}
-
-#[test]
-fn releases_and_the_secret_key_of_the_previous_release_are_taken_over() {
-    let mut cluster = Cluster::upgraded();
-    cluster.world.create(single("web:0").remove("web").unwrap().spec);
-    let old = json!({"Number": 7, "Created": "2025-12-01T00:00:00Z", "Origin": "/srv/shop", "Services": {}});
-    write_config(
-        &mut cluster.world,
-        "shop.release-7",
-        &[(LABEL_STACK, "shop"), ("gantry.release", "7")],
-        &old.to_string(),
-    );
-    write_config(&mut cluster.world, "shop.key", &[(LABEL_STACK, "shop")], "salt");
-    let key = application::secret_key(&cluster.world.state, "shop");
-    cluster.deploy(single("web:1"));
-    cluster.deploy(single("broken"));
-    let expected = [(7, "succeeded"), (8, "succeeded"), (9, "failed")];
-    assert_eq!(cluster.releases(), expected);
-    // The previous release must not offer the failed one for a rollback.
-    let snapshot = serde_json::to_value(&cluster.world.state).unwrap();
-    let labels = snapshot["configs"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .filter_map(|it| it["Spec"]["Labels"]["gantry.release"].as_str());
-    assert_eq!(labels.collect::<std::collections::BTreeSet<_>>(), ["7", "8"].into());
-
-    cluster.world.write(upgrade::raise(&cluster.world.state).unwrap());
-    cluster.world.collect_garbage();
-    assert_eq!(cluster.releases(), expected);
-    assert_eq!(application::releases(&cluster.world.state, "shop")[0].spec.source, "/srv/shop");
-    assert!(!key.0.is_empty() && application::secret_key(&cluster.world.state, "shop") == key);
 }
 
 #[test]

@@ -5,15 +5,14 @@ use gantry_model::container::{BindOptions, Mount};
 use gantry_model::id::NodeId;
 use gantry_model::node::Availability;
 use gantry_model::service::{ServiceMode, ServiceSpec};
-use gantry_model::task::{PendingCause, Task};
+use gantry_model::task::PendingCause;
 use gantry_planner::application::{self, Submission};
 use gantry_planner::validate::ValidationError;
 use gantry_planner::volume::pin::{Origin, locate_one_off};
-use gantry_planner::{Change, Object, upgrade};
+use gantry_planner::Change;
 use gantry_resources::Resource;
 use gantry_resources::application::{Application, Component, LABEL_DIR, LABEL_SERVICE, LABEL_STACK};
 use gantry_resources::volume::Volume;
-use std::sync::Arc;
 
 const DATA: &str = "/shop/data";
 
@@ -230,41 +229,10 @@ fn a_one_off_container_runs_where_its_service_has_data() {
 }
 
 #[test]
-fn services_of_the_previous_release_are_pinned_to_where_they_run() {
-    let mut world = World::new(3);
-    let db = world.create(replicated("db", 2));
-    world.steps(8);
-    let before = nodes_of(&world, "db");
-    // The previous release has placed these tasks without regard to their bind mount.
-    let (mut stored, spec) = (world.service(&db), service("db", &[DATA]));
-    stored.spec.labels.clone_from(&spec.labels);
-    stored.spec.task_template.container_spec = spec.task_template.container_spec;
-    let old = |task: &Arc<Task>| {
-        let (spec, service_labels) = (stored.spec.task_template.clone().into(), stored.spec.labels.clone());
-        Object::Task(Box::new(Task { spec, service_labels, ..Task::clone(task) }))
-    };
-    let mut objects = Vec::from_iter(world.running(&db).iter().map(old));
-    objects.push(Object::Service(Box::new(stored)));
-    world.apply(&Vec::from_iter(objects.into_iter().map(Change::replace)));
-    world.steps(2);
-    assert_eq!(world.state.resources().all::<Volume>().count(), 2);
-    for replicas in [0, 2] {
-        world.update(&db, |spec| spec.mode = ServiceMode::Replicated { replicas });
-        world.steps(8);
-    }
-    assert_eq!(nodes_of(&world, "db"), before);
-}
-
-#[test]
-fn a_stopped_service_of_a_single_machine_is_pinned_in_a_form_that_the_previous_release_reads() {
+fn a_stopped_service_of_a_single_machine_is_pinned() {
     let mut world = World::new(1);
-    world.lower_feature_version();
-    world.settle();
     world.create(stopped(service("db", &[DATA])));
-    let plan = world.planner.plan(&world.state, world.now, &mut world.ids);
-    let changes = upgrade::encode(&world.state, plan.changes);
-    assert!(!changes.iter().any(|change| matches!(change, Change::Put { object: Object::Resource(_), .. })));
-    world.apply(&changes);
+    world.settle();
     let pin = world.state.resources().get::<Volume>("shop/db:/shop/data").expect("a pin");
     assert_eq!(pin.spec.node_id, node(1));
 }

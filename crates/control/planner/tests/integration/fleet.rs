@@ -6,7 +6,7 @@ use gantry_model::digest::Digest;
 use gantry_model::id::{NodeId, ServiceId};
 use gantry_model::node::{Availability, MANAGER_ELIGIBLE_LABEL, ManagerStatus, NodeRole, Reachability};
 use gantry_planner::kinds::{self, PutMode};
-use gantry_planner::{Planner, manager_replacement, node_rollout, rebalance, upgrade};
+use gantry_planner::{Planner, manager_replacement, node_rollout, rebalance};
 use gantry_resources::node_rollout::{
     ActionState, NAME, NodeAction, NodeRollout, NodeRolloutStatus, OperationState,
 };
@@ -18,7 +18,6 @@ use std::time::Duration;
 /// Returns a cluster whose first node is the leader.
 pub fn cluster(nodes: usize, managers: usize) -> World {
     let mut world = World::new(nodes);
-    world.apply(&upgrade::raise(&world.state).expect("no old node"));
     (1..=managers).for_each(|number| world.set_reachability(number, Reachability::Reachable));
     world
 }

@@ -1,11 +1,10 @@
-//! Tests for behavior common to all resource kinds, and for their storage across an upgrade.
+//! Tests for behavior common to all resource kinds.
 
 use crate::world::{World, replicated};
 use gantry_model::qos_class;
-use gantry_model::secret::{Config, DataSpec};
+use gantry_planner::Change;
 use gantry_planner::kinds::{self, PutMode};
 use gantry_planner::validate::ValidationError;
-use gantry_planner::{Change, Object, State, upgrade};
 use gantry_resources::certificate::Certificate;
 use gantry_resources::{RawResource, ResourceKey};
 use serde_json::json;
@@ -19,13 +18,6 @@ impl World {
             }
             self.write(changes);
         }
-    }
-
-    /// Simulates a cluster created by the previous release.
-    pub fn lower_feature_version(&mut self) {
-        let mut record = self.state.cluster().expect("a cluster").as_ref().clone();
-        record.cluster.feature_version = 0;
-        self.apply(&[Change::replace(Object::Cluster(Box::new(record)))]);
     }
 
     pub fn remove_resource(&mut self, kind: &str, name: &str) -> Result<(), ValidationError> {
@@ -48,26 +40,6 @@ impl World {
         change(&mut resource);
         self.write(vec![Change::create(resource.into())]);
     }
-}
-
-/// Writes a config as the previous release does.
-pub fn write_config(world: &mut World, name: &str, labels: &[(&str, &str)], data: &str) {
-    let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-    let spec = DataSpec {
-        name: name.into(),
-        labels,
-        data: DataSpec::encoded(data.as_bytes()),
-        ..DataSpec::default()
-    };
-    let id = gantry_model::id::ConfigId::parse(world.ids.resource().as_str()).expect("an id");
-    world.apply(&[Change::create(Object::Config(Box::new(Config { id, spec, ..Config::default() })))]);
-}
-
-#[test]
-fn the_ingress_configuration_cannot_be_written_during_an_upgrade() {
-    let mut world = World::new(1);
-    world.lower_feature_version();
-    assert!(matches!(world.put("ingress-config", "default", ""), Err(ValidationError::Precondition(_))));
 }
 
 #[test]
@@ -129,7 +101,9 @@ fn removing_a_resource_in_use_names_its_users() {
 #[test]
 fn a_stored_value_that_does_not_parse_is_reported_and_kept() {
     let mut world = World::new(1);
-    write_config(&mut world, "gantry.quota.a", &[("gantry.quota", "a"), ("gantry.quota.cpu", "many")], "-");
+    let mut quota = RawResource::new("quota", "a", &json!({"cpu": "many"}));
+    quota.metadata.id = world.ids.resource();
+    world.write(vec![Change::create(quota.into())]);
     world.collect_garbage();
     let invalid: Vec<_> =
         kinds::invalid(&world.state).map(|(key, error)| (key.to_string(), error.field)).collect();
@@ -173,31 +147,4 @@ fn a_resource_goes_with_its_owner_once_its_finalizers_are_done() {
     world.write(vec![Change::replace(held.into())]);
     world.collect_garbage();
     assert_eq!(world.resource("certificate", "held"), None);
-}
-
-#[test]
-fn resources_are_stored_in_the_old_format_until_the_feature_version_is_raised() {
-    let mut world = World::new(2);
-    world.lower_feature_version();
-    world.put("quota", "a", "cpu=2").unwrap();
-    world.certificate("a.test", |_| {});
-    // The previous release finds its config, and clients of this one see neither carrier.
-    let snapshot = serde_json::to_value(&world.state).unwrap();
-    let labels = json!({"gantry.quota": "a", "gantry.quota.cpu": "2"});
-    assert_eq!((&snapshot["configs"][0]["Spec"]["Labels"], snapshot.get("resources")), (&labels, None));
-    assert!(world.state.configs().is_empty() && world.state.secrets().is_empty());
-    assert_eq!(serde_json::from_value::<State>(snapshot).unwrap().resources(), world.state.resources());
-
-    world.change_node(2, |node| node.description.engine.engine_version = "0.1.0".into());
-    let refusal = upgrade::raise(&world.state).unwrap_err().to_string();
-    assert!(refusal.contains("run an older release: host2"), "{refusal}");
-    world.change_node(2, |node| upgrade::advertise(&mut node.description.engine));
-    world.write(upgrade::raise(&world.state).unwrap());
-    world.collect_garbage();
-
-    let snapshot = serde_json::to_value(&world.state).unwrap();
-    let count = |key: &str| snapshot[key].as_array().map_or(0, Vec::len);
-    assert_eq!((count("configs"), count("secrets"), count("resources")), (0, 0, 2));
-    assert_eq!(world.resource("quota", "a").unwrap().spec, json!({"cpu": "2"}));
-    assert_eq!(serde_json::from_value::<State>(snapshot).unwrap().resources(), world.state.resources());
 }

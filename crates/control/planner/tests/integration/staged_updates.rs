@@ -441,8 +441,6 @@ fn versions_that_cannot_run_side_by_side_are_rejected() {
     check(&web, "same port", |spec| label(spec, "gantry.http.port", "8080"));
     web.put(Service { anonymous_volumes: vec!["/data".into()], ..web.service() });
     check(&web, "anonymous volumes", |_| ());
-    web.world.lower_feature_version();
-    check(&web, "finalize-upgrade", |_| ());
 }
 
 #[test]

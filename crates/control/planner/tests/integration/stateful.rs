@@ -13,7 +13,7 @@ use gantry_model::service::{NetworkAttachmentConfig, ServiceMode, ServiceSpec};
 use gantry_model::task::{TaskContainerStatus, TaskStatus};
 use gantry_model::task_volume::{LocalVolume, inventory_key};
 use gantry_planner::usage::{self, Scope};
-use gantry_planner::{Change, member, upgrade, validate};
+use gantry_planner::{Change, member, validate};
 use gantry_resources::volume::Volume;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -24,7 +24,6 @@ const STEP: &str = "";
 /// Returns a cluster with the network `back`, in which steps succeed.
 fn cluster(nodes: usize) -> World {
     let mut world = World::new(nodes);
-    world.apply(&upgrade::raise(&world.state).expect("no old node"));
     world.create_network("back", NetworkSpec::default());
     world.short.insert(STEP.into());
     world

@@ -11,7 +11,6 @@ use gantry_model::service::{ServiceMode, ServiceSpec, TaskResources, UpdateConfi
 use gantry_model::task::TaskState;
 use gantry_model::team::OWNER_LABEL;
 use gantry_planner::kinds::{self, PutMode};
-use gantry_planner::upgrade;
 use gantry_planner::validate::ValidationError;
 use gantry_planner::{Change, State, job, team};
 use gantry_resources::{RawResource, Settings};
@@ -52,9 +51,8 @@ impl World {
         Ok(())
     }
 
-    /// Writes a batch as the leader does, in the format that the cluster's feature version allows.
+    /// Applies a batch, and returns it.
     pub fn write(&mut self, changes: Vec<Change>) -> Vec<Change> {
-        let changes = upgrade::encode(&self.state, changes);
         self.apply(&changes);
         changes
     }

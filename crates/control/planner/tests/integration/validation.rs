@@ -28,17 +28,6 @@ fn ports(ports: &[PortConfig]) -> Option<EndpointSpec> {
 }
 
 #[test]
-fn a_soft_memory_limit_is_refused_until_the_feature_version_is_raised() {
-    let mut world = World::new(1);
-    let mut spec = replicated("new", 1);
-    let container = spec.task_template.container_spec.as_mut().expect("a container");
-    container.host.get_or_insert_default().resources.memory_reservation = 1 << 30;
-    assert!(validate::service_spec(&world.state, spec.clone(), None).is_ok());
-    world.lower_feature_version();
-    assert!(refused(&world, |wanted| *wanted = spec).contains("feature version"));
-}
-
-#[test]
 fn bad_services_are_refused_in_dockers_words() {
     let world = World::new(1);
     let container = |spec: &mut ServiceSpec, image: &str| crate::world::set_image(spec, image);

@@ -12,7 +12,7 @@ use gantry_model::task_volume::{Inventory, LocalVolume, inventory_key};
 use gantry_model::volume_move::{MoveAssignment, MoveEvent, MovePhase, MoveReport};
 use gantry_planner::error::ValidationError;
 use gantry_planner::usage::{self, Scope};
-use gantry_planner::{Planner, kinds, upgrade, volume_move};
+use gantry_planner::{Planner, kinds, volume_move};
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_move::{VolumeMove, VolumeMoveStatus};
 use gantry_resources::{RawResource, Resource, ResourceKey};
@@ -65,8 +65,7 @@ fn with_volumes(name: &str, volumes: &[&str]) -> ServiceSpec {
 impl Cluster {
     /// Runs services on the first node.
     fn new(specs: Vec<ServiceSpec>) -> (Self, Vec<ServiceId>) {
-        let mut world = World::new(NODES);
-        world.apply(&upgrade::raise(&world.state).expect("no old node"));
+        let world = World::new(NODES);
         let disks = (1..=NODES).map(|number| (node(number), Disk::default())).collect();
         let mut cluster = Self { world, disks, acknowledged: BTreeMap::new(), reports: Vec::new(), ticks: 0 };
         (2..=NODES).for_each(|number| cluster.set_availability(number, Availability::Pause));

@@ -10,10 +10,10 @@ use gantry_model::node::Availability;
 use gantry_model::service::{
     EndpointSpec, PortConfig, PublishMode, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
 };
-use gantry_model::task::{Task, TaskState};
+use gantry_model::task::TaskState;
 use gantry_model::task_volume::{CACHE_LABEL, LocalVolume, inventory_key};
 use gantry_planner::usage::{self, Scope, User};
-use gantry_planner::{Change, Object, ObjectRef, kinds, validate};
+use gantry_planner::{Change, ObjectRef, kinds, validate};
 use gantry_resources::application::LABEL_STACK;
 use gantry_resources::volume::Volume;
 use gantry_resources::{RawResource, Resource};
@@ -156,36 +156,6 @@ fn a_volume_is_found_on_a_machine_that_has_joined_again() {
     let users = usage::volumes(&world.state, &node(3), &["data".to_owned()].into(), Scope::Current);
     assert_eq!(users["data"], User::Service("db".into()), "it is not a spare copy");
     world.until("it runs", |world| nodes_of(world, &db) == [node(3)]);
-}
-
-#[test]
-fn after_an_upgrade_each_replica_keeps_the_volume_that_it_uses() {
-    let mut world = World::new(3);
-    let db = run(&mut world, replicated("db", 3));
-    let before = nodes_of(&world, &db);
-    // The previous release has placed these tasks without regard to their volume.
-    let spec = with_volumes("db", 3, &["data"]);
-    let mut service = world.service(&db);
-    service.spec.task_template.container_spec = spec.task_template.container_spec;
-    let old = |task: &std::sync::Arc<Task>| Task {
-        spec: service.spec.task_template.clone().into(),
-        ..Task::clone(task)
-    };
-    let tasks = world.running(&db).iter().map(|task| Object::Task(Box::new(old(task)))).collect::<Vec<_>>();
-    world.apply(
-        &tasks
-            .into_iter()
-            .chain([Object::Service(Box::new(service))])
-            .map(Change::replace)
-            .collect::<Vec<_>>(),
-    );
-    world.steps(2);
-    for replicas in [0, 3] {
-        world.update(&db, |spec| spec.mode = ServiceMode::Replicated { replicas });
-        world.steps(8);
-    }
-    assert_eq!(nodes_of(&world, &db), before);
-    assert_eq!(world.state.resources().all::<Volume>().count(), 3);
 }
 
 #[test]

@@ -148,7 +148,7 @@ fn activate(dir: &Path, id: &str) -> Result<Option<Manifest>> {
     let written = File::create(dir.join(ID_FILE))
         .and_then(|mut file| file.write_all(id.as_bytes()).and(file.sync_all()));
     written.map_err(io("write the volume ID in", dir))?;
-    super::local::sync_dir(dir)?;
+    local::sync_dir(dir)?;
     Ok(Some(manifest))
 }
 

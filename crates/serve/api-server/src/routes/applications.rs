@@ -6,7 +6,6 @@ use crate::daemon::Shared;
 use crate::routing::Routes;
 use gantry_auth::{Principal, admission};
 use gantry_endpoints::applications::{CancelDeployment, GetReleaseFiles, GetSecretKey, InspectApplication};
-use gantry_endpoints::internal::LockApplication;
 use gantry_http_server::ApiError;
 use gantry_planner::application;
 use gantry_rbac::{Kind, Verb};
@@ -22,7 +21,6 @@ pub(super) fn routes() -> Routes {
         .endpoint(deploy::check)
         .endpoint(deploy::submit)
         .endpoint(cancel)
-        .endpoint(refuse_old_client)
 }
 
 /// Returns the status of an application's recent deployments.
@@ -74,16 +72,4 @@ async fn cancel(
     let user = principal.name();
     daemon.cluster.update_status::<Application>(&name, |_, status| status.cancel(&user)).await?;
     Ok(())
-}
-
-/// Rejects the lock request of an old client (cluster feature version 0). Such a client runs deployments
-/// itself and cannot see the releases that the server stores. The client would therefore remove secrets that
-/// those releases still need.
-///
-/// The endpoint must return an explicit error, because after a 404 the client would deploy without a lock.
-async fn refuse_old_client(LockApplication { name }: LockApplication) -> Result<(), ApiError> {
-    Err(ApiError::bad_request(format!(
-        "cannot change application {name} because this client is older than the Gantry version on the \
-         cluster's leader; upgrade the client"
-    )))
 }

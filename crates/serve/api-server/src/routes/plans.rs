@@ -16,7 +16,7 @@ use gantry_model::error::chain;
 use gantry_model::member::MemberView;
 use gantry_model::plan::{PlanCommand, PlanRequest, PlanView};
 use gantry_model::service::Service;
-use gantry_planner::{State, find, member, plans, upgrade};
+use gantry_planner::{State, find, member, plans};
 use gantry_resources::backup_config::{self, BackupConfig};
 use std::path::Path;
 use std::time::Duration;
@@ -123,7 +123,8 @@ async fn restore(daemon: Shared, PinnedId(id): PinnedId, request: RestoreBackup)
 }
 
 async fn init(daemon: Shared, InitBackups { body }: InitBackups) -> Result<(), ApiError> {
-    upgrade::require_current(&*daemon.cluster.state().await?, "backups are").map_err(refused)?;
+    // Only a manager can store the configuration that this repository is created for.
+    daemon.cluster.state().await?;
     body.check().map_err(|error| ApiError::bad_request(format!("invalid backup destination: {error}")))?;
     gantry_planner::plan_spec::timetable(body.schedule())
         .map_err(|error| ApiError::bad_request(format!("invalid backup schedule: {error}")))?;

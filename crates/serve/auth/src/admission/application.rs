@@ -89,7 +89,7 @@ pub fn require_release(
 ) -> Result<(), ApiError> {
     for release in application::releases(state, name).iter().filter(|release| release.spec.number == number) {
         for spec in release.spec.services.values() {
-            principal.require(&release_service(release.metadata, spec).operation(Verb::Read))?;
+            principal.require(&release_service(spec).operation(Verb::Read))?;
         }
     }
     Ok(())

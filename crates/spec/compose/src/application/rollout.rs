@@ -77,15 +77,6 @@ fn lifecycle(
     notes: &mut Diagnostics,
 ) -> Lifecycle {
     let writes = spec.task_template.writes_data();
-    let is_asked = spec.labels.contains_key(LIFECYCLE_LABEL);
-    // Nodes running the previous release would not restart a Compose-lifecycle container after a reboot.
-    if subject.facts.is_upgrading && !is_asked {
-        if writes {
-            let reason = "until you run `gantry swarm finalize-upgrade`, this service uses the swarm lifecycle. In that lifecycle, Gantry replaces unhealthy containers. Gantry also rolls back a failed update, even if the new version has already written data";
-            notes.ignore(subject.path("volumes"), reason);
-        }
-        return Lifecycle::Swarm;
-    }
     let is_once = writes
         && restart(subject, deploy.restart_policy.as_ref(), RestartCondition::Any).condition
             == Some(RestartCondition::Never);
@@ -274,7 +265,7 @@ fn platforms(subject: &ServiceContext<'_>) -> Vec<NodePlatform> {
         images.map(hosts).filter(|hosts| !hosts.is_empty()).reduce(|a, b| &a & &b).unwrap_or_default();
     // On a single node, an image for another platform may run under emulation, as with Docker Compose.
     let is_native = |own: &Platform| common.contains(&(own.os.clone(), own.architecture.clone()));
-    if facts.is_upgrading || !facts.has_other_nodes && !facts.platform.as_ref().is_some_and(is_native) {
+    if !facts.has_other_nodes && !facts.platform.as_ref().is_some_and(is_native) {
         return Vec::new();
     }
     common.into_iter().map(|(os, architecture)| NodePlatform { architecture, os }).collect()

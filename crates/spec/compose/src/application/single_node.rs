@@ -14,9 +14,8 @@ pub fn apply(subject: &ServiceContext<'_>, spec: &mut ServiceSpec, notes: &mut D
         return;
     }
     relax_placement(subject, spec, notes);
-    // The job queue and the autoscaler rely on reservations and have no Compose equivalent. The previous
-    // release rejects a task that has only a soft limit.
-    if !is_job(spec) && !is_scaled(spec) && !subject.facts.is_upgrading {
+    // The job queue and the autoscaler rely on reservations and have no Compose equivalent.
+    if !is_job(spec) && !is_scaled(spec) {
         relax_memory_reservation(subject, spec, notes);
     }
 }

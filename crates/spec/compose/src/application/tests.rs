@@ -380,8 +380,6 @@ fn a_memory_reservation_is_only_a_soft_limit_on_a_single_machine() {
         assert_eq!(warned_keys(&single), [key]);
         let cluster = made(web, &Facts { has_other_nodes: true, ..facts() }).expect("an application");
         assert_eq!(amounts(&cluster), (Some(16 << 30), 0));
-        let upgrading = made(web, &Facts { is_upgrading: true, ..facts() }).expect("an application");
-        assert_eq!(amounts(&upgrading), (Some(16 << 30), 0));
     }
     for extension in ["job: {}", "host: a.example, port: 80, autoscale: {max: 9}"] {
         let web = made(&format!("mem_reservation: 16g, x-gantry: {{{extension}}}"), &facts());

@@ -145,7 +145,6 @@ pub async fn facts(project: &Project, context: &Context) -> Result<Facts> {
         devices,
         has_other_nodes,
         is_local,
-        is_upgrading: info.at("Swarm.GantryFeatureVersion").as_u64() == Some(0),
         platform: Some(Platform::new(info.text("OSType"), info.text("Architecture"), None)),
         this_node: texts([info.at("Name"), info.at("Swarm.NodeID")].into_iter()),
         ..Facts::default()

@@ -63,7 +63,7 @@ impl<'a> Transfers<'a> {
     }
 
     async fn update(&mut self, report: &mut Report) -> Vec<DistributedImage> {
-        // The deployment does not depend on this, and a leader on the previous release cannot answer.
+        // The deployment does not depend on this.
         let request = ListDistributedImages { application: Some(self.application.to_owned()) };
         let images = self.context.client.call(request).await.unwrap_or_default();
         self.updated_at = Instant::now();

@@ -7,7 +7,7 @@ use crate::request::Reply;
 use gantry_model::id::{ConfigId, SecretId};
 use gantry_model::secret::{Config, DataSpec, Secret};
 use gantry_model::service::Version;
-use gantry_planner::{Change, Object, ObjectRef, find, upgrade, validate};
+use gantry_planner::{Change, Object, ObjectRef, find, validate};
 
 fn check_version(read: Version, now: Version) -> Result<()> {
     if read == now { Ok(()) } else { Err(Error::out_of_sequence()) }
@@ -72,8 +72,7 @@ pub async fn update_config(
     spec: DataSpec,
 ) -> Result<Reply> {
     commit(manager, |state| {
-        let config =
-            upgrade::carrier_config(state, id).map_or_else(|| find::config(state, id.as_str()), Ok)?;
+        let config = find::config(state, id.as_str())?;
         check_version(version, config.version)?;
         let changed = Config {
             spec: validate::config_spec(state, spec.clone(), Some(&config))?,
@@ -87,8 +86,7 @@ pub async fn update_config(
 /// Removes a config that no service uses.
 pub async fn remove_config(manager: &Manager, id: &ConfigId) -> Result<Reply> {
     commit(manager, |state| {
-        let config =
-            upgrade::carrier_config(state, id).map_or_else(|| find::config(state, id.as_str()), Ok)?;
+        let config = find::config(state, id.as_str())?;
         validate::config_remove(state, &config)?;
         Ok((vec![Change::delete(ObjectRef::Config(config.id.clone()))], Reply::Done))
     })

@@ -10,14 +10,13 @@ use crate::manager::Manager;
 use crate::request::Reply;
 use gantry_model::service::Version;
 use gantry_model::swarm::SwarmSpec;
-use gantry_planner::{Change, ClusterRecord, Object, State, upgrade, validate};
+use gantry_planner::{Change, ClusterRecord, Object, State, validate};
 use std::time::SystemTime;
 
 /// Number of nodes that an error message lists.
 const MAX_LISTED_NODES: usize = 5;
 
 fn rotate_ca(state: &State, record: &mut ClusterRecord) -> Result<()> {
-    upgrade::require_current(state, "CA rotation is")?;
     if record.cluster.root_rotation_in_progress {
         let pending = rotation::pending_nodes(state).take(MAX_LISTED_NODES);
         let names: Vec<String> =

@@ -11,7 +11,7 @@ use gantry_model::offer::RESERVATION_LABEL;
 use gantry_model::service::ServiceSpec;
 use gantry_planner::offer::{self, Event, Launch, Offer, Progress};
 use gantry_planner::usage::{self, Scope};
-use gantry_planner::{Planner, State, job, kinds, reservation, upgrade, validate};
+use gantry_planner::{Planner, State, job, kinds, reservation, validate};
 use gantry_resources::{RawResource, Resource as _, ResourceKey};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -19,7 +19,6 @@ use std::time::Duration;
 /// Returns one node with 4 CPUs and 100 GiB, of which scheduler `a` has reserved 3 CPUs, 60 GiB and a port.
 fn reserved() -> World {
     let mut world = World::new(1);
-    world.apply(&upgrade::raise(&world.state).expect("no old node"));
     world.set_disk(1, 100);
     accept(&mut world, "a", json!([reserve("db", 3, 60, &[20000]), create("data", 40)]), vec![]).unwrap();
     world
@@ -205,7 +204,6 @@ fn no_job_is_preempted_for_capacity_that_is_reserved() {
 #[test]
 fn a_volume_of_a_reservation_cannot_be_bound_to_another_node() {
     let mut world = World::new(2);
-    world.apply(&upgrade::raise(&world.state).expect("no old node"));
     world.set_disk(1, 100);
     accept(&mut world, "a", json!([reserve("db", 3, 60, &[]), create("data", 40)]), vec![]).unwrap();
     let bind = |world: &World, name: &str, number: usize| {

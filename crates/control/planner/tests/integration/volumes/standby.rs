@@ -6,7 +6,7 @@ use gantry_model::id::ServiceId;
 use gantry_model::node::Availability;
 use gantry_model::task_volume::LocalVolume;
 use gantry_model::volume_standby::{StandbyEvent, StandbyReport, StandbyRole};
-use gantry_planner::{kinds, upgrade, volume_standby};
+use gantry_planner::{kinds, volume_standby};
 use gantry_resources::volume::Volume;
 use gantry_resources::volume_standby::{VolumeStandby, VolumeStandbyStatus};
 use gantry_resources::{RawResource, Resource};
@@ -53,7 +53,6 @@ fn remove(world: &mut World) {
 /// Runs a service on node 1 with the volume `old`. Only node 3 is in another zone.
 fn cluster() -> (World, ServiceId) {
     let mut world = World::new(3);
-    world.apply(&upgrade::raise(&world.state).expect("no old node"));
     for (number, zone) in [(1, "a"), (2, "a"), (3, "b")] {
         world.change_node(number, |node| drop(node.spec.labels.insert("zone".into(), zone.into())));
         report(&mut world, number, "other", LocalVolume::Empty);

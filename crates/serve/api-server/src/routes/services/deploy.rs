@@ -131,19 +131,9 @@ fn out_of_sequence(state: &State, name: &str, requested: u64) -> ApiError {
 }
 
 /// Fills in the service names and labels that `gantry up` would set.
-///
-/// If the request is a rollback, also copies the release's ownership labels to the services. This is needed
-/// because a cluster at feature version 0 stores those labels only in the release's metadata.
 fn set_defaults(state: &State, name: &str, request: &mut DeployRequest) {
     let is_release = request.release_source.is_some();
-    let owner = request.rollback_to.and_then(|number| {
-        let release = application::releases(state, name).into_iter().find(|it| it.spec.number == number)?;
-        Some(ownership::selected(state, &release.metadata.labels))
-    });
     for (key, Component { spec, .. }) in &mut request.services {
-        for (label, value) in owner.iter().flatten() {
-            spec.labels.entry(label.clone()).or_insert_with(|| value.clone());
-        }
         if spec.name.is_empty() {
             spec.name = gantry_compose::application::service_name(name, key);
         }
@@ -603,8 +593,6 @@ impl<'a> Admission<'a> {
             requested.spec.clone_from(released.unwrap_or(stored));
         }
         let files = match earlier.iter().find(|it| Some(it.spec.number) == request.rollback_to) {
-            // At feature version 0, releases are configs, which other users can read.
-            _ if self.before.feature_version() == 0 => ReleaseFiles::default(),
             Some(restored) => ReleaseFiles { build_log: String::new(), ..restored.spec.files.clone() },
             None => request.release_files,
         };

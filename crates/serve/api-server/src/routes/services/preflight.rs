@@ -108,8 +108,7 @@ impl<'a> Preflight<'a> {
         }
     }
 
-    /// Returns a rejection reason if all of `nodes` reject the task. Nodes that run an older release never
-    /// reject a task.
+    /// Returns a rejection reason if all of `nodes` reject the task.
     async fn ask(&mut self, state: &State, nodes: &[&NodeId], spec: &Candidate) -> Option<String> {
         let body = serde_json::to_vec(spec).ok()?;
         let bodies = nodes.iter().map(|id| ((*id).clone(), body.clone())).collect();

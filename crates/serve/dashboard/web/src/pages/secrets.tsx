@@ -38,10 +38,10 @@ function askForCredentials(then: () => void): void {
 }
 
 /** The labels of objects in which Gantry keeps its own records. */
-const INTERNAL = ["gantry.release", "gantry.release.attempt", "gantry.http.acme", "gantry.http.challenge", "gantry.quota", "gantry.class", "gantry.maintenance", "gantry.fault"];
+const INTERNAL = ["gantry.http.acme", "gantry.http.challenge"];
 
-function isInternal({ Spec: { Name: name, Labels: labels = {}, Driver: driver } }: Json): boolean {
-  return INTERNAL.some((label) => label in labels) || name === `${applicationOf(labels)}.key` || driver?.Name === "gantry.resource";
+function isInternal({ Spec: { Labels: labels = {} } }: Json): boolean {
+  return INTERNAL.some((label) => label in labels);
 }
 
 /** Returns the names of the Git repositories that use a secret. */

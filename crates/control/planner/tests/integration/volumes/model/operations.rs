@@ -15,7 +15,7 @@ use gantry_model::task::{Goal, Task, TaskCondition, TaskState, TaskVolume};
 use gantry_planner::application::{self, Deployer, Submission};
 use gantry_planner::usage::{self, Scope};
 use gantry_planner::volume::pin::Origin;
-use gantry_planner::{Change, Object, ObjectRef, Planner, kinds, upgrade};
+use gantry_planner::{Change, Object, ObjectRef, Planner, kinds};
 use gantry_resources::application::{Application, Component, LABEL_DIR, LABEL_SERVICE, LABEL_STACK, Write};
 use gantry_resources::release::Release;
 use gantry_resources::volume::Volume;
@@ -89,7 +89,6 @@ operations![
 
 impl Model {
     pub(super) fn create_services(&mut self) {
-        self.world.apply(&upgrade::raise(&self.world.state).expect("no old node"));
         let mut image = replicated(&self.names[IMAGE_VOLUME], 1);
         set_image(&mut image, &format!("{WITH_VOLUME}:1"));
         self.world.create(image);
