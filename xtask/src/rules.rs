@@ -37,7 +37,6 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "gantry-engine",
         &[
             "model",
-            "api",
             "dockerfile",
             "linux",
             "database",
@@ -293,8 +292,6 @@ const IMPURE_WORDS: &[&str] = &[
 
 /// Crates that must use `gantry_model::container` rather than Docker API types.
 const API_INDEPENDENT: &[&str] = &["engine", "network", "images", "runtime"];
-/// The only exception to [`API_INDEPENDENT`]. It reads legacy records stored in Docker's API format.
-const OLD_FORMATS: &str = "crates/node/engine/src/record/format.rs";
 
 /// Commands that the product must not run. It uses system calls or libraries instead.
 const BANNED_COMMANDS: &[&str] =
@@ -435,8 +432,7 @@ fn source(shown: &str, text: &str, broken: &mut Vec<String>) {
                 seen.insert(format!("{word} is not allowed in the pure crate {krate}"));
             }
         }
-        if API_INDEPENDENT.contains(&krate) && product && shown != OLD_FORMATS && code.contains("gantry_api")
-        {
+        if API_INDEPENDENT.contains(&krate) && product && code.contains("gantry_api") {
             seen.insert(
                 "Docker API types belong in the API layer (crates/spec/api, crates/serve/api-server)"
                     .to_owned(),

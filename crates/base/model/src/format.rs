@@ -1,28 +1,27 @@
 //! Format versions of persisted files.
 //!
-//! Each release reads every format version up to its own, and rejects newer versions before modifying
-//! anything. When you change a file's layout, increment its version, keep a reader for the older versions,
-//! and leave the previous release's fixture (`tests/release`) unchanged.
+//! A release reads only its own version of each format, and rejects any other before modifying anything. When
+//! you change a file's layout, increment its version (docs/internals/formats.md).
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The error returned for a file written by a newer release.
+/// The error returned for data in a format that this release does not read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("format {found} is newer than this release supports (up to {known})")]
-pub struct NewerFormatError {
-    /// Format version of the file.
+#[error("format {found} is {} than this release supports (format {known})", if .found < .known { "older" } else { "newer" })]
+pub struct UnsupportedFormatError {
+    /// Format version of the data.
     pub found: u32,
-    /// Highest format version that this release supports.
+    /// Format version that this release supports.
     pub known: u32,
 }
 
 /// The error returned when a persisted file cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
-    /// The file was written by a newer release.
+    /// The file was written by another release.
     #[error(transparent)]
-    Newer(#[from] NewerFormatError),
+    Unsupported(#[from] UnsupportedFormatError),
     /// The file is corrupt.
     #[error(transparent)]
     Damaged(#[from] serde_json::Error),
@@ -40,18 +39,18 @@ impl FormatHeader {
     ///
     /// # Errors
     ///
-    /// Fails if the version is greater than `known`.
-    pub fn check(&self, known: u32) -> Result<(), NewerFormatError> {
-        if self.format > known { Err(NewerFormatError { found: self.format, known }) } else { Ok(()) }
+    /// Fails if the version is not `known`.
+    pub fn check(&self, known: u32) -> Result<(), UnsupportedFormatError> {
+        if self.format == known { Ok(()) } else { Err(UnsupportedFormatError { found: self.format, known }) }
     }
 }
 
-/// Deserializes a versioned JSON file. The version is read first, because a newer format may have a different
+/// Deserializes a versioned JSON file. The version is read first, because another format may have a different
 /// structure.
 ///
 /// # Errors
 ///
-/// Returns [`FormatError::Newer`] if the version is greater than `known`, and [`FormatError::Damaged`] if the
+/// Returns [`FormatError::Unsupported`] if the version is not `known`, and [`FormatError::Damaged`] if the
 /// JSON is invalid.
 pub fn read<T: DeserializeOwned>(bytes: &[u8], known: u32) -> Result<T, FormatError> {
     serde_json::from_slice::<FormatHeader>(bytes)?.check(known)?;

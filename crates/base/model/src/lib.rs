@@ -56,7 +56,6 @@ pub mod names;
 pub mod network;
 pub mod node;
 pub mod offer;
-pub mod one_or_many;
 pub mod overlay;
 pub mod plan;
 pub mod platform;

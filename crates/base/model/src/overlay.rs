@@ -8,7 +8,6 @@
 pub mod change;
 
 use crate::id::{NetworkId, NodeId, ServiceId};
-use crate::one_or_many;
 use crate::shared::Shared;
 pub use crate::subnet::{InvalidSubnet, IpFamily, Subnet};
 use schemars::JsonSchema;
@@ -42,12 +41,10 @@ pub struct OverlayNetwork {
     /// VXLAN network identifier.
     pub vni: u32,
     /// Subnets, one per IP family.
-    #[serde(rename = "subnet", with = "one_or_many")]
     pub subnets: Vec<Subnet>,
     /// Default gateway addresses, one per subnet. Every node assigns the same addresses to its own bridge for
     /// this network. The addresses have no VXLAN forwarding entries, so packets for the gateway are never
     /// sent to another node. Each container therefore uses the gateway on its own node.
-    #[serde(rename = "gateway", with = "one_or_many")]
     pub gateways: Vec<IpAddr>,
     /// User-configured MTU. Defaults to the smallest MTU of the nodes minus the tunnel's overhead.
     #[serde(default)]
@@ -73,7 +70,6 @@ pub struct OverlayNetwork {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverlayEndpoint {
     /// Addresses in the network.
-    #[serde(rename = "address", with = "one_or_many")]
     pub addresses: Vec<IpAddr>,
     /// Tunnel endpoint address of the container's node. In an encrypted network, this is the node's
     /// [`wireguard_address`].
@@ -95,7 +91,6 @@ pub struct ServiceVip {
     pub aliases: Vec<String>,
     /// The service's virtual IP addresses. If the service uses `endpoint_mode: dnsrr`, the list is empty and
     /// the service name resolves directly to the backend addresses.
-    #[serde(rename = "vip", with = "one_or_many")]
     pub vips: Vec<IpAddr>,
     /// Addresses of the tasks that accept requests.
     #[serde(default)]
@@ -285,7 +280,6 @@ pub struct IngressTask {
     /// The container's addresses on the network that provides the container's default gateway. That network
     /// is a bridge network or an overlay network (including `ingress`). Both kinds have a bridge on the
     /// task's node, so the node can always reach these addresses.
-    #[serde(rename = "address", with = "one_or_many")]
     pub addresses: Vec<IpAddr>,
 }
 
@@ -308,32 +302,5 @@ mod tests {
         assert_eq!(entered(255, 1, V4), "240.63.192.1");
         assert_eq!(entered(MAX_MESH_NODES, MAX_MESH_NODES, V4), "255.255.191.254");
         assert_eq!(entered(10_000, 9_999, V6), "fd67:616e:7472:2710::270f");
-    }
-
-    /// Persisted node state and assignments must remain readable across releases.
-    #[test]
-    fn one_address_of_each_thing_is_written_as_it_always_was() {
-        let old = serde_json::json!({
-            "id": "net1", "name": "my", "vni": 4097, "subnet": "10.0.1.0/24", "gateway": "10.0.1.1",
-            "endpoints": [{"address": "10.0.1.5", "node_address": "192.0.2.1"}],
-            "services": [
-                {"service_id": "s1", "name": "web", "vip": "10.0.1.2", "backends": ["10.0.1.5"]},
-                {"service_id": "s2", "name": "db", "vip": null},
-            ],
-        });
-        let read: OverlayNetwork = serde_json::from_value(old).expect("the old form");
-        assert_eq!(read.subnets, [Subnet::parse("10.0.1.0/24").expect("a subnet")]);
-        assert_eq!(read.gateways, [IpAddr::from([10, 0, 1, 1])]);
-        assert_eq!(read.endpoints[0].addresses, [IpAddr::from([10, 0, 1, 5])]);
-        assert_eq!((read.services[0].vips.len(), read.services[1].vips.len()), (1, 0));
-        let written = serde_json::to_value(&read).expect("json");
-        assert_eq!((&written["subnet"], &written["gateway"]), (&"10.0.1.0/24".into(), &"10.0.1.1".into()));
-        assert_eq!(written["endpoints"][0]["address"], "10.0.1.5");
-        assert!(written["services"][1]["vip"].is_null());
-        let mut both = read;
-        both.subnets.push(Subnet::parse("fd00::/64").expect("a subnet"));
-        let written = serde_json::to_value(&both).expect("json");
-        assert_eq!(written["subnet"], serde_json::json!(["10.0.1.0/24", "fd00::/64"]));
-        assert_eq!(serde_json::from_value::<OverlayNetwork>(written).expect("a list"), both);
     }
 }

@@ -42,8 +42,8 @@ pub struct Error {
     pub kind: ErrorKind,
     /// Complete user-facing message. Matches Docker's wording where Docker has an equivalent.
     pub message: String,
-    /// Whether the error was created by [`Error::no_leader`]. The condition has no [`ErrorKind`] variant,
-    /// because nodes that run the previous release cannot parse new variants.
+    /// Whether the error was created by [`Error::no_leader`]. Its kind is [`ErrorKind::Unavailable`], because
+    /// most callers retry it like any other outage.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_no_leader: bool,
 }
@@ -99,11 +99,6 @@ impl Error {
     /// Returns the error for a cluster without a leader or quorum.
     pub fn no_leader() -> Self {
         Self { is_no_leader: true, ..Self::unavailable(NO_LEADER) }
-    }
-
-    /// Infers `is_no_leader` from the message, because the previous release does not send that field.
-    pub(crate) fn upgraded(self) -> Self {
-        Self { is_no_leader: self.is_no_leader || self.message == NO_LEADER, ..self }
     }
 
     /// Returns the error for a manager-only request sent to a worker.
@@ -162,11 +157,11 @@ impl Error {
         error
     }
 
-    /// Creates an error for a state file that cannot be decoded. If a newer release wrote the file, the error
+    /// Creates an error for a state file that cannot be decoded. If another release wrote the file, the error
     /// says so instead of calling the file corrupt.
     pub(crate) fn unreadable(operation: impl std::fmt::Display, cause: &FormatError) -> Self {
         match cause {
-            FormatError::Newer(newer) => Self::from_cause(operation, newer),
+            FormatError::Unsupported(format) => Self::from_cause(operation, format),
             FormatError::Damaged(damage) => Self::damaged(operation, damage),
         }
     }

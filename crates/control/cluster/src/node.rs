@@ -8,8 +8,6 @@
 //! ```
 
 pub mod address;
-#[cfg(test)]
-mod compat;
 mod generation_watch;
 pub mod join;
 mod stream_listener;

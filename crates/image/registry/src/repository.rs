@@ -205,10 +205,9 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn the_records_of_0_1_are_read_and_those_of_a_newer_program_refused() {
+    fn the_records_of_this_release_are_read_and_those_of_a_newer_program_refused() {
         let dir = tempfile::tempdir().expect("a folder");
         let (records, digest) = (dir.path().join("repositories"), Digest::from_content(b"manifest"));
-        // The layout written by version 0.1.
         for (file, text) in [
             (
                 format!("team/app/_manifests/{}", digest.hex()),

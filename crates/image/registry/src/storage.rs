@@ -122,8 +122,8 @@ pub(crate) trait BlobWriter: Debug + Send {
     fn commit(&mut self, digest: &Digest) -> Result<()>;
 }
 
-/// Checks the storage's format record. Returns `true` if the record is missing, as it is in storage written
-/// by version 0.1. Fails if the recorded format is too new for this build.
+/// Checks the storage's format record. Returns `true` if the record is missing, as it is in new storage.
+/// Fails if the recorded format is too new for this build.
 fn lacks_format(found: Option<&str>) -> Result<bool> {
     match found.map(str::trim) {
         // Some file systems leave an empty file after a power loss.

@@ -233,13 +233,13 @@ pub enum Error {
         #[source]
         source: Box<redb::Error>,
     },
-    /// A container record was written by a newer version of Gantry.
+    /// A container record was written by another version of Gantry.
     #[error("failed to read the record of container {id}")]
-    NewerRecord {
+    UnsupportedRecord {
         /// Container ID.
         id: String,
         /// The format version mismatch.
-        source: gantry_model::format::NewerFormatError,
+        source: gantry_model::format::UnsupportedFormatError,
     },
     /// An internal JSON document could not be serialized or parsed.
     #[error("failed to {operation}")]
@@ -327,7 +327,7 @@ impl Error {
             | Self::Root(_)
             | Self::Subpath { .. }
             | Self::Records { .. }
-            | Self::NewerRecord { .. }
+            | Self::UnsupportedRecord { .. }
             | Self::Document { .. }
             | Self::Monitor { .. } => ErrorKind::System,
             Self::Incomplete(_) | Self::Cancelled(_) => ErrorKind::Unavailable,

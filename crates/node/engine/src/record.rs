@@ -8,21 +8,19 @@
 //! written asynchronously. Until that write completes, the monitor's run directory holds the authoritative
 //! state.
 
-mod format;
-
 use crate::error::{Error, Result, io};
 use crate::pod::PodContainer;
 use crate::view::{Confinement, StateView};
-use format::FormatError;
 use gantry_database::Database;
 use gantry_model::container::{BoundAddress, ContainerMount, Port, Spec};
 use gantry_model::digest::ImageId;
 use gantry_model::endpoint::Memberships;
+use gantry_model::format::{self, FormatError};
 use gantry_model::id::{ContainerId, NetworkId, SandboxId};
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use redb::{ReadableTable, TableDefinition};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -30,7 +28,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// Record format version. Older records are migrated on load, and newer ones are rejected.
+/// Version of the format of container records.
 pub(crate) const FORMAT: u32 = 3;
 
 /// Persistent state of a container.
@@ -73,7 +71,7 @@ pub(crate) struct Record {
     #[serde(default)]
     pub files: Vec<(String, PathBuf)>,
     /// Most recent addresses, by network ID.
-    #[serde(default, deserialize_with = "lists")]
+    #[serde(default)]
     pub addresses: BTreeMap<NetworkId, Vec<IpAddr>>,
     #[serde(default, skip_serializing_if = "Confinement::is_none")]
     pub confinement: Confinement,
@@ -147,18 +145,6 @@ impl Record {
     }
 }
 
-/// Deserializes each network's list of addresses. Older versions of Gantry stored a single address instead of
-/// a list, so that form is accepted too.
-fn lists<'de, D: Deserializer<'de>>(
-    source: D,
-) -> std::result::Result<BTreeMap<NetworkId, Vec<IpAddr>>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(transparent)]
-    struct List(#[serde(with = "gantry_model::one_or_many")] Vec<IpAddr>);
-    let lists: BTreeMap<NetworkId, List> = Deserialize::deserialize(source)?;
-    Ok(lists.into_iter().map(|(network, list)| (network, list.0)).collect())
-}
-
 /// The layers of a container's file system.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Rootfs {
@@ -180,9 +166,7 @@ pub(crate) enum LogChoice {
     JsonFile {
         max_size: u64,
         max_file: u32,
-        /// Whether to compress rotated log files. This is `false` for containers created by older versions of
-        /// Gantry, because their monitors cannot rotate compressed files.
-        #[serde(default)]
+        /// Whether to compress rotated log files.
         compress: bool,
     },
 }
@@ -191,7 +175,6 @@ pub(crate) enum LogChoice {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct VolumeRecord {
     pub name: String,
-    #[serde(default = "local")]
     pub driver: String,
     pub created: Timestamp,
     pub labels: BTreeMap<String, String>,
@@ -215,12 +198,6 @@ impl VolumeRecord {
         let (labels, options, anonymous, owner, released, is_global) = Default::default();
         Self { name, driver, created, labels, options, anonymous, owner, released, is_global }
     }
-}
-
-/// Returns the default driver name for older records, which date from when `local` was the only volume
-/// driver.
-fn local() -> String {
-    "local".to_owned()
 }
 
 /// Persistent state of a standalone sandbox.
@@ -308,7 +285,7 @@ impl Records {
         let database = Database::open(path, CACHE_SIZE).map_err(failed("open"))?;
         prepare(&database).map_err(failed("prepare"))?;
         let mut unreadable = BTreeSet::new();
-        let containers = load(&database, Table::Containers, &mut unreadable, format::container)?;
+        let containers = load(&database, Table::Containers, &mut unreadable, container)?;
         let volumes: Vec<VolumeRecord> = load(&database, Table::Volumes, &mut unreadable, plain)?;
         let sandboxes = load(&database, Table::Sandboxes, &mut unreadable, plain)?;
         let volumes = volumes.into_iter().map(|volume| (volume.name.clone(), volume)).collect();
@@ -400,7 +377,12 @@ fn prepare(database: &Database) -> std::result::Result<(), redb::Error> {
     })
 }
 
-/// Deserializes a record whose format has never changed and so needs no migration.
+/// Deserializes a container record.
+fn container(bytes: &[u8]) -> std::result::Result<Record, FormatError> {
+    format::read(bytes, FORMAT)
+}
+
+/// Deserializes a record that has no format version of its own.
 fn plain<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> std::result::Result<T, FormatError> {
     Ok(serde_json::from_slice(bytes)?)
 }
@@ -426,9 +408,9 @@ fn load<T>(
     for (key, bytes) in rows {
         match read(&bytes) {
             Ok(document) => documents.push(document),
-            // Continuing would hide containers that a newer engine has created.
-            Err(FormatError::Newer(source)) => {
-                return Err(Error::NewerRecord { id: key, source });
+            // Continuing would hide containers that another release has created.
+            Err(FormatError::Unsupported(source)) => {
+                return Err(Error::UnsupportedRecord { id: key, source });
             }
             // An unreadable record must not take down the node. Skip the record but leave it in the database.
             Err(error) => {
@@ -486,6 +468,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_container_record_is_read_only_in_the_format_of_this_release() {
+        let saved = include_str!("../tests/records/container.json");
+        let record = container(saved.as_bytes()).unwrap();
+        assert_eq!((record.mounts.len(), record.ports.len()), (2, 1));
+        assert_eq!(record.networks["front"].endpoint.as_ref().unwrap().interface, "eth0");
+        for (format, refusal) in [(2, "format 2 is older"), (4, "format 4 is newer")] {
+            let other = saved.replace("\"format\":3", &format!("\"format\":{format}"));
+            let error = container(other.as_bytes()).unwrap_err().to_string();
+            assert!(error.starts_with(refusal), "{error}");
+        }
+    }
+
+    #[test]
     fn a_change_without_haste_waits_for_the_next_one_but_not_for_ever() {
         let change = |mode| {
             let done = oneshot::channel().0;
@@ -508,7 +503,8 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("gty-{}-records", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
         let path = dir.join("engine.redb");
-        let volume = |name: &str| VolumeRecord::bare(name.to_owned(), local(), Timestamp::UNIX_EPOCH);
+        let volume =
+            |name: &str| VolumeRecord::bare(name.to_owned(), "local".to_owned(), Timestamp::UNIX_EPOCH);
         {
             let (records, kept) = Records::open(&path).unwrap();
             assert!(kept.volumes.is_empty());

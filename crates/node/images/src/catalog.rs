@@ -29,7 +29,7 @@ use disk::Disk;
 use flusher::Flusher;
 use gantry_database::Database;
 use gantry_model::digest::{Digest, ImageId};
-use gantry_model::format::{FormatHeader, NewerFormatError};
+use gantry_model::format::{FormatHeader, UnsupportedFormatError};
 use gantry_model::reference::Reference;
 use redb::{ReadableTable, TableDefinition};
 use serde::de::DeserializeOwned;
@@ -73,9 +73,9 @@ pub enum CatalogError {
     /// The journal could not be read or written.
     #[error("failed to read or write the image catalog's journal (images/catalog.journal)")]
     Journal(#[source] std::io::Error),
-    /// The catalog was written by a newer version of Gantry.
+    /// The catalog was written by another version of Gantry.
     #[error("failed to read the image catalog")]
-    Newer(#[source] NewerFormatError),
+    Unsupported(#[source] UnsupportedFormatError),
 }
 
 type Result<T> = std::result::Result<T, CatalogError>;
@@ -354,9 +354,9 @@ fn prepare(db: &Database) -> Result<()> {
         let mut table = transaction.open_table(RECORDS).map_err(database("open"))?;
         let found = table.get(FORMAT_KEY).map_err(database("read"))?.map(|v| v.value().to_vec());
         match found {
-            Some(text) => {
-                FormatHeader { format: parse(FORMAT_KEY, &text)? }.check(FORMAT).map_err(CatalogError::Newer)
-            }
+            Some(text) => FormatHeader { format: parse(FORMAT_KEY, &text)? }
+                .check(FORMAT)
+                .map_err(CatalogError::Unsupported),
             None => {
                 let text = FORMAT.to_string();
                 table.insert(FORMAT_KEY, text.as_bytes()).map_err(database("write"))?;
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn the_catalog_of_0_1_is_read_and_one_of_a_newer_program_refused() {
+    fn the_catalog_of_this_release_is_read_and_one_of_a_newer_program_refused() {
         let dir = tempfile::tempdir().expect("a folder");
         let file = dir.path().join("catalog.redb");
         let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release/catalog.redb.zst");
@@ -493,6 +493,9 @@ mod tests {
         };
         catalog.disk.database.write(newer).expect("written");
         drop(catalog);
-        assert!(matches!(Catalog::open(&file), Err(CatalogError::Newer(NewerFormatError { found: 2, .. }))));
+        assert!(matches!(
+            Catalog::open(&file),
+            Err(CatalogError::Unsupported(UnsupportedFormatError { found: 2, .. }))
+        ));
     }
 }

@@ -144,8 +144,7 @@ impl Store {
         for path in [&dir, &rootfs.upper, &rootfs.work] {
             fs::create_dir(path).map_err(Error::io("create directory", path))?;
         }
-        // overlayfs takes the attributes of `/` from the topmost directory. Layers from older versions may
-        // have different ones.
+        // overlayfs takes the attributes of `/` from the topmost directory.
         set_plain_mode(&rootfs.upper)?;
         Ok(rootfs)
     }

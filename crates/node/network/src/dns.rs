@@ -75,8 +75,8 @@ impl SandboxSockets {
     }
 
     /// Duplicates the sockets of a resolver that is about to be replaced. While the duplicates are open, the
-    /// kernel buffers incoming queries for the new resolver. Uses pidfd_getfd(2) because older resolver
-    /// versions cannot hand over their sockets.
+    /// kernel buffers incoming queries for the new resolver. pidfd_getfd(2) needs no help from the resolver,
+    /// which may speak another version of the protocol.
     fn of_resolver(pid: u32) -> io::Result<InheritedSockets> {
         let id = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::InvalidInput)?;
         let process = pidfd_open(id, PidfdFlags::empty())?;

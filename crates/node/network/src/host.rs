@@ -154,8 +154,7 @@ impl Host {
     ///
     /// # Errors
     ///
-    /// Fails if the existing table cannot be listed, the kernel rejects even a fresh table, or the legacy
-    /// IPv4 table cannot be removed.
+    /// Fails if the existing table cannot be listed, or the kernel rejects even a fresh table.
     pub fn write_table(&self, rules: &NodeRules) -> Result<()> {
         self.netfilter(|socket| {
             if let Err(error) = firewall::table(&self.table, rules, TableInit::Keep).commit(socket) {
@@ -166,22 +165,8 @@ impl Host {
                     firewall::table(&self.table, rules, TableInit::Fresh).commit(socket)?;
                 }
             }
-            self.remove_old_table(socket)
+            Ok(())
         })
-    }
-
-    /// Removes the IPv4-only table used by earlier versions. The new table already exists, so published ports
-    /// are not interrupted.
-    fn remove_old_table(&self, socket: &mut Socket) -> Result<(), gantry_linux::netlink::Error> {
-        if !nft::table_exists(socket, nft::Family::Ip, &self.table)? {
-            return Ok(());
-        }
-        tracing::warn!(
-            table = self.table,
-            "removing the nftables table that an earlier Gantry version created. Any user-defined rules in \
-             that table are also removed"
-        );
-        nft::remove_table(socket, nft::Family::Ip, &self.table)
     }
 
     /// Returns whether the node's nftables table exists.
@@ -478,11 +463,6 @@ impl Host {
             let stale = |a: &&Address| !is_link_local(a.ip) && !wanted.contains(a) && link.alias == alias;
             batch.extend(others.iter().filter(stale).map(Address::delete));
             batch.extend(wanted.iter().filter(|wanted| !others.contains(wanted)).map(Address::add));
-            // Earlier releases let the kernel choose the MAC address. Pin it, because running containers have
-            // it cached.
-            if link.alias == alias && addresses.first().is_some_and(|a| link.mac != Mac::of_ip(a.address())) {
-                batch.push(change(link.index, Change { mac: Some(link.mac), ..Change::default() }));
-            }
             if link.mtu != mtu || !link.up {
                 batch
                     .push(change(link.index, Change { up: Some(true), mtu: Some(mtu), ..Change::default() }));

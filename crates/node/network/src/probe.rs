@@ -52,19 +52,7 @@ enum Packet {
     /// A status packet sent outside the tunnel. `full` is the sender's tunnel MTU. `listening` is how long
     /// the sender has been listening for probes. `heard` lists the size and age of each probe that the sender
     /// received. Times are in milliseconds.
-    Control {
-        from: NodeId,
-        full: u32,
-        #[serde(default = "for_ever")]
-        listening: u64,
-        heard: Vec<(u32, u64)>,
-    },
-}
-
-/// Returns the default for the `listening` field, which older peers do not send. The value `u64::MAX` means
-/// that the peer has always been listening.
-fn for_ever() -> u64 {
-    u64::MAX
+    Control { from: NodeId, full: u32, listening: u64, heard: Vec<(u32, u64)> },
 }
 
 fn encode(packet: &Packet, size: u32) -> Vec<u8> {

@@ -3,7 +3,6 @@
 use crate::ipam::ReservedAddresses;
 pub use gantry_model::endpoint::{Endpoint, EndpointAddress};
 use gantry_model::id::SandboxId;
-use gantry_model::one_or_many;
 use gantry_model::overlay::Transport;
 use gantry_model::qos_class::NetworkQos;
 use serde::{Deserialize, Serialize};
@@ -56,7 +55,6 @@ pub struct Attachment {
     pub network: String,
     /// Requested addresses, at most one per address family. Required for overlay networks, where the cluster
     /// assigns them.
-    #[serde(rename = "address", with = "one_or_many")]
     pub addresses: Vec<IpAddr>,
     /// Requested MAC address.
     pub mac: Option<String>,
@@ -68,7 +66,6 @@ pub struct Attachment {
     pub priority: i64,
     /// Addresses last used by a container with this name. Reused if free, because clients may have cached
     /// them.
-    #[serde(with = "one_or_many")]
     pub last: Vec<IpAddr>,
     /// Addresses on the network that are reserved for other containers.
     #[serde(skip)]

@@ -5,20 +5,20 @@ mod overlay;
 use crate::error::{NetworkError, Result};
 use crate::resolver::protocol::IDENTITY;
 use crate::sandbox::{BoundPort, Endpoint, SandboxSpec};
-use gantry_model::format::{FormatError, NewerFormatError};
+use gantry_model::format::{FormatError, FormatHeader};
 use gantry_model::id::SandboxId;
 use gantry_model::network::Network;
 pub(crate) use overlay::SavedOverlay;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// The file format version. Newer versions are rejected. In version 1, an endpoint had only one address.
-const VERSION: u32 = 2;
+/// The file format version.
+const VERSION: u32 = 3;
 
 #[derive(Serialize, Deserialize)]
 struct Versioned<T> {
@@ -30,15 +30,6 @@ struct Versioned<T> {
 #[derive(Serialize, Deserialize)]
 struct NetworksFile {
     networks: Vec<Network>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct SandboxFile {
-    #[serde(flatten)]
-    record: SandboxRecord,
-    /// IPv6 ports with an IPv4 target. The previous release would write invalid nftables rules for them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    relayed_ports: Vec<PortRecord>,
 }
 
 /// The persisted network state of a running container.
@@ -192,10 +183,7 @@ impl Store {
         for name in names(&self.sandbox_dir())? {
             let path = self.sandbox_dir().join(&name);
             if name.ends_with(".json") {
-                records.extend(read(&path)?.map(|SandboxFile { mut record, relayed_ports }| {
-                    record.ports.extend(relayed_ports);
-                    record
-                }));
+                records.extend(read::<SandboxRecord>(&path)?);
             } else {
                 // A temporary file left by a crash.
                 remove(&path)?;
@@ -212,10 +200,7 @@ impl Store {
     /// Fails if the file cannot be written.
     pub fn keep_sandbox(&self, record: &SandboxRecord) -> Result<()> {
         let path = self.sandbox_dir().join(format!("{}.json", record.spec.id));
-        let mut record = record.clone();
-        let is_relayed = |port: &mut PortRecord| port.bound.host_ip.is_ipv6() != port.target.is_ipv6();
-        let relayed_ports = record.ports.extract_if(.., is_relayed).collect();
-        write(&path, SandboxFile { record, relayed_ports }, Durability::Process)
+        write(&path, record, Durability::Process)
     }
 
     /// Deletes the record of a sandbox.
@@ -264,30 +249,10 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     };
     let format = |error| NetworkError::Format { path: path.to_owned(), source: FormatError::Damaged(error) };
     let read: Versioned<Value> = serde_json::from_slice(&bytes).map_err(format)?;
-    let mut content = read.content;
-    match read.version {
-        0 | 1 => list_addresses(&mut content),
-        VERSION => {}
-        found => {
-            return Err(NetworkError::Format {
-                path: path.to_owned(),
-                source: NewerFormatError { found, known: VERSION }.into(),
-            });
-        }
-    }
-    serde_json::from_value(content).map(Some).map_err(format)
-}
-
-/// Migrates a version 1 sandbox record by converting each endpoint's address to a list.
-fn list_addresses(sandbox: &mut Value) {
-    let endpoints = sandbox.get_mut("endpoints").and_then(Value::as_array_mut);
-    for endpoint in endpoints.into_iter().flatten().filter_map(|e| e.get_mut("endpoint")?.as_object_mut()) {
-        let [address, prefix, gateway] =
-            ["address", "prefix", "gateway"].map(|key| endpoint.remove(key).unwrap_or_default());
-        let ip = address.as_str().map(|address| format!("{address}/{prefix}"));
-        let all: Vec<Value> = ip.map(|ip| json!({ "ip": ip, "gateway": gateway })).into_iter().collect();
-        endpoint.entry("addresses").or_insert(all.into());
-    }
+    FormatHeader { format: read.version }
+        .check(VERSION)
+        .map_err(|source| NetworkError::Format { path: path.to_owned(), source: source.into() })?;
+    serde_json::from_value(read.content).map(Some).map_err(format)
 }
 
 pub(crate) fn write<T: Serialize>(path: &Path, content: T, durability: Durability) -> Result<()> {

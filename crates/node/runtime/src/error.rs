@@ -14,8 +14,6 @@ use serde::{Deserialize, Serialize};
 use crate::oci::DocumentError;
 
 /// Error message used when the node's lease has expired and a container is therefore killed or not started.
-/// Do not reword the message. In reports written by the previous release, lease expiry is recognized by this
-/// exact text.
 pub(crate) const LEASE_EXPIRED: &str =
     "the node's lease has run out, because it has lost touch with the managers";
 

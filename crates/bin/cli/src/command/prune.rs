@@ -250,7 +250,7 @@ fn query(step: Step, request: &Request) -> Result<Query> {
         PruneTarget::BuildCache => {
             let CacheLimits { reserved_space, max_used_space, min_free_space } = &request.room;
             query = query.flag("all", request.all);
-            // Older daemons accept `reserved-space` only under the name `keep-storage`.
+            // Docker before API 1.48 accepts `reserved-space` only under the name `keep-storage`.
             for (name, size) in [
                 ("keep-storage", reserved_space),
                 ("max-used-space", max_used_space),

@@ -20,19 +20,6 @@ pub(super) fn usual() -> PathBuf {
 /// Alternative `daemon.json` keys and the settings that they map to.
 const RENAMED: [(&str, &str); 1] = [("host-gateway-ip", "host-gateway-ips")];
 
-/// Renamed `daemon.json` keys, as (old name, current name) pairs. Gantry used the old names up to commit
-/// 1108bca9. The old names are still accepted so that the same file also works after a rollback to an older
-/// version.
-const LEGACY_KEYS: [(&str, &str); 7] = [
-    ("front-access-log", "http-ingress-access-log"),
-    ("front-listen", "http-ingress-listen"),
-    ("front-tls-listen", "http-ingress-tls-listen"),
-    ("panel-htpasswd", "dashboard-htpasswd"),
-    ("panel-listen", "dashboard-listen"),
-    ("panel-tls-cert", "dashboard-tls-cert"),
-    ("panel-tls-key", "dashboard-tls-key"),
-];
-
 /// Reads the file as key-value pairs, flattening arrays and objects. Adds a warning for each value that has
 /// no effect.
 pub(super) fn read(path: &Path, warnings: &mut Vec<String>) -> Result<Vec<Pair>, SettingsError> {
@@ -54,12 +41,7 @@ pub(super) fn read(path: &Path, warnings: &mut Vec<String>) -> Result<Vec<Pair>,
     let mut pairs = Vec::new();
     for (key, value) in &parsed {
         let key = key.as_str();
-        let name =
-            RENAMED.iter().chain(&LEGACY_KEYS).find(|(old, _)| *old == key).map_or(key, |(_, new)| new);
-        if LEGACY_KEYS.contains(&(key, name)) && parsed.contains_key(name) {
-            warnings.push(format!("{key} has no effect, because {name} is set and takes precedence. Remove {key} from the configuration file"));
-            continue;
-        }
+        let name = RENAMED.iter().find(|(other, _)| *other == key).map_or(key, |(_, own)| own);
         if !super::flags::known(name) {
             return Err(SettingsError::UnknownKey { path: path.to_owned(), key: key.to_owned() });
         }

@@ -81,30 +81,6 @@ fn a_file_gives_what_flags_do_not() {
     assert!(error.contains("data-rot"), "{error}");
 }
 
-#[test]
-fn legacy_keys_are_read_from_the_file_and_current_keys_take_precedence() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("daemon.json");
-    let load = |json: &str| {
-        std::fs::write(&path, json).unwrap();
-        run(&["--config-file", path.to_str().unwrap()]).unwrap()
-    };
-    let legacy = r#"{"front-listen": "127.0.0.1:81", "front-tls-listen": "off", "front-access-log": "/log",
-        "panel-listen": "0.0.0.0:1", "panel-tls-cert": "/c", "panel-tls-key": "/k", "panel-htpasswd": "/u"}"#;
-    let current = legacy.replace("front-", "http-ingress-").replace("panel-", "dashboard-");
-    assert_eq!(format!("{:?}", load(legacy)), format!("{:?}", load(&current)));
-
-    let both = load(r#"{"dashboard-listen": "127.0.0.1:2", "panel-listen": "127.0.0.1:1"}"#);
-    assert_eq!(both.dashboard.listen, "127.0.0.1:2".parse().ok());
-    assert_eq!(
-        both.warnings,
-        [
-            "panel-listen has no effect, because dashboard-listen is set and takes precedence. Remove panel-listen from the configuration file"
-        ]
-    );
-    assert!(matches!(run(&["--panel-listen=127.0.0.1:1"]), Err(SettingsError::Usage(_))));
-}
-
 /// Every key of dockerd 28.5, with a value that a daemon.json may contain.
 const DOCKERD: &str = r#"{
     "allow-direct-routing": true, "allow-nondistributable-artifacts": ["reg"], "api-cors-header": "",

@@ -85,7 +85,7 @@ async fn session<T>(leader: &str, config: &Arc<ClientConfig>, number: u32, turn:
     description.engine.feature_version = gantry_model::swarm::FEATURE_VERSION;
     let description = serde_json::to_vec(&description)?;
     let addr = Ipv4Addr::from(0xC612_0001 + number).to_string();
-    let request = SessionRequest { description, data_path_addr: addr.clone(), addr, takes_changes: true };
+    let request = SessionRequest { description, data_path_addr: addr.clone(), addr };
     let mut client = DispatcherClient::new(connect(leader, Arc::clone(config)).await?);
     let mut messages = client.session(request).await?.into_inner();
     let first = messages.message().await?.ok_or("no first message")?;
@@ -124,8 +124,9 @@ async fn beat(
         drop(tokio::time::timeout_at(last + period, index.changed()).await);
         last = Instant::now();
         let (applied, clock) = (*index.borrow_and_update(), jiff::Timestamp::now().as_millisecond());
-        let (session_id, paths, loads) = (id.into(), b"[]".to_vec(), b"[]".to_vec());
-        let heartbeat = HeartbeatRequest { session_id, paths, applied, loads, clock, ..Default::default() };
+        let (session_id, connectivity, loads) = (id.into(), b"{}".to_vec(), b"[]".to_vec());
+        let heartbeat =
+            HeartbeatRequest { session_id, connectivity, applied, loads, clock, silent: Vec::new() };
         beats.send(heartbeat).await?;
         replies.message().await?.ok_or("the leader closed the heartbeat stream")?;
     }

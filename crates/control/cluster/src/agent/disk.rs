@@ -77,7 +77,7 @@ pub fn load(dir: &Path, keystore: &Keystore) -> Result<Option<AgentFile>> {
     let operation = || format!("read {}", path.display());
     let Some(bytes) = read(&path).map_err(|e| Error::from_cause(operation(), &e))? else { return Ok(None) };
     let bytes =
-        keystore.unseal(ASSIGNMENT_SEAL_LABEL, bytes).map_err(|e| Error::from_cause(operation(), &e))?;
+        keystore.unseal(ASSIGNMENT_SEAL_LABEL, &bytes).map_err(|e| Error::from_cause(operation(), &e))?;
     let mut saved: AgentFile =
         format::read(&bytes, FORMAT).map_err(|e| Error::from_cause(operation(), &e))?;
     let log = log_path(dir);
@@ -113,7 +113,7 @@ fn next_record(rest: &mut &[u8], keystore: &Keystore) -> Option<Record> {
     let (length, behind) = rest.split_first_chunk::<4>()?;
     let (sealed, behind) = behind.split_at_checked(u32::from_le_bytes(*length) as usize)?;
     *rest = behind;
-    crate::json::from_slice(&keystore.unseal(RECORD_SEAL_LABEL, sealed.to_vec()).ok()?).ok()
+    crate::json::from_slice(&keystore.unseal(RECORD_SEAL_LABEL, sealed).ok()?).ok()
 }
 
 /// Durably writes the latest assignment and statuses. Writes are serialized, so older data never overwrites

@@ -41,7 +41,6 @@ async fn report(agent: &Agent) {
         let changed = (reported.take().as_ref() != Some(&images)).then(|| images.clone());
         let call = Call::Report(Report { images: changed, transfers, results: results.clone() });
         match agent.tracker().call::<Requests>(&call).await {
-            // Leaders on the previous release lack this call.
             Err(error) => tracing::debug!(%error, "failed to report this node's images"),
             Ok(requests) => {
                 reported = Some(images);

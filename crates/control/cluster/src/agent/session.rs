@@ -101,7 +101,7 @@ async fn describe(agent: &Agent) -> Result<SessionRequest> {
     let description =
         serde_json::to_vec(&description).map_err(|e| Error::from_cause("describe the node", &e))?;
     let (addr, data_path_addr) = (addresses.advertised, addresses.data_path);
-    Ok(SessionRequest { description, addr, data_path_addr, takes_changes: true })
+    Ok(SessionRequest { description, addr, data_path_addr })
 }
 
 async fn session(agent: &Agent) -> Result<()> {
@@ -260,23 +260,15 @@ async fn beat(
             return Err(Error::unavailable(format!("manager {} is unresponsive", leader.addr)));
         }
         let report = agent.shared.config.executor.connectivity();
-        let failed = |e| Error::from_cause("encode the node connectivity report", &e);
-        let paths = serde_json::to_vec(&report.problems).map_err(failed)?;
-        let connectivity = serde_json::to_vec(&report).map_err(failed)?;
+        let connectivity = serde_json::to_vec(&report)
+            .map_err(|e| Error::from_cause("encode the node connectivity report", &e))?;
         let silent = told.iter().map(ToString::to_string).collect();
         let applied = *networked.borrow_and_update();
         let loads = serde_json::to_vec(&agent.shared.config.executor.loads().await)
             .map_err(|e| Error::from_cause("encode the request load report", &e))?;
         let clock = jiff::Timestamp::now().as_millisecond();
-        let request = HeartbeatRequest {
-            session_id: session.clone(),
-            paths,
-            silent,
-            applied,
-            loads,
-            clock,
-            connectivity,
-        };
+        let request =
+            HeartbeatRequest { session_id: session.clone(), silent, applied, loads, clock, connectivity };
         // An assignment from before this session may contain singletons that have since been rescheduled.
         let wants_lease = has_singletons(agent) && *agent.shared.followed.borrow() >= opened_at;
         let now = if wants_lease { now.min(lease::MAX_RENEWAL_INTERVAL) } else { now };

@@ -7,7 +7,7 @@ use crate::executor::stream_handler;
 use crate::proto::tunnels_client::TunnelsClient;
 use crate::proto::{Invitation, Payload};
 use crate::rpc::listen::accept_stream;
-use crate::rpc::relay::{BACKLOG, relay, tunnel_name};
+use crate::rpc::relay::{BACKLOG, relay};
 use crate::rpc::socket::Stream;
 use crate::rpc::status::error_of;
 use gantry_model::id::NodeId;
@@ -35,7 +35,7 @@ async fn carry(agent: &Agent, invitation: Invitation) -> Result<()> {
     let channel = agent.calls().connect(&manager).await?;
     let (near, far) = UnixStream::pair().map_err(|e| Error::from_cause("create a socket pair", &e))?;
     let (sender, messages) = mpsc::channel(BACKLOG);
-    let hello = Payload { data: tunnel_name(&invitation.tunnel, invitation.is_stream).into_bytes() };
+    let hello = Payload { data: invitation.tunnel.into_bytes() };
     sender.send(hello).await.map_err(|e| Error::from_cause("send the tunnel name", &e))?;
     let answer = TunnelsClient::new(channel).open(ReceiverStream::new(messages)).await;
     let incoming = answer.map_err(|status| error_of(&status).0)?.into_inner();

@@ -24,7 +24,7 @@ pub(super) async fn report_changes(agent: &Agent) -> Result<()> {
     // The managers may have lost the last report, for example in a restore.
     *agent.shared.reported_volumes.lock().await = None;
     loop {
-        // Leaders on the previous release lack this RPC, so a failure must not end the session.
+        // The next round repeats a failed report, so a failure need not end the session.
         if let Err(error) = agent.report_volumes().await {
             tracing::debug!(%error, "failed to report this node's volumes");
         }
@@ -75,20 +75,11 @@ impl Agent {
         names: &BTreeSet<String>,
         scope: Scope,
     ) -> Result<Descriptions> {
-        let (request, only_names) = (payload(&(names, scope))?, payload(names)?);
+        let request = payload(&(names, scope))?;
         let reply = self.calls().call(|channel| {
-            let (request, only_names) = (request.clone(), only_names.clone());
-            let mut client =
-                DispatcherClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
-            async move {
-                match client.release_volumes(request).await {
-                    // The leader runs the previous release.
-                    Err(status) if status.code() == tonic::Code::Unimplemented => {
-                        ImagesClient::new(channel).needed(only_names).await
-                    }
-                    other => other,
-                }
-            }
+            let request = request.clone();
+            let mut client = DispatcherClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+            async move { client.release_volumes(request).await }
         });
         users(in_time(reply).await?.get_ref())
     }

@@ -85,16 +85,11 @@ impl NodeIdentity {
         })?;
         let (key, certificate) = pair.split_at(split);
         let unreadable = |reason: &str| IdentityError::Unreadable(format!("{}: {reason}", node.display()));
-        let key = match key.trim().strip_prefix(KEY_BEGIN).and_then(|text| text.strip_suffix(KEY_END)) {
-            // The file predates key encryption.
-            None => key.to_owned(),
-            Some(text) => {
-                let sealed =
-                    STANDARD.decode(text.trim()).map_err(|_| unreadable("the key is not valid base64"))?;
-                String::from_utf8(keystore.unseal(KEY_SEAL_LABEL, sealed)?)
-                    .map_err(|_| unreadable("the key is not valid UTF-8"))?
-            }
-        };
+        let text = key.trim().strip_prefix(KEY_BEGIN).and_then(|text| text.strip_suffix(KEY_END));
+        let text = text.ok_or_else(|| unreadable("the file contains no sealed key"))?;
+        let sealed = STANDARD.decode(text.trim()).map_err(|_| unreadable("the key is not valid base64"))?;
+        let key = String::from_utf8(keystore.unseal(KEY_SEAL_LABEL, &sealed)?)
+            .map_err(|_| unreadable("the key is not valid UTF-8"))?;
         Ok(Some(Self::new(root_pem, certificate.to_owned(), key)?))
     }
 
@@ -201,11 +196,6 @@ mod tests {
         use std::os::unix::fs::PermissionsExt;
         let written = std::fs::read_to_string(node_path(dir.path())).expect("file");
         assert!(!written.contains("PRIVATE KEY"), "{written}");
-        // Earlier versions stored the key unencrypted.
-        let bare = format!("{}\n{}", identity.key_pem.trim_end(), identity.certificate_pem);
-        replace(&node_path(dir.path()), bare.as_bytes()).expect("write");
-        let loaded = NodeIdentity::load(dir.path(), &keystore).expect("load").expect("there");
-        assert_eq!(loaded.key_pem.trim_end(), identity.key_pem.trim_end());
         let mode = std::fs::metadata(node_path(dir.path())).expect("metadata").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }

@@ -14,7 +14,7 @@
 use super::{IdentityError, files, random};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use gantry_model::format::{self, FormatError, NewerFormatError};
+use gantry_model::format::{self, FormatError, UnsupportedFormatError};
 use parking_lot::RwLock;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
@@ -26,8 +26,7 @@ use std::sync::Arc;
 const FILE: &str = "data-key.json";
 /// Version of the file's format.
 const FORMAT: u32 = 1;
-/// First byte of sealed (encrypted) data. JSON, PEM and zstd data never start with this byte, so unencrypted
-/// files from older versions can be recognized.
+/// First byte of sealed (encrypted) data, which identifies its layout.
 const SEALED_TAG: u8 = 1;
 /// Length of the header: the tag byte and the data key number.
 const HEADER_LEN: usize = 1 + size_of::<u32>();
@@ -84,13 +83,13 @@ pub enum KeystoreError {
         /// Description of the corruption.
         reason: String,
     },
-    /// The key file was written by a newer release.
-    #[error("failed to read {path}: {newer}")]
-    Newer {
+    /// The key file was written by another release.
+    #[error("failed to read {path}: {format}")]
+    Unsupported {
         /// Path of the key file.
         path: String,
         /// Details of the unsupported format version.
-        newer: NewerFormatError,
+        format: UnsupportedFormatError,
     },
     /// The sealed data was modified or belongs to another node.
     #[error("failed to decrypt {what}: the data is corrupt or was encrypted by another node")]
@@ -168,7 +167,9 @@ impl Keystore {
         let unreadable =
             |reason: String| KeystoreError::Unreadable { path: file.display().to_string(), reason };
         let saved: KeyFile = format::read(&bytes, FORMAT).map_err(|error| match error {
-            FormatError::Newer(newer) => KeystoreError::Newer { path: file.display().to_string(), newer },
+            FormatError::Unsupported(format) => {
+                KeystoreError::Unsupported { path: file.display().to_string(), format }
+            }
             FormatError::Damaged(damage) => unreadable(damage.to_string()),
         })?;
         let unlock = match (saved.locked, unlock) {
@@ -243,14 +244,13 @@ impl Keystore {
         Ok(sealed)
     }
 
-    /// Decrypts data sealed under the label `what`. Plaintext written before the keystore was introduced is
-    /// returned unchanged.
+    /// Decrypts data sealed under the label `what`.
     ///
     /// # Errors
     ///
     /// Fails if the data key is missing or the data fails authentication.
-    pub fn unseal(&self, what: &'static str, bytes: Vec<u8>) -> Result<Vec<u8>, KeystoreError> {
-        let Some((&SEALED_TAG, rest)) = bytes.split_first() else { return Ok(bytes) };
+    pub fn unseal(&self, what: &'static str, bytes: &[u8]) -> Result<Vec<u8>, KeystoreError> {
+        let rest = bytes.strip_prefix(&[SEALED_TAG]).ok_or(KeystoreError::Damaged { what })?;
         let (number, sealed) = rest.split_first_chunk().ok_or(KeystoreError::Damaged { what })?;
         let number = u32::from_le_bytes(*number);
         let keys = self.shared.keys.read();
@@ -330,24 +330,15 @@ mod tests {
         assert!(!sealed.windows(8).any(|window| window == b"a secret"));
         assert_ne!(sealed, keystore.seal("entry", b"a secret").expect("seal"), "never the same twice");
         let again = Keystore::open(dir.path(), None).expect("open again");
-        assert_eq!(again.unseal("entry", sealed.clone()).expect("unseal"), b"a secret");
-        assert!(matches!(again.unseal("snapshot", sealed.clone()), Err(KeystoreError::Damaged { .. })));
+        assert_eq!(again.unseal("entry", &sealed).expect("unseal"), b"a secret");
+        assert!(matches!(again.unseal("snapshot", &sealed), Err(KeystoreError::Damaged { .. })));
         for at in 0..sealed.len() {
             let mut bent = sealed.clone();
             bent[at] ^= 0x40;
-            assert_ne!(
-                again.unseal("entry", bent).ok().as_deref(),
-                Some(b"a secret".as_slice()),
-                "byte {at}"
-            );
-            let cut = sealed[..at].to_vec();
-            assert_ne!(
-                again.unseal("entry", cut).ok().as_deref(),
-                Some(b"a secret".as_slice()),
-                "{at} bytes"
-            );
+            assert!(again.unseal("entry", &bent).is_err(), "byte {at}");
+            assert!(again.unseal("entry", &sealed[..at]).is_err(), "{at} bytes");
         }
-        assert_eq!(again.unseal("entry", b"{\"old\":1}".to_vec()).expect("plain"), b"{\"old\":1}");
+        assert!(matches!(again.unseal("entry", b"{}"), Err(KeystoreError::Damaged { .. })));
     }
 
     #[test]
@@ -363,24 +354,21 @@ mod tests {
         assert!(matches!(Keystore::open(dir.path(), None), Err(KeystoreError::Locked)));
         assert!(matches!(Keystore::open(dir.path(), Some(&second)), Err(KeystoreError::WrongKey)));
         let opened = Keystore::open(dir.path(), Some(&first)).expect("open");
-        assert_eq!(opened.unseal("entry", before.clone()).expect("unseal"), b"before");
-        assert_eq!(opened.unseal("entry", after.clone()).expect("unseal"), b"after");
+        assert_eq!(opened.unseal("entry", &before).expect("unseal"), b"before");
+        assert_eq!(opened.unseal("entry", &after).expect("unseal"), b"after");
 
         // A copy of the disk taken before locking cannot decrypt data written afterward.
         let thief = tempfile::tempdir().expect("folder");
         std::fs::write(thief.path().join(FILE), bare).expect("write");
         let thief = Keystore::open(thief.path(), None).expect("open");
-        assert!(matches!(
-            thief.unseal("entry", after.clone()),
-            Err(KeystoreError::Missing { number: 2, .. })
-        ));
+        assert!(matches!(thief.unseal("entry", &after), Err(KeystoreError::Missing { number: 2, .. })));
 
         opened.lock_by(Some(second.clone())).expect("lock anew");
         assert!(matches!(Keystore::open(dir.path(), Some(&first)), Err(KeystoreError::WrongKey)));
         let opened = Keystore::open(dir.path(), Some(&second)).expect("open");
         opened.lock_by(None).expect("unlock");
         let opened = Keystore::open(dir.path(), None).expect("open");
-        assert_eq!(opened.unseal("entry", after).expect("unseal"), b"after");
+        assert_eq!(opened.unseal("entry", &after).expect("unseal"), b"after");
     }
 
     #[test]

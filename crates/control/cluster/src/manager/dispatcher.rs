@@ -176,23 +176,14 @@ impl Manager {
         if !self.sessions.heard(id, &beat.session_id) {
             return Err(status(Error::precondition("unknown session")));
         }
-        if let Ok(time) = Timestamp::from_millisecond(beat.clock)
-            && time != Timestamp::UNIX_EPOCH
-        {
+        if let Ok(time) = Timestamp::from_millisecond(beat.clock) {
             self.store.clocks().record(id, time);
         }
         let silent = beat.silent.iter().filter_map(|id| NodeId::parse(id).ok()).collect();
         self.sessions.record_silent(id, silent);
         self.sessions.applied(id, &beat.session_id, beat.applied);
-        if !beat.loads.is_empty() {
-            let loads = status::parse(&beat.loads, "the node's load report")?;
-            self.sessions.record_loads(id, loads);
-        }
-        let what = "the node's connectivity report";
-        let report = match beat.connectivity.is_empty() {
-            true => Connectivity { problems: status::parse(&beat.paths, what)?, ..Connectivity::default() },
-            false => status::parse(&beat.connectivity, what)?,
-        };
+        self.sessions.record_loads(id, status::parse(&beat.loads, "the node's load report")?);
+        let report: Connectivity = status::parse(&beat.connectivity, "the node's connectivity report")?;
         let silence = |peer: &NodeId| self.sessions.steady_silence(peer);
         let (paths, is_down) = judge_data_path(&self.store.read(), id == self.store.id(), report, silence);
         if (&node.paths, node.data_path_down) != (&paths, is_down) || node.status.state != NodeState::Ready {
@@ -238,18 +229,13 @@ struct SentState {
 
 impl SentState {
     /// Adds assignment changes to `message` and returns whether there were any.
-    fn take_assignment(
-        &mut self,
-        message: &mut SessionMessage,
-        new: Assignment,
-        takes_changes: bool,
-    ) -> bool {
+    fn take_assignment(&mut self, message: &mut SessionMessage, new: Assignment) -> bool {
         let change = self.assignment.as_ref().map(|old| AssignmentChange::between(old, &new));
         let news = change.as_ref().is_none_or(|change| !change.is_empty());
         match change {
-            Some(change) if news && takes_changes => message.changes = json_of(&change),
-            _ if news => message.assignment = json_of(&new),
-            _ => {}
+            Some(change) if news => message.changes = json_of(&change),
+            Some(_) => {}
+            None => message.assignment = json_of(&new),
         }
         // Track later messages too: a node that receives two in a row applies only the second and waits for
         // its index.
@@ -311,7 +297,6 @@ struct SessionTask {
     manager: Manager,
     node: NodeId,
     session: String,
-    takes_changes: bool,
     sender: super::sessions::SessionSender,
     end: CancellationToken,
     /// Signaled when the node may have updates.
@@ -371,10 +356,9 @@ impl SessionTask {
         let mut news = false;
         if let Some((revision, new)) = assignment {
             told.revision = Some(revision);
-            news = told.take_assignment(&mut message, new, self.takes_changes);
+            news = told.take_assignment(&mut message, new);
         }
-        // Nodes on older releases do not report their applied index.
-        manager.sessions.looked(&self.node, &self.session, message.index, news && self.takes_changes);
+        manager.sessions.looked(&self.node, &self.session, message.index, news);
         let members = manager.store.members().into_iter();
         let managers =
             members.map(|m| KnownManager { node_id: m.node_id.to_string(), addr: m.addr }).collect();
@@ -417,18 +401,10 @@ impl Dispatcher for DispatcherService {
         self.manager.announce(false);
         let notify = self.manager.sessions.open(subject.node_id.clone(), session.clone(), end.clone());
         tracing::debug!(node = %subject.node_id, "an agent opened a session");
-        let (manager, takes_changes) = (self.manager.clone(), request.get_ref().takes_changes);
-        let follower =
-            SessionTask { manager, node: subject.node_id, session, takes_changes, sender, end, notify };
+        let manager = self.manager.clone();
+        let follower = SessionTask { manager, node: subject.node_id, session, sender, end, notify };
         self.manager.tasks.spawn(gantry_task::boxed(follower.run()));
         Ok(Response::new(ReceiverStream::new(stream)))
-    }
-
-    async fn heartbeat(
-        &self,
-        request: Request<HeartbeatRequest>,
-    ) -> Result<Response<HeartbeatReply>, Status> {
-        self.manager.beat(&status::subject(&request)?.node_id, request.into_inner()).await.map(Response::new)
     }
 
     async fn heartbeats(

@@ -39,7 +39,7 @@ impl RaftService {
         let generation =
             request.metadata().get(GENERATION_HEADER).and_then(|text| text.to_str().ok()?.parse().ok());
         let store = &self.manager.store;
-        let embedded = store.embedded().filter(|_| generation.unwrap_or(0) == store.description().generation);
+        let embedded = store.embedded().filter(|_| generation == Some(store.description().generation));
         embedded.ok_or_else(|| {
             status::status(Error::unavailable("this manager uses a different store than the caller"))
         })

@@ -5,7 +5,7 @@
 //! invitation, and the node connects back to the waiting manager.
 //!
 //! API tunnels grant no extra privileges, because a manager's clients can already run any service on any
-//! node. Workers must never obtain an API tunnel; see [`tunnel_name`].
+//! node. Workers must never obtain an API tunnel.
 
 use super::Manager;
 use crate::error::{Error, Result};
@@ -13,7 +13,7 @@ use crate::proto::control_client::ControlClient;
 use crate::proto::tunnels_server::Tunnels;
 use crate::proto::{Invitation, Manager as KnownManager, Payload, SessionMessage};
 use crate::rpc::dial::Callee;
-use crate::rpc::relay::{BACKLOG, relay, tunnel_name};
+use crate::rpc::relay::{BACKLOG, relay};
 use crate::rpc::status::{self, error_of, status};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -66,15 +66,14 @@ impl Manager {
             crate::identity::random::<17>().map_err(|e| Error::from_cause("generate a tunnel ID", &e))?;
         let tunnel = TaskId::from_random(name).to_string();
         let (arrived, arrival) = oneshot::channel();
-        let key = tunnel_name(&tunnel, is_stream);
         {
             let mut waiting = self.invitations.lock();
             // Clean up entries left by canceled callers.
             waiting.retain(|_, pending| !pending.arrived.is_closed());
-            waiting.insert(key.clone(), PendingTunnel { node: node.clone(), arrived });
+            waiting.insert(tunnel.clone(), PendingTunnel { node: node.clone(), arrived });
         }
         let connected = self.await_node(node, &tunnel, is_stream, arrival).await;
-        self.invitations.lock().remove(&key);
+        self.invitations.lock().remove(&tunnel);
         connected
     }
 

@@ -1,5 +1,4 @@
-//! Wire format of the AppendEntries response, shared by all releases. openraft leaves this format to the
-//! transport.
+//! Wire format of the AppendEntries response. openraft leaves this format to the transport.
 
 use super::{LogIdOf, Types, VoteOf};
 use openraft::raft::{AppendError, AppendResult};
@@ -50,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answers_are_those_of_older_managers() {
+    fn responses_keep_their_wire_format() {
         let higher = r#"{"HigherVote":{"leader_id":{"term":3,"voted_for":"a"},"committed":true}}"#;
         let at = |index| Some(LogIdOf::<Types>::new_term_index(1, index));
         for text in [r#""Success""#, r#""Conflict""#, higher] {

@@ -253,7 +253,7 @@ fn load(database: &Database, keystore: &Keystore) -> io::Result<Shared> {
     let entries = transaction.open_table(ENTRIES).map_err(io::Error::other)?;
     for row in entries.iter().map_err(io::Error::other)? {
         let (index, bytes) = row.map_err(io::Error::other)?;
-        let unsealed = keystore.unseal(ENTRY_SEAL_LABEL, bytes.value().to_vec());
+        let unsealed = keystore.unseal(ENTRY_SEAL_LABEL, bytes.value());
         let bytes = unsealed.map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
         shared.entries.insert(index.value(), CachedEntry { entry: parse(&bytes)?, bytes: bytes.len() });
     }

@@ -29,8 +29,7 @@ use tokio::time::error::Elapsed;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-/// gRPC header that carries the caller's store generation. Older releases do not send this header, and they
-/// always use generation 0.
+/// gRPC header that carries the caller's store generation.
 pub const GENERATION_HEADER: &str = "gantry-generation";
 /// Size of each snapshot chunk.
 const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;

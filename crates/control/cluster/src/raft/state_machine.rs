@@ -72,7 +72,9 @@ impl Disk {
 
     fn load(&self) -> io::Result<Option<Vec<u8>>> {
         match std::fs::read(&self.file) {
-            Ok(bytes) => self.keystore.unseal(SNAPSHOT_SEAL_LABEL, bytes).map(Some).map_err(io::Error::other),
+            Ok(bytes) => {
+                self.keystore.unseal(SNAPSHOT_SEAL_LABEL, &bytes).map(Some).map_err(io::Error::other)
+            }
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(e) => Err(e),
         }

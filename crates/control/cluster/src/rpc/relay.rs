@@ -18,15 +18,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Error indicating that the peer has disconnected.
 struct Disconnected;
 
-/// Returns the name that a node presents when opening a tunnel.
-///
-/// If the tunnel carries a node-to-node stream, the name starts with `stream/`. A node on an older release
-/// does not support streams and would connect the tunnel to its API, exposing the API to the peer. Such a
-/// node also omits the prefix, so the manager rejects the tunnel.
-pub fn tunnel_name(tunnel: &str, is_stream: bool) -> String {
-    if is_stream { format!("stream/{tunnel}") } else { tunnel.to_owned() }
-}
-
 /// Relays data until both directions reach EOF or the peer disconnects. An empty message signals EOF in one
 /// direction.
 pub async fn relay(socket: UnixStream, messages: mpsc::Sender<Payload>, mut incoming: Streaming<Payload>) {

@@ -49,7 +49,7 @@ pub fn refusal(error: Error, leader: Option<RemoteManager>) -> Status {
 /// the leader. A transport failure becomes an `Unavailable` error.
 pub fn error_of(status: &Status) -> (Error, Option<RemoteManager>) {
     if let Ok(wire) = crate::json::from_slice::<WireError>(status.details()) {
-        return (wire.error.upgraded(), wire.leader);
+        return (wire.error, wire.leader);
     }
     let error = match status.code() {
         Code::PermissionDenied | Code::Unauthenticated => Error::denied(status.message()),
@@ -152,8 +152,6 @@ mod tests {
     #[test]
     fn a_missing_leader_is_recognized_on_the_other_node() {
         assert!(error_of(&status(Error::no_leader())).0.is_no_leader);
-        let of_previous_release = Error { is_no_leader: false, ..Error::no_leader() };
-        assert!(error_of(&status(of_previous_release)).0.is_no_leader);
         assert!(!error_of(&status(Error::locked())).0.is_no_leader);
     }
 }

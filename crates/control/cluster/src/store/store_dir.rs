@@ -197,7 +197,7 @@ impl StoreDir {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(e) => return Err(Error::from_cause(operation(), &e)),
         };
-        let bytes = self.keystore.unseal(SEAL_LABEL, sealed).map_err(|e| Error::damaged(operation(), &e))?;
+        let bytes = self.keystore.unseal(SEAL_LABEL, &sealed).map_err(|e| Error::damaged(operation(), &e))?;
         let saved: DescriptionFile =
             format::read(&bytes, FORMAT).map_err(|e| Error::unreadable(operation(), &e))?;
         Ok(Some(saved.store))

@@ -180,14 +180,9 @@ fn contexts_are_found_again_after_a_restart_but_not_after_one_of_the_machine() {
     sender.send();
     let half = sender.dir.path().join("contexts/half.77");
     fs::create_dir_all(half.join("files")).unwrap();
-    // Older versions kept hard-linked copies of a context's directories here.
-    let spares = sender.dir.path().join("contexts/spares.78");
-    fs::create_dir_all(spares.join("files/a")).unwrap();
-    fs::write(spares.join("notes"), "").unwrap();
     let open = |sender: &Sender| Contexts::open(sender.dir.path().join("contexts")).unwrap();
     sender.contexts = open(&sender);
     assert!(!half.exists());
-    assert!(!spares.exists());
     assert_eq!(sender.send().1.len(), 0);
     fs::write(sender.dir.path().join("contexts/boot"), "another").unwrap();
     sender.contexts = open(&sender);

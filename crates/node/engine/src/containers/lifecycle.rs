@@ -479,7 +479,7 @@ pub(crate) fn fill_end(record: &mut Record, status: &ExitStatus, finished: Times
     record.state.exit_code = status.exit_code;
     record.state.error = status.error.clone().unwrap_or_default();
     record.state.oom_killed = status.oom_killed;
-    record.state.lease_expired = record.spec.leased && status.has_lost_lease();
+    record.state.lease_expired = record.spec.leased && status.lease_expired;
     // An empty start time means that the status did not come from a monitor.
     record.state.is_lost = status.started_at.is_empty();
     record.state.finished_at = Some(finished);

@@ -234,7 +234,7 @@ impl Reader {
         }
     }
 
-    /// Finds newer files by name, as a fallback for older monitors that do not send new log files to readers.
+    /// Finds newer files by name, for a reader that has no feed from a monitor.
     fn look_for_successors(&mut self) -> Result<bool> {
         let mut files = self.log.files()?;
         if let Some(present) = &self.file

@@ -232,8 +232,7 @@ impl Networks {
                     }
                 })
             };
-            // Containers that an earlier release started are not yet isolated on the ingress network.
-            if (veth.master == 0 || mtu.is_some() || is_overlay && port.isolated)
+            if (veth.master == 0 || mtu.is_some())
                 && let Err(error) = update()
             {
                 tracing::debug!(container = %record.spec.id, cause = crate::chain(&error), "failed to update an interface, probably because its container has stopped");

@@ -1,6 +1,6 @@
 //! Persists the latest cluster state, so that the node can restart without a manager.
 //!
-//! `overlay.json` holds a snapshot. Each later membership change appends one line to `overlay.log`. The cost
+//! `overlay.json` holds a snapshot. Each later change appends one line to `overlay.log`. The cost
 //! of adding a service therefore does not depend on the number of services. When the log grows as large as
 //! the snapshot, a new snapshot and log are written.
 //!
@@ -11,7 +11,6 @@
 use super::{Durability, file, read, remove, write};
 use crate::error::Result;
 use crate::id::random_hex;
-use gantry_model::list::ListChange;
 use gantry_model::overlay::OverlayState;
 use gantry_model::overlay::change::OverlayChange;
 use parking_lot::{Mutex, MutexGuard};
@@ -27,8 +26,6 @@ const MIN_COMPACTION_BYTES: u64 = 64 << 10;
 struct Snapshot<S> {
     state: S,
     /// ID of the change log that belongs to this snapshot. The first line of the log contains the same ID.
-    /// Empty if the snapshot was written by a release that had no change log.
-    #[serde(default)]
     log: String,
 }
 
@@ -115,10 +112,6 @@ impl Log {
     /// Appends the change from `old` to `new`. Returns `None` if a new snapshot is needed instead.
     fn append(mut self, old: OverlayState, new: &OverlayState) -> Option<Self> {
         let change = OverlayChange::between(Some(&old), Some(new));
-        // Older releases only read the snapshot, and would delete the bridge of any network missing from it.
-        if !matches!(&change, OverlayChange::Parts { networks, .. } if *networks == ListChange::default()) {
-            return None;
-        }
         let mut line = serde_json::to_vec(&change).ok()?;
         line.push(b'\n');
         self.remaining = self.remaining.checked_sub(line.len() as u64)?;
@@ -200,16 +193,6 @@ mod tests {
         SavedOverlay::new(dir.path()).keep(&state(7..8)).unwrap();
         fs::write(&saved.log, log).unwrap();
         assert_eq!(loaded(&dir), state(7..8), "the writer died between the two files");
-        write(&saved.whole, serde_json::json!({"state": state(8..9)}), Durability::Process).unwrap();
-        assert_eq!(loaded(&dir), state(8..9), "an older release wrote it");
-    }
-
-    #[test]
-    fn the_whole_state_has_all_networks() {
-        let (_dir, saved) = files();
-        saved.keep(&OverlayState { networks: vec![], ..state(1..2) }).unwrap();
-        saved.keep(&state(1..2)).unwrap();
-        assert_eq!(read::<Snapshot<OverlayState>>(&saved.whole).unwrap().unwrap().state, state(1..2));
     }
 
     #[test]

@@ -203,37 +203,6 @@ fn a_container_without_ipv6_publishes_nothing_there() {
     assert_eq!(left.iter().map(|port| port.host_ip.to_string()).collect::<Vec<_>>(), ["0.0.0.0"]);
 }
 
-/// Upgrades from the version that had one address per endpoint and an IPv4-only table.
-#[test]
-fn what_an_earlier_version_left_is_taken_over() {
-    let mut world = World::open(1);
-    let node = &mut world.nodes[0];
-    let mut wanted = spec(1, "web", "bridge");
-    wanted.publish = vec![port(None, 8080)];
-    let web = node.networks().create_sandbox(wanted).expect("create");
-    let _server = serve(&web.netns, 80, "web");
-    let config = node.config();
-    drop(node.networks.take());
-    let path = config.run_dir.join("sandboxes").join(format!("{}.json", id(1)));
-    let mut file: serde_json::Value =
-        serde_json::from_slice(&std::fs::read(&path).expect("read")).expect("json");
-    file["version"] = 1.into();
-    let endpoint = file["endpoints"][0]["endpoint"].as_object_mut().expect("an endpoint");
-    let gateway = endpoint.remove("addresses").expect("addresses")[0]["gateway"].take();
-    endpoint.insert("address".into(), address(&web).to_string().into());
-    endpoint.insert("prefix".into(), web.endpoints[0].addresses[0].ip.prefix().into());
-    endpoint.insert("gateway".into(), gateway);
-    std::fs::write(&path, file.to_string()).expect("write");
-    nft(&world, 1, "add table ip gantry");
-
-    let node = &mut world.nodes[0];
-    node.open_with(config);
-    assert_eq!(node.networks().sandbox(&web.id).expect("known"), web);
-    assert!(!ruleset(&node.netns).contains("table ip gantry {"), "the old table is gone");
-    let node = world.node(1);
-    assert!(inside(&world.client, || ask_tcp((node.address, 8080))).is_ok(), "the port goes on");
-}
-
 /// The setting can change on any restart, and running containers keep their addresses.
 #[test]
 fn the_default_bridge_gets_ipv6_and_loses_it_by_a_setting() {

@@ -2,7 +2,6 @@
 
 use crate::world::*;
 use gantry_linux::netlink::Socket;
-use gantry_linux::netlink::link::{Change, Kind, NewLink, change};
 use gantry_linux::netns::NetNs;
 use gantry_model::network::{IpamConfig, NetworkSpec};
 use gantry_model::overlay::Transport;
@@ -51,25 +50,6 @@ fn a_container_is_reached_at_once_by_an_address_that_did_not_answer() {
 #[test]
 fn the_gateway_stays_the_same_while_others_leave() {
     let world = World::open(1);
-    others_leave(&world);
-}
-
-#[test]
-fn the_gateway_of_an_earlier_release_stays_the_same_too() {
-    let mut world = World::open(1);
-    // Earlier releases left the bridge's hardware address to the kernel.
-    let node = &mut world.nodes[0];
-    let mut socket = inside(&node.netns, Socket::route).expect("socket");
-    let bridge = socket.link("gantry0").expect("look up").expect("bridge");
-    socket.delete_links(std::slice::from_ref(&bridge.name)).expect("deleted");
-    socket.request(NewLink::new(&bridge.name, Kind::Bridge).message()).expect("bridge");
-    let index = socket.link(&bridge.name).expect("look up").expect("bridge").index;
-    socket.request(change(index, Change { alias: Some(&bridge.alias), ..Change::default() })).expect("alias");
-    node.open();
-    others_leave(&world);
-}
-
-fn others_leave(world: &World) {
     let node = world.node(1);
     let _outside = serve_in(&world.client, 80, "outside");
     let stays = node.container(1, "stays", "bridge");

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::{EXIT_FILE, Failure};
-use crate::error::LEASE_EXPIRED;
 
 /// A status line that the monitor writes to stdout.
 ///
@@ -63,8 +62,7 @@ pub struct ExitStatus {
     /// Error from a failed start, an expired lease or a failed cleanup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Whether the node's lease expired. Use [`ExitStatus::has_lost_lease`], which also handles older
-    /// monitors.
+    /// Whether the container was killed or failed to start because the node's lease expired.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lease_expired: bool,
 }
@@ -92,20 +90,7 @@ pub enum ExitStatusError {
     },
 }
 
-/// Returns whether an error message reports an expired lease. The previous release had no `lease_expired`
-/// field and wrote only the message.
-pub fn mentions_lost_lease(error: &str) -> bool {
-    error.ends_with(LEASE_EXPIRED)
-}
-
 impl ExitStatus {
-    /// Returns whether the container was killed or failed to start because the lease expired.
-    pub fn has_lost_lease(&self) -> bool {
-        // Also check the error text, because monitors from the previous release keep running after an
-        // upgrade.
-        self.lease_expired || self.error.as_deref().is_some_and(mentions_lost_lease)
-    }
-
     /// Reads `exit.json` from a monitor directory. Returns `None` if the process is still running or its
     /// monitor was killed.
     ///
@@ -159,8 +144,6 @@ mod tests {
         let status =
             ExitStatus::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/release")).unwrap().unwrap();
         assert_eq!((status.exit_code, status.signal), (137, Some(9)));
-        assert!(!status.has_lost_lease());
-        let error = Some(format!("start the program: {LEASE_EXPIRED}"));
-        assert!(ExitStatus { error, ..status }.has_lost_lease());
+        assert!(!status.lease_expired);
     }
 }

@@ -69,15 +69,6 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     (INVALID_RULES_ALERT, "The `alert-rules` file is invalid, so the daemon keeps using the rules that it last loaded successfully"),
 ];
 
-/// Maps former rule names to current names, so existing rules files remain valid after an upgrade.
-const RENAMED: &[(&str, &str)] = &[
-    ("FrontDoorClosed", "HttpIngressDown"),
-    ("UpdateTakenBack", "UpdateRolledBack"),
-    ("ClockOff", "ClockSkew"),
-    ("RulesRefused", "InvalidAlertRules"),
-    ("CertificateRefused", "CertificateOrderFailed"),
-];
-
 /// The alert for an invalid rules file.
 const INVALID_RULES_ALERT: &str = "InvalidAlertRules";
 
@@ -208,7 +199,6 @@ impl Limit {
 #[serde(deny_unknown_fields)]
 struct RawRule {
     name: String,
-    #[serde(alias = "figure")]
     metric: Metric,
     above: Number,
     node: Option<String>,
@@ -317,10 +307,7 @@ pub(super) fn is_built_in(name: &str) -> bool {
 }
 
 fn built_in<'a, D: Deserializer<'a>>(json: D) -> Result<Vec<String>, D::Error> {
-    let current = |name: String| {
-        RENAMED.iter().find(|(old, _)| *old == name).map_or(name, |(_, new)| (*new).to_owned())
-    };
-    let names: Vec<String> = Vec::deserialize(json)?.into_iter().map(current).collect();
+    let names: Vec<String> = Vec::deserialize(json)?;
     match names.iter().find(|name| !is_built_in(name)) {
         Some(name) => Err(serde::de::Error::custom(format!(
             "cannot disable unknown rule {name:?}: expected one of {}",
@@ -466,15 +453,5 @@ mod tests {
             alert.summary
         );
         assert_eq!(current.rules.limits.task_fails, 9);
-    }
-
-    #[test]
-    fn former_names_are_accepted() {
-        let parse = |off: &str, key: &str| {
-            let rule = serde_json::json!({"name": "A", key: "cpu", "node": "*", "above": 1});
-            serde_json::from_value::<Rules>(serde_json::json!({"off": [off], "rules": [rule]})).unwrap()
-        };
-        assert_eq!(parse("FrontDoorClosed", "figure"), parse("HttpIngressDown", "metric"));
-        assert!(RENAMED.iter().all(|(_, name)| is_built_in(name)));
     }
 }

@@ -24,7 +24,7 @@ const MAX_PENDING_FILES: usize = 256;
 /// Maximum total size in bytes of the log files queued for one reader. Rotation has already deleted most of
 /// these files, but a deleted file uses disk space for as long as it is open.
 const MAX_PENDING_BYTES: u64 = 256 << 20;
-/// How long to wait for the monitor to send the current log file. Monitors from older versions never send it.
+/// How long to wait for the monitor to send the current log file.
 const FIRST_FILE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Yields each new log file as the monitor creates it.

@@ -207,7 +207,6 @@ impl Store {
     ) -> Result<(Documents, Vec<Digest>)> {
         let origins: Vec<&Origin> =
             variants.iter().filter_map(|(_, record)| record.origins.get(key)).collect();
-        // An older version of Gantry may have collected the blob.
         let kept =
             origins.iter().find_map(|origin| self.content.read(&origin.documents?, MAX_DOCUMENTS_BYTES).ok());
         let mut documents: Documents =
