@@ -26,7 +26,7 @@ mod nested;
 mod parts;
 
 use crate::formation::Formation;
-use crate::lock::{DataLock, LockError};
+use crate::lock::LockError;
 use crate::registry::{RegistryError, RunningRegistry};
 use crate::rootless::RootlessError;
 use crate::settings::{Settings, SettingsError};
@@ -75,7 +75,18 @@ pub enum StartError {
     /// The data directory cannot be locked, for example because another daemon is using it.
     #[error(transparent)]
     Lock(#[from] LockError),
-    /// The data directory has an unsupported format version.
+    /// The data directory was written in a format that this release no longer reads.
+    #[error(
+        "the data directory {} is in an older format, which this version of Gantry cannot read. Nothing was \
+         changed. To keep using it, reinstall the version that wrote it. To start afresh, stop its \
+         containers, and then move the directory away or choose another one with --data-root",
+        dir.display()
+    )]
+    OlderFormat {
+        /// The data directory.
+        dir: PathBuf,
+    },
+    /// The data directory's format version is newer, or cannot be parsed.
     #[error("failed to read {}", path.display())]
     Format {
         /// Path of the format version file.
@@ -221,8 +232,7 @@ async fn serve(settings: Settings, activated: Vec<OwnedFd>) -> Result<(), StartE
     for warning in &settings.warnings {
         tracing::warn!("{warning}");
     }
-    let lock = DataLock::claim(&settings.data_root)?;
-    format::claim(&settings.data_root)?;
+    let lock = format::claim(&settings.data_root)?;
     std::fs::create_dir_all(&settings.run_root)
         .map_err(file("create the runtime directory", &settings.run_root))?;
     let helper_cgroup = settings.delegated_cgroup.as_deref().map(HelperCgroup::open).transpose();

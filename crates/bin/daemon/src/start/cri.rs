@@ -2,7 +2,6 @@
 
 use super::parts::open_engine;
 use super::{SHUTDOWN_GRACE_PERIOD, StartError, blocking, configs, file, on_threads};
-use crate::lock::DataLock;
 use crate::settings::Settings;
 use crate::systemd::ServiceManager;
 use gantry_api_server::Daemon;
@@ -49,8 +48,7 @@ pub fn run(settings: Settings) -> Result<(), StartError> {
     super::nested::vacate_root_cgroup(root).map_err(file("move the processes out of the cgroup", root))?;
     on_threads(async {
         settings.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        let _lock = DataLock::claim(&settings.data_root)?;
-        super::format::claim(&settings.data_root)?;
+        let _lock = super::format::claim(&settings.data_root)?;
         std::fs::create_dir_all(&settings.run_root)
             .map_err(file("create the runtime directory", &settings.run_root))?;
         let listen = |kind| {

@@ -5,7 +5,6 @@
 
 use super::parts::open_engine;
 use super::{StartError, blocking, configs, on_threads};
-use crate::lock::DataLock;
 use crate::settings::Settings;
 use futures_util::future::join_all;
 use gantry_compose::application::{LABEL_NEEDS, LABEL_PROJECT, LABEL_SERVICE};
@@ -24,8 +23,7 @@ pub fn run(settings: Settings) -> Result<(), StartError> {
         dir.enter()?;
     }
     on_threads(async {
-        let _lock = DataLock::claim(&settings.data_root)?;
-        super::format::claim(&settings.data_root)?;
+        let _lock = super::format::claim(&settings.data_root)?;
         let config = EngineConfig { restarts: false, ..configs::engine_config(&settings, "")? };
         let (images, networks, engine) =
             open_engine(&settings, config, configs::network_config(&settings)?).await?;

@@ -16,8 +16,8 @@ const PREFIX: &str = "GANTRYSTORE-1-";
 /// The name under which the cluster's secrets hold the key after a CA rotation.
 const PINNED: &str = "store-key";
 /// Version byte that prefixes sealed data. The payload is JSON, compressed with zstd and encrypted with
-/// AES-256-GCM.
-const FORMAT: u8 = 1;
+/// AES-256-GCM. Increment it when the JSON of the state or of a change is no longer the same.
+const FORMAT: u8 = 2;
 /// zstd level, kept low because compression is on the write path.
 const COMPRESSION_LEVEL: i32 = 1;
 /// Size threshold in bytes for streaming compression. JSON up to this size is compressed in a single call,
@@ -88,8 +88,15 @@ impl StoreKey {
     /// Decrypts and decodes a value sealed under `name`.
     pub fn unseal<T: DeserializeOwned>(&self, name: &str, sealed: &[u8]) -> Result<T> {
         let damaged = |reason: &str| Error::invalid(format!("failed to read {name}: {reason}"));
-        let Some((&FORMAT, sealed)) = sealed.split_first() else {
-            return Err(damaged("the data is corrupt or was written by a newer Gantry release"));
+        let sealed = match sealed.split_first() {
+            Some((&FORMAT, sealed)) => sealed,
+            Some((1..FORMAT, _)) => {
+                return Err(damaged(
+                    "the data is in an older format, which this version of Gantry cannot read. Use the \
+                     version that wrote it, or create a new swarm",
+                ));
+            }
+            _ => return Err(damaged("the data is corrupt or was written by a newer Gantry release")),
         };
         let packed = decrypt(&self.for_value(name), &[FORMAT], sealed)
             .ok_or_else(|| damaged("the data is corrupt or was encrypted with a different store key"))?;
@@ -145,6 +152,17 @@ mod tests {
             assert!(other.unseal::<Vec<String>>("log/1", &sealed).is_err());
             sealed.pop();
             assert!(key.unseal::<Vec<String>>("log/1", &sealed).is_err());
+        }
+    }
+
+    #[test]
+    fn a_backup_or_an_etcd_value_in_another_format_is_refused() {
+        let key = StoreKey([1; 32]);
+        let mut sealed = key.seal("the backup", &1).expect("seal");
+        for (format, reason) in [(FORMAT - 1, "an older format"), (FORMAT + 1, "a newer Gantry release")] {
+            sealed[0] = format;
+            let error = key.unseal::<u8>("the backup", &sealed).expect_err("refused");
+            assert!(error.message.contains(reason), "{error}");
         }
     }
 }
