@@ -212,7 +212,7 @@ fn nothing_is_lost(nodes: &Nodes) {
 
 /// Returns the PIDs of a node's reverse proxy.
 fn routers(nodes: &Nodes, node: usize) -> Vec<i32> {
-    let dir = nodes.run_dir(node).join("front").display().to_string();
+    let dir = nodes.run_dir(node).join("router").display().to_string();
     let processes = std::fs::read_dir("/proc").unwrap_or_else(|e| panic!("list processes: {e}")).flatten();
     let numbers = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
     let is_router = |pid: &i32| {

@@ -1,7 +1,7 @@
 //! Rejects retired terms in identifiers and prose, and names the standard term to use instead.
 //!
-//! Only terms that have no legitimate use in this project are listed. String literals are not checked, so a
-//! stored name can stay in a `#[serde(rename = "…")]` attribute.
+//! Only terms that have no legitimate use in this project are listed. String literals are not checked, except
+//! for the stored names in `#[serde(…)]` attributes.
 
 use proc_macro2::{TokenStream, TokenTree};
 use std::collections::BTreeSet;
@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 /// Words that may not be part of an identifier, in the singular, with their replacements.
 const RETIRED_WORDS: &[(&str, &str)] = &[
     ("berth", "shared_sandbox"),
+    ("carrier", "resource"),
     ("complaint", "warning"),
     ("conductor", "controller"),
     ("cord", "abort_handle"),
@@ -43,8 +44,13 @@ const RETIRED_IDENTIFIERS: &[(&str, &str)] = &[
     ("why", "reason"),
 ];
 
+/// Names that may not be stored or sent, although code may use them, with their replacements.
+const RETIRED_STORED_NAMES: &[(&str, &str)] =
+    &[("front", "http_ingress"), ("rights", "rbac"), ("why", "reason")];
+
 /// Terms that may not appear in comments or documentation, with their replacements.
 const RETIRED_PROSE: &[(&str, &str)] = &[
+    ("carrier", "resource"),
     ("figures", "metrics"),
     ("folder", "directory"),
     ("front door", "HTTP ingress"),
@@ -76,6 +82,17 @@ pub fn check(source: &str) -> BTreeSet<String> {
 }
 
 fn visit(tokens: TokenStream, messages: &mut BTreeSet<String>) {
+    let tokens: Vec<TokenTree> = tokens.into_iter().collect();
+    for (at, token) in tokens.iter().enumerate() {
+        let TokenTree::Ident(name) = token else { continue };
+        match (name.to_string().as_str(), &tokens[at + 1..]) {
+            ("serde", [TokenTree::Group(arguments), ..]) => visit_stored_names(arguments.stream(), messages),
+            ("feature_version", rest) if is_compared_with_zero(rest) => {
+                messages.insert("no cluster has feature version 0; remove the check".to_owned());
+            }
+            _ => {}
+        }
+    }
     let mut follows_fn = false;
     for token in tokens {
         let mut name = String::new();
@@ -90,6 +107,31 @@ fn visit(tokens: TokenStream, messages: &mut BTreeSet<String>) {
         messages.extend(advice.map(|advice| format!("`{name}` uses a retired term; use {advice}")));
         follows_fn = name == "fn";
     }
+}
+
+/// Checks the string literals in the arguments of a `serde` attribute.
+fn visit_stored_names(arguments: TokenStream, messages: &mut BTreeSet<String>) {
+    for token in arguments {
+        match token {
+            TokenTree::Group(group) => visit_stored_names(group.stream(), messages),
+            TokenTree::Literal(literal) => {
+                let name = literal.to_string().replace('"', "");
+                let stored =
+                    RETIRED_STORED_NAMES.iter().find(|(retired, _)| name.eq_ignore_ascii_case(retired));
+                let advice = stored.map(|(_, advice)| *advice).or_else(|| replacement(&name));
+                messages.extend(
+                    advice.map(|advice| format!("the stored name {name:?} is retired; use {advice}")),
+                );
+            }
+            TokenTree::Ident(_) | TokenTree::Punct(_) => {}
+        }
+    }
+}
+
+/// Returns whether the tokens after a field or method name compare its value with 0.
+fn is_compared_with_zero(rest: &[TokenTree]) -> bool {
+    let text: String = rest.iter().take(4).map(ToString::to_string).collect();
+    ["==0", "!=0", ">0"].iter().any(|comparison| text.trim_start_matches("()").starts_with(comparison))
 }
 
 fn replacement(identifier: &str) -> Option<&'static str> {
@@ -132,6 +174,12 @@ mod tests {
             "mod panel;",
             "impl A { pub fn of() {} }",
             "enum Place {}",
+            "struct Carrier;",
+            r#"struct A(#[serde(rename = "GantryInheritedBerth")] u8);"#,
+            r#"struct A(#[serde(default, alias = "Why")] u8);"#,
+            r#"struct A(#[serde(rename(serialize = "front"))] u8);"#,
+            "fn a() { state.feature_version() == 0 && b }",
+            "fn a() { cluster.feature_version > 0 }",
         ] {
             assert_eq!(check(source).len(), 1, "{source}");
         }
@@ -145,9 +193,9 @@ mod tests {
     fn comments_literals_and_longer_words_are_accepted() {
         let source = r#"
             /// A `folder`.
-            #[serde(rename = "folder")] // A folder.
+            #[serde(rename = "dir")] // A folder.
             struct Record(Placement, Theirs);
-            fn size_of() { option::of(1); configures("{panel}"); }
+            fn size_of() { option::of(1); configures("{panel}"); state.feature_version() > 2 }
         "#;
         assert_eq!(check(source), BTreeSet::new());
     }

@@ -137,7 +137,7 @@ pub fn refused(bench: &Fixture) {
     let info = format!("GET /api/here/info HTTP/1.1\r\n{own}");
     assert_eq!(status(&info, ""), 200);
     assert_eq!(status(&format!("{info}\r\nOrigin: http://evil.example"), ""), 403);
-    for closed in ["swarm/unlockkey", "v1.44/swarm/%75nlockkey", "gantry/panel/link"] {
+    for closed in ["swarm/unlockkey", "v1.44/swarm/%75nlockkey", "gantry/dashboard/link"] {
         assert_eq!(status(&format!("GET /api/here/{closed} HTTP/1.1\r\n{own}"), ""), 403, "{closed}");
     }
     let socket = "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==";

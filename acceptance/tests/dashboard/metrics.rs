@@ -57,7 +57,7 @@ pub fn rules(bench: &Fixture) {
     docker.ok("service create -d --no-resolve-image --name broken --restart-delay 100ms --restart-max-attempts 4 sample:1 /sample-server exit 3");
     write(
         r#"{"limits": {"DiskFull": 100, "CertificateExpires": 1000000},
-            "rules": [{"name": "Busy", "figure": "cpu", "container": "spin*", "above": "5%", "for": "0s"}]}"#,
+            "rules": [{"name": "Busy", "metric": "cpu", "container": "spin*", "above": "5%", "for": "0s"}]}"#,
     );
     let by_rules = [
         ("Busy", "spinner uses "),

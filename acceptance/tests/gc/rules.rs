@@ -18,7 +18,7 @@ pub const CASES: &[Case<()>] = &[
 const ALL_OLD: &str = "enabled=false image-age=1ns container-age=1ns volume-age=1ns build-cache-age=1ns";
 
 fn explanation(gantry: &Docker) -> String {
-    gantry.ok_args(&["system", "gc", "--explain", "--format", "{{.Name}} {{.Fate}}: {{.Why}}"])
+    gantry.ok_args(&["system", "gc", "--explain", "--format", "{{.Name}} {{.Decision}}: {{.Reason}}"])
 }
 
 /// Returns all `action` events so far. Uses an absolute `--until`, because relative times are truncated to

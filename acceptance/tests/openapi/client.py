@@ -16,7 +16,7 @@ assert inspect_application.sync("sample", client=client).deployments[-1].state =
 assert [release.spec.number for release in list_release_resources.sync(client=client)] == [1]
 assert [job.name for job in list_jobs.sync(client=client)] == ["sample"]
 assert [run.number for run in list_job_runs.sync("sample", client=client)] == [1]
-assert preview_gc.sync(client=client).things
+assert preview_gc.sync(client=client).entries
 
 quota = QuotaResourceInput.from_dict({"Metadata": {"Labels": {"a": "b"}}, "Spec": {"cpu": "2"}})
 assert put_quota_resource.sync_detailed("shop", client=client, body=quota).status_code == 201

@@ -59,11 +59,11 @@ fn the_dashboard_acts_as_its_user_on_every_node(site: &Fixture) {
     answers(&paula.dashboard("DELETE", "/session", &Value::Null), 204, "");
     assert!(!site.cli(1).ok("token ls").contains(&id));
     stranger.has_left(&[
-        "paula login panel refused",
-        "paula login panel done",
+        "paula login dashboard refused",
+        "paula login dashboard done",
         "paula operate container of-a done",
         "paula operate container of-b refused",
-        "paula logout panel done",
+        "paula logout dashboard done",
     ]);
 }
 
@@ -139,10 +139,10 @@ fn a_link_to_the_dashboard_is_worth_what_its_maker_is(site: &Fixture) {
     let link = |headers: &str, path: &str| {
         http::request_with(site.docker(1).socket(), headers, "POST", path, "").json()
     };
-    let enter = |headers: &str| web.bearing(&web.session(&link(headers, "/gantry/panel/link")));
+    let enter = |headers: &str| web.bearing(&web.session(&link(headers, "/gantry/dashboard/link")));
     let [certificate, key] = ["alice.crt", "alice.key"].map(|name| site.1.join(name).display().to_string());
     let alice = web.with(&["--insecure", "--cert", &certificate, "--key", &key]);
-    let of_alice = || alice.send("POST", "https://127.0.0.1:2376/gantry/panel/link", &Value::Null).json();
+    let of_alice = || alice.send("POST", "https://127.0.0.1:2376/gantry/dashboard/link", &Value::Null).json();
     let (root, early, unused) = (enter(""), web.bearing(&web.session(&of_alice())), of_alice());
     answers(&early.get(WHOAMI), 200, r#""Name":"root""#);
     site.token("alice", "viewer");
@@ -164,7 +164,7 @@ fn a_link_to_the_dashboard_is_worth_what_its_maker_is(site: &Fixture) {
     site.cli(1).ok(&format!("token rm {}", narrow.split('_').nth(1).expect("an id")));
     answers(&paula.get(WHOAMI), 401, "was revoked");
     let socket = site.socket("wide", "administrator");
-    for path in ["/gantry/panel/link", "/gantry/panel/connect"] {
+    for path in ["/gantry/dashboard/link", "/gantry/dashboard/connect"] {
         answers(
             &http::request(socket.socket(), "POST", path, ""),
             403,

@@ -466,7 +466,7 @@ fn labels(site: &Fixture) {
         refused(&a, &format!("{line} /etc/passwd"), "create,kind=setting");
     }
     refused(&a, "config create -l gantry.fault=1 f /etc/passwd", "create,kind=setting");
-    for label in ["com.docker.swarm.task.id=x", "gantry.task.folder=store"] {
+    for label in ["com.docker.swarm.task.id=x", "gantry.task.dir=store"] {
         has(
             &a.fails(&format!("create -l {label} {IMAGE}")).err,
             &["is reserved for containers that run a service's tasks"],

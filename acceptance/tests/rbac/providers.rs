@@ -191,7 +191,7 @@ fn a_provider_takes_no_user_over(site: &Fixture) {
     cli.ok("user update carol --disable");
     answers(&log_in("corp", person("1", "carol")), 403, "is disabled");
     assert_eq!(cli.ok("user ls -q"), "admin\ncarol\ndan@corp.example");
-    provider.web.has_left(&["carol login panel done", "login panel refused"]);
+    provider.web.has_left(&["carol login dashboard done", "login dashboard refused"]);
 }
 
 fn wrong_tokens_and_replays_give_no_session(site: &Fixture) {

@@ -11,7 +11,7 @@ pub(crate) fn is_public(address: IpAddr) -> bool {
 
 fn is_global(address: IpAddr) -> bool {
     match address.to_canonical() {
-        // RFC 6890: "this network", private, carrier-grade NAT, loopback, link-local, multicast and reserved
+        // RFC 6890: "this network", private, shared (RFC 6598), loopback, link-local, multicast and reserved
         // ranges.
         IpAddr::V4(address) => !matches!(
             address.octets(),

@@ -157,7 +157,7 @@ pub struct Task {
     /// If this task takes over the network sandbox of the task it replaces, the ID of that sandbox. A sandbox
     /// has the ID of the task that originally created it. The sandbox keeps its addresses, ports and
     /// listening sockets.
-    #[serde(rename = "GantryInheritedBerth", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "GantryInheritedSandbox", skip_serializing_if = "Option::is_none")]
     pub inherited_sandbox: Option<TaskId>,
     /// If a live migration created this task, identifies the original task. This task takes over the original
     /// task's memory and addresses.

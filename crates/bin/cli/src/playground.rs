@@ -223,7 +223,7 @@ pub struct Playground {
     daemon_flags: Vec<String>,
     switch: processes::ProcessId,
     /// The `gantry dashboard` process, if one was started.
-    #[serde(default, rename = "panel")]
+    #[serde(default)]
     dashboard: Option<processes::ProcessId>,
 }
 
@@ -474,7 +474,7 @@ impl Playground {
     pub fn start_dashboard(&mut self, number: usize) -> Result<PathBuf, Error> {
         let host = format!("unix://{}", self.node(number)?.socket.display());
         let args = ["--host", &host, "dashboard", "--no-browser"].map(str::to_owned);
-        let log = run_dir(&self.name).join("panel.log");
+        let log = run_dir(&self.name).join("dashboard.log");
         // Keep the log private because it contains a login URL.
         let mut private = fs::File::options();
         let made = private.create(true).write(true).truncate(true).mode(0o600).open(&log);

@@ -78,7 +78,7 @@ pub trait Executor: Send + Sync + 'static {
 
     /// Records the HTTP ingress configuration. The agent calls this method whenever the configuration
     /// changes. The next call to [`Executor::follow_overlay`] applies the configuration.
-    async fn learn_http_ingress(&self, _front: HttpIngressUpdate) {}
+    async fn learn_http_ingress(&self, _update: HttpIngressUpdate) {}
 
     /// Returns a controller for `task`. Does not create a container or any other resource.
     fn controller(&self, task: TaskContext) -> Arc<dyn TaskController>;
@@ -253,7 +253,7 @@ pub struct HttpIngressUpdate {
 impl HttpIngressUpdate {
     /// Extracts the HTTP ingress configuration from an assignment.
     pub(crate) fn from_assignment(assignment: &Assignment) -> Self {
-        if assignment.front.is_empty() {
+        if assignment.http_ingress.is_empty() {
             return Self::default();
         }
         let certificates =
@@ -265,7 +265,7 @@ impl HttpIngressUpdate {
             tcp.map(|port| (port.published_port, application(&task.service_labels).to_owned()))
         });
         Self {
-            services: assignment.front.clone(),
+            services: assignment.http_ingress.clone(),
             config: assignment.ingress_config.clone().unwrap_or_default(),
             host_ports: host_ports.collect(),
             certificates: certificates.cloned().collect(),

@@ -32,7 +32,7 @@ const MOUNT_PATH: &str = "/run/handover";
 const ENV_VAR: &str = "GANTRY_HANDOVER";
 /// Label that holds the name of the volume backing the slot directory. The same key is set on the volume and
 /// on its containers.
-const LABEL_DIR: &str = "gantry.task.folder";
+const LABEL_DIR: &str = "gantry.task.dir";
 /// Container label that specifies how to trigger the process to hand over its state. It is stored per
 /// container because the next version of the service may use a different trigger.
 const LABEL_ASK: &str = "gantry.task.ask";

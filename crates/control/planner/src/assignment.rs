@@ -55,13 +55,13 @@ pub struct Assignment {
     pub networks: Vec<Network>,
     /// Services that the node's reverse proxy routes to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub front: Vec<Shared<HttpIngressService>>,
+    pub http_ingress: Vec<Shared<HttpIngressService>>,
     /// The ingress configuration. It travels with the services, so that no route is served without it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ingress_config: Option<Shared<IngressConfig>>,
     /// Access control records.
     #[serde(skip_serializing_if = "RbacRecords::is_empty")]
-    pub rights: RbacRecords,
+    pub rbac: RbacRecords,
     /// Volume moves in which the node is the source or target.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volume_moves: Vec<MoveAssignment>,
@@ -300,9 +300,9 @@ impl Assigner {
                 .filter_map(|id| self.state.network(id).filter(|network| network.is_of_nodes()))
                 .map(|network| network.network.clone())
                 .collect(),
-            front: self.http_ingress.values().cloned().collect(),
+            http_ingress: self.http_ingress.values().cloned().collect(),
             ingress_config: self.ingress_config.clone(),
-            rights: self.rbac.clone(),
+            rbac: self.rbac.clone(),
             volume_moves: self.volume_moves.for_node(node),
             standbys: self.standbys.for_node(node),
             csi_operations: self.csi_operations.for_node(node),

@@ -97,7 +97,6 @@ pub struct RejectedBatch {
     pub which: usize,
     /// The reason for the rejection.
     #[source]
-    #[serde(rename = "why")]
     pub reason: ChangeError,
 }
 

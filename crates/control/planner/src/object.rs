@@ -114,7 +114,7 @@ pub enum Object {
     /// A run of a job.
     Run(Box<Run>),
     /// An access control record.
-    Right(Box<Entry>),
+    Rbac(Box<Entry>),
     /// A Gantry-specific resource, such as a quota or an application.
     Resource(Box<RawResource>),
 }
@@ -132,7 +132,7 @@ impl Object {
             Self::Config(config) => ObjectRef::Config(config.id.clone()),
             Self::Job(job) => ObjectRef::Job(job.id.clone()),
             Self::Run(run) => ObjectRef::Run(run.id.clone()),
-            Self::Right(entry) => ObjectRef::Right(entry.key.clone()),
+            Self::Rbac(entry) => ObjectRef::Rbac(entry.key.clone()),
             Self::Resource(resource) => ObjectRef::Resource(resource.key()),
         }
     }
@@ -149,7 +149,7 @@ impl Object {
             Self::Config(config) => config.version,
             Self::Job(job) => job.version,
             Self::Run(run) => run.version,
-            Self::Right(entry) => Version { index: entry.version },
+            Self::Rbac(entry) => Version { index: entry.version },
             Self::Resource(resource) => resource.metadata.version,
         }
     }
@@ -177,7 +177,7 @@ pub enum ObjectRef {
     /// A run of a job.
     Run(RunId),
     /// An access control record, by key.
-    Right(String),
+    Rbac(String),
     /// A Gantry-specific resource, such as a quota or an application.
     Resource(ResourceKey),
 }
@@ -194,7 +194,7 @@ impl fmt::Display for ObjectRef {
             Self::Config(id) => write!(f, "config {id}"),
             Self::Job(id) => write!(f, "job {id}"),
             Self::Run(id) => write!(f, "run {id}"),
-            Self::Right(key) => f.write_str(key),
+            Self::Rbac(key) => f.write_str(key),
             Self::Resource(key) => key.fmt(f),
         }
     }

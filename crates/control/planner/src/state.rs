@@ -336,7 +336,7 @@ impl State {
             ObjectRef::Config(id) => self.config(id).map(|config| config.version),
             ObjectRef::Job(id) => self.jobs.get(id.as_str()).map(|job| job.version),
             ObjectRef::Run(id) => self.run(id).map(|run| run.version),
-            ObjectRef::Right(key) => self.rbac.get(key).map(|entry| Version { index: entry.version }),
+            ObjectRef::Rbac(key) => self.rbac.get(key).map(|entry| Version { index: entry.version }),
             ObjectRef::Resource(key) => self.resources.raw(key).map(|resource| resource.metadata.version),
         }
     }
@@ -377,7 +377,7 @@ impl State {
             | Object::Task(_)
             | Object::Job(_)
             | Object::Run(_)
-            | Object::Right(_)
+            | Object::Rbac(_)
             | Object::Resource(_) => {
                 return Ok(());
             }
@@ -472,7 +472,7 @@ impl State {
             }
             Object::Job(job) => job.version = Version { index: moment.index },
             Object::Run(run) => run.version = Version { index: moment.index },
-            Object::Right(entry) => entry.version = moment.index,
+            Object::Rbac(entry) => entry.version = moment.index,
             Object::Resource(resource) => {
                 let metadata = &mut resource.metadata;
                 moment.mark(&mut metadata.version, &mut metadata.created_at, &mut metadata.updated_at)
@@ -520,7 +520,7 @@ impl State {
                 self.configs.insert(Arc::new(*config));
             }
             Object::Resource(resource) => self.put_resource(index, *resource),
-            Object::Right(entry) => drop(self.rbac.insert(Arc::new(*entry))),
+            Object::Rbac(entry) => drop(self.rbac.insert(Arc::new(*entry))),
             Object::Job(job) => self.put_job(index, Arc::new(*job)),
             Object::Run(run) => {
                 let run = Arc::new(*run);
@@ -619,7 +619,7 @@ impl State {
                 self.configs.remove(id.as_str());
             }
             ObjectRef::Resource(key) => self.remove_resource(index, key),
-            ObjectRef::Right(key) => drop(self.rbac.remove(key)),
+            ObjectRef::Rbac(key) => drop(self.rbac.remove(key)),
             ObjectRef::Job(id) => {
                 self.jobs.remove(id.as_str());
                 self.forget_if_gone(id);

@@ -86,7 +86,7 @@ impl Context {
             config.data_dir.clone(),
             config.data_dir.join("containers"),
             config.data_dir.join("volumes"),
-            config.data_dir.join("places"),
+            config.data_dir.join("init-layers"),
             config.data_dir.join("leaving"),
             config.run_dir.join("c"),
             config.run_dir.join("x"),

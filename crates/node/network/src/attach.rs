@@ -303,8 +303,8 @@ impl Networks {
             mtu,
         };
         host::configure_interface(socket, &setup)?;
-        // The kernel processes carrier changes asynchronously, up to a second later, and drops packets until
-        // then. Since Linux 6.8, querying the link forces an immediate update.
+        // The kernel processes link state changes asynchronously, up to a second later, and drops packets
+        // until then. Since Linux 6.8, querying the link forces an immediate update.
         socket.link(&endpoint.interface).map_err(kernel(&endpoint.interface))?;
         if matches!(plan.wiring, Wiring::Veth { .. }) {
             self.host.link(&plan.record.link)?;

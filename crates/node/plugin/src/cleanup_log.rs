@@ -33,7 +33,6 @@ pub(crate) struct PendingCleanup {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct HolderRecord {
     holder: String,
-    #[serde(rename = "debts")]
     pub pending: Vec<PendingCleanup>,
     /// Opaque data that the holder stores to describe its resources.
     #[serde(default)]
@@ -49,7 +48,6 @@ pub(crate) struct DueCleanup {
     /// sequentially.
     lane: String,
     pub since: SystemTime,
-    #[serde(rename = "debt")]
     pub cleanup: PendingCleanup,
 }
 

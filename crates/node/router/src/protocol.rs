@@ -13,7 +13,7 @@ use std::path::PathBuf;
 /// The name and version that identify the reverse proxy process. Increment the version suffix whenever the
 /// protocol or behavior changes. Never change [`Request::Sockets`] or its reply, because an upgraded daemon
 /// sends that request to the old proxy.
-pub const IDENTITY: Identity = Identity { name: "router", version: concat!(env!("CARGO_PKG_VERSION"), "-5") };
+pub const IDENTITY: Identity = Identity { name: "router", version: concat!(env!("CARGO_PKG_VERSION"), "-6") };
 
 /// A request from the daemon to the reverse proxy.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -28,7 +28,6 @@ pub enum Request {
     /// Updates the proxy's configuration.
     Follow(Box<Update>),
     /// Requests per-service metrics.
-    #[serde(rename = "Figures")]
     Metrics,
     /// Asks the proxy which services have requests waiting for a task. The argument is the set of services
     /// that the daemon already knows about. The proxy replies as soon as the current set differs from the
@@ -116,7 +115,6 @@ pub enum Reply {
     /// The file descriptor numbers requested by [`Request::Sockets`].
     Sockets(BTreeMap<EntryPoint, i32>),
     /// The metrics requested by [`Request::Metrics`].
-    #[serde(rename = "Figures")]
     Metrics(Vec<Metrics>),
     /// The services with waiting requests, in reply to [`Request::Waiting`].
     Waiting(BTreeSet<ServiceId>),

@@ -18,7 +18,6 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
     /// The group's directory in the resctrl file system.
-    #[serde(rename = "folder")]
     dir: PathBuf,
     /// Whether the group is removed with the container. Groups named by `closID` are kept.
     own: bool,

@@ -230,10 +230,10 @@ const TABLE: &[(&str, Requirement)] = &[
         "POST /gantry/migration /gantry/migration/plan /gantry/migration/back /gantry/migration/finish",
         All(Update, Kind::Swarm),
     ),
-    ("POST /gantry/panel/link", Handler),
-    ("POST /gantry/panel/connect", Nothing),
+    ("POST /gantry/dashboard/link", Handler),
+    ("POST /gantry/dashboard/connect", Nothing),
     // Internal endpoint that managers call on each other.
-    ("POST /gantry/panel/end", Everything),
+    ("POST /gantry/dashboard/end", Everything),
     ("* /containers/{id}/checkpoints /containers/{id}/checkpoints/{name}", Nothing),
     ("GET /gantry/audit", All(Read, Kind::Audit)),
     ("GET /gantry/users /gantry/groups /gantry/providers", All(Read, Kind::Rights)),

@@ -70,7 +70,7 @@ impl Access {
     ///
     /// Fails if the key cannot be read or created, or the htpasswd file cannot be loaded.
     pub fn open(data_root: &Path, settings: &DashboardSettings) -> Result<Access, DashboardError> {
-        let path = data_root.join("panel.key");
+        let path = data_root.join("dashboard.key");
         let failed = |operation| {
             let path = path.clone();
             move |source| DashboardError::Key { operation, path, source }
@@ -83,7 +83,7 @@ impl Access {
             }
             Err(error) => return Err(failed("failed to read the dashboard key")(error)),
         };
-        let file = data_root.join("panel.ended");
+        let file = data_root.join("dashboard.ended");
         let spent = std::fs::read_to_string(&file).unwrap_or_default();
         let spent = spent.lines().filter_map(|line| line.split_once(' '));
         Ok(Access {
@@ -100,7 +100,7 @@ impl Access {
     /// Returns the keys used to verify session tokens. The first key is also used to sign new tokens.
     fn keys(&self, dashboard: &Dashboard) -> Vec<hmac::Key> {
         // This string is a key derivation input, so it must be the same on all managers.
-        let shared = credentials::managers_key(&dashboard.authorizer, "gantry panel");
+        let shared = credentials::managers_key(&dashboard.authorizer, "gantry dashboard");
         // Keep accepting the node's own key, so that sessions survive joining a cluster.
         shared.into_iter().chain([self.own.clone()]).collect()
     }
@@ -249,11 +249,11 @@ impl Access {
             audit_event.keep_quiet();
             return Err(refused());
         };
-        audit_event.is_of("", "panel");
+        audit_event.is_of("", "dashboard");
         if token.starts_with(TOKEN_PREFIX) {
             let (identity, by) = credentials::bearer(&dashboard.authorizer, token).await?;
             let principal =
-                Principal::new(&dashboard.authorizer, identity, &format!("panel, {by}"), audit_event)?;
+                Principal::new(&dashboard.authorizer, identity, &format!("dashboard, {by}"), audit_event)?;
             // Reject API tokens, because logging out would delete a token that other software may depend on.
             let is_session = |id: &str| principal.policy.get::<Token>(id).is_some_and(|token| token.session);
             return match &principal.identity {
@@ -268,8 +268,8 @@ impl Access {
         let signed = self.keys(dashboard).iter().find_map(|key| verify(key, Purpose::Session, token, now));
         let signed = signed.filter(|signed| self.stands(dashboard, signed)).ok_or_else(refused)?;
         let by = match &signed.holder {
-            Holder::Token(id) => format!("panel, token {id}"),
-            _ => "panel".to_owned(),
+            Holder::Token(id) => format!("dashboard, token {id}"),
+            _ => "dashboard".to_owned(),
         };
         Ok(Session {
             principal: Principal::new(&dashboard.authorizer, identity(&signed.holder), &by, audit_event)?,

@@ -23,7 +23,7 @@ use tokio_tungstenite::tungstenite::protocol::Message;
 /// The node name that refers to the local node.
 pub const LOCAL_NODE: &str = "here";
 /// API paths that are not proxied, because they expose cluster keys or create further dashboard logins.
-const BLOCKED_PATHS: [&str; 3] = ["/swarm/unlockkey", "/gantry/store", "/gantry/panel"];
+const BLOCKED_PATHS: [&str; 3] = ["/swarm/unlockkey", "/gantry/store", "/gantry/dashboard"];
 
 /// Proxies a request, including any connection upgrade.
 pub async fn pass(
@@ -134,7 +134,7 @@ async fn send(
 
 /// Revokes a session on another manager, on a best-effort basis.
 pub async fn end_at(dashboard: Arc<Dashboard>, node: String, SignedToken { id, until, .. }: SignedToken) {
-    let request = Request::post(format!("/gantry/panel/end?id={id}&until={until}")).body(Body::empty());
+    let request = Request::post(format!("/gantry/dashboard/end?id={id}&until={until}")).body(Body::empty());
     let Ok(request) = request else { return };
     if let Err(error) = ask(&dashboard, &node, request).await {
         tracing::debug!(
@@ -201,13 +201,13 @@ mod tests {
     fn a_path_goes_on_as_it_is_written() {
         let target = |text: &str| target(&text.parse().unwrap(), "/api/").map(|uri| uri.to_string());
         assert_eq!(target("/api/here/images/a%2Fb/json?x=1"), Ok("/images/a%2Fb/json?x=1".into()));
-        let archive = "/containers/x/archive?path=/gantry/panel";
+        let archive = "/containers/x/archive?path=/gantry/dashboard";
         assert_eq!(target(&format!("/api/here{archive}")).unwrap(), archive);
         for closed in [
             "swarm/unlockkey",
             "v1.44/swarm//unlockkey",
             "swarm/%75nlockkey?x",
-            "gantry/panel/link",
+            "gantry/dashboard/link",
             "gantry/store/key",
         ] {
             assert!(target(&format!("/api/here/{closed}")).is_err(), "{closed}");

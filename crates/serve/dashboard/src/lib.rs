@@ -340,7 +340,7 @@ mod tests {
     /// connection.
     async fn ask(connection: &mut TcpStream) -> String {
         let mut answer = vec![0; 12];
-        let _closed = connection.write_all(b"GET / HTTP/1.1\r\nHost: panel\r\n\r\n").await;
+        let _closed = connection.write_all(b"GET / HTTP/1.1\r\nHost: dashboard\r\n\r\n").await;
         let length = connection.read(&mut answer).await.unwrap_or_default();
         String::from_utf8_lossy(&answer[..length]).into_owned()
     }

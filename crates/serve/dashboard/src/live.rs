@@ -228,7 +228,7 @@ struct NodeRow<'a> {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     data_path_down: bool,
     /// The URL of the manager's own dashboard, if it serves one.
-    #[serde(rename = "Panel", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     dashboard: Option<String>,
 }
 

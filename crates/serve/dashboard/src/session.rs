@@ -36,7 +36,7 @@ pub async fn enter(
     SmallJson(key): SmallJson<LoginRequest>,
 ) -> Reply {
     let (dashboard, access) = (&site.dashboard, &site.dashboard.access);
-    audit_event.is_about("login", "panel", "");
+    audit_event.is_about("login", "dashboard", "");
     let session = match (&key.r#return, key.token.as_str()) {
         (Some(back), _) => providers::finish(&dashboard.authorizer, &audit_event, back).await?.token,
         (None, "") => access.enter_with_password(dashboard, &audit_event, &key.user, &key.password).await?,
@@ -64,7 +64,7 @@ pub async fn begin(State(site): State<Site>, Path(name): Path<String>, headers: 
 /// Logs out by revoking the request's session.
 pub async fn leave(State(site): State<Site>, Extension(session): Extension<Session>) -> Reply {
     let dashboard = &site.dashboard;
-    session.principal.audit_event.is_about("logout", "panel", "");
+    session.principal.audit_event.is_about("logout", "dashboard", "");
     if gantry_auth::has_users(&dashboard.authorizer) {
         // Ignore audit failures, so that a full disk cannot prevent a logout.
         drop(session.principal.audit_event.begin());

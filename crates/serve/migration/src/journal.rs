@@ -24,7 +24,7 @@ const FILE: &str = "migration.json";
 /// because a rename needs no free space. Recording therefore succeeds even if a full disk caused the
 /// rollback.
 const ROLLBACK_FILE: &str = "migration.returning.json";
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 /// Docker's default stop timeout, in seconds.
 const STOP_TIMEOUT: u64 = 10;
 /// Stop timeout, in seconds, for containers configured to wait indefinitely.

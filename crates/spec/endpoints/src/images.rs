@@ -86,7 +86,6 @@ pub struct RegistryInfo {
     #[serde(flatten)]
     pub usage: BlobUsage,
     /// The blobs that pruning would remove.
-    #[serde(rename = "Waste")]
     pub reclaimable: BlobUsage,
 }
 

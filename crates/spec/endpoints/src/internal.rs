@@ -9,14 +9,14 @@ use serde_json::Value;
 
 endpoints! {
     /// Returns a single-use token for logging in to the dashboard as the caller.
-    CreateDashboardLink: POST "/gantry/panel/link" {} -> 200 Json<DashboardLink>;
+    CreateDashboardLink: POST "/gantry/dashboard/link" {} -> 200 Json<DashboardLink>;
 
     /// Opens a tunnel to the dashboard. The request must have the `Upgrade: tcp` header. After the upgrade,
     /// the connection carries the tunneled traffic.
-    ConnectToDashboard: POST "/gantry/panel/connect" {} -> 101 Empty;
+    ConnectToDashboard: POST "/gantry/dashboard/connect" {} -> 101 Empty;
 
     /// Revokes a dashboard session that was terminated on another manager.
-    EndDashboardSession: POST "/gantry/panel/end" {
+    EndDashboardSession: POST "/gantry/dashboard/end" {
         /// The ID of the session.
         id: String,
         /// The session's original expiration time, in seconds since the Unix epoch.

@@ -174,7 +174,7 @@ pub struct GcReport {
     /// Disk usage percentage at which the daemon stops freeing space.
     pub low: u64,
     /// The decision for each object.
-    pub things: Vec<GcEntry>,
+    pub entries: Vec<GcEntry>,
 }
 
 /// The garbage collection decision for one object.
@@ -194,9 +194,8 @@ pub struct GcEntry {
     #[schemars(with = "Time")]
     pub last_used: Timestamp,
     /// Whether the object is removed or kept.
-    pub fate: GcDecision,
+    pub decision: GcDecision,
     /// Reason for the decision.
-    #[serde(rename = "Why")]
     pub reason: String,
 }
 
@@ -204,13 +203,13 @@ pub struct GcEntry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum GcDecision {
     /// The object is removed.
-    #[serde(rename = "goes")]
+    #[serde(rename = "remove")]
     Remove,
     /// The object would be removed if the disk were full.
-    #[serde(rename = "could go")]
+    #[serde(rename = "reclaimable")]
     Removable,
     /// The object is kept.
-    #[serde(rename = "stays")]
+    #[serde(rename = "keep")]
     Keep,
 }
 

@@ -91,7 +91,7 @@ pub struct Spec {
     pub leased: bool,
     /// The sandbox (network namespace and listening sockets) that this container shares with other
     /// containers. When a container is replaced, the old and the new container use the same sandbox.
-    #[serde(rename = "berth", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_sandbox: Option<SharedSandbox>,
     /// User namespace mode.
     #[serde(skip_serializing_if = "crate::is_zero")]

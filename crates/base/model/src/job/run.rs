@@ -143,7 +143,7 @@ pub struct Run {
     /// rejects that attempt.
     pub tasks: u64,
     /// Whether a webhook notification about this run has yet to be sent.
-    #[serde(rename = "Untold", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unnotified: bool,
 }
 

@@ -208,7 +208,7 @@ pub(super) fn timing(heartbeat_ms: Option<u64>) -> Timing {
 
 /// Sets up the node's HTTP ingress. The reverse proxy runs only while a service has routes.
 pub(super) fn open_http_ingress(settings: &Settings) -> std::io::Result<Arc<HttpIngress>> {
-    let dir = settings.run_root.join("front");
+    let dir = settings.run_root.join("router");
     std::fs::create_dir_all(&dir)?;
     let http_ingress = &settings.http_ingress;
     let config = HttpIngressConfig {

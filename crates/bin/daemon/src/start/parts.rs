@@ -293,7 +293,7 @@ pub(super) async fn open_engine(
     mut network_config: NetworkConfig,
 ) -> Result<(Arc<Store>, Arc<Networks>, Engine), StartError> {
     let root = config.data_dir.clone();
-    config.plugins = Plugins::open(configs::plugins_config(settings), root.join("plugin-debts"))?;
+    config.plugins = Plugins::open(configs::plugins_config(settings), root.join("plugin-cleanups"))?;
     network_config.plugins = config.plugins.clone();
     let dir = root.join("images");
     let images = blocking("opening the image store", move || Store::open(dir)).await?;

@@ -24,10 +24,10 @@ use std::time::Duration;
 
 /// Keystore labels under which the snapshot and the log records are encrypted. The labels are part of the
 /// on-disk format.
-const ASSIGNMENT_SEAL_LABEL: &str = "this node's orders";
-const RECORD_SEAL_LABEL: &str = "a change of this node's orders";
+const ASSIGNMENT_SEAL_LABEL: &str = "this node's assignment";
+const RECORD_SEAL_LABEL: &str = "a change of this node's assignment";
 /// Format version of both the snapshot and the log records.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 /// Window in which status reports are batched into one write.
 const WRITE_BATCH_DELAY: Duration = Duration::from_millis(100);
 /// Minimum log size before a new snapshot is written.
@@ -39,7 +39,6 @@ pub struct AgentFile<A = Assignment> {
     /// On-disk format version.
     pub format: u32,
     /// The last assignment.
-    #[serde(rename = "orders")]
     pub assignment: A,
     /// The last observed status of each task.
     pub statuses: BTreeMap<TaskId, TaskStatus>,
@@ -52,7 +51,6 @@ pub struct AgentFile<A = Assignment> {
 #[derive(Serialize, Deserialize)]
 struct Record {
     log: String,
-    #[serde(rename = "orders")]
     assignment: AssignmentChange,
     /// Changed statuses. `None` removes the task's status.
     statuses: BTreeMap<TaskId, Option<TaskStatus>>,

@@ -25,13 +25,13 @@ pub struct AssignmentChange {
     overlay: OverlayChange,
     networks: ListChange<Network>,
     #[serde(default)]
-    front: ListChange<Shared<HttpIngressService>>,
+    http_ingress: ListChange<Shared<HttpIngressService>>,
     /// The new ingress configuration, if it changed. The tuple distinguishes a removal (`[null]`) in JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ingress_config: Option<(Option<Shared<IngressConfig>>,)>,
     /// The new RBAC index and the changed RBAC records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    rights: Option<(u64, ListChange<Shared<Entry>>)>,
+    rbac: Option<(u64, ListChange<Shared<Entry>>)>,
     /// The full list of volume moves, if any of them changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     volume_moves: Option<Vec<MoveAssignment>>,
@@ -52,10 +52,10 @@ impl AssignmentChange {
             configs: ListChange::between(&old.configs, &new.configs),
             overlay: OverlayChange::between(old.overlay.as_ref(), new.overlay.as_ref()),
             networks: ListChange::between(&old.networks, &new.networks),
-            front: ListChange::between(&old.front, &new.front),
+            http_ingress: ListChange::between(&old.http_ingress, &new.http_ingress),
             ingress_config: (old.ingress_config != new.ingress_config).then(|| (new.ingress_config.clone(),)),
-            rights: (old.rights != new.rights)
-                .then(|| (new.rights.index, ListChange::between(&old.rights.entries, &new.rights.entries))),
+            rbac: (old.rbac != new.rbac)
+                .then(|| (new.rbac.index, ListChange::between(&old.rbac.entries, &new.rbac.entries))),
             volume_moves: (old.volume_moves != new.volume_moves).then(|| new.volume_moves.clone()),
             standbys: (old.standbys != new.standbys).then(|| new.standbys.clone()),
             csi_operations: (old.csi_operations != new.csi_operations).then(|| new.csi_operations.clone()),
@@ -75,9 +75,9 @@ impl AssignmentChange {
             configs,
             overlay,
             networks,
-            front: http_ingress,
+            http_ingress,
             ingress_config,
-            rights,
+            rbac,
             volume_moves,
             standbys,
             csi_operations,
@@ -87,13 +87,13 @@ impl AssignmentChange {
         self.configs.apply(configs);
         self.overlay.apply(overlay);
         self.networks.apply(networks);
-        self.front.apply(http_ingress);
+        self.http_ingress.apply(http_ingress);
         if let Some((config,)) = self.ingress_config {
             *ingress_config = config;
         }
-        if let Some((index, change)) = self.rights {
-            rights.index = index;
-            change.apply(&mut rights.entries);
+        if let Some((index, change)) = self.rbac {
+            rbac.index = index;
+            change.apply(&mut rbac.entries);
         }
         if let Some(moves) = self.volume_moves {
             *volume_moves = moves;

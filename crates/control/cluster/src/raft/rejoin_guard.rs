@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Marker file that holds the incarnation while the node waits for membership.
-const FILE: &str = "novice";
+const FILE: &str = "rejoin-guard";
 
 /// Tracks whether this manager is still waiting to become a member.
 #[derive(Debug)]

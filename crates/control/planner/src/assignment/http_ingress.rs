@@ -51,15 +51,15 @@ pub fn whole(state: &State) -> HttpIngressServices {
         .collect()
 }
 
-/// Updates the HTTP ingress state `front` to reflect the changes from `old` to `new`. Returns whether `front`
-/// changed. If any node or network changed, rebuilds the entries of all services. If not, rebuilds only the
-/// entries of changed services.
-pub fn follow(front: &mut HttpIngressServices, old: &State, new: &State) -> bool {
+/// Updates the HTTP ingress state `services` to reflect the changes from `old` to `new`. Returns whether
+/// `services` changed. If any node or network changed, rebuilds the entries of all services. If not, rebuilds
+/// only the entries of changed services.
+pub fn follow(services: &mut HttpIngressServices, old: &State, new: &State) -> bool {
     if !new.nodes().is_same(old.nodes()) || !new.networks().is_same(old.networks()) {
         let now = whole(new);
-        let differs = now != *front;
+        let differs = now != *services;
         if differs {
-            *front = now;
+            *services = now;
         }
         return differs;
     }
@@ -70,13 +70,13 @@ pub fn follow(front: &mut HttpIngressServices, old: &State, new: &State) -> bool
     let mut differs = false;
     for id in touched {
         let now = new.services().get(&id).and_then(|service| http_ingress_service(new, service));
-        if now.as_ref() == front.get(&id).map(|service| &**service) {
+        if now.as_ref() == services.get(&id).map(|service| &**service) {
             continue;
         }
         differs = true;
         match now {
-            Some(service) => drop(front.insert(id, service.into())),
-            None => drop(front.remove(&id)),
+            Some(service) => drop(services.insert(id, service.into())),
+            None => drop(services.remove(&id)),
         }
     }
     differs
@@ -84,9 +84,9 @@ pub fn follow(front: &mut HttpIngressServices, old: &State, new: &State) -> bool
 
 fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressService> {
     let parsed = state.labels(&service.id);
-    let (is_fronted, is_scaled) =
+    let (is_servicesed, is_scaled) =
         (http_ingress::uses_http_ingress(&service.spec), parsed.autoscaling.is_some());
-    if !is_fronted && !is_scaled {
+    if !is_servicesed && !is_scaled {
         return None;
     }
     let wakes = parsed.scales_to_zero(&service.spec);
@@ -129,7 +129,7 @@ fn http_ingress_service(state: &State, service: &Service) -> Option<HttpIngressS
     Some(HttpIngressService {
         id: service.id.clone(),
         name,
-        labels: if is_fronted { labels } else { BTreeMap::new() },
+        labels: if is_servicesed { labels } else { BTreeMap::new() },
         application,
         aliases,
         ports: declared_ports(&service.spec),

@@ -33,7 +33,7 @@ struct SnapshotRef<'s> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     runs: Vec<&'s Run>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    rights: Vec<&'s Entry>,
+    rbac: Vec<&'s Entry>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     resources: Vec<&'s RawResource>,
 }
@@ -52,7 +52,7 @@ pub struct Part {
     configs: Vec<Config>,
     jobs: Vec<Shared<JobRecord>>,
     runs: Vec<Run>,
-    rights: Vec<Entry>,
+    rbac: Vec<Entry>,
     resources: Vec<RawResource>,
 }
 
@@ -95,7 +95,7 @@ impl Serialize for State {
             configs: listed(&self.configs),
             jobs: listed(&self.jobs),
             runs: listed(&self.runs),
-            rights: listed(&self.rbac),
+            rbac: listed(&self.rbac),
             resources: self.resources.sorted().collect(),
         }
         .serialize(to)
@@ -161,7 +161,7 @@ impl Reader {
         for part in self.rest {
             state.cluster = part.cluster.map(Arc::new).or(state.cluster);
             let objects = (part.secrets.into_iter().map(Box::new).map(Object::Secret))
-                .chain(part.rights.into_iter().map(Box::new).map(Object::Right))
+                .chain(part.rbac.into_iter().map(Box::new).map(Object::Rbac))
                 .chain(part.configs.into_iter().map(Box::new).map(Object::Config))
                 .chain(part.resources.into_iter().map(Object::from))
                 .chain(part.nodes.into_iter().map(Box::new).map(Object::Node))

@@ -254,7 +254,7 @@ fn a_rollback_does_not_get_the_secret_of_another_owner() {
     let record = User { name: "alice".into(), grants, ..User::default() }.into();
     let entry =
         Entry { key: User::key("alice"), version: 0, created_at: jiff::Timestamp::UNIX_EPOCH, record };
-    cluster.world.apply(&[Change::force(Object::Right(Box::new(entry)))]);
+    cluster.world.apply(&[Change::force(Object::Rbac(Box::new(entry)))]);
     let own = [("gantry.team", "a"), ("env", "prod")];
     services.get_mut("web").unwrap().spec.labels.extend(labels(&own));
     let mut id = cluster.create_secret("word", &[("gantry.team", "shared")]);
@@ -489,9 +489,9 @@ fn a_deployment_is_cancelled_when_its_submitter_is_disabled_or_removed() {
     let put_alice = |disabled: bool| {
         let record = User { name: "alice".into(), disabled, ..User::default() }.into();
         let entry = Entry { key: key.clone(), version: 0, created_at: jiff::Timestamp::UNIX_EPOCH, record };
-        Change::force(Object::Right(Box::new(entry)))
+        Change::force(Object::Rbac(Box::new(entry)))
     };
-    for revocation in [put_alice(true), Change::delete(ObjectRef::Right(key.clone()))] {
+    for revocation in [put_alice(true), Change::delete(ObjectRef::Rbac(key.clone()))] {
         let mut cluster = Cluster { submitter: Some("alice".into()), ..Cluster::new(1) };
         cluster.world.apply(&[put_alice(false)]);
         cluster.submit(shop(1)).unwrap();
@@ -649,7 +649,7 @@ fn an_ownership_label_that_the_deployment_lacks_is_no_change() {
     let record = User { name: "alice".into(), grants, ..User::default() }.into();
     let entry =
         Entry { key: User::key("alice"), version: 0, created_at: jiff::Timestamp::UNIX_EPOCH, record };
-    cluster.world.apply(&[Change::force(Object::Right(Box::new(entry)))]);
+    cluster.world.apply(&[Change::force(Object::Rbac(Box::new(entry)))]);
     let id = cluster.service("web").unwrap().id.clone();
     cluster.world.update(&id, |spec| spec.labels.extend(labels(&[("team", "a")])));
     assert!(cluster.deploy(single("web:1")).changed.is_empty());

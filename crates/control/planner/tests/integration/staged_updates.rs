@@ -105,7 +105,7 @@ impl Web {
     fn backends(&self) -> [String; 3] {
         let mut found: [BTreeSet<IpAddr>; 3] = Default::default();
         for assigned in (1..=3).map(|number| assignment(&self.world.state, &node(number))) {
-            let (proxy, overlay) = (&assigned.front[0], assigned.overlay.as_ref().unwrap());
+            let (proxy, overlay) = (&assigned.http_ingress[0], assigned.overlay.as_ref().unwrap());
             let canaries = proxy.candidate.iter().filter(|it| it.weight > 0).flat_map(|it| &it.tasks);
             found[0].extend(proxy.tasks.iter().chain(canaries).flat_map(|task| &task.addresses));
             found[1].extend(

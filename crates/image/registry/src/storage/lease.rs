@@ -31,7 +31,6 @@ struct Holder {
     /// Persistent ID of the lease holder's data directory. Only one process at a time can use a data
     /// directory. If a restarted registry finds its own directory ID in the lease, the previous holder must
     /// have exited, so the registry can take the lease immediately.
-    #[serde(rename = "folder")]
     dir: String,
     process: String,
     seconds: u64,

@@ -174,7 +174,8 @@ impl Containers {
 
     /// Adds the init layer, which holds mount points, on top of the image layers. Blocking.
     pub(super) fn with_init_layer(&self, mut rootfs: Rootfs, user: init_layer::LayerKind) -> Result<Rootfs> {
-        let places = init_layer::layer(&self.context.config.data_dir.join("places"), &rootfs.lower, user)?;
+        let places =
+            init_layer::layer(&self.context.config.data_dir.join("init-layers"), &rootfs.lower, user)?;
         rootfs.lower.insert(0, places);
         Ok(rootfs)
     }

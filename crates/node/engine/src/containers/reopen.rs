@@ -84,7 +84,7 @@ impl Containers {
             tracing::warn!(container = record.id.short(), "recreating missing container directory");
             make_private(&dir)?;
         }
-        let init_layers = self.context.config.data_dir.join("places");
+        let init_layers = self.context.config.data_dir.join("init-layers");
         if let Some((top, image)) = record.rootfs.lower.split_first()
             && top.starts_with(&init_layers)
             && !top.exists()
@@ -257,7 +257,7 @@ impl Containers {
 
     /// Removes directories, monitors and root file systems that have no container record.
     async fn sweep(&self, known: &BTreeSet<String>) -> Result<()> {
-        init_layer::sweep(&self.context.config.data_dir.join("places"))?;
+        init_layer::sweep(&self.context.config.data_dir.join("init-layers"))?;
         for name in names(&self.context.config.data_dir.join("containers"))? {
             if !known.contains(&name) {
                 self.unmount_below(&self.context.config.data_dir.join("containers").join(&name));

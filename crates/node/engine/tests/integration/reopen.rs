@@ -143,7 +143,7 @@ fn a_container_starts_after_a_power_failure_lost_its_directories() {
     on_node(|node| async move {
         let id = node.create("new", sh("test -e /.dockerenv && echo started"), no_network()).await;
         let dir = node.close().await;
-        for lost in ["data/containers", "data/places"] {
+        for lost in ["data/containers", "data/init-layers"] {
             std::fs::remove_dir_all(dir.path().join(lost)).unwrap();
         }
         let node = Node::open(dir).await;

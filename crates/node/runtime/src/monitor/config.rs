@@ -129,7 +129,6 @@ pub enum LogConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueConfig {
     /// Queue directory, which must already exist.
-    #[serde(rename = "folder")]
     pub dir: PathBuf,
     /// Number of unconsumed bytes at which the queue is full.
     pub limit: u64,

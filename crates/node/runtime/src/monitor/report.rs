@@ -57,7 +57,7 @@ pub struct ExitStatus {
     /// Number of dropped log lines that the daemon has not yet been told about. The monitor normally reports
     /// drops by writing a record to the forwarding queue. This field counts the lines for which that write
     /// failed.
-    #[serde(default, rename = "untold_log_lines")]
+    #[serde(default)]
     pub unreported_log_lines: u64,
     /// Error from a failed start, an expired lease or a failed cleanup.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -22,7 +22,7 @@ async fn link(
     Extension(client): Extension<Client>,
     _: CreateDashboardLink,
 ) -> Result<DashboardLink, ApiError> {
-    principal.audit_event.is_about("link", "panel", "");
+    principal.audit_event.is_about("link", "dashboard", "");
     Ok(DashboardLink { token: daemon.dashboard.access.link(&principal, &client)? })
 }
 

@@ -33,7 +33,7 @@ fn answer(daemon: &Daemon, report: Result<Report, GcError>) -> Result<GcReport, 
         disk_used: disk.used(),
         high: settings.high,
         low: settings.low,
-        things: verdicts.into_iter().map(entry).collect(),
+        entries: verdicts.into_iter().map(entry).collect(),
     })
 }
 
@@ -55,7 +55,7 @@ fn entry(Verdict { resource, fate, bytes }: Verdict) -> GcEntry {
         name: resource.name,
         size: bytes,
         last_used: resource.used,
-        fate: decision,
+        decision,
         reason: fate.reason(),
     }
 }

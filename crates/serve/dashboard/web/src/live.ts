@@ -31,7 +31,7 @@ export interface Node {
   Paths?: { Peer: string; Detail: string }[];
   DataPathDown?: boolean;
   /** The manager's dashboard URL, if it serves one. */
-  Panel?: string;
+  Dashboard?: string;
 }
 
 export interface Port {

@@ -83,12 +83,12 @@ function Current() {
 function Silence({ since }: { since: number }) {
   const others = [...nodes.value.values()].filter((node) => node.Role === "manager" && node.State === "ready" && node.ID !== here.value?.NodeID);
   others.sort((a, b) => a.Name.localeCompare(b.Name));
-  const served = others.filter((node) => node.Panel);
+  const served = others.filter((node) => node.Dashboard);
   const [first] = others;
   return (
     <div class="banner">
       <p role="alert">{here.value?.Name ?? "The manager"} last responded {ago(since / 1000)}. Reconnecting…</p>
-      {served.length > 0 && <p class="actions">{served.map((node) => <button key={node.ID} type="button" onClick={() => goOnAt(node.Panel ?? "")}>Switch to {node.Name}</button>)}</p>}
+      {served.length > 0 && <p class="actions">{served.map((node) => <button key={node.ID} type="button" onClick={() => goOnAt(node.Dashboard ?? "")}>Switch to {node.Name}</button>)}</p>}
       {served.length === 0 && first && (
         <>
           <p>You can also connect to another manager: {others.map((node) => `${node.Name} (${node.Addr})`).join(", ")}.</p>

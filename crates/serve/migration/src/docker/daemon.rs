@@ -60,7 +60,6 @@ struct Process {
     program: PathBuf,
     arguments: Vec<OsString>,
     environment: Vec<OsString>,
-    #[serde(rename = "folder")]
     dir: PathBuf,
     log: Option<PathBuf>,
 }

@@ -32,7 +32,8 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     let (client, all) = (&context.client, arguments.all);
     let report =
         if is_forecast { client.call(PreviewGc { all }).await? } else { client.call(RunGc { all }).await? };
-    let shown = report.things.iter().filter(|thing| arguments.explain || thing.fate == GcDecision::Remove);
+    let shown =
+        report.entries.iter().filter(|entry| arguments.explain || entry.decision == GcDecision::Remove);
     let list = each(shown, if is_forecast { "remove" } else { "removed" });
     if arguments.format.is_some() {
         return list.print(&ListOptions { format: arguments.format.as_deref(), quiet: false });
@@ -52,32 +53,38 @@ pub async fn run(arguments: Arguments, context: &Context) -> Result<()> {
     Ok(())
 }
 
-fn bytes(report: &GcReport, fate: GcDecision) -> i64 {
-    report.things.iter().filter(|thing| thing.fate == fate).map(|thing| thing.size.cast_signed()).sum()
+fn bytes(report: &GcReport, decision: GcDecision) -> i64 {
+    report
+        .entries
+        .iter()
+        .filter(|entry| entry.decision == decision)
+        .map(|entry| entry.size.cast_signed())
+        .sum()
 }
 
 /// Builds a table with one row per object. If an object is selected for removal, its DECISION column shows
 /// the text `going`.
-fn each<'a>(things: impl Iterator<Item = &'a GcEntry>, going: &str) -> List {
+fn each<'a>(entries: impl Iterator<Item = &'a GcEntry>, going: &str) -> List {
     let columns = [
         ("TYPE", "Type"),
         ("NAME", "Name"),
         ("SIZE", "Size"),
         ("LAST USED", "LastUsed"),
-        ("DECISION", "Fate"),
-        ("REASON", "Why"),
+        ("DECISION", "Decision"),
+        ("REASON", "Reason"),
     ];
     let mut list = List::new(&columns, "ID").with_fields(&[("ID", "ID")]);
-    for thing in things {
-        let fate = if thing.fate == GcDecision::Remove { going.to_owned() } else { thing.fate.to_string() };
+    for entry in entries {
+        let decision =
+            if entry.decision == GcDecision::Remove { going.to_owned() } else { entry.decision.to_string() };
         list.push([
-            ("Type", thing.kind.clone()),
-            ("ID", thing.id.clone()),
-            ("Name", units::ellipsis(&thing.name, 64)),
-            ("Size", units::size(thing.size.cast_signed())),
-            ("LastUsed", units::ago(Timestamp::now(), Some(thing.last_used))),
-            ("Fate", fate),
-            ("Why", thing.reason.clone()),
+            ("Type", entry.kind.clone()),
+            ("ID", entry.id.clone()),
+            ("Name", units::ellipsis(&entry.name, 64)),
+            ("Size", units::size(entry.size.cast_signed())),
+            ("LastUsed", units::ago(Timestamp::now(), Some(entry.last_used))),
+            ("Decision", decision),
+            ("Reason", entry.reason.clone()),
         ]);
     }
     list
@@ -87,22 +94,27 @@ fn each<'a>(things: impl Iterator<Item = &'a GcEntry>, going: &str) -> List {
 /// by decision, then by descending size.
 pub fn summary(report: &GcReport) -> List {
     let mut groups: BTreeMap<(GcDecision, &str, &str), (usize, i64)> = BTreeMap::new();
-    for thing in &report.things {
-        let (count, size) = groups.entry((thing.fate, &thing.kind, &thing.reason)).or_default();
-        (*count, *size) = (*count + 1, *size + thing.size.cast_signed());
+    for entry in &report.entries {
+        let (count, size) = groups.entry((entry.decision, &entry.kind, &entry.reason)).or_default();
+        (*count, *size) = (*count + 1, *size + entry.size.cast_signed());
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
-    groups.sort_by_key(|((fate, ..), (_, size))| (*fate, -size));
-    let columns =
-        [("DECISION", "Fate"), ("TYPE", "Type"), ("COUNT", "Count"), ("SIZE", "Size"), ("REASON", "Why")];
+    groups.sort_by_key(|((decision, ..), (_, size))| (*decision, -size));
+    let columns = [
+        ("DECISION", "Decision"),
+        ("TYPE", "Type"),
+        ("COUNT", "Count"),
+        ("SIZE", "Size"),
+        ("REASON", "Reason"),
+    ];
     let mut list = List::new(&columns, "Type");
-    for ((fate, kind, reason), (count, size)) in groups {
+    for ((decision, kind, reason), (count, size)) in groups {
         list.push([
-            ("Fate", fate.to_string()),
+            ("Decision", decision.to_string()),
             ("Type", kind.to_owned()),
             ("Count", count.to_string()),
             ("Size", units::size(size)),
-            ("Why", reason.to_owned()),
+            ("Reason", reason.to_owned()),
         ]);
     }
     list
@@ -134,23 +146,24 @@ mod tests {
 
     #[test]
     fn the_summary_has_a_line_for_each_reason() {
-        let thing = |fate, reason: &str, size| GcEntry {
+        let entry = |decision, reason: &str, size| GcEntry {
             kind: "image".into(),
             id: String::new(),
             name: String::new(),
             size,
             last_used: Timestamp::UNIX_EPOCH,
-            fate,
+            decision,
             reason: reason.into(),
         };
-        let things = vec![
-            thing(GcDecision::Keep, "a", 1),
-            thing(GcDecision::Keep, "b", 2),
-            thing(GcDecision::Keep, "b", 3),
-            thing(GcDecision::Removable, "c", 1),
+        let entries = vec![
+            entry(GcDecision::Keep, "a", 1),
+            entry(GcDecision::Keep, "b", 2),
+            entry(GcDecision::Keep, "b", 3),
+            entry(GcDecision::Removable, "c", 1),
         ];
-        let shape = ListOptions { format: Some("{{.Fate}} {{.Count}} {{.Size}} {{.Why}}"), quiet: false };
-        let report = GcReport { enabled: true, disk_size: 0, disk_used: 0, high: 0, low: 0, things };
+        let shape =
+            ListOptions { format: Some("{{.Decision}} {{.Count}} {{.Size}} {{.Reason}}"), quiet: false };
+        let report = GcReport { enabled: true, disk_size: 0, disk_used: 0, high: 0, low: 0, entries };
         let text = summary(&report).render(&shape).unwrap();
         assert_eq!(text, "reclaimable 1 1B c\nkeep 2 5B b\nkeep 1 1B a\n");
     }

@@ -398,7 +398,7 @@ mod tests {
         let user = |disabled| {
             let record = Record::User(User { name: "ada".into(), disabled, ..User::default() });
             let entry = Entry { key: record.key(), version: 0, created_at: Timestamp::UNIX_EPOCH, record };
-            Object::Right(Box::new(entry))
+            Object::Rbac(Box::new(entry))
         };
         // A state that was read from a backup shares no memory with the current one.
         let [old, present] = [false; 2].map(|disabled| written(State::default(), user(disabled)));

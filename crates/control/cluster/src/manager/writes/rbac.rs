@@ -15,8 +15,8 @@ pub async fn edit(manager: &Manager, steps: &[Step]) -> Result<Reply> {
     manager.store.confirm().await?;
     commit(manager, |state| {
         let outcome = edit::apply(&Policy::new(state.rbac().iter().cloned()), steps, manager.store.now())?;
-        let gone = outcome.remove.into_iter().map(|key| Change::delete(ObjectRef::Right(key)));
-        let put = outcome.put.into_iter().map(|entry| Change::force(Object::Right(Box::new(entry))));
+        let gone = outcome.remove.into_iter().map(|key| Change::delete(ObjectRef::Rbac(key)));
+        let put = outcome.put.into_iter().map(|entry| Change::force(Object::Rbac(Box::new(entry))));
         Ok((gone.chain(put).collect(), Reply::Done))
     })
     .await

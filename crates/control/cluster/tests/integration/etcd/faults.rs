@@ -189,7 +189,7 @@ async fn etcd_holds_nothing_readable_and_what_is_changed_there_is_noticed() {
         assert!(!seen.contains(word), "{word} can be read");
     }
     let last = wait_for(|| etcd.keys()).into_iter().rfind(|key| key.contains("/log/")).expect("a record");
-    wait_for(|| etcd.ctl(&["put", &last, "\u{1}forged, and long enough for a nonce and a tag"]));
+    wait_for(|| etcd.ctl(&["put", &last, "\u{2}forged, and long enough for a nonce and a tag"]));
     one.start().await;
     refuses(&one, "the data is corrupt").await;
     wait_for(|| etcd.ctl(&["del", "--prefix", ""]));

@@ -20,7 +20,7 @@ export function Registries() {
       <List label="registries" none="" head={["Address", "Contents", "Size", "Reclaimable", "Node"]}
         rows={answer.found.map(([place, one]: [Place, RegistryInfo]) => ({
           key: place.way,
-          cells: [<a href={to("registry", place.way)}>{one.Address}</a>, many(one.Repositories.length, "repository", "repositories"), bytes(one.Size), bytes(one.Waste.Size), <NodeLink id={place.way} />],
+          cells: [<a href={to("registry", place.way)}>{one.Address}</a>, many(one.Repositories.length, "repository", "repositories"), bytes(one.Size), bytes(one.Reclaimable.Size), <NodeLink id={place.way} />],
         }))} />
     </Card>
   );
@@ -31,7 +31,7 @@ export function RegistryPage({ way }: { way: string }) {
   if (!one) return <Page title="Registry">{error ? <Trouble text={error} /> : <p class="quiet">Loading…</p>}</Page>;
   const clean = (
     <button type="button" onClick={() => ask({
-      title: `Clean up registry ${one.Address}`, verb: `Reclaim ${bytes(one.Waste.Size)}`, text: "This removes data that is not referenced by any image. Garbage collection also runs automatically every hour.",
+      title: `Clean up registry ${one.Address}`, verb: `Reclaim ${bytes(one.Reclaimable.Size)}`, text: "This removes data that is not referenced by any image. Garbage collection also runs automatically every hour.",
       command: () => `gantry registry gc --data ${quoted(one.Directory)}  # on ${way === "here" ? here.value?.Name : nodeName(way)}`,
       run: async () => {
         const done = await act(way, `${PATH}/prune`);
@@ -48,7 +48,7 @@ export function RegistryPage({ way }: { way: string }) {
         ["Size", bytes(one.Size)],
         ["Directory", one.Directory],
         ["Blobs", String(one.Blobs)],
-        ["Reclaimable", `${bytes(one.Waste.Size)} in ${many(one.Waste.Blobs, "blob")}`],
+        ["Reclaimable", `${bytes(one.Reclaimable.Size)} in ${many(one.Reclaimable.Blobs, "blob")}`],
       ]} />
       <Card title={many(one.Repositories.length, "repository", "repositories")}>
         <List label="repositories" none="No images have been pushed yet." head={["Name", "Tags"]}
