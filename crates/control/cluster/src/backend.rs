@@ -24,9 +24,6 @@ use std::time::Duration;
 use std::{fmt, io};
 use tokio::sync::watch;
 
-/// Cluster record key that marks a store move. The value is the generation number of the destination store.
-pub const MOVED_TO: &str = "store/moved-to";
-
 /// A batch of changes, timestamped by the leader that proposed it. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Command {
@@ -163,7 +160,7 @@ impl Seed {
 
 /// Returns the generation to which `state` was last moved, or 0 if it was never moved.
 pub fn moved_to(state: &State) -> u64 {
-    state.cluster().and_then(|record| record.secrets.other.get(MOVED_TO)?.parse().ok()).unwrap_or(0)
+    state.cluster().map_or(0, |record| record.moved_to)
 }
 
 /// Computes the SHA-256 digest of all objects in `state`. Blocks the calling thread.

@@ -339,10 +339,7 @@ impl Manager {
 
     /// Returns whether a node's certificate was revoked by removing the node from the cluster.
     pub fn is_revoked(&self, node: &NodeId) -> bool {
-        let state = self.store.read();
-        state
-            .cluster()
-            .is_some_and(|record| record.secrets.other.contains_key(&writes::nodes::revocation(node)))
+        self.store.read().is_revoked(node)
     }
 
     /// Builds the gRPC error for a request that needs the leader but reached a different manager. If the

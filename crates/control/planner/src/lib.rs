@@ -20,7 +20,7 @@
 //! - Multi-tenancy: [`team`], [`qos_class`] and [`offer`].
 //! - Nodes and managers: [`failure_detector`], [`lease`], [`clock`], [`membership`] and [`maintenance`].
 //! - Gantry-specific resources: [`resource`], [`kinds`], [`acme`], [`fault`] and [`silence`].
-//! - The feature version: [`upgrade`].
+//! - The feature version and certificates: [`upgrade`] and [`revocation`].
 //!
 //! # Examples
 //!
@@ -95,6 +95,7 @@ pub mod radix;
 pub mod rebalance;
 pub mod reservation;
 pub mod resource;
+pub mod revocation;
 pub mod schedule;
 mod scheduler;
 pub mod silence;

@@ -14,7 +14,6 @@ use gantry_model::time::Time;
 use gantry_rbac::record::Entry;
 use gantry_resources::{RawResource, ResourceKey};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::fmt;
 
 /// A cluster-scoped network.
@@ -68,6 +67,8 @@ pub struct ClusterRecord {
     pub cluster: Cluster,
     /// Keys and tokens.
     pub secrets: ClusterSecrets,
+    /// The generation of the store to which the state was last moved, or 0 if it was never moved.
+    pub moved_to: u64,
 }
 
 /// Cluster keys and tokens, opaque to the planner.
@@ -82,14 +83,29 @@ pub struct ClusterSecrets {
     pub join_tokens: JoinTokens,
     /// Key that unlocks the managers' encrypted storage, or empty if none is set.
     pub unlock_key: String,
-    /// Additional values owned by `gantry_cluster`.
-    pub other: BTreeMap<String, String>,
+    /// During a CA rotation, the new CA's certificate as signed by the old CA, as PEM. Otherwise empty.
+    pub cross_signed_ca: String,
+    /// The store key, once a CA rotation has replaced the key that it was derived from. Otherwise empty.
+    pub store_key: String,
 }
 
 impl fmt::Debug for ClusterSecrets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("ClusterSecrets(…)")
     }
+}
+
+/// The revocation of a removed node's certificate.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Revocation {
+    /// The ID of the node.
+    #[serde(rename = "ID")]
+    pub id: NodeId,
+    /// Object version, for optimistic concurrency control.
+    pub version: Version,
+    /// The time after which no certificate of the node is valid anyway.
+    pub expires_at: Time,
 }
 
 /// An object in the store.
@@ -115,6 +131,8 @@ pub enum Object {
     Run(Box<Run>),
     /// An access control record.
     Rbac(Box<Entry>),
+    /// The revocation of a removed node's certificate.
+    Revocation(Box<Revocation>),
     /// A Gantry-specific resource, such as a quota or an application.
     Resource(Box<RawResource>),
 }
@@ -133,6 +151,7 @@ impl Object {
             Self::Job(job) => ObjectRef::Job(job.id.clone()),
             Self::Run(run) => ObjectRef::Run(run.id.clone()),
             Self::Rbac(entry) => ObjectRef::Rbac(entry.key.clone()),
+            Self::Revocation(revocation) => ObjectRef::Revocation(revocation.id.clone()),
             Self::Resource(resource) => ObjectRef::Resource(resource.key()),
         }
     }
@@ -150,6 +169,7 @@ impl Object {
             Self::Job(job) => job.version,
             Self::Run(run) => run.version,
             Self::Rbac(entry) => Version { index: entry.version },
+            Self::Revocation(revocation) => revocation.version,
             Self::Resource(resource) => resource.metadata.version,
         }
     }
@@ -178,6 +198,8 @@ pub enum ObjectRef {
     Run(RunId),
     /// An access control record, by key.
     Rbac(String),
+    /// The revocation of a removed node's certificate, by the node's ID.
+    Revocation(NodeId),
     /// A Gantry-specific resource, such as a quota or an application.
     Resource(ResourceKey),
 }
@@ -195,6 +217,7 @@ impl fmt::Display for ObjectRef {
             Self::Job(id) => write!(f, "job {id}"),
             Self::Run(id) => write!(f, "run {id}"),
             Self::Rbac(key) => f.write_str(key),
+            Self::Revocation(id) => write!(f, "the revocation of node {id}"),
             Self::Resource(key) => key.fmt(f),
         }
     }
@@ -210,7 +233,7 @@ macro_rules! keyed {
     };
 }
 
-keyed!(Node, Service, Task, Secret, Config, JobRecord, Run);
+keyed!(Node, Service, Task, Secret, Config, JobRecord, Run, Revocation);
 
 impl Keyed for ClusterNetwork {
     fn key(&self) -> &str {

@@ -12,7 +12,7 @@ use crate::error::ValidationError;
 use crate::index::{Addresses, Indexes, NodeLoad};
 use crate::labels::{NO_LABELS, ParsedLabels};
 use crate::number_set::NumberSet;
-use crate::object::{ClusterNetwork, ClusterRecord, Object, ObjectRef};
+use crate::object::{ClusterNetwork, ClusterRecord, Object, ObjectRef, Revocation};
 use crate::resource::{Resources, StoredResource};
 use crate::subnet::AddressSet;
 use crate::table::{Handle, Table};
@@ -42,6 +42,7 @@ pub struct State {
     pub(crate) jobs: Table<JobRecord>,
     pub(crate) runs: Table<Run>,
     pub(crate) rbac: Table<Entry>,
+    pub(crate) revocations: Table<Revocation>,
     pub(crate) resources: Resources,
     pub(crate) indexes: Indexes,
 }
@@ -60,6 +61,7 @@ impl PartialEq for State {
             && self.jobs == other.jobs
             && self.runs == other.runs
             && self.rbac == other.rbac
+            && self.revocations == other.revocations
             && self.resources == other.resources
     }
 }
@@ -217,6 +219,16 @@ impl State {
         &self.rbac
     }
 
+    /// Returns the revocations of removed nodes' certificates.
+    pub fn revocations(&self) -> &Table<Revocation> {
+        &self.revocations
+    }
+
+    /// Returns whether a node's certificate was revoked by removing the node from the cluster.
+    pub fn is_revoked(&self, node: &NodeId) -> bool {
+        self.revocations.contains(node.as_str())
+    }
+
     /// Returns the Gantry-specific resources, such as quotas and applications.
     pub fn resources(&self) -> &Resources {
         &self.resources
@@ -337,6 +349,7 @@ impl State {
             ObjectRef::Job(id) => self.jobs.get(id.as_str()).map(|job| job.version),
             ObjectRef::Run(id) => self.run(id).map(|run| run.version),
             ObjectRef::Rbac(key) => self.rbac.get(key).map(|entry| Version { index: entry.version }),
+            ObjectRef::Revocation(id) => self.revocations.get(id.as_str()).map(|it| it.version),
             ObjectRef::Resource(key) => self.resources.raw(key).map(|resource| resource.metadata.version),
         }
     }
@@ -378,6 +391,7 @@ impl State {
             | Object::Job(_)
             | Object::Run(_)
             | Object::Rbac(_)
+            | Object::Revocation(_)
             | Object::Resource(_) => {
                 return Ok(());
             }
@@ -473,6 +487,7 @@ impl State {
             Object::Job(job) => job.version = Version { index: moment.index },
             Object::Run(run) => run.version = Version { index: moment.index },
             Object::Rbac(entry) => entry.version = moment.index,
+            Object::Revocation(revocation) => revocation.version = Version { index: moment.index },
             Object::Resource(resource) => {
                 let metadata = &mut resource.metadata;
                 moment.mark(&mut metadata.version, &mut metadata.created_at, &mut metadata.updated_at)
@@ -521,6 +536,7 @@ impl State {
             }
             Object::Resource(resource) => self.put_resource(index, *resource),
             Object::Rbac(entry) => drop(self.rbac.insert(Arc::new(*entry))),
+            Object::Revocation(revocation) => drop(self.revocations.insert(Arc::new(*revocation))),
             Object::Job(job) => self.put_job(index, Arc::new(*job)),
             Object::Run(run) => {
                 let run = Arc::new(*run);
@@ -620,6 +636,7 @@ impl State {
             }
             ObjectRef::Resource(key) => self.remove_resource(index, key),
             ObjectRef::Rbac(key) => drop(self.rbac.remove(key)),
+            ObjectRef::Revocation(id) => drop(self.revocations.remove(id.as_str())),
             ObjectRef::Job(id) => {
                 self.jobs.remove(id.as_str());
                 self.forget_if_gone(id);

@@ -13,8 +13,6 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, BufWriter, Write};
 
 const PREFIX: &str = "GANTRYSTORE-1-";
-/// The name under which the cluster's secrets hold the key after a CA rotation.
-const PINNED: &str = "store-key";
 /// Version byte that prefixes sealed data. The payload is JSON, compressed with zstd and encrypted with
 /// AES-256-GCM. Increment it when the JSON of the state or of a change is no longer the same.
 const FORMAT: u8 = 2;
@@ -37,14 +35,13 @@ fn derive(secret: &[u8], purpose: &str) -> [u8; 32] {
 impl StoreKey {
     /// Derives the key from the cluster record.
     pub fn new(record: &ClusterRecord) -> Self {
-        let pinned = record.secrets.other.get(PINNED).and_then(|text| Self::parse(text).ok());
-        pinned.unwrap_or_else(|| Self(derive(record.secrets.ca_key.as_bytes(), "gantry store key")))
+        let pinned = Self::parse(&record.secrets.store_key);
+        pinned.unwrap_or_else(|_| Self(derive(record.secrets.ca_key.as_bytes(), "gantry store key")))
     }
 
     /// Saves the key in `record`, so that backups and etcd stay readable when the CA key changes.
     pub fn pin(record: &mut ClusterRecord) {
-        let key = Self::new(record).reveal();
-        record.secrets.other.insert(PINNED.to_owned(), key);
+        record.secrets.store_key = Self::new(record).reveal();
     }
 
     /// Derives the key from the cluster record in `state`.

@@ -574,7 +574,7 @@ impl BootstrapData {
             join_tokens: token::generate_pair(&root).map_err(failed)?,
             ..ClusterSecrets::default()
         };
-        let record = ClusterRecord { cluster, secrets };
+        let record = ClusterRecord { cluster, secrets, moved_to: 0 };
         let identity = NodeIdentity::self_issued(&record, &node_id, life)?;
         Ok(Self { request: request.clone(), record, identity })
     }

@@ -13,9 +13,6 @@ use rustls::pki_types::pem::PemObject;
 use std::time::{Duration, SystemTime};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// The name under which the cluster's secrets hold the cross-signed certificate.
-pub(super) const CROSS_SIGNED: &str = "cross-signed-ca";
-
 /// Lifetime of the CA, the same as SwarmKit's.
 const CA_LIFETIME: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 
@@ -97,7 +94,7 @@ impl Authority {
     /// Reconstructs the CA that currently issues the cluster's certificates.
     pub fn from_record(record: &ClusterRecord) -> Self {
         let secrets = &record.secrets;
-        let cross_signed_pem = secrets.other.get(CROSS_SIGNED).cloned().unwrap_or_default();
+        let cross_signed_pem = secrets.cross_signed_ca.clone();
         Self { root_pem: secrets.ca_certificate.clone(), key_pem: secrets.ca_key.clone(), cross_signed_pem }
     }
 

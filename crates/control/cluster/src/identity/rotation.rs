@@ -6,7 +6,7 @@
 //! 2. When all nodes have renewed, [`finish`] removes the old CA from the trust root, and all nodes renew
 //!    again.
 
-use super::ca::{self, Authority, CROSS_SIGNED};
+use super::ca::{self, Authority};
 use super::{IdentityError, token};
 use gantry_model::node::Node;
 use gantry_planner::{ClusterRecord, State};
@@ -25,7 +25,7 @@ pub fn begin(record: &mut ClusterRecord, now: SystemTime) -> Result<(), Identity
     record.cluster.root_rotation_in_progress = true;
     record.secrets.ca_key = new.key_pem().to_owned();
     record.secrets.ca_certificate = new.root_pem;
-    record.secrets.other.insert(CROSS_SIGNED.to_owned(), new.cross_signed_pem);
+    record.secrets.cross_signed_ca = new.cross_signed_pem;
     Ok(())
 }
 
@@ -45,7 +45,7 @@ pub fn pending_nodes(state: &State) -> impl Iterator<Item = &Node> {
 ///
 /// Fails if the CA certificate is invalid or the random number generator fails.
 pub fn finish(record: &mut ClusterRecord) -> Result<(), IdentityError> {
-    record.secrets.other.remove(CROSS_SIGNED);
+    record.secrets.cross_signed_ca.clear();
     let authority = Authority::from_record(record);
     record.cluster.tls_info = authority.tls_info()?;
     record.cluster.root_rotation_in_progress = false;

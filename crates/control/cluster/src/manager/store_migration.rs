@@ -8,7 +8,7 @@
 
 use super::Manager;
 use crate::backend::key::StoreKey;
-use crate::backend::{MOVED_TO, Members, ProposeError, Seed, blocking, digest};
+use crate::backend::{Members, ProposeError, Seed, blocking, digest};
 use crate::config::RemoteManager;
 use crate::error::{Error, Result};
 use crate::proto::Payload;
@@ -162,7 +162,7 @@ impl Manager {
 
 async fn commit(frozen: FreezeGuard<'_>, generation: u64) -> Result<u64, ProposeError> {
     let mut record = ClusterRecord::clone(frozen.state.cluster().ok_or(ProposeError::NoLeader)?);
-    record.secrets.other.insert(MOVED_TO.to_owned(), generation.to_string());
+    record.moved_to = generation;
     frozen.end_with(vec![Change::replace(Object::Cluster(Box::new(record)))]).await
 }
 

@@ -3,7 +3,7 @@
 use super::State;
 use crate::index::{Indexes, IndexesBuilder};
 use crate::labels::ParsedLabels;
-use crate::object::{ClusterNetwork, ClusterRecord, Object};
+use crate::object::{ClusterNetwork, ClusterRecord, Object, Revocation};
 use crate::table::{Keyed, Table, TableBuilder};
 use gantry_model::job::{JobRecord, Run};
 use gantry_model::node::Node;
@@ -35,6 +35,8 @@ struct SnapshotRef<'s> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     rbac: Vec<&'s Entry>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    revocations: Vec<&'s Revocation>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     resources: Vec<&'s RawResource>,
 }
 
@@ -53,6 +55,7 @@ pub struct Part {
     jobs: Vec<Shared<JobRecord>>,
     runs: Vec<Run>,
     rbac: Vec<Entry>,
+    revocations: Vec<Revocation>,
     resources: Vec<RawResource>,
 }
 
@@ -96,6 +99,7 @@ impl Serialize for State {
             jobs: listed(&self.jobs),
             runs: listed(&self.runs),
             rbac: listed(&self.rbac),
+            revocations: listed(&self.revocations),
             resources: self.resources.sorted().collect(),
         }
         .serialize(to)
@@ -162,6 +166,7 @@ impl Reader {
             state.cluster = part.cluster.map(Arc::new).or(state.cluster);
             let objects = (part.secrets.into_iter().map(Box::new).map(Object::Secret))
                 .chain(part.rbac.into_iter().map(Box::new).map(Object::Rbac))
+                .chain(part.revocations.into_iter().map(Box::new).map(Object::Revocation))
                 .chain(part.configs.into_iter().map(Box::new).map(Object::Config))
                 .chain(part.resources.into_iter().map(Object::from))
                 .chain(part.nodes.into_iter().map(Box::new).map(Object::Node))

@@ -22,6 +22,7 @@ mod offers;
 mod quotas;
 mod reference;
 mod resources;
+mod revocations;
 mod runs;
 mod scheduling;
 mod services;

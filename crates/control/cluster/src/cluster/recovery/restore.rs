@@ -244,9 +244,9 @@ fn drop_operations(old: &mut State) -> Result<()> {
     apply(old, &changes)
 }
 
-/// Copies the current nodes, node pools, volume records, volume moves and cluster secrets from `present` into
-/// the restored state `old`. Without this step, a restore would readmit nodes that were removed after the
-/// backup.
+/// Copies the current nodes, revocations, node pools, volume records, volume moves and cluster secrets from
+/// `present` into the restored state `old`. Without this step, a restore would readmit nodes that were
+/// removed after the backup.
 fn keep_nodes(old: &mut State, present: &State) -> Result<()> {
     let Some(record) = present.cluster() else { return Ok(()) };
     let gone = old.nodes().iter().filter(|node| present.node(&node.id).is_none());
@@ -258,6 +258,7 @@ fn keep_nodes(old: &mut State, present: &State) -> Result<()> {
     let mut record = ClusterRecord::clone(record);
     record.cluster.feature_version = record.cluster.feature_version.max(old.feature_version());
     changes.push(Change::force(Object::Cluster(Box::new(record))));
+    changes.extend(gantry_planner::revocation::keep(old, present));
     apply(old, &changes)?;
     let changes = gantry_planner::usage::keep_records(old, present);
     apply(old, &changes)
@@ -391,6 +392,16 @@ mod tests {
         let present = written(old.clone(), Object::Service(Box::new(promoted)));
         assert!(differences(&old, &old).is_empty());
         assert_eq!(differences(&old, &present), ["Services that are reverted: web."]);
+    }
+
+    #[test]
+    fn a_node_that_was_removed_after_the_backup_stays_revoked() {
+        let id = gantry_model::id::NodeId::from_random([1; 17]);
+        let mut old = written(State::default(), Object::Cluster(Box::default()));
+        let mut present = old.clone();
+        apply(&mut present, &gantry_planner::revocation::revoke(&old, &id, Timestamp::UNIX_EPOCH)).unwrap();
+        keep_nodes(&mut old, &present).unwrap();
+        assert!(old.is_revoked(&id));
     }
 
     #[test]

@@ -7,10 +7,8 @@ use crate::request::Reply;
 use gantry_model::id::NodeId;
 use gantry_model::node::{Node, NodeRole, NodeSpec};
 use gantry_model::service::Version;
-use gantry_model::time::Time;
-use gantry_planner::{Change, ClusterRecord, Object, ObjectRef, find, validate};
+use gantry_planner::{Change, Object, ObjectRef, find, revocation, validate};
 use jiff::Timestamp;
-use std::time::Duration;
 
 /// Updates a node's spec.
 ///
@@ -60,33 +58,11 @@ pub async fn remove(manager: &Manager, id: &NodeId, force: bool) -> Result<Reply
             )));
         }
         validate::node_remove(&node, force)?;
-        let record = state.cluster().ok_or_else(Error::no_leader)?;
-        let changes = vec![
-            Change::delete(ObjectRef::Node(node.id.clone())),
-            Change::replace(Object::Cluster(Box::new(revoke(record, &node.id)))),
-        ];
+        let mut changes = vec![Change::delete(ObjectRef::Node(node.id.clone()))];
+        changes.extend(revocation::revoke(state, &node.id, Timestamp::now()));
         Ok((changes, node.id.clone()))
     })
     .await?;
     manager.sessions.dismiss(&removed);
     Ok(Reply::Done)
-}
-
-/// Returns the key of a node's certificate revocation record.
-pub fn revocation(node: &NodeId) -> String {
-    format!("revoked/{node}")
-}
-
-/// Adds a revocation record for `node` and prunes records whose certificates have expired.
-fn revoke(record: &ClusterRecord, node: &NodeId) -> ClusterRecord {
-    let mut record = record.clone();
-    let now = Timestamp::now();
-    let outdated = |until: &str| until.parse::<Timestamp>().is_ok_and(|until| until < now);
-    record.secrets.other.retain(|name, until| !name.starts_with("revoked/") || !outdated(until));
-    // Keep the record for twice the certificate lifetime (at least 90 days) to cover certificates issued
-    // before the spec changed.
-    let spec = u64::try_from(record.cluster.spec.ca_config.node_cert_expiry).unwrap_or(0);
-    let life = Duration::from_nanos(spec).max(Duration::from_secs(90 * 24 * 3600)) * 2;
-    record.secrets.other.insert(revocation(node), Time::from(now).after(life).to_string());
-    record
 }
