@@ -46,7 +46,7 @@ use gantry_linux::nft::{
 };
 use gantry_model::overlay::{LARGE_MESH_POOL, MESH_POOL, MESH_POOL_6, Subnet, WAKE_PORT};
 use gantry_model::ports::RELAY;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Name of the chain for user-defined rules.
@@ -297,19 +297,18 @@ pub fn follow(name: &str, old: &NodeRules, new: &NodeRules) -> Option<Transactio
     if (&was.link, &was.entries, &was.others) != (&is.link, &is.entries, &is.others) {
         return None;
     }
-    let differing = |these: &[MeshPortRules], others: &[MeshPortRules]| -> Vec<MeshPortRules> {
-        let others: HashMap<_, _> =
-            others.iter().map(|port| ((port.protocol, port.published), port)).collect();
-        let same = |port: &&MeshPortRules| others.get(&(port.protocol, port.published)) == Some(port);
-        these.iter().filter(|port| !same(port)).cloned().collect()
-    };
-    for port in differing(&was.ports, &is.ports) {
-        for (map, elements) in port.elements() {
-            t.delete_elements(map, &elements);
+    let (before, after) = (by_number(was), by_number(is));
+    for (key, ports) in &before {
+        if after.get(key) != Some(ports) {
+            // The addresses of one port share elements, which a transaction cannot delete twice.
+            let [port] = ports[..] else { return None };
+            for (map, elements) in port.elements() {
+                t.delete_elements(map, &elements);
+            }
         }
     }
-    for port in differing(&is.ports, &was.ports) {
-        for (map, elements) in port.elements() {
+    for (_, ports) in after.iter().filter(|(key, ports)| before.get(key) != Some(ports)) {
+        for (map, elements) in ports.iter().flat_map(|port| port.elements()) {
             t.add_elements(map, &elements);
         }
     }
@@ -318,6 +317,15 @@ pub fn follow(name: &str, old: &NodeRules, new: &NodeRules) -> Option<Transactio
         published(&mut t, Some(is), new.bridge_filter);
     }
     Some(t)
+}
+
+/// Groups the mesh's ports by protocol and number. A group has one entry for each of the port's addresses.
+fn by_number(mesh: &MeshRules) -> BTreeMap<(u8, u16), Vec<&MeshPortRules>> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for port in &mesh.ports {
+        groups.entry((port.protocol, port.published)).or_default().push(port);
+    }
+    groups
 }
 
 /// How to treat an existing table when rewriting it.
@@ -503,6 +511,23 @@ fn is_mesh_mark(rule: Rule) -> Rule {
     })
 }
 
+/// Tests whether the key in the first registers is in a named set.
+fn lookup(set: &str, invert: bool) -> Expr {
+    Expr::Lookup { set: SetRef::Named(set.into()), key: R0, to: None, invert }
+}
+
+/// Extends `rule` to two rules that together match the packets for a mesh port. If a port is published on one
+/// address, they leave the host's other addresses alone, because a host process may listen there.
+fn to_mesh_port(rule: &Rule, family: Family) -> [Rule; 2] {
+    let by_port = rule.clone().family(family).load_protocol(R0).load_dport(R0 + 1);
+    let next = R0 + family.registers();
+    let by_address = rule.clone().load_daddr(family, R0).load_protocol(next).load_dport(next + 1);
+    [
+        by_port.with(lookup(MESH_PORTS, false)).with(lookup(MESH_LIMITED, true)),
+        by_address.with(lookup(MESH_AT[usize::from(family == Family::Ip6)], false)),
+    ]
+}
+
 fn input(t: &mut Transaction, rules: &NodeRules) {
     let new = || Rule::new().ct_state(state::NEW);
     t.rule("input", &Rule::new().not_input("lo").protocol(TCP).dport(WAKE_PORT).jump(USER_CHAIN));
@@ -513,21 +538,20 @@ fn input(t: &mut Transaction, rules: &NodeRules) {
     let (incoming, next) = (|| Rule::new().not_input("lo").original(), R0 + Family::Ip6.registers());
     let by_port = || incoming().family(Family::Ip6).load_protocol(R0).load_dport(R0 + 1);
     let by_address = incoming().load_daddr(Family::Ip6, R0).load_protocol(next).load_dport(next + 1);
-    for (rule, set) in [(by_port(), RELAYED[0]), (by_address, RELAYED[1]), (by_port(), MESH_PORTS)] {
-        let lookup = Expr::Lookup { set: SetRef::Named(set.into()), key: R0, to: None, invert: false };
-        t.rule("input", &rule.with(lookup).jump(USER_CHAIN));
+    let relayed = [by_port().with(lookup(RELAYED[0], false)), by_address.with(lookup(RELAYED[1], false))];
+    for rule in relayed.into_iter().chain(to_mesh_port(&incoming(), Family::Ip6)) {
+        t.rule("input", &rule.jump(USER_CHAIN));
     }
     let Some(mesh) = &rules.mesh else { return };
     // Reject untranslated IPv4 packets. Otherwise the socket that reserves the port would accept them and
     // never respond. The forwarder serves the IPv6 socket.
-    let lookup = Expr::Lookup { set: SetRef::Named(MESH_PORTS.into()), key: R0, to: None, invert: false };
-    for closed in [new().family(Family::Ip), new().input(&mesh.link)] {
-        let closed = closed.load_protocol(R0).load_dport(R0 + 1).with(lookup.clone());
+    let tunneled = || new().input(&mesh.link);
+    let from_node = tunneled().load_protocol(R0).load_dport(R0 + 1).with(lookup(MESH_PORTS, false));
+    for closed in to_mesh_port(&new(), Family::Ip).into_iter().chain([from_node]) {
         t.rule("input", &closed.clone().protocol(TCP).with(Expr::RejectTcp));
         t.rule("input", &closed.with(Expr::Reject(Unreachable::Port)));
     }
     // The host's firewall also accepts everything from the tunnel, which must not expose the host's services.
-    let tunneled = || new().input(&mesh.link);
     t.rule("input", &tunneled().protocol(TCP).dport(RELAY).accept());
     t.rule("input", &tunneled().protocol(UDP).dport(mesh.probe_port).accept());
     for protocol in ICMP {
@@ -564,8 +588,6 @@ fn published(t: &mut Transaction, mesh: Option<&MeshRules>, bridge_filter: bool)
     if bridge_filter {
         t.rule("published", &Rule::new().daddr(Ipv6Addr::LOCALHOST).with(Expr::Verdict(Verdict::Return)));
     }
-    let lookup =
-        |set: &str, invert| Expr::Lookup { set: SetRef::Named(set.into()), key: R0, to: None, invert };
     let wake = |rule: Rule| {
         let port = Expr::Immediate { to: R0, value: WAKE_PORT.to_be_bytes().to_vec() };
         rule.protocol(TCP).with(port).with(Expr::Redirect { port: R0 })

@@ -60,7 +60,7 @@ pub(crate) struct Forwarder {
     /// Whether the process is running. The lock also prevents updates from being reordered.
     is_running: Mutex<bool>,
     /// The ports whose sockets the process holds.
-    ports: Mutex<BTreeSet<(Transport, u16)>>,
+    ports: Mutex<BTreeSet<(Transport, SocketAddr)>>,
 }
 
 fn failed(operation: &'static str) -> impl FnOnce(io::Error) -> NetworkError {
@@ -89,11 +89,11 @@ impl Forwarder {
     }
 
     fn remember(&self, forwards: &[Forward]) {
-        *self.ports.lock() = forwards.iter().map(|forward| (forward.protocol, forward.from.port())).collect();
+        *self.ports.lock() = forwards.iter().map(|forward| (forward.protocol, forward.from)).collect();
     }
 
     /// Returns the ports whose sockets the process holds.
-    pub fn ports(&self) -> BTreeSet<(Transport, u16)> {
+    pub fn ports(&self) -> BTreeSet<(Transport, SocketAddr)> {
         self.ports.lock().clone()
     }
 

@@ -262,6 +262,7 @@ impl Networks {
         }
         if let Some(state) = self.store.overlay.load()? {
             self.overlay.learn(Some(state));
+            self.lock().ports.resume_yielding(self.store.yielded_ports()?, std::time::Instant::now());
         }
         if let Err(error) = self.apply_known(None, self.overlay.state().as_deref()) {
             tracing::error!(
@@ -458,8 +459,9 @@ impl Networks {
         let yielded = inner.ports.yielded();
         drop(inner);
         for port in mesh.iter_mut().flat_map(|mesh| &mut mesh.ports) {
-            port.is_yielded =
-                yielded.iter().any(|it| (it.0.number(), it.1) == (port.protocol, port.published));
+            port.is_yielded = yielded
+                .iter()
+                .any(|it| (it.0.number(), it.1, it.2) == (port.protocol, port.published, port.host_ip));
         }
         let alias = format!("{}:", self.config.table);
         let is_own = |name: &&String| !matches!(self.host.link(name), Ok(Some(link)) if !link.alias.starts_with(&alias));

@@ -10,9 +10,10 @@ use crate::sandbox::{BoundPort, PortSpec};
 use gantry_model::overlay::{IpFamily, Transport};
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
-use rustix::net::{AddressFamily, SocketFlags, SocketType};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// The protocol, number and IP address of a host port.
@@ -102,30 +103,44 @@ impl Ports {
         self.held.remove(&(port.protocol, port.host_port, port.host_ip));
     }
 
-    /// Sets the ports reserved for the routing mesh. A port that a host process uses is left to that process.
-    /// `forwarded` lists the ports whose sockets the forwarder holds, possibly from before a daemon restart.
+    /// Releases the mesh ports that are not `wanted`, and returns whether any was reserved.
+    pub fn release_ingress(&mut self, wanted: &BTreeSet<IngressKey>) -> bool {
+        let count = self.ingress.len();
+        self.ingress.retain(|key, _| wanted.contains(key));
+        self.yielded.retain(|key, _| wanted.contains(key));
+        self.ingress.len() < count
+    }
+
+    /// Reserves ports for the routing mesh. A port that a host process uses is left to that process.
+    /// `forwarded` lists the sockets that the forwarder holds, possibly from before a daemon restart.
     pub fn hold_ingress(
         &mut self,
         wanted: &BTreeSet<IngressKey>,
-        forwarded: &BTreeSet<(Transport, u16)>,
+        forwarded: &BTreeSet<(Transport, SocketAddr)>,
         now: Instant,
     ) {
-        self.ingress.retain(|key, _| wanted.contains(key));
-        self.yielded.retain(|key, _| wanted.contains(key));
         for key @ &(protocol, port, host_ip) in wanted {
             if self.ingress.contains_key(key) {
                 continue;
             }
             let (mut sockets, mut is_in_use) = (Vec::new(), false);
             for ip in places(host_ip) {
+                // Only a socket on one of these addresses proves that no host process has the port on `ip`.
+                let covering = [ip, IpFamily::from_address(ip).unspecified()];
                 match hold(ip, port, protocol) {
                     Ok((socket, _)) => sockets.extend(socket),
-                    Err(Errno::ADDRINUSE) if self.collides(ip, port, protocol) => {
+                    Err(Errno::ADDRINUSE)
+                        if covering.iter().any(|at| self.held.contains_key(&(protocol, port, *at))) =>
+                    {
                         tracing::warn!(port, %protocol, "a container on this node publishes the same port as the routing mesh. On this node, the container takes precedence over the mesh");
                     }
-                    Err(Errno::ADDRINUSE) => is_in_use |= !forwarded.contains(&(protocol, port)),
-                    // The address belongs to another node, or this node lacks IPv6.
-                    Err(Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT) => {}
+                    Err(Errno::ADDRINUSE) => {
+                        is_in_use |=
+                            !covering.iter().any(|at| forwarded.contains(&(protocol, (*at, port).into())));
+                    }
+                    // The address belongs to another node, but it may move here.
+                    Err(Errno::ADDRNOTAVAIL) => is_in_use |= would_be_in_use(ip, port, protocol),
+                    Err(Errno::AFNOSUPPORT) => {}
                     Err(error) => {
                         tracing::warn!(port, %protocol, %error, "failed to reserve a host port for the routing mesh")
                     }
@@ -143,8 +158,14 @@ impl Ports {
     }
 
     /// Returns the mesh ports that this node leaves to a host process.
-    pub fn yielded(&self) -> BTreeSet<(Transport, u16)> {
-        self.yielded.keys().map(|(protocol, port, _)| (*protocol, *port)).collect()
+    pub fn yielded(&self) -> BTreeSet<IngressKey> {
+        self.yielded.keys().copied().collect()
+    }
+
+    /// Keeps leaving `ports` to the processes that had them before the daemon started. After a reboot, such a
+    /// process may start later than the daemon.
+    pub fn resume_yielding(&mut self, ports: BTreeSet<IngressKey>, now: Instant) {
+        self.yielded.extend(ports.into_iter().map(|key| (key, now)));
     }
 
     /// Fails if a container or host process is using a port that the routing mesh would take over.
@@ -242,16 +263,39 @@ pub fn describe_conflict(protocol: Transport, port: u16) -> String {
     )
 }
 
+/// Returns whether a process would receive the traffic to a port if the node had the address `ip`.
+fn would_be_in_use(ip: IpAddr, port: u16, protocol: Transport) -> bool {
+    let bound = open(ip, protocol).and_then(|socket| {
+        rustix::net::sockopt::set_ip_freebind(&socket, true)?;
+        rustix::net::bind(&socket, &SocketAddr::new(ip, port))
+    });
+    bound == Err(Errno::ADDRINUSE)
+}
+
 /// Binds a socket and returns it with the bound port number.
 fn hold(ip: IpAddr, port: u16, protocol: Transport) -> rustix::io::Result<(Option<OwnedFd>, u16)> {
-    let kind = match protocol {
-        Transport::Tcp => SocketType::STREAM,
-        Transport::Udp => SocketType::DGRAM,
-        // The kernel may not support SCTP sockets, so SCTP ports are only reserved in memory.
-        Transport::Sctp => return if port == 0 { Err(Errno::OPNOTSUPP) } else { Ok((None, port)) },
+    // A socket would load the kernel's SCTP module. Until something else does, no process has an SCTP port.
+    if protocol == Transport::Sctp && !Path::new("/proc/net/sctp").exists() {
+        return if port == 0 { Err(Errno::OPNOTSUPP) } else { Ok((None, port)) };
+    }
+    let socket = open(ip, protocol)?;
+    rustix::net::bind(&socket, &SocketAddr::new(ip, port))?;
+    if protocol == Transport::Tcp {
+        rustix::net::listen(&socket, 1)?;
+    }
+    let bound = SocketAddr::try_from(rustix::net::getsockname(&socket)?)?;
+    Ok((Some(socket), bound.port()))
+}
+
+/// Creates a socket that can be bound to `ip`.
+fn open(ip: IpAddr, protocol: Transport) -> rustix::io::Result<OwnedFd> {
+    let (kind, number) = match protocol {
+        Transport::Tcp => (SocketType::STREAM, ipproto::TCP),
+        Transport::Udp => (SocketType::DGRAM, ipproto::UDP),
+        Transport::Sctp => (SocketType::STREAM, ipproto::SCTP),
     };
     let family = if ip.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
-    let socket = rustix::net::socket_with(family, kind, SocketFlags::CLOEXEC, None)?;
+    let socket = rustix::net::socket_with(family, kind, SocketFlags::CLOEXEC, Some(number))?;
     if ip.is_ipv6() {
         // The IPv4 port is separate, with its own socket.
         rustix::net::sockopt::set_ipv6_v6only(&socket, true)?;
@@ -261,12 +305,7 @@ fn hold(ip: IpAddr, port: u16, protocol: Transport) -> rustix::io::Result<(Optio
         // exclude other sockets that set the option.
         rustix::net::sockopt::set_socket_reuseaddr(&socket, true)?;
     }
-    rustix::net::bind(&socket, &SocketAddr::new(ip, port))?;
-    if protocol == Transport::Tcp {
-        rustix::net::listen(&socket, 1)?;
-    }
-    let bound = SocketAddr::try_from(rustix::net::getsockname(&socket)?)?;
-    Ok((Some(socket), bound.port()))
+    Ok(socket)
 }
 
 #[cfg(test)]
@@ -315,12 +354,29 @@ mod tests {
         let mut is_yielded_after = |seconds| {
             let wanted = BTreeSet::from([(Transport::Tcp, port, Some(LOCAL))]);
             ports.hold_ingress(&wanted, &BTreeSet::new(), start + Duration::from_secs(seconds));
-            ports.yielded().contains(&(Transport::Tcp, port))
+            ports.yielded() == wanted
         };
         assert!(is_yielded_after(0) && is_yielded_after(100));
         drop(listener);
         assert!(is_yielded_after(129));
         assert!(!is_yielded_after(130));
+    }
+
+    #[test]
+    fn a_socket_of_gantry_on_another_address_does_not_hide_a_host_process() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bind");
+        let port = listener.local_addr().expect("address").port();
+        let other = IpAddr::from([127, 0, 0, 2]);
+        let wanted = BTreeSet::from([(Transport::Tcp, port, None)]);
+
+        let mut ports = Ports::default();
+        ports.hold_ingress(&wanted, &[(Transport::Tcp, (other, port).into())].into(), Instant::now());
+        assert_eq!(ports.yielded(), wanted, "the forwarder's socket");
+
+        let mut ports = Ports::default();
+        ports.take(&spec(port), &[other]).expect("free");
+        ports.hold_ingress(&wanted, &BTreeSet::new(), Instant::now());
+        assert_eq!(ports.yielded(), wanted, "a container's socket");
     }
 
     #[test]

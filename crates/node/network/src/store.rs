@@ -3,6 +3,7 @@
 mod overlay;
 
 use crate::error::{NetworkError, Result};
+use crate::ports::IngressKey;
 use crate::resolver::protocol::IDENTITY;
 use crate::sandbox::{BoundPort, Endpoint, SandboxSpec};
 use gantry_model::format::{FormatError, FormatHeader};
@@ -12,6 +13,7 @@ pub(crate) use overlay::SavedOverlay;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -30,6 +32,11 @@ struct Versioned<T> {
 #[derive(Serialize, Deserialize)]
 struct NetworksFile {
     networks: Vec<Network>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct YieldedPortsFile {
+    ports: BTreeSet<IngressKey>,
 }
 
 /// The persisted network state of a running container.
@@ -110,6 +117,7 @@ impl Store {
     /// Fails if a file or directory cannot be removed, for example because sandboxes remain.
     pub fn remove(&self) -> Result<()> {
         remove(&self.state_dir.join("networks.json"))?;
+        remove(&self.yielded_ports_file())?;
         self.overlay.forget()?;
         for name in [IDENTITY.socket(), IDENTITY.log()] {
             remove(&self.run_dir.join(name))?;
@@ -170,6 +178,21 @@ impl Store {
     /// Fails if the file cannot be written or synced.
     pub fn keep_networks(&self, networks: Vec<Network>) -> Result<()> {
         write(&self.state_dir.join("networks.json"), NetworksFile { networks }, Durability::Disk)
+    }
+
+    fn yielded_ports_file(&self) -> PathBuf {
+        self.state_dir.join("yielded-ports.json")
+    }
+
+    /// Loads the routing mesh ports that were left to host processes.
+    pub(crate) fn yielded_ports(&self) -> Result<BTreeSet<IngressKey>> {
+        let read: Option<YieldedPortsFile> = read(&self.yielded_ports_file())?;
+        Ok(read.map(|file| file.ports).unwrap_or_default())
+    }
+
+    /// Saves the routing mesh ports that are left to host processes.
+    pub(crate) fn keep_yielded_ports(&self, ports: BTreeSet<IngressKey>) -> Result<()> {
+        write(&self.yielded_ports_file(), YieldedPortsFile { ports }, Durability::Disk)
     }
 
     /// Loads all sandbox records and removes leftover temporary files.

@@ -129,9 +129,23 @@ impl Networks {
             state.and_then(|state| state.ingress.as_ref()).map_or(&[] as &[_], |ingress| &ingress.ports);
         let wanted: BTreeSet<_> =
             ports.iter().map(|port| (port.protocol, port.published, port.host_ip)).collect();
+        let before = self.lock().ports.yielded();
+        let has_released = self.lock().ports.release_ingress(&wanted);
+        if has_released {
+            // The forwarder's copy of a socket would keep the port from being bound on other addresses.
+            self.forward_ports()?;
+        }
         let forwarded = self.forwarder.as_ref().map(Forwarder::ports).unwrap_or_default();
         let ports = &mut self.lock().ports;
-        self.outside(|| ports.hold_ingress(&wanted, &forwarded, Instant::now()))
+        self.outside(|| ports.hold_ingress(&wanted, &forwarded, Instant::now()))?;
+        // A shutdown withdraws the state, and the next start needs the list.
+        if state.is_some()
+            && ports.yielded() != before
+            && let Err(error) = self.store.keep_yielded_ports(ports.yielded())
+        {
+            tracing::warn!(cause = crate::chain(&error), "failed to save the ports that host processes use");
+        }
+        Ok(())
     }
 
     /// Returns the MTU of the interface that connects this node to the others, in bytes.

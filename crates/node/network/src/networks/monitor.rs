@@ -102,7 +102,7 @@ impl Networks {
         let failed =
             failed.into_iter().map(|(objects, cause)| format!("failed to update {objects}: {cause}"));
         let yielded = self.lock().ports.yielded().into_iter();
-        let conflicts = yielded.map(|(protocol, port)| crate::ports::describe_conflict(protocol, port));
+        let conflicts = yielded.map(|(protocol, port, _)| crate::ports::describe_conflict(protocol, port));
         let closed = self.blocked_ports().into_iter().filter(|reason| reason.contains(UNCERTAIN));
         failed.chain(conflicts).chain(closed).chain(self.overlay.wireguard.problem()).collect()
     }

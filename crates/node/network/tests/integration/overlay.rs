@@ -719,6 +719,62 @@ fn leaving_the_cluster_takes_all_of_it_away() {
     assert!(!ruleset(netns).contains("8080"));
 }
 
+/// Returns a cluster of one node that publishes TCP port 8080 on each of `addresses`, for the container 11.
+fn published_on(addresses: &[Ipv4Addr]) -> Cluster {
+    let mut cluster = Cluster { members: [(11, 1)].into(), backends: vec![11], ..Cluster::new(1) };
+    cluster.publish(&[Transport::Tcp]);
+    let on = |ip: &Ipv4Addr| IngressPort { host_ip: Some((*ip).into()), ..cluster.ports[0].clone() };
+    cluster.ports = addresses.iter().map(on).collect();
+    cluster
+}
+
+const ELSEWHERE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
+
+#[test]
+fn a_mesh_port_on_one_address_leaves_the_other_addresses_to_the_host() {
+    let world = World::open(1);
+    let node = world.node(1);
+    published_on(&[ELSEWHERE]).apply(&world);
+    let _process = serve_in(&node.netns, 8080, "host");
+    let answer = inside(&world.client, || ask_tcp((node.address, 8080)));
+    assert_eq!(answer.expect("the host answers"), format!("host {CLIENT}"));
+}
+
+#[test]
+fn a_host_process_keeps_its_port_on_an_address_that_the_node_gets_later() {
+    let world = World::open(1);
+    let (node, floating) = (world.node(1), node_address(50));
+    let _process = serve_in(&node.netns, 8080, "host");
+    published_on(&[floating]).apply(&world);
+    let _server = serve(&container(&world, 1, 11).netns, 80, "c11");
+    node.add_address(floating, 24);
+    let answer = inside(&world.client, || ask_tcp((floating, 8080)));
+    assert_eq!(answer.expect("the host answers"), format!("host {CLIENT}"));
+}
+
+#[test]
+fn a_host_process_keeps_its_port_if_it_starts_later_than_the_daemon() {
+    let mut world = World::open(1);
+    let process = serve_in(&world.node(1).netns, 8080, "host");
+    published_on(&[node_address(1)]).apply(&world);
+    world.node(1).networks().take_down().expect("shut down");
+    drop(process);
+    world.nodes[0].open();
+    let _process = serve_in(&world.node(1).netns, 8080, "host");
+    let answer = inside(&world.client, || ask_tcp((node_address(1), 8080)));
+    assert_eq!(answer.expect("the host answers"), format!("host {CLIENT}"));
+}
+
+#[test]
+fn a_mesh_port_that_loses_one_of_its_addresses_keeps_the_other() {
+    let world = World::open(1);
+    published_on(&[ELSEWHERE, node_address(1)]).apply(&world);
+    let _server = serve(&container(&world, 1, 11).netns, 80, "c11");
+    published_on(&[node_address(1)]).apply(&world);
+    let answer = inside(&world.client, || ask_tcp((node_address(1), 8080)));
+    assert_eq!(answer.expect("the task answers"), format!("c11 {CLIENT}"));
+}
+
 #[test]
 fn a_container_of_an_overlay_publishes_ports_and_joins_a_bridge() {
     let (world, mut cluster, _c) = three();

@@ -156,6 +156,13 @@ impl Drop for World {
 }
 
 impl Node {
+    /// Adds an address to the node's uplink.
+    pub fn add_address(&self, ip: impl Into<IpAddr>, prefix: u8) {
+        let mut socket = inside(&self.netns, Socket::route).expect("socket");
+        let link = up(&mut socket, "eth0");
+        socket.request(Address { link, ip: ip.into(), prefix }.add()).expect("address");
+    }
+
     pub fn config(&self) -> NetworkConfig {
         let mut config = NetworkConfig::new(self.dir.path().join("state"), self.dir.path().join("run"));
         config.node_address = Some(IpAddr::V4(self.address));
