@@ -2,7 +2,7 @@
 
 use super::{await_answer, await_output, connects, eventually, join, service_on, standalone, with_image};
 use acceptance::cluster::{WAIT_TIMEOUT, running};
-use acceptance::nodes::{IMAGE, Nodes};
+use acceptance::nodes::{IMAGE, Nodes, Setup};
 use acceptance::suite::{Case, case, full};
 use acceptance::wait;
 use std::io::Read;
@@ -11,6 +11,7 @@ use std::process::Command;
 pub const CASES: &[Case<()>] = &[
     case("IPv6 clients reach containers that have only IPv4", ipv6_clients),
     case("tenants reach neither each other through ingress nor the ports of host processes", tenants),
+    case("no service takes a port of the cluster, of a daemon or of HTTP ingress", reserved_ports),
     full("a link-local name server resolves names for containers", link_local_dns),
     full("overlay networks and the mesh work behind one-to-one NAT", one_to_one_nat),
     full("a worker and a manager follow a change of their address", address_change),
@@ -88,6 +89,34 @@ fn ipv6_clients(_: &()) {
     assert!(!answers(2, "[fd66::1]:8080") && !answers(2, "[fd66::1]:8083") && answers(1, "[::1]:8081"));
     docker.ok("rm -f web");
     assert!(nodes.connect_on(2, "[fd66::1]:8080").is_err());
+}
+
+fn reserved_ports(_: &()) {
+    let nodes = with_image(Setup::new(1).flags(&["--metrics-addr", "0.0.0.0:9323"]).up());
+    let compose = nodes.path("compose.yaml");
+    let up = |ports: &str| {
+        std::fs::write(&compose, format!("services: {{proxy: {{image: '{IMAGE}', ports: [{ports}]}}}}"))
+            .unwrap();
+        format!("up -d -p team -f {}", compose.display())
+    };
+    nodes.cli(1).ok(&up("'80:80', '443:80'"));
+    nodes.cli(1).ok("down -p team");
+    service_on(&nodes, 1, "victim", "-l gantry.http.host=victim.test");
+    await_answer(&nodes, 1, 80, "victim.test");
+    for (number, reason) in
+        [(80, "HTTP ingress"), (2377, "the cluster uses it"), (9323, "the daemon of node")]
+    {
+        let refusal = nodes.cli(1).fails(&up(&format!("'192.0.2.1:{number}:80'"))).err;
+        assert!(refusal.contains(reason) && refusal.contains("compose.yaml:1:"), "{refusal}");
+        let spec = serde_json::json!({
+            "Name": "blocker",
+            "TaskTemplate": {"ContainerSpec": {"Image": IMAGE}},
+            "Mode": {"Replicated": {"Replicas": 0}},
+            "EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": number, "GantryHostIP": "192.0.2.1"}]},
+        });
+        let refusal = nodes.docker(1).call("POST", "/services/create", &spec).unwrap_err();
+        assert!(refusal.contains(reason), "{refusal}");
+    }
 }
 
 fn tenants(_: &()) {

@@ -12,6 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::SocketAddr;
 
 /// A node (Docker API: `Node`).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -318,6 +319,12 @@ pub struct EngineDescription {
     /// Address (`IP:PORT`) on which the node accepts streams from other nodes.
     #[serde(rename = "GantryStreamAddr", skip_serializing_if = "String::is_empty")]
     pub stream_addr: String,
+    /// TCP addresses on which the daemon listens, such as those of the API, the cluster and the registry.
+    #[serde(rename = "GantryListeners", skip_serializing_if = "Vec::is_empty")]
+    pub listeners: Vec<SocketAddr>,
+    /// TCP addresses on which HTTP ingress listens while a service has routes.
+    #[serde(rename = "GantryHTTPIngressListeners", skip_serializing_if = "Vec::is_empty")]
+    pub http_ingress_listeners: Vec<SocketAddr>,
     /// MTU of the node's uplink in bytes.
     #[serde(rename = "GantryMTU", skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u32>,

@@ -82,6 +82,8 @@ pub struct NodeAddresses {
     pub data_path: String,
     /// Address (`IP:PORT`) on which the node accepts streams from other nodes. Empty in single-node mode.
     pub stream: String,
+    /// Local address of the cluster port. `None` in single-node mode.
+    pub listen: Option<std::net::SocketAddr>,
 }
 
 /// A running agent. Clones are handles to the same agent.

@@ -109,6 +109,7 @@ impl Settings {
             advertised: address::host(&self.advertise).to_owned(),
             data_path: self.data_path.clone(),
             stream: if self.is_single_node() { String::new() } else { self.advertise.clone() },
+            listen: self.listen,
         }
     }
 

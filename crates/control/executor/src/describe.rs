@@ -9,6 +9,7 @@ use gantry_model::node::{
 use gantry_model::service::GenericResource;
 use gantry_plugin::Kind;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 /// The size of a file system on ZFS or btrfs varies slightly, which must not keep changing the description.
 const DISK_GRANULARITY: u64 = 64 << 20;
@@ -26,6 +27,8 @@ pub struct Description {
     pub resources: Vec<GenericResource>,
     /// Addresses on which the node serves its API and dashboard.
     pub addresses: Vec<String>,
+    /// TCP addresses on which the daemon is configured to listen.
+    pub listeners: Vec<SocketAddr>,
 }
 
 impl Description {
@@ -59,6 +62,7 @@ impl Description {
                 plugins: plugins.collect(),
                 devices,
                 addresses: self.addresses.clone(),
+                listeners: self.listeners.clone(),
                 ..EngineDescription::default()
             },
             tls_info: TlsInfo::default(),

@@ -212,6 +212,7 @@ impl Executor for NodeExecutor {
         let plugins = self.engine.config().plugins.clone();
         gantry_task::spawn(async move { plugins.discover().await });
         let mut description = self.description.node(&self.engine, self.engine.device_names());
+        description.engine.http_ingress_listeners = self.http_ingress.addresses().collect();
         description.csi_info = self.csi_drivers.describe(&self.engine);
         let networks = Arc::clone(&self.networks);
         let data_path = move || {

@@ -6,7 +6,6 @@ use gantry_cluster::executor::{TaskContext, TaskError};
 use gantry_compose::application::LABEL_PROJECT;
 use gantry_engine::{CreateRequest, Engine};
 use gantry_model::container::{ContainerStatus, IpcMode, NetworkMode, PidMode, Spec};
-use gantry_model::http_ingress::application;
 use gantry_model::overlay::Transport;
 use gantry_model::secret::{Config, Secret};
 use gantry_model::service::{PublishMode, ServiceSpec};
@@ -49,10 +48,9 @@ impl Candidate {
         networks: &Networks,
         ingress: &HttpIngress,
     ) -> Result<(), TaskError> {
-        let application = application(&self.service.labels).to_owned();
         let request = request(self.service, engine.config().api_socket.as_deref())?;
         check_name(engine, &request)?;
-        check_ports(engine, networks, ingress, &application, &request.spec)?;
+        check_ports(engine, networks, ingress, &request.spec)?;
         self.containers.iter().try_for_each(|name| check_shared(engine, &request.spec, name))?;
         for name in &self.parent_links {
             networks.check_parent_link(name)?;
@@ -96,13 +94,12 @@ fn check_name(engine: &Engine, request: &CreateRequest) -> Result<(), TaskError>
     }
 }
 
-/// Checks that no host process or standalone container uses one of the published ports. Ports used by tasks
-/// are not checked here, because the managers track them.
+/// Checks that no host process or standalone container uses one of the published ports. The ports of tasks
+/// and of HTTP ingress are not checked here, because the leader decides about them.
 fn check_ports(
     engine: &Engine,
     networks: &Networks,
     ingress: &HttpIngress,
-    application: &str,
     spec: &Spec,
 ) -> Result<(), TaskError> {
     if spec.published.is_empty() {
@@ -116,8 +113,8 @@ fn check_ports(
         })
         .collect();
     for (protocol, port, address) in fixed_ports(spec) {
-        let is_released = protocol == Transport::Tcp && ingress.would_release(port, application)?;
-        if !is_released && !of_tasks.contains(&(protocol, port)) {
+        let is_of_ingress = protocol == Transport::Tcp && ingress.listens_on(port);
+        if !is_of_ingress && !of_tasks.contains(&(protocol, port)) {
             networks.check_mesh_port(protocol, port, address)?;
         }
     }

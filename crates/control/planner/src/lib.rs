@@ -9,7 +9,7 @@
 //!
 //! - State: [`object`], [`change`], [`state`], [`index`], [`labels`] and [`init`].
 //! - Data structures: [`table`], [`radix`], [`number_set`] and [`subnet`].
-//! - Client requests: [`find`], [`validate`], [`edit`], [`write`](mod@write) and [`error`].
+//! - Client requests: [`find`], [`validate`], [`reserved_ports`], [`edit`], [`write`](mod@write) and [`error`].
 //! - Planning: [`plan`](mod@plan) runs the private `allocator`, `orchestrator` and `scheduler`.
 //! - Capacity: [`reservation`].
 //! - Derived views: [`assignment`](mod@assignment), [`status`] and [`usage`].
@@ -94,6 +94,7 @@ mod quota;
 pub mod radix;
 pub mod rebalance;
 pub mod reservation;
+pub mod reserved_ports;
 pub mod resource;
 pub mod revocation;
 pub mod schedule;

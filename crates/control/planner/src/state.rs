@@ -429,16 +429,13 @@ impl State {
     ) -> Option<(ServiceId, PublishMode)> {
         let services = self.indexes.ports.get(&(port.protocol, port.published_port))?;
         let both_on_nodes = |mode| mode == PublishMode::Host && port.publish_mode == PublishMode::Host;
-        // Different services may publish the same port on different host IPs.
         let meets = |id: &ServiceId| {
             let service = self.service(id);
             let ports = service.into_iter().flat_map(|service| crate::index::published(service));
             let mut same = ports.filter(|other| {
                 (other.protocol, other.published_port) == (port.protocol, port.published_port)
             });
-            same.any(|other| {
-                other.host_ip.is_none() || port.host_ip.is_none() || other.host_ip == port.host_ip
-            })
+            same.any(|other| other.competes_with(port))
         };
         let is_other =
             |(id, mode): &(&ServiceId, &PublishMode)| own != Some(*id) && !both_on_nodes(**mode) && meets(id);

@@ -7,8 +7,6 @@
 
 mod published_ports;
 
-pub use published_ports::PortInUse;
-
 use crate::labels::{self, NamedMiddlewares};
 use crate::protocol::{
     Challenge, EntryPoint, IDENTITY, Metrics, NodeConfig, RELAY_PORT, Reply, Request, Update,

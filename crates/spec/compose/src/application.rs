@@ -313,7 +313,7 @@ fn one_port_each(services: &BTreeMap<String, ServiceSpec>, notes: &mut Diagnosti
     for (index, (key, port)) in all.iter().enumerate() {
         let meets = |(_, other): &&(&String, &PortConfig)| {
             (other.protocol, other.published_port) == (port.protocol, port.published_port)
-                && (other.host_ip.is_none() || port.host_ip.is_none() || other.host_ip == port.host_ip)
+                && other.shares_address_with(port)
         };
         if let Some((other, _)) = all[..index].iter().find(meets) {
             let reason = format!("port {} is already published by service {other}", port.published_port);

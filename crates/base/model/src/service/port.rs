@@ -70,6 +70,20 @@ pub struct PortConfig {
     pub last_port: Option<u16>,
 }
 
+impl PortConfig {
+    /// Returns whether two ports have a host address in common.
+    pub fn shares_address_with(&self, other: &Self) -> bool {
+        self.host_ip.is_none() || other.host_ip.is_none() || self.host_ip == other.host_ip
+    }
+
+    /// Returns whether two ports with the same protocol and number would compete for connections. Between
+    /// nodes, the routing mesh identifies a port without its address.
+    pub fn competes_with(&self, other: &Self) -> bool {
+        self.shares_address_with(other)
+            || (self.publish_mode, other.publish_mode) == (PublishMode::Ingress, PublishMode::Ingress)
+    }
+}
+
 /// Deserializes a protocol case-insensitively. An empty value means TCP.
 fn protocol<'de, D: Deserializer<'de>>(from: D) -> Result<Transport, D::Error> {
     let text: String = nullable(from)?;

@@ -18,7 +18,7 @@ const DEFAULT_SOCKET: &str = "/run/gantry-cri.sock";
 pub struct CriSettings {
     /// Path of the CRI's socket. Without it, `gantry daemon` does not serve the CRI.
     pub socket: Option<PathBuf>,
-    stream_address: Option<SocketAddr>,
+    pub(crate) stream_address: Option<SocketAddr>,
     cadvisor: Option<bool>,
     cgroup_driver: Option<CgroupDriver>,
     config_dir: Option<PathBuf>,

@@ -1,14 +1,27 @@
-//! The addresses that a node advertises so that the dashboard can fail over to another manager.
+//! The addresses of the daemon that a node reports to the managers.
 
 use crate::settings::{Host, Settings};
 use gantry_model::node::ANY_ADDRESS;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use x509_parser::extensions::GeneralName;
 
-/// Returns the node's API and dashboard URLs, excluding loopback addresses.
+/// Returns the TCP addresses on which the daemon listens, so that no service publishes their ports.
+pub(crate) fn listeners(settings: &Settings) -> Vec<SocketAddr> {
+    let api = settings.hosts.iter().filter_map(|host| {
+        let Host::Tcp(address) = host else { return None };
+        // A hostname may resolve to any of the node's addresses.
+        let port = address.rsplit_once(':')?.1.parse().ok()?;
+        Some(address.parse().unwrap_or(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port)))
+    });
+    let others = [settings.dashboard.listen, settings.metrics_addr, settings.own_registry.listen];
+    api.chain(others.into_iter().flatten()).chain(settings.cri.stream_address).collect()
+}
+
+/// Returns the node's API and dashboard URLs, excluding loopback addresses. The dashboard uses them to fail
+/// over to another manager.
 pub(crate) fn addresses(settings: &Settings, node: &str) -> Vec<String> {
     let api = settings.hosts.iter().filter_map(|host| match host {
         Host::Unix(_) => Some(host.to_string()),

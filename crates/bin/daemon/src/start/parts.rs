@@ -125,6 +125,7 @@ impl<'s> Node<'s> {
             labels: engine_labels(settings),
             resources: settings.isolation.resources.iter().cloned().chain(link).collect(),
             addresses: addresses::addresses(settings, &self.name),
+            listeners: addresses::listeners(settings),
         };
         let executor = NodeExecutor::new(
             self.engine.clone(),

@@ -97,6 +97,7 @@ async fn describe(agent: &Agent) -> Result<SessionRequest> {
     let addresses = agent.shared.addresses.borrow().clone();
     description.engine.feature_version = gantry_model::swarm::FEATURE_VERSION;
     description.engine.stream_addr = addresses.stream;
+    description.engine.listeners.extend(addresses.listen);
     description.tls_info = config.credentials.current().info.clone();
     let description =
         serde_json::to_vec(&description).map_err(|e| Error::from_cause("describe the node", &e))?;

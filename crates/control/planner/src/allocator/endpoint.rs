@@ -3,6 +3,7 @@
 use super::{is_of_node, needs_ingress_address, network_of, targets};
 use crate::draft::Draft;
 use crate::object::ClusterNetwork;
+use crate::reserved_ports;
 use crate::state::State;
 use crate::subnet::{address_of, hosts};
 use crate::unallocated::Unallocated;
@@ -116,8 +117,8 @@ fn numbered_ports(
     for port in asked {
         let mut port = port.clone();
         if port.published_port == 0 && port.publish_mode == PublishMode::Ingress {
-            port.published_port =
-                known_number(service, &port, &ports).map_or_else(|| free_number(state, &port, &ports), Ok)?;
+            port.published_port = known_number(service, &port, &ports)
+                .map_or_else(|| free_number(state, service, &port, &ports), Ok)?;
         }
         ports.push(port);
     }
@@ -139,11 +140,22 @@ fn known_number(service: &Service, port: &PortConfig, taken: &[PortConfig]) -> O
     service.endpoint.ports.iter().find(same).map(|old| old.published_port)
 }
 
-fn free_number(state: &State, port: &PortConfig, taken: &[PortConfig]) -> Result<u16, Unallocated> {
+fn free_number(
+    state: &State,
+    service: &Service,
+    port: &PortConfig,
+    taken: &[PortConfig],
+) -> Result<u16, Unallocated> {
     let protocol = port.protocol;
     let is_free = |number: &u16| {
         !state.indexes.ports.contains_key(&(protocol, *number))
             && !taken.iter().any(|other| other.published_port == *number && other.protocol == protocol)
+            && reserved_ports::check(
+                state,
+                &service.spec,
+                &PortConfig { published_port: *number, ..port.clone() },
+            )
+            .is_ok()
     };
     DYNAMIC_PORTS.into_iter().find(is_free).ok_or(Unallocated::NoFreePort {
         protocol,

@@ -73,7 +73,7 @@ fn conflict(one: &PortConfig, other: &PortConfig) -> bool {
     (one.protocol, one.published_port, one.last_port)
         == (other.protocol, other.published_port, other.last_port)
         && one.published_port != 0
-        && (one.host_ip.is_none() || other.host_ip.is_none() || one.host_ip == other.host_ip)
+        && one.competes_with(other)
 }
 
 fn is_host_port(port: &PortConfig) -> bool {

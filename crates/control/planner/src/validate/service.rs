@@ -6,7 +6,7 @@ use crate::constraint::{Constraints, is_spread};
 use crate::encryption::can_wake_through;
 use crate::state::State;
 use crate::volume;
-use crate::{find, team};
+use crate::{find, index, reserved_ports, team};
 use gantry_model::cluster_volume::GROUP_PREFIX;
 use gantry_model::container::{Mount, VolumeOptions};
 use gantry_model::function::Function;
@@ -22,6 +22,7 @@ use gantry_model::task_volume::SIZE_LABEL;
 use gantry_model::team::named_owner;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
+use std::net::IpAddr;
 
 /// Minimum CPU limit or reservation in nano-CPUs: 0.001 CPU, as in Docker.
 const MIN_CPU: i64 = 1_000_000;
@@ -91,8 +92,8 @@ fn check_spec(
     check_update(wanted.rollback_config.as_ref())?;
     if let Some(endpoint) = &mut wanted.endpoint_spec {
         check_endpoint(endpoint)?;
-        check_ports_are_free(state, &endpoint.ports, existing)?;
     }
+    check_ports_are_free(state, &wanted, existing)?;
     check_mesh_reaches(&wanted)?;
     crate::reservation::check_service(state, &wanted)?;
     update_strategy::check(&wanted, stable)?;
@@ -210,7 +211,7 @@ fn check_mesh_reaches(wanted: &ServiceSpec) -> Result<(), ValidationError> {
 ///
 /// # Errors
 ///
-/// Fails if another service now publishes one of its ports, its job settings are no longer valid (for
+/// Fails if one of its ports is no longer free, its job settings are no longer valid (for
 /// example, they form a dependency cycle), or the owner's quota no longer admits it.
 pub fn returned_spec(
     state: &State,
@@ -219,7 +220,7 @@ pub fn returned_spec(
 ) -> Result<(), ValidationError> {
     job::check(state, &mut previous.clone())?;
     team::admit(state, previous, Some(service))?;
-    check_ports_are_free(state, previous.ports(), Some(service))
+    check_ports_are_free(state, previous, Some(service))
 }
 
 fn check_name_is_free(
@@ -567,13 +568,22 @@ fn check_update(config: Option<&UpdateConfig>) -> Result<(), ValidationError> {
 
 fn check_endpoint(endpoint: &mut EndpointSpec) -> Result<(), ValidationError> {
     let mode = *endpoint.mode.get_or_insert_default();
+    for port in &mut endpoint.ports {
+        // Conflicts are found by comparing addresses, so each must have only one spelling.
+        port.host_ip = port.host_ip.map(|ip| ip.to_canonical()).filter(|ip| !ip.is_unspecified());
+    }
     let mut published: Vec<&PortConfig> = Vec::new();
-    // A port may be published at several addresses.
+    // A port may be published at several addresses. In the routing mesh, they all have the same target.
     let meets = |a: &PortConfig, b: &PortConfig| {
         (a.protocol, a.published_port) == (b.protocol, b.published_port)
-            && (a.host_ip.is_none() || b.host_ip.is_none() || a.host_ip == b.host_ip)
+            && (a.shares_address_with(b) || a.competes_with(b) && a.target_port != b.target_port)
     };
     for port in &endpoint.ports {
+        if let Some(IpAddr::V6(ip)) = port.host_ip
+            && ip.is_unicast_link_local()
+        {
+            return spec(format!("EndpointSpec: a port cannot be published on the link-local address {ip}"));
+        }
         if port.target_port == 0 {
             return spec("EndpointSpec: a published port needs a target port");
         }
@@ -591,10 +601,15 @@ fn check_endpoint(endpoint: &mut EndpointSpec) -> Result<(), ValidationError> {
 /// Checks that every requested port is free.
 fn check_ports_are_free(
     state: &State,
-    ports: &[PortConfig],
+    wanted: &ServiceSpec,
     existing: Option<&Service>,
 ) -> Result<(), ValidationError> {
-    for port in ports.iter().filter(|port| port.published_port != 0) {
+    let binding = |port: &PortConfig| (port.protocol, port.published_port, port.host_ip, port.publish_mode);
+    for port in wanted.ports().iter().filter(|port| port.published_port != 0) {
+        // A service keeps a port that was reserved later, or else it could not even be scaled.
+        if !existing.into_iter().flat_map(index::published).any(|had| binding(had) == binding(port)) {
+            reserved_ports::check(state, wanted, port)?;
+        }
         if let Some((id, mode)) = state.holder_of(port, existing.map(|existing| &existing.id)) {
             return Err(ValidationError::PortInUse {
                 port: port.published_port,

@@ -19,6 +19,7 @@ mod maintenance;
 mod networks;
 mod node_pools;
 mod offers;
+mod ports;
 mod quotas;
 mod reference;
 mod resources;

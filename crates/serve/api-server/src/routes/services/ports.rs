@@ -1,12 +1,13 @@
-//! Published port selection for services. A range resolves to its first free port, and ports that are in use
-//! are rejected.
+//! Published port selection for services. A range resolves to its first free port.
+//!
+//! The leader decides whether a service may publish a port, and each node leaves the ports of its host
+//! processes alone. This host's ports are probed only to spare the user a port that would not work here.
 
 use crate::daemon::Daemon;
 use gantry_http_server::ApiError;
-use gantry_model::http_ingress::application;
 use gantry_model::overlay::Transport;
 use gantry_model::service::{PortConfig, PublishMode, Service, ServiceSpec};
-use gantry_planner::State;
+use gantry_planner::{State, find, reserved_ports};
 use std::collections::BTreeSet;
 
 /// Returns the protocol and number that identify a published port.
@@ -17,15 +18,12 @@ fn key(port: &PortConfig) -> (Transport, u16) {
 /// Resolves port ranges and checks that the routing mesh ports are free. `old` names the service being
 /// updated.
 pub async fn settle(daemon: &Daemon, spec: &mut ServiceSpec, old: Option<&str>) -> Result<(), ApiError> {
-    if spec.ports().iter().any(|port| port.last_port.is_some()) {
-        let services = daemon.cluster.services().await?;
-        let old = match old {
-            Some(reference) => Some(daemon.cluster.service(reference).await?),
-            None => None,
-        };
-        choose(daemon, spec, services.iter(), old.as_ref())?;
+    if spec.ports().is_empty() {
+        return Ok(());
     }
-    check(daemon, spec, &[])
+    let state = crate::routes::settings::state(daemon).await?;
+    let old = old.and_then(|reference| find::service(&state, reference).ok());
+    settle_in(daemon, &state, spec, old.as_deref(), &[])
 }
 
 /// Resolves and checks ports like [`settle`], but uses the given `state`. The ports in `of_tasks` are
@@ -39,19 +37,20 @@ pub fn settle_in(
     of_tasks: &[PortConfig],
 ) -> Result<(), ApiError> {
     if spec.ports().iter().any(|port| port.last_port.is_some()) {
-        choose(daemon, spec, state.services().iter().map(|service| &**service), old)?;
+        choose(daemon, state, spec, old)?;
     }
-    check(daemon, spec, of_tasks)
+    check(daemon, state, spec, of_tasks)
 }
 
 /// Picks a free port from each range, preferring the port that the service already has.
-fn choose<'a>(
+fn choose(
     daemon: &Daemon,
+    state: &State,
     spec: &mut ServiceSpec,
-    services: impl Iterator<Item = &'a Service>,
     old: Option<&Service>,
 ) -> Result<(), ApiError> {
-    let others = services.filter(|other| old.is_none_or(|old| old.id != other.id));
+    let requested = spec.clone();
+    let others = state.services().iter().filter(|other| old.is_none_or(|old| old.id != other.id));
     // A newly written service has its ports only in its spec.
     let of_others = others.flat_map(|other| other.endpoint.ports.iter().chain(other.spec.ports()));
     let mut taken: BTreeSet<_> = of_others.map(key).collect();
@@ -69,7 +68,9 @@ fn choose<'a>(
                 && !taken.contains(&key(had))
         });
         let is_free = |number: &u16| {
+            let candidate = PortConfig { published_port: *number, ..port.clone() };
             !taken.contains(&(protocol, *number))
+                && reserved_ports::check(state, &requested, &candidate).is_ok()
                 && daemon.networks.check_mesh_port(protocol, *number, host_ip).is_ok()
         };
         let none = || {
@@ -85,26 +86,16 @@ fn choose<'a>(
     Ok(())
 }
 
-/// Rejects a routing mesh port that is already in use on this host, such as the SSH port. The mesh would
-/// intercept the port's traffic, so the local process would become unreachable.
-fn check(daemon: &Daemon, spec: &ServiceSpec, except: &[PortConfig]) -> Result<(), ApiError> {
+/// Rejects a routing mesh port that a process or a standalone container on this host uses.
+fn check(daemon: &Daemon, state: &State, spec: &ServiceSpec, except: &[PortConfig]) -> Result<(), ApiError> {
+    let is_left_to_leader = |port: &PortConfig| {
+        except.iter().any(|other| key(other) == key(port))
+            || port.protocol == Transport::Tcp && daemon.monitor.http_ingress.listens_on(port.published_port)
+            || reserved_ports::check(state, spec, port).is_err()
+    };
     let meshed = spec.ports().iter().filter(|port| port.publish_mode == PublishMode::Ingress);
-    for port in
-        meshed.filter(|port| port.published_port != 0 && !except.iter().any(|other| key(other) == key(port)))
-    {
-        let Err(error) = daemon.networks.check_mesh_port(port.protocol, port.published_port, port.host_ip)
-        else {
-            continue;
-        };
-        let is_released = port.protocol == Transport::Tcp
-            && daemon
-                .monitor
-                .http_ingress
-                .would_release(port.published_port, application(&spec.labels))
-                .map_err(|error| ApiError::conflict(error.to_string()))?;
-        if !is_released {
-            return Err(error.into());
-        }
+    for port in meshed.filter(|port| port.published_port != 0 && !is_left_to_leader(port)) {
+        daemon.networks.check_mesh_port(port.protocol, port.published_port, port.host_ip)?;
     }
     Ok(())
 }

@@ -1,0 +1,85 @@
+//! The ports that services may not publish, because the cluster, a daemon or HTTP ingress needs them.
+//!
+//! The ports of other host processes change too quickly for the cluster state. Each node protects those
+//! itself, by leaving a port that is in use out of its routing mesh.
+
+use crate::constraint::Constraints;
+use crate::error::ValidationError;
+use crate::state::State;
+use gantry_model::http_ingress::{application, uses_http_ingress};
+use gantry_model::node::Node;
+use gantry_model::overlay::Transport;
+use gantry_model::ports::{CLUSTER, FORMATION, PROBE, RELAY, VXLAN, WAKE, WIREGUARD};
+use gantry_model::service::{PortConfig, PublishMode, ServiceSpec};
+use std::net::SocketAddr;
+
+/// Checks that a service with this spec may start to publish `port`.
+///
+/// # Errors
+///
+/// Fails if the cluster or a node's daemon uses the port, or if HTTP ingress needs it for the routes of
+/// another application.
+pub fn check(state: &State, spec: &ServiceSpec, port: &PortConfig) -> Result<(), ValidationError> {
+    let refuse = |reason: String| {
+        let (number, protocol) = (port.published_port, port.protocol);
+        Err(ValidationError::Precondition(format!("cannot publish port {number}/{protocol}: {reason}")))
+    };
+    if let Some(purpose) = cluster_purpose(state, port) {
+        return refuse(format!("the cluster uses it for {purpose}. Publish another port"));
+    }
+    // A host-mode port is bound only where a task runs.
+    let constraints = Constraints::parse(&spec.task_template.placement.constraints).ok();
+    let constraints = constraints.filter(|_| port.publish_mode == PublishMode::Host);
+    let listening = |listeners: fn(&Node) -> &[SocketAddr]| {
+        state.nodes().iter().find(|node| {
+            listeners(node).iter().any(|listener| takes(port, *listener))
+                && constraints.as_ref().is_none_or(|constraints| constraints.met_by(node))
+        })
+    };
+    if let Some(node) = listening(|node| &node.description.engine.listeners) {
+        let node = &node.description.hostname;
+        return refuse(format!("the daemon of node {node} listens on it. Publish another port"));
+    }
+    if listening(|node| &node.description.engine.http_ingress_listeners).is_some()
+        && others_have_routes(state, spec)
+    {
+        return refuse(
+            "HTTP ingress listens on it for the routes of services outside this application (see `gantry \
+             service hosts`). Publish another port, or start the daemons with --http-ingress-listen=off and \
+             --http-ingress-tls-listen=off"
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
+/// Returns what the cluster uses a port for. These ports are reserved on a single node too, which may become
+/// a cluster.
+fn cluster_purpose(state: &State, port: &PortConfig) -> Option<&'static str> {
+    let chosen = state.cluster().and_then(|record| u16::try_from(record.cluster.data_path_port).ok());
+    let vxlan = chosen.filter(|port| *port != 0).unwrap_or(VXLAN);
+    match (port.protocol, port.published_port) {
+        (Transport::Tcp, CLUSTER | FORMATION) => Some("cluster management"),
+        (Transport::Tcp, RELAY) => Some("HTTP requests between nodes"),
+        (Transport::Tcp, WAKE) => Some("services that are scaled to zero"),
+        (Transport::Udp, PROBE) => Some("connectivity probes"),
+        (Transport::Udp, WIREGUARD) => Some("WireGuard"),
+        (Transport::Udp, number) if number == vxlan => Some("VXLAN tunnels"),
+        _ => None,
+    }
+}
+
+/// Returns whether `port` would get connections that are meant for a TCP listener.
+fn takes(port: &PortConfig, listener: SocketAddr) -> bool {
+    (port.protocol, port.published_port) == (Transport::Tcp, listener.port())
+        && (listener.ip().is_unspecified() || port.host_ip.is_none_or(|ip| ip == listener.ip()))
+}
+
+/// Returns whether a service outside the application of `spec` has routes. An application may bring its own
+/// proxy for its own routes.
+fn others_have_routes(state: &State, spec: &ServiceSpec) -> bool {
+    let own = application(&spec.labels);
+    let is_own =
+        |other: &ServiceSpec| other.name == spec.name || !own.is_empty() && application(&other.labels) == own;
+    state.persistent_services().any(|other| !is_own(&other.spec) && uses_http_ingress(&other.spec))
+}
